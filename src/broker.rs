@@ -28,6 +28,7 @@ use crate::clock::monotonic_ms;
 use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::file_system::Medium;
+use crate::logging;
 use crate::node::{ControlMessage, DataDirs, Identity, StaticSettings};
 use crate::remote::Remote;
 use crate::runtime::executor::ExecutorJoinHandle;
@@ -206,12 +207,12 @@ impl Broker {
 
     /// Stops in order: answers what is in flight, writes everything out, ends all threads.
     pub fn stop(self) {
-        tracing::info!("stopping");
+        logging::info!("stopping");
         self.node.lifecycle.is_stopping.store(true, Ordering::Release);
         // Wakes the acceptor, which then sees that it is over. Not by a connection: the address may have left the host.
         for listener in &self.listeners {
             if let Err(error) = SockRef::from(listener).shutdown(Shutdown::Both) {
-                tracing::warn!(%error, "cannot close the client listener");
+                logging::warn!(%error, "cannot close the client listener");
             }
         }
         // While it still serves, so that clients find who leads instead.
@@ -224,7 +225,7 @@ impl Broker {
         let mut is_clean = true;
         for shard in self.shards {
             is_clean &= shard.join().unwrap_or_else(|error| {
-                tracing::error!(%error, "shard failed during shutdown");
+                logging::error!(%error, "shard failed during shutdown");
                 false
             });
         }
@@ -233,7 +234,7 @@ impl Broker {
         }
         self.node.control.send(ControlMessage::Stop);
         if let Err(error) = self.control.join() {
-            tracing::error!(%error, "control executor failed during shutdown");
+            logging::error!(%error, "control executor failed during shutdown");
         }
         self.node.data_dirs.online().iter().for_each(|dir| dir.trash.stop());
         for thread in self.threads {
@@ -248,10 +249,10 @@ impl Broker {
             dir.index_list.save(&*dir.disk);
             if let Err(error) = version_file::mark_clean(&*dir.disk) {
                 let directory = dir.path.display();
-                tracing::warn!(%directory, %error, "cannot record the clean shutdown; the next start treats it as a crash");
+                logging::warn!(%directory, %error, "cannot record the clean shutdown; the next start treats it as a crash");
             }
         }
-        tracing::info!("stopped");
+        logging::info!("stopped");
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod tasks;
 pub(crate) mod workers;
 pub(crate) mod write_lock;
 
+use crate::logging;
 pub(crate) use drives::total_bytes;
 use file_system::Medium;
 use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
@@ -265,7 +266,7 @@ pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String
     }
     let owner = check_direct_io(dir)
         .map_err(|why| format!("{why} (--ephemeral needs tmpfs on Linux 6.6 or newer)"))?;
-    tracing::warn!(
+    logging::warn!(
         directory = %dir.display(),
         "the directory is in memory (--ephemeral): nothing is durable, and a reboot loses all data"
     );

@@ -26,6 +26,7 @@ use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::tls::{FailureLog, HANDSHAKE_RECORD, HandshakeError, ServerTls};
 
 /// How long a TLS handshake may take from its first byte. It needs up to two round trips.
@@ -147,13 +148,13 @@ async fn accept(listener: tokio::net::TcpListener, shared: &Arc<Shared>) {
                 tokio::spawn(async move {
                     let deadline = Deadline::default();
                     if let Err(error) = serve(stream, peer, &shared, &deadline).or(deadline.passed()).await {
-                        tracing::debug!(%error, "HTTP connection ended early");
+                        logging::debug!(%error, "HTTP connection ended early");
                     }
                     drop(slot);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "cannot accept an HTTP connection");
+                logging::debug!(%error, "cannot accept an HTTP connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -1,6 +1,7 @@
 //! The threads that accept clients, one for each listener: glommio's own listener shares its port, which would hide that it is in use.
 
 use super::listen::Taken;
+use crate::logging;
 use crate::security::Listener;
 use crate::shard::{self, NodeState};
 use socket2::SockRef;
@@ -20,7 +21,7 @@ pub(super) fn accept_clients(
         let socket = socket.listen()?;
         threads.push(start_acceptor(node, listener, &socket)?);
         sockets.push(socket);
-        tracing::info!(listener = %listener.name, %address, protocol = %listener.config.protocol.name(), "listening");
+        logging::info!(listener = %listener.name, %address, protocol = %listener.config.protocol.name(), "listening");
     }
     Ok((sockets, threads))
 }
@@ -47,7 +48,7 @@ fn start_acceptor(
                 }
                 Err(error) => {
                     // Out of descriptors, or the client went away: wait a little, not for ever.
-                    tracing::warn!(%error, "cannot accept client connection");
+                    logging::warn!(%error, "cannot accept client connection");
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }
@@ -58,12 +59,12 @@ fn start_acceptor(
 
 fn deal(node: &NodeState, listener: &Arc<Listener>, socket: TcpStream, peer: SocketAddr, turn: usize) {
     if listener.is_full() {
-        tracing::warn!(client = %peer, listener = %listener.name, "rejecting client connection: the listener's max.connections is reached");
+        logging::warn!(client = %peer, listener = %listener.name, "rejecting client connection: the listener's max.connections is reached");
         return;
     }
     let counts: Vec<usize> = node.connections.by_shard.iter().map(|c| c.load(Ordering::Relaxed)).collect();
     if let Err((total, of_peer)) = node.connections.admit(peer.ip()) {
-        tracing::warn!(
+        logging::warn!(
             client = %peer,
             connections = total,
             connections_from_ip = of_peer,
@@ -73,7 +74,7 @@ fn deal(node: &NodeState, listener: &Arc<Listener>, socket: TcpStream, peer: Soc
     }
     // As in Kafka, with the kernel's intervals: a client whose host has vanished is noticed, and firewalls see traffic.
     if let Err(error) = SockRef::from(&socket).set_keepalive(true) {
-        tracing::debug!(client = %peer, %error, "cannot enable TCP keepalive");
+        logging::debug!(client = %peer, %error, "cannot enable TCP keepalive");
     }
     let shard = (0..node.shards).map(|i| (i + turn) % node.shards).min_by_key(|i| counts[*i]).unwrap_or(0);
     node.connections.by_shard[shard].fetch_add(1, Ordering::Relaxed);

@@ -7,6 +7,7 @@ use crate::control;
 use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
+use crate::logging;
 use crate::shard::NodeState;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_machine::config::BrokerConfig;
@@ -205,7 +206,7 @@ fn touches(damaged: &Error, image: &Image) -> String {
 fn report(recovered: &Recovered, was_clean: bool) {
     let report = &recovered.report;
     if report.frames > 0 || report.discarded > 0 {
-        tracing::info!(
+        logging::info!(
             frames = report.frames,
             bytes = report.bytes,
             unacknowledged_commits_discarded = report.discarded,
@@ -218,10 +219,10 @@ fn report(recovered: &Recovered, was_clean: bool) {
         } else {
             "no record is missing"
         };
-        tracing::warn!(%path, positions = ?blocks, impact, "unreadable blocks in a WAL file");
+        logging::warn!(%path, positions = ?blocks, impact, "unreadable blocks in a WAL file");
     }
     for topic in &report.strays {
-        tracing::warn!(topic_id = %topic, "moved the data of an unknown topic to stray/");
+        logging::warn!(topic_id = %topic, "moved the data of an unknown topic to stray/");
     }
 }
 
@@ -259,7 +260,7 @@ pub(super) fn registration(
         lost.extend(shared(&version.lost, node.node_id, image).into_iter().filter(is_here));
     }
     if !lost.is_empty() {
-        tracing::warn!(
+        logging::warn!(
             partitions = lost.len(),
             "a repair discarded records of replicated partitions; this broker copies them from other replicas before it \
              leads. A partition that stays leaderless needs an unclean election"
@@ -303,14 +304,14 @@ fn warn_if_replacing(identity: Uuid, node: &NodeState, image: &Image) {
     let (node, data_dir, previous_directory_id) =
         (node.node_id, node.data_dirs.home_path.display(), known.directory);
     if sole.is_empty() {
-        tracing::warn!(
+        logging::warn!(
             node, %data_dir, %previous_directory_id,
             "this data directory replaces the one that the node last ran on; no partition depends on that one"
         );
         return;
     }
     let partitions = sole[..sole.len().min(SOLE_COPIES_NAMED_MAX)].join(",");
-    tracing::warn!(
+    logging::warn!(
         node, %data_dir, %previous_directory_id, count = sole.len(), %partitions,
         "this data directory replaces the one that the node last ran on, and these partitions have no other complete \
          copy: they stay offline. If --data-dir or --node-id is wrong or a volume is not mounted, stop this broker \
@@ -326,7 +327,7 @@ fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerF
         version_file::read_any(&*node.data_dirs.home_disk).ok().flatten().and_then(|file| file.founder_level);
     let wanted = wanted.filter(|level| *level > image.metadata_level());
     if wanted.is_none() && image.metadata_level() < LEVEL_MAX {
-        tracing::warn!(
+        logging::warn!(
             metadata_level = image.metadata_level(),
             command = format!("ringlog cluster features --set {METADATA_LEVEL}={LEVEL_MAX}"),
             "the cluster's metadata level is below this version's, so some topic settings or optimizations are \

@@ -12,6 +12,7 @@ use crate::control::usable_id;
 use crate::host;
 use crate::host::drives::file_system_of;
 use crate::host::file_system::Medium;
+use crate::logging;
 use crate::node::{DataDir, IndexList};
 use crate::shard::NodeState;
 use crate::version_file::{self, VersionFile};
@@ -64,7 +65,7 @@ impl Directories {
         }
         if let Some(inventory) = given_up {
             inventory.replace_home(&this.paths.locations(), usable_id())?;
-            tracing::warn!(directory = %home.display(), "replacing the lost metadata log: rejoining the cluster");
+            logging::warn!(directory = %home.display(), "replacing the lost metadata log: rejoining the cluster");
         }
         if this.home != Home::Separate {
             this.metadata_dir = metadata_dir::find_on(&home, options.node_id, metadata, medium)?;
@@ -256,9 +257,9 @@ fn warn_of_unusable(plan: &Plan, node: i32) {
             _ => "mount it".to_owned(),
         };
         let fix = format!("{repair} and restart, or give it up with `ringlog disk drop {node} {directory}`");
-        tracing::warn!(%directory, reason = offline.reason, fix, "a data directory is offline");
+        logging::warn!(%directory, reason = offline.reason, fix, "a data directory is offline");
     }
     for (directory, reason) in &plan.unused {
-        tracing::warn!(%directory, reason, "a listed data directory is not used");
+        logging::warn!(%directory, reason, "a listed data directory is not used");
     }
 }

@@ -7,6 +7,7 @@ use crate::host;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
 use crate::host::write_lock;
+use crate::logging;
 use crate::runtime::executor::{self, Builder, ExecutorError, ExecutorJoinHandle, Placement};
 use crate::runtime::watchdog::{Pulse, Watched};
 use crate::runtime::{reactor, timer};
@@ -213,17 +214,17 @@ pub(super) fn start_shards(
 /// Starts a shard's own ring, which holds the write lock of every directory.
 fn start_reactor(node: &NodeState, id: usize) -> std::io::Result<reactor::Running> {
     let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
-        tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
+        logging::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
     })?;
     let dirs = node.data_dirs.online();
     let locks: Result<Vec<_>, _> = dirs.iter().map(|dir| write_lock::share(&dir.path)).collect();
     if let Err(error) = locks.and_then(|locks| reactor.hold(&locks)) {
-        tracing::warn!(shard = id, %error, "cannot lock topics/; direct writes will use more CPU");
+        logging::warn!(shard = id, %error, "cannot lock topics/; direct writes will use more CPU");
     }
     if dirs.len() > 1
         && let Err(error) = reactor.scale_workers(dirs.len() as u32)
     {
-        tracing::debug!(shard = id, %error, "cannot raise the limit on io_uring workers");
+        logging::debug!(shard = id, %error, "cannot raise the limit on io_uring workers");
     }
     Ok(reactor)
 }

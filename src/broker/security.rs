@@ -3,6 +3,7 @@
 use super::Options;
 use super::listen::Taken;
 use super::peering;
+use crate::logging;
 use crate::security::Security;
 use crate::tls::{ReloadEvent, Reloader};
 use ringlog_machine::config::Settings;
@@ -53,7 +54,7 @@ pub(super) fn load(options: &Options) -> Result<Security, String> {
 fn warn_of_open_user_list(listener: &ListenerConfig) {
     let Some(sasl) = &listener.sasl else { return };
     if !sasl.plain_users.is_empty() && sasl.is_plain_jaas_only.is_none() {
-        tracing::warn!(
+        logging::warn!(
             listener = %listener.name,
             fix = "set ringlog.sasl.plain.jaas.only=true to admit only the listed users, or false to keep this",
             "unlike in Kafka, PLAIN also admits SCRAM users that sasl.jaas.config does not list"
@@ -62,7 +63,7 @@ fn warn_of_open_user_list(listener: &ListenerConfig) {
 }
 
 fn warn_of_unused(unused: &Invalid) {
-    tracing::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
+    logging::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
 }
 
 /// The cluster-wide ACL mode overrides this broker's own.
@@ -148,7 +149,7 @@ pub(super) fn warn_of_missing_listeners(config: &SecurityConfig, options: &Optio
     let is_missing =
         |name: &&str| *name != peer::plan::LISTENER && config.listeners.iter().all(|l| l.name != *name);
     for listener in names.filter(is_missing).collect::<BTreeSet<_>>() {
-        tracing::warn!(
+        logging::warn!(
             %listener,
             fix = "give this broker a listener of that name, unless the listener is being removed",
             "other brokers have a listener that this broker lacks; its clients cannot use partitions that this broker leads"

@@ -6,6 +6,7 @@
 
 use crate::clock::wall_ms;
 use crate::host;
+use crate::logging;
 use crate::node::{DataDirs, DiskShare};
 use crate::shard::{Message, NodeState, disk_share};
 use crate::version_file;
@@ -59,7 +60,7 @@ fn has_room(disk: &dyn Disk, bytes: u64) -> bool {
 
 fn remove_reserve(disk: &dyn Disk) {
     if disk.remove_file(RESERVE_FILE).is_ok() {
-        tracing::warn!("the disk is full: released the reserved space for recovery");
+        logging::warn!("the disk is full: released the reserved space for recovery");
     }
 }
 
@@ -76,7 +77,7 @@ pub(super) fn make_room_for_recovery(path: &Path, disk: &dyn Disk) -> Result<(),
     remove_reserve(disk);
     match recovery::space::drain_shards(disk, wall_ms()) {
         Ok(report) => {
-            tracing::info!(
+            logging::info!(
                 frames = report.frames,
                 bytes = report.bytes,
                 torn_commits = report.discarded,
@@ -130,7 +131,7 @@ impl Space {
             && version_file::read(disk, self.node_id).is_ok_and(is_ours)
             && let Err(error) = recovery::space::release_unused(disk)
         {
-            tracing::warn!(%error, "the disk is full, and unused WAL files cannot be removed");
+            logging::warn!(%error, "the disk is full, and unused WAL files cannot be removed");
         }
     }
 
@@ -170,14 +171,14 @@ impl Space {
         dir.headroom.store(plan.headroom, Ordering::Relaxed);
         if dir.is_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
             if plan.is_low {
-                tracing::error!(
+                logging::error!(
                     free_bytes = free,
                     unflushed_bytes = unwritten,
                     directory = %dir.path.display(),
                     "the disk is almost full: rejecting produce requests until space is freed"
                 );
             } else {
-                tracing::info!(directory = %dir.path.display(), "the disk has free space again: accepting produce requests");
+                logging::info!(directory = %dir.path.display(), "the disk has free space again: accepting produce requests");
             }
         }
         Some(plan)
@@ -202,7 +203,7 @@ impl Space {
         });
         self.held = if sized.is_ok() { bytes } else { kept };
         if let Err(error) = sized {
-            tracing::warn!(bytes, %error, "cannot reserve disk space for recovery");
+            logging::warn!(bytes, %error, "cannot reserve disk space for recovery");
             // What a new file got is better left to others. An existing one may be refused, too, at a quota.
             if !was_there {
                 let _ = disk.remove_file(RESERVE_FILE);

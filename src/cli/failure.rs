@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::escape;
+use crate::escape;
 use crate::host;
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.

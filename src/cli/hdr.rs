@@ -9,9 +9,9 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriter, IntervalLogWriterBuilder};
 
-use super::escape;
 use super::failure::Failure;
 use crate::clock::wall_ms;
+use crate::escape;
 
 /// A log that is being written.
 pub type Log<'a> = IntervalLogWriter<'a, 'a, Box<dyn Write>, V2DeflateSerializer>;

@@ -13,7 +13,6 @@ mod debug;
 mod disk;
 mod doctor;
 mod dump;
-mod escape;
 mod failure;
 mod group;
 mod hdr;

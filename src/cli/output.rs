@@ -8,8 +8,8 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
 
-use super::escape;
 use super::failure::Failure;
+use crate::escape;
 use crate::telemetry::stderr::say;
 
 /// Prints one JSON document on one line.

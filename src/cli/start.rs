@@ -17,15 +17,13 @@ use super::start_args::{LogFormat, StartArgs};
 use crate::broker::{Broker, Options};
 use crate::host::file_system::Medium;
 use crate::host::{self, tasks};
-use crate::telemetry::{levels, stderr};
+use crate::telemetry::{stderr, subscriber};
 use notice::Notice;
 use resolve::{Refused, Resolved, resolve};
 use ringlog_machine::config::Settings;
 use signal_hook::iterator::Signals;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use tracing::level_filters::LevelFilter;
-use tracing_subscriber::EnvFilter;
 
 /// Runs a broker until it receives a signal to stop.
 pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
@@ -98,71 +96,11 @@ fn options(args: StartArgs, settings: Settings) -> Options {
     }
 }
 
-fn filter_of(directives: &str) -> Result<EnvFilter, String> {
-    // The filter takes any other word for a target, and all else would be silent.
-    let is_known = |word: &&str| {
-        word.contains(['=', '[']) || word.starts_with("ringlog") || word.parse::<LevelFilter>().is_ok()
-    };
-    if let Some(word) = directives.split(',').find(|word| !is_known(word)) {
-        return Err(format!(
-            "`{word}` is not a log level; write error, warn, info, debug, trace or TARGET=LEVEL"
-        ));
-    }
-    let filter = EnvFilter::try_new(directives).map_err(|e| e.to_string())?;
-    if directives.contains("glommio") {
-        return Ok(filter);
-    }
-    // The only warning of this module is that locked memory has no room for registered buffers. That is the normal case
-    // under the usual limit, and the executor works without them.
-    Ok(filter.add_directive("glommio_ng::sys::uring=off".parse().expect("the directive is valid")))
-}
-
+/// Starts the process's log on standard error.
 pub(super) fn start_logging(levels: &str, format: LogFormat) -> Result<(), Failure> {
-    let filter = filter_of(levels).map_err(Failure::usage)?;
+    let filter = subscriber::filter_of(levels).map_err(Failure::usage)?;
     stderr::begin()
         .map_err(|e| Failure::failed(format!("cannot start the logging thread: {}", tasks::explained(&e))))?;
-    let color =
-        std::env::var_os("NO_COLOR").is_none() && std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(|| stderr::Log)
-        .with_ansi(color)
-        .log_internal_errors(false);
-    match format {
-        LogFormat::Text => {
-            let builder = builder.fmt_fields(super::escape::LogFields).with_filter_reloading();
-            let handle = builder.reload_handle();
-            levels::begin(levels, move |directives| {
-                handle.reload(filter_of(directives)?).map_err(|e| e.to_string())
-            });
-            builder.init();
-        }
-        LogFormat::Json => {
-            let builder = builder.json().with_filter_reloading();
-            let handle = builder.reload_handle();
-            levels::begin(levels, move |directives| {
-                handle.reload(filter_of(directives)?).map_err(|e| e.to_string())
-            });
-            builder.init();
-        }
-    }
+    subscriber::install(levels, filter, format == LogFormat::Json);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_word_that_is_no_level_does_not_silence_the_log() {
-        for known in
-            ["", "info", "WARN", "off", "info,ringlog::shard=debug", "warn,ringlog::raft", "hyper=info"]
-        {
-            assert!(filter_of(known).is_ok(), "{known}");
-        }
-        for unknown in ["warning", "inof", "info,inof", "info, debug"] {
-            let why = filter_of(unknown).unwrap_err();
-            assert!(why.contains("is not a log level"), "{unknown}: {why}");
-        }
-    }
 }

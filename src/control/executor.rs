@@ -7,6 +7,7 @@ use super::start::{self, Started};
 use super::writer::{Writer, Written};
 use super::{Milestones, messages, wire_request, wire_response};
 use crate::clock::{monotonic_ms, wall_ms};
+use crate::logging;
 use crate::node::{ControlMessage, NOBODY};
 use crate::runtime::blocking::blocking;
 use crate::runtime::oneshot::Sender;
@@ -287,11 +288,11 @@ impl Executor {
                 self.machine.on_persisted(now_ms, number, self.writer.bytes());
             }
             Written::Full => {
-                tracing::error!("the disk is full: cannot write the metadata log until space is freed");
+                logging::error!("the disk is full: cannot write the metadata log until space is freed");
                 self.machine.set_log_full(true);
             }
             Written::Room => {
-                tracing::info!("the metadata log is writable again");
+                logging::info!("the metadata log is writable again");
                 self.machine.set_log_full(false);
             }
             Written::Failed(error) => self.node.fatal(&format!("writing the metadata log failed: {error}")),

@@ -1,5 +1,6 @@
 //! The text of the control plane's log and exit messages.
 
+use crate::logging::{debug, info, warn};
 use crate::shard::NodeState;
 use ringlog_machine::balance;
 use ringlog_machine::consensus::{Part, RefusedFolder, Role};
@@ -7,7 +8,6 @@ use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::files::directories::Inventory;
 use ringlog_machine::peer::admit::Refusal;
-use tracing::{debug, info, warn};
 
 /// Logs an event of node `me`.
 pub(super) fn log(me: i32, event: &Event) {

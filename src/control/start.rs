@@ -9,6 +9,7 @@ use super::peers::{Event, Peers, Setup};
 use super::raft_log::{self, CarriedOver, RaftLog, Read};
 use super::{messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::node::ControlMessage;
 use crate::runtime::blocking::blocking;
 use crate::runtime::task;
@@ -277,11 +278,11 @@ fn say_waiting(verdict: &Verdict, (since_ms, said): &mut (u64, Option<WaitFor>))
         return;
     }
     match what {
-        WaitFor::Cluster => tracing::info!("waiting for a member of the cluster to respond"),
+        WaitFor::Cluster => logging::info!("waiting for a member of the cluster to respond"),
         WaitFor::Voters(missing) => {
-            tracing::info!(?missing, "waiting for all voters before forming the cluster")
+            logging::info!(?missing, "waiting for all voters before forming the cluster")
         }
-        WaitFor::Founder(peer) => tracing::info!(peer, "waiting for another voter to form the cluster"),
+        WaitFor::Founder(peer) => logging::info!(peer, "waiting for another voter to form the cluster"),
     }
     *said = Some(what.clone());
 }

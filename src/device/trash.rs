@@ -8,6 +8,7 @@
 
 use super::Device;
 use crate::clock::monotonic_ms;
+use crate::logging;
 use ringlog_machine::io::trash::{
     CHECK_INTERVAL_MS, LARGE_FILE_BYTES, Outcome, Step, Task, TrashQueue, bytes_max, step_bytes_max,
 };
@@ -252,7 +253,7 @@ impl Trash {
         Ok(outcome.unwrap_or_else(|error| {
             // An operator may empty the trash by hand.
             if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(path, %error, "cannot free a file in the trash");
+                logging::warn!(path, %error, "cannot free a file in the trash");
             }
             Outcome::Failed
         }))

@@ -3,6 +3,7 @@
 use super::locked;
 use super::memory::{Plan, Total};
 use super::tasks::TaskLimit;
+use crate::logging;
 use ringlog_machine::config::Settings;
 
 /// The sizes that a broker runs with.
@@ -78,10 +79,10 @@ impl Sizing {
             let _ = rustix::thread::disable_transparent_huge_pages(true);
         }
         if let Some(warning) = self.memory.warning() {
-            tracing::warn!(reason = warning, "the broker may run out of memory under load");
+            logging::warn!(reason = warning, "the broker may run out of memory under load");
         }
         if self.memory.total.bytes > self.available.bytes {
-            tracing::warn!(
+            logging::warn!(
                 total = self.memory.total.to_string(),
                 available = self.available.to_string(),
                 reason = "the total is more than the host's memory: lower ringlog.memory.total.bytes",
@@ -94,7 +95,7 @@ impl Sizing {
     /// Logs the sizes.
     pub(crate) fn log(&self) {
         let parts = self.memory.parts().map(|(setting, bytes)| format!("{setting}={bytes}"));
-        tracing::info!(
+        logging::info!(
             total = self.memory.total.to_string(),
             shards = self.shards,
             shards_limited_by = self.limited_by,

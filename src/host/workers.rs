@@ -8,6 +8,7 @@
 //! its jobs.
 
 use crate::clock::monotonic_ms;
+use crate::logging;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -85,7 +86,7 @@ fn spawn_workers(requests: &mpsc::Receiver<Arc<Shared>>) {
             continue;
         };
         if !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!(
+            logging::warn!(
                 error = super::tasks::explained(&error),
                 "cannot start a worker thread; jobs will queue"
             );

@@ -3,6 +3,7 @@
 use super::DataDir;
 use crate::device::{Device, ScheduledDisk, Trash};
 use crate::host::drives;
+use crate::logging;
 use crate::telemetry::metrics::DiskRoom;
 use ringlog_machine::files::directories;
 use ringlog_machine::metadata::Image;
@@ -118,7 +119,7 @@ impl DataDirs {
                 drop(running);
             };
             if let Err(error) = std::thread::Builder::new().name("mark-failed".into()).spawn(mark) {
-                tracing::warn!(%error, "cannot record the failure of a data directory");
+                logging::warn!(%error, "cannot record the failure of a data directory");
             }
         }
         drop(running);

@@ -1,5 +1,6 @@
 //! Carries a data directory's [list of key index files](list) to the shards at a start, and back at a stop.
 
+use crate::logging;
 use ringlog_machine::search::index::list::{self, List};
 use ringlog_storage::disk::Disk;
 use std::sync::{Mutex, PoisonError};
@@ -18,7 +19,7 @@ impl IndexList {
     /// Follows recovery. The index is derived data, so an error does not prevent the start.
     pub fn load(disk: &dyn Disk, generation: u64) -> IndexList {
         let loaded = list::load(disk, generation).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot delete obsolete key index files");
+            logging::warn!(%error, "cannot delete obsolete key index files");
             List::new()
         });
         IndexList { generation, loaded, collected: Mutex::default() }
@@ -32,7 +33,7 @@ impl IndexList {
     pub fn save(&self, disk: &dyn Disk) {
         let files = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(error) = list::save(disk, self.generation, &files) {
-            tracing::warn!(%error, "cannot save the list of key index files; searches will rebuild them");
+            logging::warn!(%error, "cannot save the list of key index files; searches will rebuild them");
         }
     }
 }

@@ -16,6 +16,7 @@ mod tests;
 
 use crate::clock::monotonic_ms;
 use crate::host::workers::Pool;
+use crate::logging;
 use crate::objects::{Access, Location, Pace, S3Options, Store};
 use crate::runtime::oneshot;
 use health::Health;
@@ -199,7 +200,7 @@ impl Remote {
         };
         let is_logged = store.is_ok() && self.lock().health.on_request(monotonic_ms(), request, failure);
         if let Some(error) = failure.filter(|_| is_logged) {
-            tracing::warn!(url = self.url, %error, "an object store request failed; will retry");
+            logging::warn!(url = self.url, %error, "an object store request failed; will retry");
         }
         result
     }
@@ -244,8 +245,8 @@ impl Remote {
         self.checker.submit(move || drop(replaced));
         match error {
             _ if !is_logged => {}
-            Some(error) => tracing::warn!(url = self.url, %error, "cannot use the object store; will retry"),
-            None => tracing::info!(url = self.url, "the object store is available"),
+            Some(error) => logging::warn!(url = self.url, %error, "cannot use the object store; will retry"),
+            None => logging::info!(url = self.url, "the object store is available"),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Threads for TLS handshakes and password hashing. They are separate from the helper threads, on which the WAL waits.
 
 use super::oneshot;
+use crate::logging;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
 /// A pool has one thread for this many cores, within [`THREADS_MIN`] and [`THREADS_MAX`].
@@ -33,7 +34,7 @@ impl CryptoPool {
             let next = move || queue.lock().unwrap_or_else(PoisonError::into_inner).recv().ok();
             let thread = std::thread::Builder::new().name(format!("{name}-{number}"));
             if let Err(error) = thread.spawn(move || std::iter::from_fn(next).for_each(|job| job())) {
-                tracing::error!(%error, "cannot start a thread for logins; raise the limit on tasks");
+                logging::error!(%error, "cannot start a thread for logins; raise the limit on tasks");
             }
         }
         CryptoPool { jobs }

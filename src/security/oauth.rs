@@ -2,6 +2,7 @@
 //!
 //! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
 
+use crate::logging;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
@@ -199,7 +200,7 @@ fn reload_keys(
             }
             (Err(error), Some(validator)) => {
                 let url = validator.config.jwks_url.as_str();
-                tracing::warn!(url, error, "cannot reload the JWKS document; keeping the previous keys");
+                logging::warn!(url, error, "cannot reload the JWKS document; keeping the previous keys");
             }
         }
         std::thread::sleep(pause);

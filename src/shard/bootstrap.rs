@@ -6,6 +6,7 @@
 
 use super::{Message, NodeState, Shard, controller};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::oneshot;
 use crate::runtime::task::begin_later;
 use crate::runtime::timer;
@@ -130,7 +131,7 @@ async fn apply(shard: Rc<Shard>, bootstrap: Bootstrap, ready: oneshot::Sender<()
     let (began_ms, mut ready, mut logged) = (monotonic_ms(), Some(ready), String::new());
     while let Err(Obstacle { reason, is_transient }) = attempt(&shard, &bootstrap).await {
         if reason != logged && (!is_transient || monotonic_ms() >= began_ms + QUIET_MS) {
-            tracing::warn!(reason, "waiting to store the bootstrap users and the ACL mode");
+            logging::warn!(reason, "waiting to store the bootstrap users and the ACL mode");
             logged = reason;
         }
         if let Some(ready) = ready.take_if(|_| !is_transient) {
@@ -159,7 +160,7 @@ async fn attempt(shard: &Shard, bootstrap: &Bootstrap) -> Result<(), Obstacle> {
     let results =
         controller::alter_security(shard, request).await.map_err(|error| transient(error.message))?;
     results.into_iter().try_for_each(|result| result.map(drop)).map_err(|error| lasting(error.message))?;
-    tracing::info!(
+    logging::info!(
         users = shard.image().credentials().users().len(),
         enforces,
         "security bootstrap is complete"

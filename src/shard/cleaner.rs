@@ -3,6 +3,7 @@
 use super::{NodeState, Shard, decompress, storage_io};
 use crate::clock::monotonic_ns;
 use crate::device::with_class;
+use crate::logging;
 use crate::node::DataDir;
 use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
@@ -73,9 +74,9 @@ pub(super) fn release_key_map(shard: &Shard) {
 pub(super) fn log(topic: &str, partition: i32, event: CompactionEvent) {
     match event {
         CompactionEvent::Cleaned { clean_offset, read_bytes, written_bytes, duration_ms } => {
-            tracing::info!(%topic, partition, clean_offset, read_bytes, written_bytes, duration_ms, "compacted the log");
+            logging::info!(%topic, partition, clean_offset, read_bytes, written_bytes, duration_ms, "compacted the log");
         }
-        CompactionEvent::Undecodable { batches, first_offset } => tracing::warn!(
+        CompactionEvent::Undecodable { batches, first_offset } => logging::warn!(
             %topic,
             partition,
             batches,
@@ -83,9 +84,9 @@ pub(super) fn log(topic: &str, partition: i32, event: CompactionEvent) {
             "compaction keeps batches that it cannot decode, and the tombstones after them"
         ),
         CompactionEvent::Failed(error) => {
-            tracing::error!(%topic, partition, %error, "cannot compact the log; will retry")
+            logging::error!(%topic, partition, %error, "cannot compact the log; will retry")
         }
-        CompactionEvent::StartedOver => tracing::warn!(
+        CompactionEvent::StartedOver => logging::warn!(
             %topic,
             partition,
             "copying the log again: the leader has removed tombstones that this replica may have missed"

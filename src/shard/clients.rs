@@ -4,6 +4,7 @@ use super::connection::login::{self, Logins};
 use super::connection::{self, Conn, SHARES};
 use super::scratch::Scratch;
 use super::{ById, Message, NodeState, Shard};
+use crate::logging;
 use crate::runtime::fd::PollableFd;
 use crate::runtime::task;
 use crate::security::Listener;
@@ -109,7 +110,7 @@ fn open(
         }
         Ok(_) => {}
         Err(error) => {
-            tracing::warn!(client = %peer, %error, "rejecting client connection: socket setup failed")
+            logging::warn!(client = %peer, %error, "rejecting client connection: socket setup failed")
         }
     }
     release_slot(shard, peer.ip(), listener);
@@ -202,7 +203,7 @@ fn close(conn: &Conn, reason: CloseReason, now_ms: u64) {
         CloseReason::SendingSlowly => ("client sends slowly while other requests wait for memory", arrival),
         _ => return,
     };
-    tracing::info!(
+    logging::info!(
         client = %conn.peer,
         reason,
         received_bytes = partial.map(|(received, _, _)| received),

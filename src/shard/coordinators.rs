@@ -2,6 +2,7 @@
 
 use super::{Shard, file_reads, handlers};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::blocking::blocking;
 use crate::runtime::task;
 use ringlog_machine::coordinator::{Job, LoadId, LoadStep};
@@ -32,7 +33,7 @@ pub(super) fn log_limit(limit: &'static str, id: &str) {
         static DUE_MS: RefCell<BTreeMap<&'static str, AtomicU64>> = const { RefCell::new(BTreeMap::new()) };
     }
     if DUE_MS.with_borrow_mut(|due_ms| handlers::is_due(due_ms.entry(limit).or_default(), monotonic_ms())) {
-        tracing::warn!(id, limit, "a coordinator has reached a limit");
+        logging::warn!(id, limit, "a coordinator has reached a limit");
     }
 }
 

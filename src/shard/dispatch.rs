@@ -20,6 +20,7 @@ use super::timing::Traced;
 use super::{Shard, fetch, produce, quotas};
 use crate::api::context::RequestContext;
 use crate::api::table::ApiId;
+use crate::logging;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task;
 use crate::security::admission::Problem;
@@ -264,7 +265,7 @@ fn start_handler(
 /// Closes a connection that sent invalid bytes, and logs the client and the cause.
 pub(super) fn malformed(shard: &Shard, conn: &Conn, cause: &dyn Display) {
     shard.counters().malformed_frames.increment();
-    tracing::warn!(client = %conn.peer, reason = cause.to_string(), "closing client connection");
+    logging::warn!(client = %conn.peer, reason = cause.to_string(), "closing client connection");
     conn.close(CloseReason::Malformed);
 }
 

@@ -7,6 +7,7 @@ use super::{
     Commit, Shard, archive, cleaner, controller, decompress, groups, outbox, peers, produce, share,
     storage_io, transactions, watch,
 };
+use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
 use ringlog_machine::io::{Class, Debt};
@@ -168,16 +169,16 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         }
         Effect::Reschedule => shard.timers.note_activity(),
         Effect::Log(LogEvent::Retention { topic, partition, log_start_offset }) => {
-            tracing::info!(%topic, partition, log_start_offset, "retention advanced the log start offset");
+            logging::info!(%topic, partition, log_start_offset, "retention advanced the log start offset");
         }
         Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
             cleaner::log(&topic, partition, event)
         }
         Effect::Log(LogEvent::Archive { topic, partition, message }) => {
-            tracing::warn!(%topic, partition, reason = message, "tiered storage has a problem");
+            logging::warn!(%topic, partition, reason = message, "tiered storage has a problem");
         }
         Effect::Log(LogEvent::Move(entry)) => log_move(*entry),
-        Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => tracing::error!(
+        Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => logging::error!(
             %topic,
             partition,
             offset,
@@ -196,16 +197,16 @@ async fn resume_imports(shard: Rc<Shard>) {
 fn log_move(MoveLog { topic, partition, source, target, event }: MoveLog) {
     match event {
         MoveEvent::Started { bytes } => {
-            tracing::info!(%topic, partition, %source, %target, bytes, "moving the replica to another directory");
+            logging::info!(%topic, partition, %source, %target, bytes, "moving the replica to another directory");
         }
         MoveEvent::Finished { bytes, duration_ms, paused_ms } => {
-            tracing::info!(%topic, partition, %source, %target, bytes, duration_ms, paused_ms, "moved the replica");
+            logging::info!(%topic, partition, %source, %target, bytes, duration_ms, paused_ms, "moved the replica");
         }
         MoveEvent::Cancelled => {
-            tracing::info!(%topic, partition, %source, %target, "cancelled the replica's move")
+            logging::info!(%topic, partition, %source, %target, "cancelled the replica's move")
         }
         MoveEvent::Failed(error) => {
-            tracing::warn!(%topic, partition, %source, %target, %error, "cannot move the replica");
+            logging::warn!(%topic, partition, %source, %target, %error, "cannot move the replica");
         }
     }
 }

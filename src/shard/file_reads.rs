@@ -4,6 +4,7 @@ use super::Shard;
 use super::archive::UploadLoad;
 use super::storage_io::blocking_on;
 use crate::device::with_class;
+use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::semaphore::{Permit, Semaphore};
@@ -261,7 +262,7 @@ pub(super) async fn report_error(
     if code == Some(ErrorCode::KAFKA_STORAGE_ERROR) {
         let image = shard.image();
         let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
-        tracing::error!(topic, partition = key.partition, offset, %error, "cannot read partition");
+        logging::error!(topic, partition = key.partition, offset, %error, "cannot read partition");
     }
     code
 }
@@ -284,7 +285,7 @@ async fn report_aborted_error(
         if owner.input().replicas.on_aborted_file_error(&key, offset, file, is_damage(&error)) {
             let image = owner.image();
             let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
-            tracing::error!(topic, partition = key.partition, file, %error, "cannot read aborted transactions");
+            logging::error!(topic, partition = key.partition, file, %error, "cannot read aborted transactions");
         }
         Some(ErrorCode::KAFKA_STORAGE_ERROR)
     };

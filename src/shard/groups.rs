@@ -2,6 +2,7 @@
 
 use super::host::RequestToken;
 use super::{Shard, coordinators, queries};
+use crate::logging;
 use crate::runtime::task::begin_later;
 use ringlog_machine::coordinator::CoordinatorEffect;
 use ringlog_machine::error::ErrorCode;
@@ -66,11 +67,11 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToke
         CoordinatorEffect::Job(job) => begin_later(coordinators::run_job(Rc::clone(shard), job)),
         CoordinatorEffect::Loaded { duration_us } => shard.counters().group_load_seconds.record(duration_us),
         CoordinatorEffect::LoadFailed { partition, error } => {
-            tracing::error!(topic = %OFFSETS_TOPIC, partition, %error, "cannot load consumer groups");
+            logging::error!(topic = %OFFSETS_TOPIC, partition, %error, "cannot load consumer groups");
         }
         CoordinatorEffect::LimitReached { limit, id } => coordinators::log_limit(limit, &id),
         CoordinatorEffect::InvalidRecord { partition, error } => {
-            tracing::warn!(topic = %OFFSETS_TOPIC, partition, %error, "skipping invalid group record");
+            logging::warn!(topic = %OFFSETS_TOPIC, partition, %error, "skipping invalid group record");
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::storage_io::thread_set;
 use super::{Shard, search};
 use crate::device::with_class;
+use crate::logging;
 use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::task;
 use ringlog_machine::io::Class;
@@ -29,13 +30,13 @@ pub(super) fn end(shard: &Shard, session: Session) {
     for event in events {
         match event {
             IndexEvent::Damaged(file, error) => {
-                tracing::warn!(%directory, file, %error, "dropped a damaged key index file and scanned its range");
+                logging::warn!(%directory, file, %error, "dropped a damaged key index file and scanned its range");
             }
             IndexEvent::Unwritten(file, error) => {
-                tracing::warn!(%directory, file, %error, "cannot write a key index file");
+                logging::warn!(%directory, file, %error, "cannot write a key index file");
             }
             IndexEvent::Full(limit) => {
-                tracing::warn!(
+                logging::warn!(
                     limit,
                     "reached the limit of key index files per shard; new records are scanned"
                 );
@@ -121,7 +122,7 @@ async fn maintain(shard: Rc<Shard>) {
         if let Err(error) = blocking_in_set(thread_set(&shard, volume), Lane::Read, remove).await
             && error.kind() != ErrorKind::NotFound
         {
-            tracing::warn!(file = file.path(&key), %error, "cannot delete a key index file");
+            logging::warn!(file = file.path(&key), %error, "cannot delete a key index file");
         }
     }
 }

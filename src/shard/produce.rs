@@ -11,6 +11,7 @@ use super::{Shard, quotas, transactions};
 use crate::api::context::RequestContext;
 use crate::api::leaders::Leaders;
 use crate::api::transactions::{check_level, mark_abortable};
+use crate::logging;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task::begin_later;
 use bytes::{Bytes, BytesMut};
@@ -408,7 +409,7 @@ impl Produce {
             Some(_) if conn.is_closed() => {}
             Some(error) => {
                 let reason = "produce request with acks=0 failed";
-                tracing::info!(client = %conn.peer, reason, %error, "closing client connection");
+                logging::info!(client = %conn.peer, reason, %error, "closing client connection");
                 conn.close(CloseReason::SilentRequestFailed);
             }
         }

@@ -8,6 +8,7 @@ use crate::api::describe_log_dirs::OnDisk;
 use crate::api::list_offsets::Found;
 use crate::api::partitions::About;
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::join::all;
 use crate::runtime::task;
 use ringlog_machine::error::ErrorCode;
@@ -174,7 +175,7 @@ async fn search(
                 }
             }
             Err(SearchError { error, read: None }) => {
-                tracing::error!(%topic, partition = key.partition, %error, "offset lookup failed");
+                logging::error!(%topic, partition = key.partition, %error, "offset lookup failed");
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
         }
@@ -204,7 +205,7 @@ async fn search_archive(
             SearchStep::Block(block) => {
                 let _permit = shard.file_reads.search_permit().await;
                 let found = decompress::search_block(shard, &block).await.map_err(|error| {
-                    tracing::error!(topic_id = %key.topic, partition = key.partition, %error, "offset lookup failed");
+                    logging::error!(topic_id = %key.topic, partition = key.partition, %error, "offset lookup failed");
                     ErrorCode::KAFKA_STORAGE_ERROR
                 })?;
                 search.on_block(block, found);

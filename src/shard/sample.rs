@@ -2,6 +2,7 @@
 //! error counts. It is taken only when a scrape requests it.
 
 use crate::clock::wall_ms;
+use crate::logging;
 use crate::runtime::task::{self, begin_later};
 use crate::shard::handlers::archive::summarize;
 use crate::shard::peers::offsets;
@@ -160,7 +161,7 @@ pub(crate) fn request_ranges(node: &NodeState, leader: i32, keys: Vec<PartitionK
         begin_later(async move {
             match offsets::query(&shard, leader, &keys).await {
                 Ok(ranges) => drop(reply.send(ranges)),
-                Err(reason) => tracing::debug!(leader, reason, "cannot fetch offsets for consumer lag"),
+                Err(reason) => logging::debug!(leader, reason, "cannot fetch offsets for consumer lag"),
             }
         });
     })));

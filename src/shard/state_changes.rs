@@ -1,6 +1,7 @@
 //! The state-change log: leader and ISR changes of a shard's replicated partitions. A metadata update logs one message per
 //! kind of change, whether it affects one partition or thousands.
 
+use crate::logging;
 use crate::shard::Shard;
 use ringlog_machine::metadata::{Delta, Image, Partition as PartitionRecord, PartitionDelta, TopicDelta};
 use ringlog_storage::PartitionKey;
@@ -40,7 +41,7 @@ impl Changes {
 macro_rules! log_changes {
     ($changes:expr, $($fields_and_message:tt)+) => {
         if $changes.count > 0 {
-            tracing::info!(
+            logging::info!(
                 topic = $changes.single().map(|(topic, _, _)| field::display(topic)),
                 partition = $changes.single().map(|(_, index, _)| *index),
                 partitions = ($changes.count > 1).then_some($changes.count),

@@ -11,6 +11,7 @@ use super::Shard;
 use super::timing::{self, Doing};
 use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::device::with_class;
+use crate::logging;
 use crate::node::DataDir;
 use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::file::{DirectFile, DmaBuffer, FileError, allocate_dma_buffer, is_cancelled};
@@ -211,7 +212,7 @@ async fn close_wal_file(shard: &Shard, volume: VolumeIx, file: u32) {
 
 async fn close(file: u32, handle: DirectFile) {
     if let Err(error) = handle.close().await {
-        tracing::warn!(file, %error, "cannot close WAL file");
+        logging::warn!(file, %error, "cannot close WAL file");
     }
 }
 
@@ -260,8 +261,8 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     };
     halt_if_failed(dir).await;
     match &output {
-        Output::Damaged(error) => tracing::error!(job = name, %error, "corrupt or unreadable log data"),
-        Output::Uncut(error) => tracing::warn!(job = name, %error, "cannot truncate log"),
+        Output::Damaged(error) => logging::error!(job = name, %error, "corrupt or unreadable log data"),
+        Output::Uncut(error) => logging::warn!(job = name, %error, "cannot truncate log"),
         _ => {}
     }
     shard.pulse().beat();

@@ -5,6 +5,7 @@ use super::host::RequestToken;
 use super::produce::forward::Item;
 use super::{Shard, coordinators, handlers, outbox, peers};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::task::begin_later;
 use ringlog_machine::coordinator::CoordinatorEffect;
 use ringlog_machine::error::ErrorCode;
@@ -92,11 +93,11 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToke
         // The loaded transactions have timeouts.
         CoordinatorEffect::Loaded { .. } => shard.timers.note_activity(),
         CoordinatorEffect::LoadFailed { partition, error } => {
-            tracing::error!(topic = %TRANSACTION_TOPIC, partition, %error, "cannot load transactions");
+            logging::error!(topic = %TRANSACTION_TOPIC, partition, %error, "cannot load transactions");
         }
         CoordinatorEffect::LimitReached { limit, id } => coordinators::log_limit(limit, &id),
         CoordinatorEffect::InvalidRecord { partition, error } => {
-            tracing::warn!(topic = %TRANSACTION_TOPIC, partition, %error, "skipping invalid transaction record");
+            logging::warn!(topic = %TRANSACTION_TOPIC, partition, %error, "skipping invalid transaction record");
         }
     }
 }
@@ -124,6 +125,6 @@ pub(super) fn receive_call(shard: &Shard, call: Call) {
 pub(super) fn log_limit(transactional_id: &str, reason: &str) {
     static DUE_MS: AtomicU64 = AtomicU64::new(0);
     if handlers::is_due(&DUE_MS, monotonic_ms()) {
-        tracing::warn!(transactional_id, reason, "rejecting transaction: a limit is reached");
+        logging::warn!(transactional_id, reason, "rejecting transaction: a limit is reached");
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! Admin clients see each target as a logger with dots in its name (`ringlog.control`): Kafka's tools take no colons.
 
+use crate::logging;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{AlterOp, ApiError, SettingChange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +192,7 @@ pub fn alter(changes: &[SettingChange], validate_only: bool) -> Result<(), ApiEr
     (log.apply)(&after.directives()).map_err(failed)?;
     for SettingChange { name, .. } in changes {
         let target = target_of(name);
-        tracing::info!("the log level of {target} is {} now", after.level_of(&target));
+        logging::info!("the log level of {target} is {} now", after.level_of(&target));
     }
     *levels = after;
     Ok(())

@@ -30,6 +30,7 @@ pub mod requests;
 pub(crate) mod sample;
 pub(crate) mod security;
 pub mod stderr;
+pub(crate) mod subscriber;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 

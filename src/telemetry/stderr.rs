@@ -4,6 +4,7 @@
 //! or a disk that is full must not stop the shard that has something to say: lines that find no room are left out and
 //! counted. Commands without a log write their lines at once.
 
+use crate::logging;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -98,7 +99,7 @@ impl Queue {
 /// There can be no more threads.
 pub fn begin() -> io::Result<()> {
     let left_out = |count| {
-        tracing::warn!(count, "log messages dropped: standard error was blocked");
+        logging::warn!(count, "log messages dropped: standard error was blocked");
     };
     let write = move || QUEUE.get_or_init(Queue::default).write_to(io::stderr(), left_out);
     thread::Builder::new().name("log".into()).spawn(write)?;

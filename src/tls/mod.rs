@@ -37,6 +37,7 @@ pub(crate) use stream::Stream;
 pub(crate) use trust::{explain, explain_io};
 
 use crate::clock::monotonic_ms;
+use crate::logging;
 use rustls::CipherSuite;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use std::fmt;
@@ -109,9 +110,9 @@ impl FailureLog {
         if !error.is_closed()
             && self.quiet_until_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, renew).is_ok()
         {
-            tracing::warn!(port, %address, reason = error.to_string(), "TLS handshake failed");
+            logging::warn!(port, %address, reason = error.to_string(), "TLS handshake failed");
         } else {
-            tracing::debug!(port, %address, reason = error.to_string(), "TLS handshake failed");
+            logging::debug!(port, %address, reason = error.to_string(), "TLS handshake failed");
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::identity::Identity;
 use super::store::read_trusted;
 use super::trust::Trust;
+use crate::logging;
 use ringlog_machine::config::security::PemSource;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
@@ -159,11 +160,11 @@ fn reload(
     match &result {
         Ok(true) => {
             report(ReloadEvent::Loaded { port: name, expiry_s: certificates.expiry_s() });
-            tracing::info!(certificate = name, "reloaded TLS certificates");
+            logging::info!(certificate = name, "reloaded TLS certificates");
         }
         Err(error) if last_error != Some(error) => {
             report(ReloadEvent::Failed);
-            tracing::warn!(certificate = name, error, "cannot reload TLS certificates; keeping the old ones");
+            logging::warn!(certificate = name, error, "cannot reload TLS certificates; keeping the old ones");
         }
         Ok(false) | Err(_) => {}
     }

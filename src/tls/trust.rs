@@ -5,6 +5,7 @@
 
 use super::certificate::{self, REISSUE, is_ca, is_issuer};
 use super::store::{problem, read_trusted};
+use crate::logging;
 use ringlog_machine::config::security::PemSource;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -91,7 +92,7 @@ impl Trust {
             let added = certificate::parse(der).and_then(|parsed| {
                 if is_ca(&parsed) {
                     if let Some(source) = source.filter(|_| parsed.version() == X509Version::V1) {
-                        tracing::warn!(
+                        logging::warn!(
                             certificate = problem(source, parsed.subject()),
                             fix = "unless it is a CA, replace it with a certificate that has CA:FALSE",
                             "a self-signed X.509 version 1 certificate can sign certificates for any name"

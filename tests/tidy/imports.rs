@@ -81,6 +81,19 @@ const RULES: &[Rule] = &[
         why: "the runtime wraps glommio, so that a busy shard notices every wake-up",
     },
     Rule {
+        folders: &["src"],
+        but_not: &["src/logging.rs", "src/control/start.rs"],
+        forbidden: &[
+            "tracing::debug",
+            "tracing::error",
+            "tracing::event",
+            "tracing::info",
+            "tracing::trace",
+            "tracing::warn",
+        ],
+        why: "logger names are released: use the macros of src/logging.rs",
+    },
+    Rule {
         folders: &["src/shard", "src/api"],
         but_not: &[],
         forbidden: &["std::sync::Mutex", "std::sync::MutexGuard", "std::sync::RwLock", "std::sync::Condvar"],

@@ -20,9 +20,9 @@ use clap::Args;
 use ringlog_storage::disk::RealDisk;
 use serde_json::{Value, json};
 
-use super::escape;
 use super::failure::Failure;
 use super::output;
+use crate::escape;
 use crate::host;
 use crate::version_file;
 use report::{Finding, Report};

@@ -3,7 +3,7 @@
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
-use crate::cli::escape;
+use crate::escape;
 use ringlog_machine::metadata::Image;
 
 /// Offsets of a partition.

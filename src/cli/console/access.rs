@@ -18,6 +18,7 @@ use crate::cli::failure::Failure;
 use crate::cli::schema::Decoder;
 use crate::cli::{ConnectArgs, secret};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
@@ -129,17 +130,17 @@ impl Access {
         let entry = Entry { session, user: user.clone(), used_ms: now_ms, ends_ms: now_ms + SESSION_MS_MAX };
         let replaced = lock(&self.tokens).insert(&token, entry);
         if replaced.is_err() {
-            tracing::warn!(user, %address, limit = SESSIONS_MAX, "login refused: too many sessions");
+            logging::warn!(user, %address, limit = SESSIONS_MAX, "login refused: too many sessions");
             return Err(ApiError::busy(format!("the console is at its limit of {SESSIONS_MAX} sessions")));
         }
-        tracing::info!(user, %address, "logged in");
+        logging::info!(user, %address, "logged in");
         Ok(token)
     }
 
     pub fn log_out(&self, session: &Arc<Session>, address: IpAddr) {
         if self.has_logins() {
             let _ended = lock(&self.tokens).remove_ended(monotonic_ms(), |other| Arc::ptr_eq(other, session));
-            tracing::info!(user = session.user, %address, "logged out");
+            logging::info!(user = session.user, %address, "logged out");
         }
     }
 
@@ -163,7 +164,7 @@ impl Logins {
         let peers = [self.bootstrap.clone(), lock(&self.brokers).clone()].concat();
         let client =
             Client::connect_with(&peers, self.timeout_ms, Arc::clone(&profile)).map_err(|error| {
-                tracing::warn!(user, %address, reason = error.problem(), "login failed");
+                logging::warn!(user, %address, reason = error.problem(), "login failed");
                 // The reason names brokers, which an anonymous visitor must not learn.
                 match profile.is_login_refused() {
                     true => ApiError::new(StatusCode::UNAUTHORIZED, refusal),

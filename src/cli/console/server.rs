@@ -21,6 +21,7 @@ use super::error::{ApiError, Result};
 use super::params::{Params, quote_large_integers};
 use super::session::Session;
 use crate::http::{Config, Context, Server, acquire};
+use crate::logging;
 use crate::tls::ServerTls;
 use ringlog_machine::config::security::is_sensitive;
 
@@ -110,10 +111,10 @@ impl Console {
         let parameters = loggable(params, logged);
         let (user, change, parameters) = (session.user.as_deref(), route.name, truncated(&parameters));
         match &result {
-            Ok(_) => tracing::info!(user, %address, change, %parameters, "change applied"),
+            Ok(_) => logging::info!(user, %address, change, %parameters, "change applied"),
             Err(error) => {
                 let reason = truncated(&error.message);
-                tracing::warn!(user, %address, change, %parameters, reason, "change failed");
+                logging::warn!(user, %address, change, %parameters, reason, "change failed");
             }
         }
         result

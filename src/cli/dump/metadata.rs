@@ -5,10 +5,10 @@ use serde_json::{Map, Value, json};
 
 use super::wal::{GapKind, Part, parts, print_head};
 use super::{Lines, Source};
-use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use crate::control::raft_log;
+use crate::escape;
 use ringlog_machine::consensus::log::{HardState, LogRecord, Snapshot};
 use ringlog_machine::metadata::{Batch, DecodeError, Record};
 

@@ -7,8 +7,8 @@ use ringlog_storage::compression::DecodeLimits;
 use serde_json::{Map, Value, json};
 
 use super::{Lines, groups};
-use crate::cli::escape;
 use crate::cli::failure::Failure;
+use crate::escape;
 
 /// Bytes of a key or value shown to people; `--json` shows all.
 const SHOWN_BYTES: usize = 200;

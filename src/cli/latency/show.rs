@@ -4,9 +4,9 @@ use std::io::IsTerminal;
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_escaped, print_json, print_line};
+use crate::escape;
 use crate::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
 use crate::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
 use ringlog_machine::latency::Stage;

@@ -8,6 +8,7 @@ use crate::broker::Broker;
 use crate::cli::client::bracketed;
 use crate::cli::console::{DEFAULT_ADDRESS, listen_address};
 use crate::cli::start_args::LogFormat;
+use crate::logging;
 
 /// The value of `--console`: a loopback address, `on` or `off`.
 pub(super) fn address(text: &str) -> Result<Option<SocketAddr>, String> {
@@ -27,7 +28,7 @@ pub(super) fn address(text: &str) -> Result<Option<SocketAddr>, String> {
 /// Starts the console. It stops when the returned pipe closes, which also happens if the broker is killed.
 pub(super) fn start(broker: &Broker, address: SocketAddr, log_format: LogFormat) -> Option<ChildStdin> {
     spawn(broker, address, log_format).unwrap_or_else(|error| {
-        tracing::error!(%error, "cannot start the console; the broker keeps running");
+        logging::error!(%error, "cannot start the console; the broker keeps running");
         None
     })
 }
@@ -47,7 +48,7 @@ fn spawn(broker: &Broker, address: SocketAddr, log_format: LogFormat) -> io::Res
     let pipe = child.stdin.take();
     std::thread::Builder::new().name("console".into()).spawn(move || {
         if let Some(status) = child.wait().ok().filter(|status| !status.success()) {
-            tracing::error!(%status, "the console has failed; the broker keeps running");
+            logging::error!(%status, "the console has failed; the broker keeps running");
         }
     })?;
     Ok(pipe)

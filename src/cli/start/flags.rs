@@ -1,7 +1,7 @@
 //! Fills in the flags that are not on the command line from the keys that stand for them.
 
 use super::command::StartCommand;
-use super::filter_of;
+use crate::telemetry::subscriber::filter_of;
 use super::listeners::has_unnamed;
 use crate::cli::start_args::{self, LogFormat, listen_address};
 use crate::cli::units;

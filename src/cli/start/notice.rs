@@ -1,6 +1,7 @@
 //! What the broker logs about a valid configuration. The log starts only once the configuration is known.
 
 use crate::config::environment::Unread;
+use crate::logging;
 
 /// One log message.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,51 +42,51 @@ impl Notice {
     pub(super) fn log(&self) {
         match self {
             Notice::Environment(variables) => {
-                tracing::info!(variables = %variables.join(","), "read configuration from the environment");
+                logging::info!(variables = %variables.join(","), "read configuration from the environment");
             }
             Notice::Ignored(settings) => {
-                tracing::info!(settings = %settings.join(","), "ignoring Kafka settings that Ringlog does not need");
+                logging::info!(settings = %settings.join(","), "ignoring Kafka settings that Ringlog does not need");
             }
-            Notice::Stray(reason) => tracing::warn!(reason, "ignoring unknown configuration key"),
-            Notice::Defaulted(reason) => tracing::warn!(reason, "using the default for an invalid setting"),
-            Notice::LiteralPassword(reason) => tracing::warn!(reason, "using a password as it is written"),
+            Notice::Stray(reason) => logging::warn!(reason, "ignoring unknown configuration key"),
+            Notice::Defaulted(reason) => logging::warn!(reason, "using the default for an invalid setting"),
+            Notice::LiteralPassword(reason) => logging::warn!(reason, "using a password as it is written"),
             Notice::Misspelled { variable, nearest } => {
-                tracing::warn!(%variable, %nearest, "ignoring unknown environment variable");
+                logging::warn!(%variable, %nearest, "ignoring unknown environment variable");
             }
             Notice::Unread(Unread { variable, is_security: true, fix }) => {
-                tracing::warn!(%variable, fix, "a security setting has no effect");
+                logging::warn!(%variable, fix, "a security setting has no effect");
             }
             Notice::Unread(Unread { variable, fix, .. }) => {
-                tracing::warn!(%variable, fix, "ignoring Kafka's environment variable");
+                logging::warn!(%variable, fix, "ignoring Kafka's environment variable");
             }
             Notice::Adjusted { setting, given, used } => {
-                tracing::warn!(%setting, %given, used, "using the nearest safe value of a setting");
+                logging::warn!(%setting, %given, used, "using the nearest safe value of a setting");
             }
             Notice::CustomAssignor { setting, class } => {
-                tracing::warn!(%setting, %class, "ignoring custom assignor: Ringlog loads no Java classes");
+                logging::warn!(%setting, %class, "ignoring custom assignor: Ringlog loads no Java classes");
             }
-            Notice::LongerSession(session_ms) => tracing::warn!(
+            Notice::LongerSession(session_ms) => logging::warn!(
                 session_ms,
                 fix = "set broker.session.timeout.ms on all voters: one with a shorter session fences this broker",
                 "broker.heartbeat.interval.ms lengthens the session timeout"
             ),
-            Notice::NoZooKeeper => tracing::warn!(
+            Notice::NoZooKeeper => logging::warn!(
                 fix = "for a cluster, set controller.quorum.voters",
                 "Ringlog does not use ZooKeeper; this broker is a cluster of its own"
             ),
-            Notice::NoQuorum => tracing::warn!(
+            Notice::NoQuorum => logging::warn!(
                 fix = "for a cluster, set controller.quorum.voters before the first start",
                 "no quorum is configured; this broker is a cluster of its own"
             ),
-            Notice::LoopbackOnly { advertised } => tracing::warn!(
+            Notice::LoopbackOnly { advertised } => logging::warn!(
                 %advertised,
                 fix = "set listeners=PLAINTEXT://:9092",
                 "listeners is not set, so only clients on this host can connect"
             ),
             Notice::HostName { flag, host } => {
-                tracing::info!(%host, override_with = %flag, "advertising the host name");
+                logging::info!(%host, override_with = %flag, "advertising the host name");
             }
-            Notice::NoHostName { flag } => tracing::warn!(
+            Notice::NoHostName { flag } => logging::warn!(
                 override_with = %flag,
                 "the host name does not resolve; advertising localhost, which other hosts cannot use"
             ),

@@ -8,6 +8,7 @@ use super::inbox::{Account, Event, UNREAD_BYTES_MAX};
 use super::shell::Shell;
 use super::socket;
 use super::wire::{End, Reader, Wire};
+use crate::logging;
 use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::task;
 use crate::runtime::timer::sleep;
@@ -90,8 +91,8 @@ impl Accepted {
 pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
     let listener = match listener.set_nonblocking(true).map(|()| PollableFd::new(listener)) {
         Ok(Ok(listener)) => listener,
-        Ok(Err(error)) => return tracing::error!(%error, "cannot listen for peer connections"),
-        Err(error) => return tracing::error!(%error, "cannot listen for peer connections"),
+        Ok(Err(error)) => return logging::error!(%error, "cannot listen for peer connections"),
+        Err(error) => return logging::error!(%error, "cannot listen for peer connections"),
     };
     let mut is_failing = false;
     loop {
@@ -117,7 +118,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
                 Err(error) => {
                     // Out of descriptors, or the peer went away again.
                     if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!(%error, "cannot accept peer connection");
+                        logging::warn!(%error, "cannot accept peer connection");
                     }
                     sleep(ACCEPT_AGAIN).await;
                     break;
@@ -131,7 +132,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
 async fn serve(shell: Rc<Shell>, stream: TcpStream, address: SocketAddr) {
     let polled = socket::set_up(&stream, false).map(|()| PollableFd::new(stream));
     let Ok(Ok(stream)) = polled else {
-        return tracing::debug!(%address, "cannot set up accepted peer connection");
+        return logging::debug!(%address, "cannot set up accepted peer connection");
     };
     let wire = Wire::open(stream, address, Rc::new(Book::default()), shell.pulse.clone());
     let accepted = Rc::new(Accepted {
@@ -148,9 +149,9 @@ async fn serve(shell: Rc<Shell>, stream: TcpStream, address: SocketAddr) {
     match (end, accepted.identity()) {
         (End::Malformed(error), identity) => {
             let peer = identity.map(|identity| identity.node_id);
-            tracing::warn!(peer, %address, reason = error.to_string(), "closing peer connection");
+            logging::warn!(peer, %address, reason = error.to_string(), "closing peer connection");
         }
-        (end, _) => tracing::debug!(%address, reason = ?end, "inbound peer connection ended"),
+        (end, _) => logging::debug!(%address, reason = ?end, "inbound peer connection ended"),
     }
     accepted.wire.close();
     shell.leave(&accepted);
@@ -175,7 +176,7 @@ async fn talk(shell: &Rc<Shell>, accepted: &Rc<Accepted>) -> End {
     let asked = hello_of_wire(&hello);
     let verdict = judge(shell, &asked, shell.alive(&asked.identity).as_ref());
     let id = asked.identity.node_id;
-    tracing::debug!(peer = id, address = %wire.address, stream = ?asked.stream, case = verdict.label, "received peer handshake");
+    logging::debug!(peer = id, address = %wire.address, stream = ?asked.stream, case = verdict.label, "received peer handshake");
     let has_room = !shell.is_full() && (asked.stream != Stream::Data || hello.shard < shell.shards);
     let answer = verdict.answer.and_then(|at| if has_room { Ok(at) } else { Err(Refusal::NotReady) });
     let version = match answer {

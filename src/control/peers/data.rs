@@ -5,6 +5,7 @@ use super::dial::is_spoken;
 use super::shell::Shell;
 use super::socket;
 use super::wire::{Reader, Wire};
+use crate::logging;
 use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::timer::sleep;
 use futures_lite::FutureExt;
@@ -45,7 +46,7 @@ pub(super) async fn dial(
             shell.tls.hand_over(&attempt.0).ok()
         }
         (_, Message::Refusal(refusal)) => {
-            tracing::debug!(
+            logging::debug!(
                 peer = node,
                 reason = refusal.reason.to_string(),
                 "leader rejected the replication connection"

@@ -6,6 +6,7 @@ use super::exchange::Calls;
 use super::shell::Shell;
 use super::socket;
 use super::wire::{End, Reader, Wire};
+use crate::logging;
 use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::signal::Signal;
 use futures_lite::FutureExt;
@@ -192,7 +193,7 @@ pub(super) fn not_expected(kind: Kind) -> End {
 fn over(dialled: &Dialled, end: End) -> Over {
     if let End::Malformed(error) = end {
         let peer = dialled.route.peer.expected();
-        tracing::debug!(peer, address = %dialled.address, %error, "invalid frame from peer");
+        logging::debug!(peer, address = %dialled.address, %error, "invalid frame from peer");
     }
     end.into()
 }

@@ -13,6 +13,7 @@ use super::tls::Tls;
 use super::wire::{SCRATCH_BYTES, Scratch};
 use super::{Setup, Situation, bulk, status};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use crate::runtime::timer;
@@ -229,9 +230,9 @@ impl Shell {
         };
         // Lost connections are expected during a shutdown.
         match if self.stopping.get() { Level::Debug } else { line.level() } {
-            Level::Warn => tracing::warn!(peer, address, reason, down_ms, attempts, "{line}"),
-            Level::Info => tracing::info!(peer, address, reason, down_ms, attempts, "{line}"),
-            Level::Debug => tracing::debug!(peer, address, reason, down_ms, attempts, "{line}"),
+            Level::Warn => logging::warn!(peer, address, reason, down_ms, attempts, "{line}"),
+            Level::Info => logging::info!(peer, address, reason, down_ms, attempts, "{line}"),
+            Level::Debug => logging::debug!(peer, address, reason, down_ms, attempts, "{line}"),
         }
     }
 

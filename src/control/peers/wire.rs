@@ -5,6 +5,7 @@
 
 use super::book::{Book, Pings};
 use super::socket::{failure_of_connection, set_up};
+use crate::logging;
 use crate::runtime::fd::PollableFd;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
@@ -77,7 +78,7 @@ impl Wire {
     /// Sets the socket options of a connection between two voters.
     pub(super) fn is_between_voters(&self) {
         if let Err(error) = set_up(self.link.transport().socket(), true) {
-            tracing::debug!(address = %self.address, %error, "cannot set peer socket options");
+            logging::debug!(address = %self.address, %error, "cannot set peer socket options");
         }
     }
 

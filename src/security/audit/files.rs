@@ -3,6 +3,7 @@
 //! A file is preallocated without changing its size, so it holds only lines and can still grow on a full disk.
 
 use super::DIRECTORY;
+use crate::logging;
 use ringlog_machine::config::security::AuditConfig;
 use ringlog_storage::disk::{Disk, Open, RealDisk};
 use std::fs::{DirBuilder, File};
@@ -131,13 +132,13 @@ impl Series {
     fn report(&mut self, result: io::Result<()>) -> bool {
         let (directory, series) = (self.data_dir.join(DIRECTORY), self.name);
         match (&result, std::mem::replace(&mut self.is_failing, result.is_err())) {
-            (Err(error), false) => tracing::error!(
+            (Err(error), false) => logging::error!(
                 directory = %directory.display(),
                 series,
                 %error,
                 "cannot write the audit log; lines are dropped until the directory is writable and has room"
             ),
-            (Ok(()), true) => tracing::info!(series, "writing the audit log again"),
+            (Ok(()), true) => logging::info!(series, "writing the audit log again"),
             _ => {}
         }
         result.is_ok()

@@ -8,6 +8,7 @@ use super::{Conn, sasl};
 use crate::api::api_versions;
 use crate::api::sasl::{self as api, LoginRequest};
 use crate::clock::{monotonic_ms, monotonic_ns};
+use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::security::Listener;
 use crate::security::admission::Problem;
@@ -78,7 +79,7 @@ pub(in crate::shard) fn report(shard: &Shard, conn: &Conn, problem: Problem, rea
         Problem::Credentials => "authentication failed",
         Problem::Timeout | Problem::Evicted | Problem::SessionEnded => "closing client connection",
     };
-    tracing::warn!(client = %conn.peer, listener = &*conn.session.listener, reason, suppressed, "{message}");
+    logging::warn!(client = %conn.peer, listener = &*conn.session.listener, reason, suppressed, "{message}");
 }
 
 /// Authenticates a new connection and releases its ticket. Returns false if the connection is closed instead.

@@ -5,6 +5,7 @@ use super::Conn;
 use super::login::report;
 use crate::api::sasl::{self as api, Reply};
 use crate::clock::{monotonic_ms, wall_ms};
+use crate::logging;
 use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::shard::{Shard, audit};
@@ -112,7 +113,7 @@ async fn fail(shard: &Shard, conn: &Conn, state: &SaslState, failure: &Failure, 
     audit::login(shard, conn.peer, &conn.session, mechanism, user, Err(reason));
     if let Some(suppressed) = shard.security().admission.may_log(began_ms, Problem::Credentials) {
         let (client, listener) = (conn.peer, &*conn.session.listener);
-        tracing::warn!(%client, listener, mechanism, user, reason, suppressed, "authentication failed");
+        logging::warn!(%client, listener, mechanism, user, reason, suppressed, "authentication failed");
     }
     if conn.session.is_authenticated() {
         conn.session_ends_ms.set(0);

@@ -7,6 +7,7 @@ use crate::api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,
 };
+use crate::logging;
 use crate::runtime::task;
 use crate::shard::memory::Held;
 use crate::shard::{PROPOSAL_MS, access, controller, quotas};
@@ -192,7 +193,7 @@ async fn alter_groups<C>(call: &Call, command: Option<Command>, changes: &mut Ch
         Ok(Reply::GroupsAltered(results)) => {
             let mut errors = results.iter().filter_map(|result| result.as_ref().err());
             if let Some(error) = errors.find(|error| error.code == ErrorCode::POLICY_VIOLATION) {
-                tracing::warn!(limit = error.message, "rejecting group settings");
+                logging::warn!(limit = error.message, "rejecting group settings");
             }
             changes.set_group_results(results);
         }

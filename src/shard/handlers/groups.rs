@@ -12,6 +12,7 @@ use crate::api::{
     Client, delete_groups, describe_groups, find_coordinator, heartbeat, join_group, leave_group,
     list_groups, sync_group,
 };
+use crate::logging;
 use crate::runtime::join::all;
 use crate::shard::access;
 use kafka_protocol::messages::*;
@@ -48,7 +49,7 @@ pub(super) async fn call_group(call: &Call, group: &str, request: impl Into<Grou
 fn log_if_full(call: &Call, group: &str, error: ErrorCode) {
     if error == ErrorCode::GROUP_MAX_SIZE_REACHED {
         // The client chooses `group`. A string field is escaped; a `%` field or the message is not.
-        tracing::warn!(
+        logging::warn!(
             group,
             client = %call.client_address,
             "rejecting group member: the group has reached group.max.size, or the memory for group members is full"
@@ -82,7 +83,7 @@ pub(super) async fn create_internal(call: &Call, topic: Option<NewTopic>) {
     log_not_created(&created);
     if let Err(error) = created {
         // Every client retries, and the controller's problem is logged elsewhere.
-        tracing::debug!(topic = topic.name, %error, "cannot create internal topic");
+        logging::debug!(topic = topic.name, %error, "cannot create internal topic");
     }
 }
 

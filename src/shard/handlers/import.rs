@@ -6,6 +6,7 @@ use crate::api::import::{
     AlterImportsRequest, AlterImportsResponse, DescribeImportsRequest, DescribeImportsResponse,
     ImportMessage, ImportReply,
 };
+use crate::logging;
 use crate::runtime::oneshot;
 use crate::shard::host::WaitToken;
 use crate::shard::{PROPOSAL_MS, Shard, controller, queries};
@@ -63,6 +64,6 @@ fn log_limit<'a>(mut errors: impl Iterator<Item = &'a ApiError>) {
         matches!(code, ErrorCode::POLICY_VIOLATION | ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::INVALID_RECORD)
     };
     if let Some(error) = errors.find(|error| is_limit(error.code)) {
-        tracing::warn!(limit = error.message, "rejecting an import");
+        logging::warn!(limit = error.message, "rejecting an import");
     }
 }

@@ -5,6 +5,7 @@ use super::admin::auto_create;
 use crate::api::access::Authorized;
 use crate::api::{ClientView, Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::shard::access;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
@@ -58,9 +59,9 @@ pub(in crate::shard) fn log_not_created<T>(created: &Outcomes<String, T>) {
     let Some((topic, error)) = refused else { return };
     // The client chooses the name, and the error can quote it. String fields are escaped; `%` fields are not.
     if is_due(&DUE_MS, monotonic_ms()) {
-        tracing::warn!(topic, error, "cannot auto-create topic");
+        logging::warn!(topic, error, "cannot auto-create topic");
     } else {
-        tracing::debug!(topic, error, "cannot auto-create topic");
+        logging::debug!(topic, error, "cannot auto-create topic");
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{Call, transactions};
 use crate::api::access::Authorized;
 use crate::api::init_producer_id;
+use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use crate::shard::{PROPOSAL_MS, Shard, controller};
@@ -78,7 +79,7 @@ async fn allocate_producer_ids(shard: Rc<Shard>) {
         Ok(Reply::ProducerIds(Ok((first, count)))) => {
             shard.requests.producer_ids.block.set((first, first + count))
         }
-        refused => tracing::debug!(error = ?refused, "cannot allocate producer ids"),
+        refused => logging::debug!(error = ?refused, "cannot allocate producer ids"),
     }
     shard.requests.producer_ids.waiting.take().iter().for_each(|signal| signal.set());
 }

@@ -3,6 +3,7 @@
 use super::Call;
 use crate::api::access::Authorized;
 use crate::api::search_records::{SearchRecordsRequest, SearchRecordsResponse};
+use crate::logging;
 use crate::runtime::blocking::blocking_in_pool;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
@@ -89,7 +90,7 @@ async fn compile(
     let compile = move || slot.memory().compile(&conditions).map(|matcher| (matcher, slot));
     blocking_in_pool(&shard.shared.searches.workers, compile).await.map_err(|reason| {
         // A syntax error quotes the pattern, which may be confidential.
-        tracing::info!(reason = reason.split('"').next(), "search refused");
+        logging::info!(reason = reason.split('"').next(), "search refused");
         ApiError::new(ErrorCode::INVALID_REQUEST, reason)
     })
 }
@@ -110,6 +111,6 @@ fn report_gaps(shard: &Shard, key: &PartitionKey, gaps: &[Gap]) {
         let image = shard.image();
         let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
         let limit = (*cause == GapCause::MemoryLimit).then_some("ringlog.memory.total.bytes");
-        tracing::warn!(topic, partition = key.partition, ?offsets, %cause, detail, limit, "search skipped records");
+        logging::warn!(topic, partition = key.partition, ?offsets, %cause, detail, limit, "search skipped records");
     }
 }

@@ -1,6 +1,7 @@
 //! A connection between shards of two brokers, for replication or for calls.
 
 use super::frame::{self, Message};
+use crate::logging;
 use crate::runtime::fd::PollableFd;
 use crate::runtime::task;
 use crate::shard::Shard;
@@ -74,7 +75,7 @@ impl Connection {
                 Err(ReadError::Io(IoError::WouldBlock)) if !self.link.is_closed() => true,
                 Err(ReadError::Io(_)) => break,
                 Err(ReadError::Invalid(reason)) => {
-                    tracing::warn!(peer = node, reason, "closing replication connection");
+                    logging::warn!(peer = node, reason, "closing replication connection");
                     break;
                 }
             };

@@ -1,5 +1,6 @@
 //! Reads segment files for followers.
 
+use crate::logging;
 use crate::shard::Shard;
 use crate::shard::file_reads::{self, Reader};
 use bytes::Bytes;
@@ -20,7 +21,7 @@ pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
         file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
     if let Some(error) = result.as_ref().err().filter(|error| is_damage(error)) {
         // The follower retries again and again, and the machine reports corruption once.
-        tracing::debug!(offset = read.offset, %error, "cannot read records for a follower");
+        logging::debug!(offset = read.offset, %error, "cannot read records for a follower");
     }
     let result = result.map(|(records, end_offset)| (Bytes::from_owner(records), end_offset));
     shard.pulse().beat();

@@ -3,6 +3,7 @@
 use super::input;
 use crate::api::partitions::About;
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::task::begin_later;
 use crate::shard::host::RequestToken;
@@ -45,7 +46,7 @@ pub(in crate::shard) fn carry_out(shard: &Rc<Shard>, effect: ShareEffect<Request
         ShareEffect::DeadLettersFailed { group, topic, reason } => {
             static DUE_MS: AtomicU64 = AtomicU64::new(0);
             if handlers::is_due(&DUE_MS, monotonic_ms()) {
-                tracing::warn!(
+                logging::warn!(
                     group = &*group,
                     topic = &*topic,
                     reason,

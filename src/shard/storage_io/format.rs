@@ -2,6 +2,7 @@
 
 use super::{Shard, blocking_on};
 use crate::clock::monotonic_ms;
+use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::task;
 use crate::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, raise_format};
@@ -45,10 +46,10 @@ async fn raise(shard: Rc<Shard>, volume: VolumeIx, format: u32) {
         }
         (Ok(()), _) => shard.input().replicas.store_mut().volume_mut(volume).enable_format_8(),
         (Err(error), DIRECT_FORMAT) => {
-            tracing::warn!(%error, "cannot raise the format in VERSION; large batches are still written twice");
+            logging::warn!(%error, "cannot raise the format in VERSION; large batches are still written twice");
         }
         (Err(error), _) => {
-            tracing::warn!(%error, "cannot raise the format in VERSION; compaction and transactions wait")
+            logging::warn!(%error, "cannot raise the format in VERSION; compaction and transactions wait")
         }
     }
 }

@@ -6,6 +6,7 @@
 //! short write, and its error is the disk's own. Background writes and the metadata log always work that way.
 
 use super::{Shard, blocking_on};
+use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::file::{FileError, is_cancelled};
 use ringlog_storage::chunk::AlignedBuffer;
@@ -37,7 +38,7 @@ pub(super) async fn resubmit(
     position: u64,
     commit: &[u8],
 ) -> io::Result<()> {
-    tracing::debug!(%path, position, "resubmitting a cancelled or short WAL write");
+    logging::debug!(%path, position, "resubmitting a cancelled or short WAL write");
     let mut copy = AlignedBuffer::zeroed(commit.len());
     copy.copy_from_slice(commit);
     let disk = Arc::clone(&shard.shared.data_dirs[volume].disk);

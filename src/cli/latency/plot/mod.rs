@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
+use crate::escape;
 use read::Run;
 
 /// Options of `ringlog latency plot`.

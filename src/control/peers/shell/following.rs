@@ -3,6 +3,7 @@
 use super::Shell;
 use crate::control::peers::accept::{self, Accepted};
 use crate::control::peers::{Situation, resolver};
+use crate::logging;
 use ringlog_machine::peer::admit::Refusal;
 use ringlog_machine::peer::discovery::{self, Discovery, Line, Place};
 use ringlog_machine::peer::line::Level;
@@ -109,8 +110,8 @@ fn log_lookup(line: &Line) {
         Line::Resolved { name, addresses } | Line::TooMany { name, addresses } => (name, Some(*addresses)),
     };
     match line.level() {
-        Level::Warn => tracing::warn!(host, addresses, "{line}"),
-        Level::Info => tracing::info!(host, addresses, "{line}"),
-        Level::Debug => tracing::debug!(host, addresses, "{line}"),
+        Level::Warn => logging::warn!(host, addresses, "{line}"),
+        Level::Info => logging::info!(host, addresses, "{line}"),
+        Level::Debug => logging::debug!(host, addresses, "{line}"),
     }
 }

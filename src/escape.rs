@@ -9,7 +9,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 /// Replaces each character that could start a new line, control the terminal or reorder the text with its Rust
 /// escape (`\n`, `\u{1b}`). Backslashes are kept, so escaping twice changes nothing.
-pub(super) fn terminal(text: &str) -> Cow<'_, str> {
+pub(crate) fn terminal(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
@@ -36,7 +36,7 @@ fn needs_escape(character: char) -> bool {
 }
 
 /// Formats the message and fields of a text log event with [`terminal`], so that an event is always one line.
-pub(super) struct LogFields;
+pub(crate) struct LogFields;
 
 impl<'writer> FormatFields<'writer> for LogFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
