@@ -1,4 +1,4 @@
-//! Cargo's build script. It sets `BUILD_VERSION` to the package version and the commit: `0.3.0 (1a2b3c4)`.
+//! Cargo's build script. It sets `BUILD_VERSION` to the package version and the commit: `0.4.0 (1a2b3c4)`.
 //! It also lists the files of the console's front end, which the binary embeds.
 
 use std::path::Path;

@@ -37,5 +37,5 @@ pub use ringlog_machine::limits;
 #[doc(hidden)]
 pub use {objects::parse_s3_text, tls::parse_jks};
 
-/// The version, and the commit if the build knew it: `0.3.0 (1a2b3c4)`.
+/// The version, and the commit if the build knew it: `0.4.0 (1a2b3c4)`.
 const VERSION: &str = env!("BUILD_VERSION");

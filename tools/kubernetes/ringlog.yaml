@@ -83,7 +83,7 @@ spec:
       containers:
         - name: ringlog
           # Build it with tools/compose/Dockerfile, and set your registry and version here.
-          image: ringlog:0.3.0
+          image: ringlog:0.4.0
           env:
             - name: POD_NAME
               valueFrom:
