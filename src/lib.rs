@@ -1,41 +1,30 @@
 //! Ringlog: a durable message broker that speaks the Apache Kafka protocol.
 //!
-//! The library holds everything but `main`; `docs/internals/architecture.md` has the code map and the invariants.
+//! This crate exports the public items of Ringlog's internal crates. `docs/internals/architecture.md` has the code map and
+//! the invariants.
 
-// `eprintln!` panics where standard error cannot be written; `telemetry::stderr` does not.
-#![deny(clippy::print_stderr)]
-
-pub mod api;
-pub mod broker;
-pub mod cli;
-pub mod clock;
 mod compat;
-pub mod config;
-pub mod control;
-mod device;
-mod escape;
-pub mod host;
-mod http;
-mod logging;
-pub mod node;
-mod objects;
-mod remote;
-mod runtime;
-mod search;
-mod security;
-pub mod shard;
-pub mod telemetry;
-mod text;
-mod tls;
-mod transport;
-mod units;
 
 pub use compat::machine;
+#[doc(inline)]
+pub use ringlog_api as api;
 #[doc(hidden)]
 pub use ringlog_machine::files::version_file;
 pub use ringlog_machine::limits;
+pub use ringlog_server::{broker, clock, config, control, host, node, shard, telemetry};
 #[doc(hidden)]
-pub use {objects::parse_s3_text, tls::parse_jks};
+pub use ringlog_server::{objects::parse_s3_text, tls::parse_jks};
 
-/// The version, and the commit if the build knew it: `0.4.0 (1a2b3c4)`.
-const VERSION: &str = env!("BUILD_VERSION");
+/// The command line.
+pub mod cli {
+    pub use ringlog_cli::start_args;
+    #[doc(hidden)]
+    pub use ringlog_client::schema::decode_with_schema;
+    pub use ringlog_client::units;
+
+    /// Runs the command line of this process and returns its exit status: 0 done, 1 failed, 2 wrong usage.
+    pub fn run() -> std::process::ExitCode {
+        ringlog_server::version::set(env!("BUILD_VERSION"));
+        ringlog_cli::run()
+    }
+}

@@ -2,13 +2,15 @@
 
 use std::process::ExitCode;
 
+// Every allocation runs the wrappers that this generates, so this package must stay optimized.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // For the power-cut tests. The binary that users build does not have the feature.
-    #[cfg(feature = "mutants")]
-    if let Ok(name) = std::env::var("RINGLOG_MUTANT") {
+    // For the power-cut tests. A release build has no deliberate bugs.
+    if ringlog_storage::mutant::ENABLED
+        && let Ok(name) = std::env::var("RINGLOG_MUTANT")
+    {
         eprintln!("ringlog: running with the deliberate bug {name}");
         ringlog_storage::mutant::set_for_process(name);
     }

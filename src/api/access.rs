@@ -1,15 +1,15 @@
 //! Authorization of requests.
 //!
 //! [`Api::PERMISSIONS`] is an API's rule: the operation that it needs on each type of resource. [`Access`] applies that
-//! rule to one client. [`authorize`] splits a request into its allowed and denied items, and is the only source of the
+//! rule to one client. `authorize` splits a request into its allowed and denied items, and is the only source of the
 //! [`Authorized`] request that a handler accepts. A response that lists resources filters them with the same [`Access`].
 //!
 //! The rules are those of Kafka's brokers and controllers. A denied topic gets the same error whether or not it exists.
 
-pub(crate) use ringlog_machine::security::authorizer::Action;
+pub use ringlog_machine::security::authorizer::Action;
 
-use crate::api::Api;
-use crate::api::wire::text;
+use crate::Api;
+use crate::wire::text;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 /// One clause of an access rule: the operation that is required on each named resource of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Permission {
+pub struct Permission {
     pub operation: Operation,
     pub resource_type: ResourceType,
     /// An operation on the cluster that suffices instead.
@@ -51,13 +51,13 @@ impl Permission {
 /// A [`Permission`], written `Operation on ResourceType`. With `or Other`, the operation `Other` on the cluster suffices too.
 macro_rules! permission {
     ($operation:ident on $type:ident) => {
-        $crate::api::access::Permission::new(
+        $crate::access::Permission::new(
             ringlog_machine::security::acl::Operation::$operation,
             ringlog_machine::security::acl::ResourceType::$type,
         )
     };
     ($operation:ident on $type:ident or $other:ident) => {
-        $crate::api::access::Permission {
+        $crate::access::Permission {
             or_on_cluster: Some(ringlog_machine::security::acl::Operation::$other),
             ..permission!($operation on $type)
         }
@@ -66,7 +66,7 @@ macro_rules! permission {
 pub(super) use permission;
 
 /// Receives the actions that the ACLs deny.
-pub(crate) trait Denials {
+pub trait Denials {
     /// `is_enforced` is false if the action goes ahead because the mode is `log`.
     fn record(&self, action: Action<'_>, is_enforced: bool);
 }
@@ -76,11 +76,11 @@ pub(crate) trait Denials {
 /// `check` and `require` are for resources that the request names, and record a denial. `shows` and `permits` filter
 /// what a response lists, and record nothing.
 #[derive(Clone, Copy)]
-pub(crate) struct Access<'a>(Option<Checks<'a>>);
+pub struct Access<'a>(Option<Checks<'a>>);
 
 /// The [`Access`] of a client while ACLs are not off.
 #[derive(Clone, Copy)]
-pub(crate) struct Checks<'a> {
+pub struct Checks<'a> {
     pub authorizer: Authorizer<'a>,
     /// The rule of the request's API.
     pub rule: &'static [Permission],
@@ -112,19 +112,19 @@ impl Checks<'_> {
 
 impl<'a> Access<'a> {
     /// ACLs are off.
-    pub(crate) const UNRESTRICTED: Access<'static> = Access(None);
+    pub const UNRESTRICTED: Access<'static> = Access(None);
 
-    pub(crate) fn new(checks: Checks<'a>) -> Access<'a> {
+    pub fn new(checks: Checks<'a>) -> Access<'a> {
         Access(Some(checks))
     }
 
     /// Whether the ACLs can deny anything.
-    pub(crate) fn is_enforced(self) -> bool {
+    pub fn is_enforced(self) -> bool {
         self.0.is_some_and(|checks| checks.is_enforced)
     }
 
     /// Checks the API's rule for a resource.
-    pub(crate) fn check(self, resource_type: ResourceType, name: &str) -> Result<(), ErrorCode> {
+    pub fn check(self, resource_type: ResourceType, name: &str) -> Result<(), ErrorCode> {
         self.0.map_or(Ok(()), |checks| self.require(checks.clause(resource_type), name))
     }
 
@@ -165,17 +165,17 @@ impl<'a> Access<'a> {
     }
 
     /// Whether the ACLs themselves satisfy the API's rule for a resource, whatever the mode.
-    pub(crate) fn is_granted(self, resource_type: ResourceType, name: &str) -> bool {
+    pub fn is_granted(self, resource_type: ResourceType, name: &str) -> bool {
         self.0.is_none_or(|checks| checks.has(checks.clause(resource_type), name))
     }
 
     /// Whether a response of the API may list a resource.
-    pub(crate) fn shows(self, resource_type: ResourceType, name: &str) -> bool {
+    pub fn shows(self, resource_type: ResourceType, name: &str) -> bool {
         self.0.is_none_or(|checks| !checks.is_enforced) || self.is_granted(resource_type, name)
     }
 
     /// Whether an action would go ahead.
-    pub(crate) fn permits(self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+    pub fn permits(self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         let action = Action { operation, resource_type, name };
         self.0.is_none_or(|checks| !checks.is_enforced || checks.authorizer.allows(action))
     }
@@ -183,7 +183,7 @@ impl<'a> Access<'a> {
 
 /// What [`Api::restrict`] decides with.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub struct Scope<'a> {
     pub access: Access<'a>,
     pub version: i16,
     pub image: &'a Image,
@@ -201,7 +201,7 @@ impl Scope<'_> {
 }
 
 /// What is left of a request.
-pub(crate) enum Restricted<T> {
+pub enum Restricted<T> {
     /// All of it.
     No,
     /// Some items. The response holds the errors of the others.
@@ -268,11 +268,11 @@ pub(super) fn message(code: ErrorCode) -> Option<StrBytes> {
 
 /// The allowed part of a request.
 #[derive(Debug)]
-pub(crate) struct Authorized<R>(R);
+pub struct Authorized<R>(R);
 
 impl<R> Authorized<R> {
     /// The request, for a handler that drops it before it waits.
-    pub(crate) fn into_inner(self) -> R {
+    pub fn into_inner(self) -> R {
         self.0
     }
 

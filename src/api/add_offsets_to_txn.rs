@@ -1,10 +1,10 @@
 //! AddOffsetsToTxn (25): adds a group's partition of `__consumer_offsets` to a transaction.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::find_coordinator::{new_offsets_topic, offsets_partition};
-use crate::api::transactions::error_code;
-use crate::api::{Api, OFFSETS_TOPIC, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::find_coordinator::{new_offsets_topic, offsets_partition};
+use crate::transactions::error_code;
+use crate::{Api, OFFSETS_TOPIC, View};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
@@ -15,11 +15,11 @@ use ringlog_storage::PartitionKey;
 const FENCED_SINCE: i16 = 2;
 
 /// The topic to create before the plan. A producer looks for the group's coordinator only after this request.
-pub(crate) fn to_create(view: View<'_>, config: &BrokerConfig) -> Option<NewTopic> {
+pub fn to_create(view: View<'_>, config: &BrokerConfig) -> Option<NewTopic> {
     view.image.topic_id(OFFSETS_TOPIC).is_none().then(|| new_offsets_topic(config))
 }
 
-pub(crate) fn plan(request: &AddOffsetsToTxnRequest, image: &Image) -> Result<Request, ErrorCode> {
+pub fn plan(request: &AddOffsetsToTxnRequest, image: &Image) -> Result<Request, ErrorCode> {
     let found = image.topic_id(OFFSETS_TOPIC).zip(offsets_partition(image, &request.group_id));
     let (topic, partition) = found.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
     Ok(Request::Add {
@@ -29,7 +29,7 @@ pub(crate) fn plan(request: &AddOffsetsToTxnRequest, image: &Image) -> Result<Re
     })
 }
 
-pub(crate) fn reply(version: i16, result: Result<Producer, ErrorCode>) -> AddOffsetsToTxnResponse {
+pub fn reply(version: i16, result: Result<Producer, ErrorCode>) -> AddOffsetsToTxnResponse {
     AddOffsetsToTxnResponse::default().with_error_code(error_code(result, version >= FENCED_SINCE).0)
 }
 

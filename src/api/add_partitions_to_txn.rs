@@ -1,10 +1,10 @@
 //! AddPartitionsToTxn (24): adds all of its partitions to a transaction, or none. Versions from 4 on are for Kafka's brokers.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::partitions::find;
-use crate::api::transactions::error_code;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::partitions::find;
+use crate::transactions::error_code;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
@@ -26,7 +26,7 @@ fn find_writable(topic: Option<&Arc<Topic>>, partition: i32) -> Result<Partition
     find(topic, partition)
 }
 
-pub(crate) fn plan(request: &AddPartitionsToTxnRequest, image: &Image) -> Result<Request, ErrorCode> {
+pub fn plan(request: &AddPartitionsToTxnRequest, image: &Image) -> Result<Request, ErrorCode> {
     let mut partitions = BTreeSet::new();
     for topic in &request.v3_and_below_topics {
         let known = image.topic_named(&topic.name);
@@ -45,7 +45,7 @@ pub(crate) fn plan(request: &AddPartitionsToTxnRequest, image: &Image) -> Result
 }
 
 /// The response. `image` is that of the plan.
-pub(crate) fn reply(
+pub fn reply(
     version: i16,
     request: &AddPartitionsToTxnRequest,
     image: &Image,
@@ -106,8 +106,8 @@ impl Api for AddPartitionsToTxnRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
-    use crate::api::wire::topic_name;
+    use crate::fixture::Fixture;
+    use crate::wire::topic_name;
 
     /// The error codes if the coordinator finds the producer fenced.
     fn errors(version: i16, name: &str, partitions: &[i32]) -> Vec<ErrorCode> {

@@ -1,10 +1,10 @@
 //! AddRaftVoter (80): a learner becomes a voter of the metadata log (KIP-853). The listeners that a request names are not
 //! looked at: a broker registers where it is. The response waits for the commit, even if `ack_when_committed` is false.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::outcome;
-use crate::api::{Api, quorum};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::outcome;
+use crate::{Api, quorum};
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ringlog_machine::controller::VoterChange;
 use ringlog_machine::error::ErrorCode;

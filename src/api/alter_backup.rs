@@ -1,9 +1,9 @@
 //! AlterBackup (20008): holds and releases commits, reports a finished backup, and restores SCRAM credentials.
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::error::ErrorCode;
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AlterBackupRequest(pub Alter);
+pub struct AlterBackupRequest(pub Alter);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AlterBackupResponse(pub Altered);
+pub struct AlterBackupResponse(pub Altered);
 
 json_messages! {
     AlterBackupRequest: 1;

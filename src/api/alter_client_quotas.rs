@@ -1,11 +1,11 @@
 //! AlterClientQuotas (49): sets and removes the quotas of users and client ids.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{Audit, Listed};
-use crate::api::create_acls::invalid;
-use crate::api::definition::error_codes;
-use crate::api::wire::{outcome, owned};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{Audit, Listed};
+use crate::create_acls::invalid;
+use crate::definition::error_codes;
+use crate::wire::{outcome, owned};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_client_quotas_response as response;
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 pub(super) const IP: &str = "ip";
 
 /// The change of each entry, or why it is invalid. An entity that appears twice is not changed.
-pub(crate) fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange, ApiError>> {
+pub fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange, ApiError>> {
     let entities: Vec<_> = request.entries.iter().map(|entry| parse_entity(&entry.entity)).collect();
     let mut counts = BTreeMap::new();
     entities.iter().flatten().for_each(|entity| *counts.entry(entity).or_insert(0) += 1);
@@ -35,10 +35,7 @@ pub(crate) fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange
 }
 
 /// The response with the result of each entry.
-pub(crate) fn respond(
-    request: &AlterClientQuotasRequest,
-    results: &[ItemResult],
-) -> AlterClientQuotasResponse {
+pub fn respond(request: &AlterClientQuotasRequest, results: &[ItemResult]) -> AlterClientQuotasResponse {
     let part = |part: &EntityData| {
         response::EntityData::default()
             .with_entity_type(part.entity_type.clone())
@@ -163,7 +160,7 @@ fn audit_items(request: &AlterClientQuotasRequest, visit: &mut dyn FnMut(Value))
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::{some_text, text};
+    use crate::wire::{some_text, text};
 
     fn entry(parts: &[(&str, Option<&str>)], ops: &[(&str, f64)]) -> EntryData {
         let part = |(kind, name): &(&str, Option<&str>)| {

@@ -1,10 +1,10 @@
 //! AlterConfigs (33): what is set on a resource becomes exactly what is given. Kafka prefers IncrementalAlterConfigs.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit};
-use crate::api::definition::error_codes;
-use crate::api::wire::outcome;
-use crate::api::{Api, Outcomes, resource};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit};
+use crate::definition::error_codes;
+use crate::wire::outcome;
+use crate::{Api, Outcomes, resource};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use ringlog_machine::error::ErrorCode;
@@ -13,8 +13,9 @@ use ringlog_machine::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
-pub use crate::api::compat::commands::alter_configs as command;
-pub(crate) use crate::api::resource::Changes;
+pub use crate::compat::commands::alter_configs as command;
+#[doc(hidden)]
+pub use crate::resource::Changes;
 
 /// The settings that a resource is to have.
 pub type Settings = Vec<(String, Option<String>)>;
@@ -39,7 +40,8 @@ pub fn plan(request: &AlterConfigsRequest) -> Changes<Settings> {
 }
 
 /// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directories.
-pub(crate) fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &[&Path])) {
+#[doc(hidden)]
+pub fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &[&Path])) {
     changes.refuse(|of, settings| {
         settings
             .iter()
@@ -49,7 +51,8 @@ pub(crate) fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &[&P
 
 /// The command; none if everything was refused.
 #[must_use]
-pub(crate) fn to_command(request: &AlterConfigsRequest, changes: &mut Changes<Settings>) -> Option<Command> {
+#[doc(hidden)]
+pub fn to_command(request: &AlterConfigsRequest, changes: &mut Changes<Settings>) -> Option<Command> {
     let resources = std::mem::take(&mut changes.commands);
     (!resources.is_empty())
         .then_some(Command::AlterConfigs { resources, validate_only: request.validate_only })
@@ -135,7 +138,7 @@ fn audit_items(request: &AlterConfigsRequest, visit: &mut dyn FnMut(Value)) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::text;
+    use crate::wire::text;
     use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
     use ringlog_machine::error::ErrorCode;
     use ringlog_machine::metadata::ApiError;

@@ -1,11 +1,11 @@
 //! AlterPartitionReassignments (45): partitions move to other brokers, or get more or fewer replicas (KIP-455, KIP-860).
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::partitions::check_names;
-use crate::api::wire::{outcome, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit, Listed};
+use crate::definition::error_codes;
+use crate::partitions::check_names;
+use crate::wire::{outcome, topic_name};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -14,16 +14,14 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reassign};
 use serde_json::{Value, json};
 
-pub use crate::api::compat::commands::alter_partition_reassignments as plan;
+pub use crate::compat::commands::alter_partition_reassignments as plan;
 
 /// The command.
 ///
 /// # Errors
 /// It would be too large.
-pub(crate) fn to_command(
-    version: i16,
-    request: &AlterPartitionReassignmentsRequest,
-) -> Result<Command, ErrorCode> {
+#[doc(hidden)]
+pub fn to_command(version: i16, request: &AlterPartitionReassignmentsRequest) -> Result<Command, ErrorCode> {
     check_names(request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())))?;
     let partitions = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| Reassign {
@@ -109,7 +107,7 @@ fn audit_items(request: &AlterPartitionReassignmentsRequest, visit: &mut dyn FnM
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::broker_ids;
+    use crate::wire::broker_ids;
     use kafka_protocol::messages::alter_partition_reassignments_request::{
         ReassignablePartition, ReassignableTopic,
     };

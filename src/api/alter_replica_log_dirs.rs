@@ -1,12 +1,12 @@
 //! AlterReplicaLogDirs (34): moves replicas to another data directory of their broker. Naming a replica's current directory
 //! cancels its move. `kafka-reassign-partitions.sh` repeats the request while it gets REPLICA_NOT_AVAILABLE.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::partitions::{Outline, find, find_here};
-use crate::api::wire::topic_name;
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{Audit, Listed};
+use crate::definition::error_codes;
+use crate::partitions::{Outline, find, find_here};
+use crate::wire::topic_name;
+use crate::{Api, View};
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
@@ -19,7 +19,8 @@ use std::path::Path;
 use uuid::Uuid;
 
 /// The moves that a broker with a table of directories proposes.
-pub(crate) fn plan(request: &AlterReplicaLogDirsRequest, view: View<'_>) -> (Outline, Vec<DirectoryChange>) {
+#[doc(hidden)]
+pub fn plan(request: &AlterReplicaLogDirsRequest, view: View<'_>) -> (Outline, Vec<DirectoryChange>) {
     let (mut outline, mut moves) = (Outline::default(), Vec::new());
     for dir in &request.dirs {
         let target = find_target(view, dir.path.as_str());
@@ -57,7 +58,8 @@ fn find_target(view: View<'_>, path: &str) -> Result<Uuid, ErrorCode> {
 }
 
 /// The response. `results` are in the order of the planned moves.
-pub(crate) fn respond(outline: Outline, results: Vec<Result<(), ErrorCode>>) -> AlterReplicaLogDirsResponse {
+#[doc(hidden)]
+pub fn respond(outline: Outline, results: Vec<Result<(), ErrorCode>>) -> AlterReplicaLogDirsResponse {
     let topics = outline.answered(results).into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, result)| {
             AlterReplicaLogDirPartitionResult::default()
@@ -142,8 +144,8 @@ fn audit_items(request: &AlterReplicaLogDirsRequest, visit: &mut dyn FnMut(Value
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
-    use crate::api::wire::{text, topic_name};
+    use crate::fixture::Fixture;
+    use crate::wire::{text, topic_name};
     use kafka_protocol::messages::alter_replica_log_dirs_request::{
         AlterReplicaLogDir, AlterReplicaLogDirTopic,
     };

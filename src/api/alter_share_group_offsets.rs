@@ -1,10 +1,10 @@
 //! AlterShareGroupOffsets (91): resets the start offsets of an empty share group.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::wire::{some_text, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{Audit, Listed};
+use crate::definition::error_codes;
+use crate::wire::{some_text, topic_name};
 use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as ResponsePartition,
     AlterShareGroupOffsetsResponseTopic as ResponseTopic,
@@ -15,7 +15,7 @@ use ringlog_machine::membership::GroupError;
 use ringlog_machine::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use serde_json::{Value, json};
 
-pub(crate) fn plan(request: &AlterShareGroupOffsetsRequest) -> OffsetsRequest {
+pub fn plan(request: &AlterShareGroupOffsetsRequest) -> OffsetsRequest {
     let topics = request.topics.iter().map(|topic| {
         let offsets = topic.partitions.iter().map(|it| (it.partition_index, it.start_offset));
         (topic.topic_name.to_string(), offsets.collect())
@@ -23,7 +23,7 @@ pub(crate) fn plan(request: &AlterShareGroupOffsetsRequest) -> OffsetsRequest {
     OffsetsRequest { group: request.group_id.to_string(), action: OffsetsAction::Alter(topics.collect()) }
 }
 
-pub(crate) fn reply(result: Result<Vec<TopicOffsets>, GroupError>) -> AlterShareGroupOffsetsResponse {
+pub fn reply(result: Result<Vec<TopicOffsets>, GroupError>) -> AlterShareGroupOffsetsResponse {
     let response = AlterShareGroupOffsetsResponse::default();
     match result {
         Ok(topics) => response.with_responses(topics.iter().map(topic_result).collect()),

@@ -1,10 +1,10 @@
 //! AlterUserScramCredentials (51): sets and deletes SCRAM credentials. The salted password goes no further than this file.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit};
-use crate::api::definition::error_codes;
-use crate::api::wire::{outcome, text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit};
+use crate::definition::error_codes;
+use crate::wire::{outcome, text};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
@@ -20,7 +20,7 @@ const MECHANISMS: &[&str] = &["UNKNOWN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// The distinct users of the request, and the change of each or why it is invalid. As in Kafka, a request changes at most
 /// one credential of a user.
-pub(crate) fn plan(
+pub fn plan(
     request: &AlterUserScramCredentialsRequest,
 ) -> (Vec<&str>, Vec<Result<CredentialChange, ApiError>>) {
     let deletions = request.deletions.iter().map(|it| (it.name.as_str(), it.mechanism, None));
@@ -41,7 +41,7 @@ pub(crate) fn plan(
 }
 
 /// The response with the result of each user.
-pub(crate) fn respond(users: &[&str], results: &[ItemResult]) -> AlterUserScramCredentialsResponse {
+pub fn respond(users: &[&str], results: &[ItemResult]) -> AlterUserScramCredentialsResponse {
     let results = users.iter().zip(results.iter().map(outcome)).map(|(user, (code, message))| {
         AlterUserScramCredentialsResult::default()
             .with_user(text(user))

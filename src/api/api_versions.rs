@@ -5,11 +5,11 @@
 //! and `kraft.version` speak of Kafka's own metadata log and are never there. Kafka UI takes the version of Kafka from the
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
-use crate::api::access::{Permission, Restricted, Scope};
-use crate::api::audit::Audit;
-use crate::api::table::{ApiId, ApiSpec, kafka_specs};
-use crate::api::wire::text;
-use crate::api::{Api, View};
+use crate::access::{Permission, Restricted, Scope};
+use crate::audit::Audit;
+use crate::table::{ApiId, ApiSpec, kafka_specs};
+use crate::wire::text;
+use crate::{Api, View};
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_machine::error::ErrorCode;
@@ -22,7 +22,8 @@ const FEATURE_LEVEL_ZERO_SINCE: i16 = 4;
 
 /// The response to an authenticated client. If the client meant to reach another cluster or broker, its metadata is stale and
 /// it must bootstrap again (KIP-1242).
-pub(crate) fn respond(
+#[doc(hidden)]
+pub fn respond(
     version: i16,
     request: &latest::ApiVersionsRequest,
     view: View<'_>,
@@ -38,7 +39,8 @@ pub(crate) fn respond(
 }
 
 /// The response before a SASL login. As in Kafka, it does not reveal whether the cluster and node ids match.
-pub(crate) fn respond_before_login(
+#[doc(hidden)]
+pub fn respond_before_login(
     version: i16,
     request: &latest::ApiVersionsRequest,
     view: View<'_>,
@@ -129,7 +131,7 @@ impl Api for latest::ApiVersionsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use ringlog_machine::metadata::Record;
     use ringlog_machine::metadata::features::METADATA_LEVEL;
 

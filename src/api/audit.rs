@@ -2,7 +2,7 @@
 //!
 //! Each API lists its fields one by one, so a secret reaches the log only if the API names it.
 
-use crate::api::resource::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
+use crate::resource::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::groups::group_option;
@@ -47,7 +47,7 @@ pub(super) fn ids(brokers: &[BrokerId]) -> Value {
 
 /// The value of a setting, if it is known to be no secret. Secrets are static settings, and an unknown name may be a
 /// misspelled one of them.
-pub(crate) fn shown(resource_type: i8, setting: &str, value: Option<&StrBytes>) -> Value {
+pub fn shown(resource_type: i8, setting: &str, value: Option<&StrBytes>) -> Value {
     let is_public = match resource_type {
         TOPIC => topic_option(setting).is_some(),
         GROUP => group_option(setting).is_some(),
@@ -75,8 +75,8 @@ pub(super) fn config_resource(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Api;
-    use crate::api::wire::text;
+    use crate::Api;
+    use crate::wire::text;
     use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
     use kafka_protocol::messages::{
         AlterUserScramCredentialsRequest, DeleteRecordsRequest, delete_records_request,

@@ -3,9 +3,9 @@
 //!
 //! The headers are Kafka's, without tagged fields. A body is one JSON document.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::balance::{Change, Query, Response};
@@ -19,17 +19,17 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct DescribeBalanceRequest {
+pub struct DescribeBalanceRequest {
     /// Asks for the plan of a rebalance instead of the status.
     pub dry_run: bool,
     pub include_manual: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AlterBalanceRequest(pub Change);
+pub struct AlterBalanceRequest(pub Change);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct BalanceResponse(pub Result<Response, ApiError>);
+pub struct BalanceResponse(pub Result<Response, ApiError>);
 
 impl DescribeBalanceRequest {
     pub fn plan(self) -> Query {

@@ -2,12 +2,12 @@
 
 pub(super) mod commands;
 
-use crate::api::access::Access;
-use crate::api::describe_log_dirs::{LogDir, OnDisk, Replica, Replicas};
-use crate::api::leaders::Leaders;
-use crate::api::metadata::Wanted;
-use crate::api::partitions::Plan;
-use crate::api::{
+use crate::access::Access;
+use crate::describe_log_dirs::{LogDir, OnDisk, Replica, Replicas};
+use crate::leaders::Leaders;
+use crate::metadata::Wanted;
+use crate::partitions::Plan;
+use crate::{
     ClientView, View, delete_records, describe_cluster, describe_groups, describe_producers,
     describe_topic_partitions, find_coordinator, metadata,
 };

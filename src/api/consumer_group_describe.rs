@@ -2,11 +2,11 @@
 //!
 //! Admin clients try it first, and fall back to DescribeGroups on GROUP_ID_NOT_FOUND or UNSUPPORTED_VERSION.
 
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{group_id, some_text, text, topic_name};
-use crate::api::{Api, operations};
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{group_id, some_text, text, topic_name};
+use crate::{Api, operations};
 use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
@@ -20,7 +20,7 @@ const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 /// One group of the response. Its members come from [`member`].
-pub(crate) fn group(
+pub fn group(
     request: &ConsumerGroupDescribeRequest,
     id: &str,
     result: Result<(Description, Vec<Member>), GroupError>,
@@ -46,7 +46,7 @@ pub(crate) fn group(
         .with_authorized_operations(operations)
 }
 
-pub(crate) fn member(member: &MemberDescription, image: &Image) -> Member {
+pub fn member(member: &MemberDescription, image: &Image) -> Member {
     Member::default()
         .with_member_id(text(&member.member_id))
         .with_member_epoch(member.member_epoch)

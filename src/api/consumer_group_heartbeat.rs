@@ -1,12 +1,12 @@
 //! ConsumerGroupHeartbeat (68): a member joins or leaves a consumer group, or stays in it and receives its assignment
 //! (KIP-848). The coordinator validates the fields.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::groups::check_subscription;
-use crate::api::wire::{owned, some_text, text};
-use crate::api::{Api, Client};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::groups::check_subscription;
+use crate::wire::{owned, some_text, text};
+use crate::{Api, Client};
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ringlog_machine::error::ErrorCode;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 const OWN_MEMBER_ID_SINCE: i16 = 1;
 
 /// The request to the coordinator. `new_id` generates a member id.
-pub(crate) fn plan(
+pub fn plan(
     version: i16,
     request: &ConsumerGroupHeartbeatRequest,
     client: Client<'_>,
@@ -53,7 +53,7 @@ pub(crate) fn plan(
     }
 }
 
-pub(crate) fn reply(result: Result<HeartbeatReply, GroupError>) -> ConsumerGroupHeartbeatResponse {
+pub fn reply(result: Result<HeartbeatReply, GroupError>) -> ConsumerGroupHeartbeatResponse {
     let response = ConsumerGroupHeartbeatResponse::default();
     let reply = match result {
         Ok(reply) => reply,

@@ -1,6 +1,6 @@
 //! The sender of a request: the session of its connection, and the context that every step of the pipeline receives.
 
-use crate::api::table::ApiId;
+use crate::table::ApiId;
 use std::cell::OnceCell;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ pub(crate) use ringlog_machine::security::Principal;
 
 /// The security state of one client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Session {
+pub struct Session {
     /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
     principal: OnceCell<Principal>,
@@ -17,22 +17,22 @@ pub(crate) struct Session {
 
 impl Session {
     /// The session of a client that has not authenticated.
-    pub(crate) fn new(listener: Arc<str>) -> Session {
+    pub fn new(listener: Arc<str>) -> Session {
         Session { listener, principal: OnceCell::new() }
     }
 
     /// The session of an anonymous client on the plaintext listener.
-    pub(crate) fn plaintext() -> Session {
+    pub fn plaintext() -> Session {
         Session::new("PLAINTEXT".into())
     }
 
     /// The client's identity. It is fixed before the first request that needs a permission, so decisions may be cached.
-    pub(crate) fn principal(&self) -> &Principal {
+    pub fn principal(&self) -> &Principal {
         self.principal.get().unwrap_or(const { &Principal::ANONYMOUS })
     }
 
     /// Whether the client has proved an identity.
-    pub(crate) fn is_authenticated(&self) -> bool {
+    pub fn is_authenticated(&self) -> bool {
         self.principal.get().is_some()
     }
 
@@ -40,14 +40,14 @@ impl Session {
     ///
     /// # Panics
     /// If it has authenticated as another principal before.
-    pub(crate) fn authenticate(&self, principal: Principal) {
+    pub fn authenticate(&self, principal: Principal) {
         assert_eq!(*self.principal.get_or_init(|| principal.clone()), principal, "a principal never changes");
     }
 }
 
 /// Everything about a request except its body. It borrows from the frame and the connection, so it costs no allocation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RequestContext<'a> {
+pub struct RequestContext<'a> {
     pub api: ApiId,
     pub version: i16,
     /// Returned in the response header.

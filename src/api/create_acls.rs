@@ -1,10 +1,10 @@
 //! CreateAcls (30): validates new ACLs as Kafka does.
 
-use crate::api::Api;
-use crate::api::access::{self, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit};
-use crate::api::definition::error_codes;
-use crate::api::wire::outcome;
+use crate::Api;
+use crate::access::{self, Restricted, Scope, permission};
+use crate::audit::{self, Audit};
+use crate::definition::error_codes;
+use crate::wire::outcome;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
@@ -29,12 +29,14 @@ pub fn reply(request: &CreateAclsRequest) -> CreateAclsResponse {
 }
 
 /// Each ACL of the request, or why it is invalid.
-pub(crate) fn plan(request: &CreateAclsRequest) -> Vec<Result<Acl, ApiError>> {
+#[doc(hidden)]
+pub fn plan(request: &CreateAclsRequest) -> Vec<Result<Acl, ApiError>> {
     request.creations.iter().map(|creation| parse(creation).map_err(invalid)).collect()
 }
 
 /// The response with the result of each ACL.
-pub(crate) fn respond(results: &[ItemResult]) -> CreateAclsResponse {
+#[doc(hidden)]
+pub fn respond(results: &[ItemResult]) -> CreateAclsResponse {
     let result =
         |(code, message)| AclCreationResult::default().with_error_code(code).with_error_message(message);
     CreateAclsResponse::default().with_results(results.iter().map(outcome).map(result).collect())

@@ -1,11 +1,11 @@
 //! CreatePartitions (37): topics get more partitions.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::quota::{Mutation, MutationQuota};
-use crate::api::wire::{outcome, topic_name};
-use crate::api::{Api, Outcomes, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::quota::{Mutation, MutationQuota};
+use crate::wire::{outcome, topic_name};
+use crate::{Api, Outcomes, View};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -15,11 +15,12 @@ use ringlog_machine::metadata::{ApiError, Command, MorePartitions};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 
-pub use crate::api::compat::commands::create_partitions as plan;
+pub use crate::compat::commands::create_partitions as plan;
 
 /// The command.
 #[must_use]
-pub(crate) fn to_command(request: &CreatePartitionsRequest) -> Command {
+#[doc(hidden)]
+pub fn to_command(request: &CreatePartitionsRequest) -> Command {
     let topics = request.topics.iter().map(|topic| MorePartitions {
         name: topic.name.to_string(),
         count: topic.count,

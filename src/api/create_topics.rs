@@ -1,11 +1,11 @@
 //! CreateTopics (19).
 
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::quota::{Mutation, MutationQuota, new_partitions};
-use crate::api::wire::{outcome, owned, text, topic_name};
-use crate::api::{Api, Outcomes, View, resource};
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit, Listed};
+use crate::definition::error_codes;
+use crate::quota::{Mutation, MutationQuota, new_partitions};
+use crate::wire::{outcome, owned, text, topic_name};
+use crate::{Api, Outcomes, View, resource};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -19,11 +19,12 @@ use serde_json::{Value, json};
 use std::collections::HashSet;
 use uuid::Uuid;
 
-pub use crate::api::compat::commands::create_topics as plan;
+pub use crate::compat::commands::create_topics as plan;
 
 /// The command.
 #[must_use]
-pub(crate) fn to_command(request: &CreateTopicsRequest) -> Command {
+#[doc(hidden)]
+pub fn to_command(request: &CreateTopicsRequest) -> Command {
     Command::CreateTopics {
         topics: request.topics.iter().map(new_topic).collect(),
         validate_only: request.validate_only,
@@ -59,7 +60,8 @@ pub fn reply(
 }
 
 /// Removes the settings and the size of each new topic whose settings the client may not describe (KIP-525).
-pub(crate) fn hide_settings(response: &mut CreateTopicsResponse, access: Access<'_>) {
+#[doc(hidden)]
+pub fn hide_settings(response: &mut CreateTopicsResponse, access: Access<'_>) {
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::NONE.0) {
         if !access.permits(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
             topic.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
@@ -186,7 +188,7 @@ fn add_error(response: &mut CreateTopicsResponse, topic: &Mutation, code: i16, m
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::BrokerId;
     use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopicConfig};
     use ringlog_machine::config::Settings;

@@ -1,14 +1,15 @@
 //! The [`Api`] trait: everything that the request pipeline needs to know of one API.
 
-use crate::api::access::{Permission, Restricted, Scope};
-use crate::api::audit::Audit;
-use crate::api::quota::MutationQuota;
+use crate::access::{Permission, Restricted, Scope};
+use crate::audit::Audit;
+use crate::quota::MutationQuota;
 use kafka_protocol::protocol::Request;
 use ringlog_machine::error::ErrorCode;
 
 /// The access rules, audit items, quotas and error codes of an API. Its request type implements this in the API's file, and
 /// a row of the [table](super::table) does not compile without it.
-pub(crate) trait Api: Request {
+#[doc(hidden)]
+pub trait Api: Request {
     /// What a request needs permission for: at most one clause for each type of resource. Empty only for an API that is
     /// open to every client.
     const PERMISSIONS: &[Permission];

@@ -1,12 +1,12 @@
 //! DeleteAcls (31): deletes the ACLs that each filter selects, and lists them.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit};
-use crate::api::create_acls::{NO_AUTHORIZER, invalid};
-use crate::api::definition::error_codes;
-use crate::api::describe_acls::parse_filter;
-use crate::api::wire::{outcome, owned, text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit};
+use crate::create_acls::{NO_AUTHORIZER, invalid};
+use crate::definition::error_codes;
+use crate::describe_acls::parse_filter;
+use crate::wire::{outcome, owned, text};
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -26,12 +26,14 @@ pub fn reply(request: &DeleteAclsRequest) -> DeleteAclsResponse {
 }
 
 /// Each filter of the request, or why it is invalid.
-pub(crate) fn plan(request: &DeleteAclsRequest) -> Vec<Result<AclFilter, ApiError>> {
+#[doc(hidden)]
+pub fn plan(request: &DeleteAclsRequest) -> Vec<Result<AclFilter, ApiError>> {
     request.filters.iter().map(|filter| parse_filter(filter).map_err(invalid)).collect()
 }
 
 /// The response with the result of each filter.
-pub(crate) fn respond(results: &[ItemResult]) -> DeleteAclsResponse {
+#[doc(hidden)]
+pub fn respond(results: &[ItemResult]) -> DeleteAclsResponse {
     let filter_result = |result: &ItemResult| {
         let (code, message) = outcome(result);
         DeleteAclsFilterResult::default()

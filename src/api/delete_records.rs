@@ -1,13 +1,13 @@
 //! DeleteRecords (21): everything below an offset goes.
 
-pub use crate::api::compat::delete_records_plan as plan;
+pub use crate::compat::delete_records_plan as plan;
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::partitions::{About, Plan, find};
-use crate::api::wire::topic_name;
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{Audit, Listed};
+use crate::definition::error_codes;
+use crate::partitions::{About, Plan, find};
+use crate::wire::topic_name;
+use crate::{Api, View};
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -18,7 +18,8 @@ use ringlog_machine::metadata::{Topic, is_internal};
 use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
-pub(crate) fn plan_with(
+#[doc(hidden)]
+pub fn plan_with(
     request: &DeleteRecordsRequest,
     view: View<'_>,
     policy: impl Fn(&Topic) -> CleanupPolicy,
@@ -113,7 +114,7 @@ fn audit_items(request: &DeleteRecordsRequest, visit: &mut dyn FnMut(Value)) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
     #[test]

@@ -1,10 +1,10 @@
 //! DeleteShareGroupOffsets (92): deletes the state that an empty share group has for some topics.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{some_text, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{some_text, topic_name};
 use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as ResponseTopic;
 use kafka_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use ringlog_machine::error::ErrorCode;
@@ -12,12 +12,12 @@ use ringlog_machine::membership::GroupError;
 use ringlog_machine::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use serde_json::{Value, json};
 
-pub(crate) fn plan(request: &DeleteShareGroupOffsetsRequest) -> OffsetsRequest {
+pub fn plan(request: &DeleteShareGroupOffsetsRequest) -> OffsetsRequest {
     let topics = request.topics.iter().map(|topic| topic.topic_name.to_string());
     OffsetsRequest { group: request.group_id.to_string(), action: OffsetsAction::Delete(topics.collect()) }
 }
 
-pub(crate) fn reply(result: Result<Vec<TopicOffsets>, GroupError>) -> DeleteShareGroupOffsetsResponse {
+pub fn reply(result: Result<Vec<TopicOffsets>, GroupError>) -> DeleteShareGroupOffsetsResponse {
     let response = DeleteShareGroupOffsetsResponse::default();
     match result {
         Ok(topics) => response.with_responses(topics.iter().map(topic_result).collect()),

@@ -1,11 +1,11 @@
 //! DeleteTopics (20): by name, from version 6 on also by id.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::quota::{Mutation, MutationQuota};
-use crate::api::wire::{outcome, topic_name};
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::quota::{Mutation, MutationQuota};
+use crate::wire::{outcome, topic_name};
+use crate::{Api, View};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 /// For a topic that the request names by its name. Delete implies it, unless an ACL denies Describe.
 const DELETE_BY_NAME: Permission = permission!(Describe on Topic or Delete);
 
-pub use crate::api::compat::commands::delete_topics as plan;
+pub use crate::compat::commands::delete_topics as plan;
 
 /// The topics to delete.
 #[must_use]
@@ -37,7 +37,8 @@ pub fn topics(version: i16, request: &DeleteTopicsRequest) -> Vec<TopicRef> {
 
 /// The command.
 #[must_use]
-pub(crate) fn to_command(version: i16, request: &DeleteTopicsRequest) -> Command {
+#[doc(hidden)]
+pub fn to_command(version: i16, request: &DeleteTopicsRequest) -> Command {
     Command::DeleteTopics { topics: topics(version, request) }
 }
 

@@ -1,11 +1,11 @@
 //! DescribeAcls (29): lists the ACLs that a filter selects. While the ACL mode is off it is refused, as by a Kafka without an
 //! authorizer; MirrorMaker 2, which copies ACLs by default, then continues without them.
 
-use crate::api::Api;
-use crate::api::access::{self, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::create_acls::{invalid, known};
-use crate::api::wire::{outcome, owned, text};
+use crate::Api;
+use crate::access::{self, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::create_acls::{invalid, known};
+use crate::wire::{outcome, owned, text};
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
@@ -25,7 +25,8 @@ pub fn reply() -> DescribeAclsResponse {
 }
 
 /// The response with the selected ACLs, grouped by pattern.
-pub(crate) fn respond(request: &DescribeAclsRequest, acls: &Acls) -> DescribeAclsResponse {
+#[doc(hidden)]
+pub fn respond(request: &DescribeAclsRequest, acls: &Acls) -> DescribeAclsResponse {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(request.resource_type_filter)
         .with_resource_name_filter(request.resource_name_filter.clone())

@@ -2,9 +2,9 @@
 //! [balancer's APIs](super::balance).
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::archive::pointer::Pointer;
@@ -15,22 +15,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The most partitions in one response, which a shard encodes in one turn.
-pub(crate) const PAGE_PARTITIONS: i32 = 500;
+pub const PAGE_PARTITIONS: i32 = 500;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct DescribeArchiveRequest {
+pub struct DescribeArchiveRequest {
     /// Without a topic, the response has the broker's summary instead of partitions.
     pub topic: Option<String>,
     pub first_partition: i32,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DescribeArchiveResponse(pub Result<Box<Described>, ApiError>);
+pub struct DescribeArchiveResponse(pub Result<Box<Described>, ApiError>);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Described {
+pub struct Described {
     /// Whether any broker has a store, or the cluster has archives.
     pub is_in_use: bool,
     /// The cluster's tombstones.
@@ -50,7 +50,7 @@ pub(crate) struct Described {
 
 /// The values of `ringlog.remote.*` that locate a store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct StoreInfo {
+pub struct StoreInfo {
     pub url: String,
     pub endpoint: Option<String>,
     pub region: Option<String>,

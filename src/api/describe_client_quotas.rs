@@ -1,11 +1,11 @@
 //! DescribeClientQuotas (48): lists the quotas of the entities that a filter selects.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::alter_client_quotas::IP;
-use crate::api::audit::Audit;
-use crate::api::create_acls::invalid;
-use crate::api::wire::{outcome, some_text, text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::alter_client_quotas::IP;
+use crate::audit::Audit;
+use crate::create_acls::invalid;
+use crate::wire::{outcome, some_text, text};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -21,10 +21,7 @@ const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 
 /// The response. A strict filter selects only entities that have no other parts than its components.
-pub(crate) fn respond(
-    request: &DescribeClientQuotasRequest,
-    quotas: &Quotas,
-) -> DescribeClientQuotasResponse {
+pub fn respond(request: &DescribeClientQuotasRequest, quotas: &Quotas) -> DescribeClientQuotasResponse {
     let components = &request.components;
     let is_selected = |entity: &Entity| {
         let has = |it: &ComponentData| {

@@ -1,12 +1,12 @@
 //! DescribeCluster (60): the cluster's id and its brokers (KIP-700).
 
-pub use crate::api::compat::describe_cluster_reply as reply;
+pub use crate::compat::describe_cluster_reply as reply;
 
-use crate::api::access::{Permission, Restricted, Scope};
-use crate::api::audit::Audit;
-use crate::api::metadata::controller;
-use crate::api::wire::{some_text, text};
-use crate::api::{Api, ClientView, cluster, operations};
+use crate::access::{Permission, Restricted, Scope};
+use crate::audit::Audit;
+use crate::metadata::controller;
+use crate::wire::{some_text, text};
+use crate::{Api, ClientView, cluster, operations};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use ringlog_machine::error::ErrorCode;
@@ -20,7 +20,8 @@ const MISMATCHED_ENDPOINT_TYPE: ErrorCode = ErrorCode(114);
 const UNSUPPORTED_ENDPOINT_TYPE: ErrorCode = ErrorCode(115);
 
 /// The response to one client.
-pub(crate) fn reply_to(
+#[doc(hidden)]
+pub fn reply_to(
     version: i16,
     request: &DescribeClusterRequest,
     view: ClientView<'_>,
@@ -87,7 +88,7 @@ impl Api for DescribeClusterRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
 
     fn request() -> DescribeClusterRequest {
         DescribeClusterRequest::default().with_endpoint_type(BROKERS)

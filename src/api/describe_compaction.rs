@@ -2,9 +2,9 @@
 //! [balancer's APIs](super::balance). A broker serves it if it supports metadata level 7.
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::error::ErrorCode;
@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DescribeCompactionRequest {
+pub struct DescribeCompactionRequest {
     pub topic: String,
 }
 
 /// By partition. It is empty if the topic is unknown or not compacted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DescribeCompactionResponse(pub Result<BTreeMap<i32, CompactionStatus>, ApiError>);
+pub struct DescribeCompactionResponse(pub Result<BTreeMap<i32, CompactionStatus>, ApiError>);
 
 json_messages! {
     DescribeCompactionRequest: 1;

@@ -1,10 +1,10 @@
 //! DescribeConfigs (32): settings of topics, groups and brokers, with where each comes from.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::text;
-use crate::api::{Api, OFFSETS_TOPIC, View, resource};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::text;
+use crate::{Api, OFFSETS_TOPIC, View, resource};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -298,7 +298,7 @@ impl Api for DescribeConfigsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
 
     fn describe(version: i16, kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
         let keys = keys.map(|keys| keys.iter().map(|key| text(key)).collect());

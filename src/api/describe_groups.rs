@@ -1,13 +1,13 @@
 //! DescribeGroups (15): state and members of groups.
 
-pub use crate::api::compat::describe_groups_reply as reply;
+pub use crate::compat::describe_groups_reply as reply;
 
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::groups::once;
-use crate::api::wire::{group_id, some_text, text};
-use crate::api::{Api, operations};
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::groups::once;
+use crate::wire::{group_id, some_text, text};
+use crate::{Api, operations};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use ringlog_machine::error::ErrorCode;
@@ -26,7 +26,8 @@ pub fn plan(version: i16, groups: Vec<String>) -> DescribeRequest {
 }
 
 /// The response to one client.
-pub(crate) fn reply_to(
+#[doc(hidden)]
+pub fn reply_to(
     version: i16,
     request: &DescribeGroupsRequest,
     groups: &[GroupDescription],

@@ -2,9 +2,9 @@
 //! like the [balancer's APIs](super::balance).
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::error::ErrorCode;
@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct DescribeLatencyRequest(pub Query);
+pub struct DescribeLatencyRequest(pub Query);
 
 /// A `telemetry::sample::Sample`, already encoded by a worker thread.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DescribeLatencyResponse(pub Result<Box<RawValue>, ApiError>);
+pub struct DescribeLatencyResponse(pub Result<Box<RawValue>, ApiError>);
 
 json_messages! {
     DescribeLatencyRequest: 1;

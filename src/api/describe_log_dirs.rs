@@ -1,13 +1,13 @@
 //! DescribeLogDirs (35): the data directories, their replicas, and the space on their file systems.
 
-pub use crate::api::compat::describe_log_dirs_reply as reply;
+pub use crate::compat::describe_log_dirs_reply as reply;
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::partitions::{About, Answered, Plan, find_here};
-use crate::api::wire::{text, topic_name};
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::partitions::{About, Answered, Plan, find_here};
+use crate::wire::{text, topic_name};
+use crate::{Api, View};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -72,7 +72,8 @@ fn add(plan: &mut Plan<()>, view: View<'_>, topic: &Arc<Topic>, partitions: impl
 
 /// A replica of this broker.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Replica {
+#[doc(hidden)]
+pub struct Replica {
     /// `None` on a broker without a table of directories.
     pub directory: Option<Uuid>,
     pub log: OnDisk,
@@ -81,7 +82,8 @@ pub(crate) struct Replica {
 }
 
 /// The replicas that a request names, by topic.
-pub(crate) struct Replicas(Vec<Answered<Replica>>);
+#[doc(hidden)]
+pub struct Replicas(Vec<Answered<Replica>>);
 
 impl Replicas {
     /// `results` are in the order of the plan's questions.
@@ -117,7 +119,8 @@ impl Replicas {
 }
 
 /// The entry of an offline directory. Kafka's clients accept no other error there.
-pub(crate) fn offline(path: &str) -> DescribeLogDirsResult {
+#[doc(hidden)]
+pub fn offline(path: &str) -> DescribeLogDirsResult {
     DescribeLogDirsResult::default()
         .with_log_dir(text(path))
         .with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0)
@@ -125,10 +128,8 @@ pub(crate) fn offline(path: &str) -> DescribeLogDirsResult {
 
 /// The response with these entries. A directory is cordoned (KIP-1066) if it is online and an operator has closed it to new
 /// replicas: by `cordoned.log.dirs`, or by draining it or its broker.
-pub(crate) fn respond(
-    results: Vec<DescribeLogDirsResult>,
-    view: View<'_>,
-) -> latest::DescribeLogDirsResponse {
+#[doc(hidden)]
+pub fn respond(results: Vec<DescribeLogDirsResult>, view: View<'_>) -> latest::DescribeLogDirsResponse {
     let (image, node) = (view.image, view.node_id);
     let is_cordoned = |path: &str| {
         let entry = image.directories(node).iter().find(|it| it.is_online() && it.path == path);
@@ -170,7 +171,7 @@ impl Api for latest::DescribeLogDirsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
     use ringlog_machine::metadata::Record;
     use ringlog_machine::metadata::directories::{Directory, DirectoryRecord, DirectoryState};

@@ -1,13 +1,13 @@
 //! DescribeProducers (61): the producers that partitions know, and their open transactions (KIP-664).
 
-pub use crate::api::compat::describe_producers_reply as reply;
+pub use crate::compat::describe_producers_reply as reply;
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::partitions::{About, Plan, find_here};
-use crate::api::wire::topic_name;
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::partitions::{About, Plan, find_here};
+use crate::wire::topic_name;
+use crate::{Api, View};
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -36,7 +36,8 @@ pub fn plan(request: &DescribeProducersRequest, view: View<'_>) -> Plan<()> {
 }
 
 /// A partition's producers. One that commits offsets has a transaction but no sequence numbers.
-pub(crate) fn states(
+#[doc(hidden)]
+pub fn states(
     producers: impl Iterator<Item = ActiveProducer>,
     transactions: &Transactions,
 ) -> Vec<ProducerState> {
@@ -54,7 +55,8 @@ pub(crate) fn states(
 }
 
 /// The response. `answers` are in the order of the plan's questions.
-pub(crate) fn respond(
+#[doc(hidden)]
+pub fn respond(
     plan: Plan<()>,
     answers: Vec<Result<Vec<ProducerState>, ErrorCode>>,
 ) -> DescribeProducersResponse {
@@ -117,7 +119,7 @@ impl Api for DescribeProducersRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::describe_producers_request::TopicRequest;
 
     #[test]

@@ -1,12 +1,12 @@
 //! DescribeQuorum (55): leader, voters and learners of the metadata log, and how far each has come (KIP-595, KIP-836).
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::cluster::bare_host;
-use crate::api::definition::error_codes;
-use crate::api::quorum::{METADATA_TOPIC, log_end};
-use crate::api::wire::{text, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::cluster::bare_host;
+use crate::definition::error_codes;
+use crate::quorum::{METADATA_TOPIC, log_end};
+use crate::wire::{text, topic_name};
 use bytes::Bytes;
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// The partition's tagged field with a JSON object of the brokers' versions, by node id.
-pub(crate) const VERSIONS_TAG: i32 = FIGURES_TAG + 1;
+#[doc(hidden)]
+pub const VERSIONS_TAG: i32 = FIGURES_TAG + 1;
 
 /// Refuses a request that asks for anything but the one partition of the metadata log.
 ///
@@ -87,7 +88,8 @@ pub fn reply(version: i16, state: Result<QuorumState, ErrorCode>) -> DescribeQuo
 }
 
 /// Adds the version with which each broker last registered.
-pub(crate) fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
+#[doc(hidden)]
+pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
     let versions: BTreeMap<i32, &str> =
         image.brokers().filter_map(|broker| Some((broker.id, broker.version()?))).collect();
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {

@@ -1,10 +1,10 @@
 //! DescribeShareGroupOffsets (90): the start offsets of share groups, and since version 1 their lag (KIP-1226).
 
-use crate::api::Api;
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{group_id, some_text, topic_name};
+use crate::Api;
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{group_id, some_text, topic_name};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestTopic;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::membership::GroupError;
@@ -22,7 +22,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 const LAG_SINCE: i16 = 1;
 
 /// One request for each group. Only the first entry of a repeated group counts.
-pub(crate) fn plan(request: &DescribeShareGroupOffsetsRequest) -> Vec<OffsetsRequest> {
+pub fn plan(request: &DescribeShareGroupOffsetsRequest) -> Vec<OffsetsRequest> {
     let mut seen = HashSet::new();
     let groups = request.groups.iter().filter(|group| seen.insert(group.group_id.as_str()));
     let topic = |topic: &RequestTopic| (topic.topic_name.to_string(), topic.partitions.clone());
@@ -36,10 +36,7 @@ pub(crate) fn plan(request: &DescribeShareGroupOffsetsRequest) -> Vec<OffsetsReq
 }
 
 /// The partitions whose high watermarks the response needs.
-pub(crate) fn lag_partitions<'a>(
-    version: i16,
-    topics: impl Iterator<Item = &'a TopicOffsets>,
-) -> Vec<PartitionKey> {
+pub fn lag_partitions<'a>(version: i16, topics: impl Iterator<Item = &'a TopicOffsets>) -> Vec<PartitionKey> {
     let keys = topics.filter(|_| version >= LAG_SINCE).flat_map(|topic| {
         let started = topic.partitions.iter().filter(|it| it.start_offset >= 0);
         started.map(|it| PartitionKey { topic: topic.id, partition: it.index })
@@ -48,7 +45,7 @@ pub(crate) fn lag_partitions<'a>(
 }
 
 /// One group of the response, without the topics that the client may not describe.
-pub(crate) fn group(
+pub fn group(
     id: &str,
     result: Result<Vec<TopicOffsets>, GroupError>,
     high_watermark: impl Fn(PartitionKey) -> Option<i64>,
@@ -75,7 +72,7 @@ pub(crate) fn group(
     ResponseGroup { group_id: group_id(id), topics: topics.collect(), ..Default::default() }
 }
 
-pub(crate) fn reply(groups: Vec<ResponseGroup>) -> DescribeShareGroupOffsetsResponse {
+pub fn reply(groups: Vec<ResponseGroup>) -> DescribeShareGroupOffsetsResponse {
     DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
 }
 

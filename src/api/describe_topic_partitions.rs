@@ -1,12 +1,12 @@
 //! DescribeTopicPartitions (75): topics and partitions page by page (KIP-966).
 
-pub use crate::api::compat::describe_topic_partitions_reply as reply;
+pub use crate::compat::describe_topic_partitions_reply as reply;
 
-use crate::api::access::{Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{broker_ids, topic_name};
-use crate::api::{Api, ClientView, cluster, operations};
+use crate::access::{Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{broker_ids, topic_name};
+use crate::{Api, ClientView, cluster, operations};
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as AskedCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -24,7 +24,8 @@ use std::collections::BTreeSet;
 const PARTITIONS_MAX: i32 = 2000;
 
 /// The response to one client. Topics are filtered before they are paged, so that the cursor names no hidden topic.
-pub(crate) fn reply_to(
+#[doc(hidden)]
+pub fn reply_to(
     request: &DescribeTopicPartitionsRequest,
     view: ClientView<'_>,
 ) -> DescribeTopicPartitionsResponse {
@@ -178,7 +179,7 @@ impl Api for DescribeTopicPartitionsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
 
     fn request(names: &[&str], limit: i32) -> DescribeTopicPartitionsRequest {

@@ -1,10 +1,10 @@
 //! DescribeTransactions (65): the state of transactional ids (KIP-664).
 
-use crate::api::Api;
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{text, topic_name};
+use crate::Api;
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{text, topic_name};
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TransactionalId,
@@ -15,13 +15,13 @@ use ringlog_machine::transaction::Transaction;
 use std::collections::{BTreeMap, HashSet};
 
 /// Each id once, because its state may be far longer than the id.
-pub(crate) fn ids(request: &DescribeTransactionsRequest) -> impl Iterator<Item = &TransactionalId> {
+pub fn ids(request: &DescribeTransactionsRequest) -> impl Iterator<Item = &TransactionalId> {
     let mut seen = HashSet::new();
     request.transactional_ids.iter().filter(move |&id| seen.insert(id.as_str()))
 }
 
 /// One id's part of the response, without the topics that the client may not describe.
-pub(crate) fn state(
+pub fn state(
     id: &TransactionalId,
     found: Result<Transaction, ErrorCode>,
     access: Access<'_>,

@@ -1,10 +1,10 @@
 //! DescribeUserScramCredentials (50): lists the mechanisms and iteration counts of users. Salts and keys are never sent.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{outcome, text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{outcome, text};
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
@@ -15,7 +15,7 @@ use ringlog_machine::security::credential::{Credentials, ScramHash};
 use std::collections::BTreeMap;
 
 /// The response, with one result for each distinct user. A request that names no user lists all.
-pub(crate) fn respond(
+pub fn respond(
     request: &DescribeUserScramCredentialsRequest,
     credentials: &Credentials,
 ) -> DescribeUserScramCredentialsResponse {

@@ -1,11 +1,11 @@
 //! ElectLeaders (43): preferred leaders lead again, or any replica leads where none may (KIP-183, KIP-460).
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::partitions::check_names;
-use crate::api::wire::{outcome, text, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit, Listed};
+use crate::definition::error_codes;
+use crate::partitions::check_names;
+use crate::wire::{outcome, text, topic_name};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -16,14 +16,15 @@ use serde_json::{Value, json};
 /// The audit log's names of the election types, by wire code.
 const ELECTIONS: &[&str] = &["preferred", "unclean"];
 
-pub use crate::api::compat::commands::elect_leaders as plan;
+pub use crate::compat::commands::elect_leaders as plan;
 
 /// The commands, to be asked one after the other. Where the request means all partitions, they name those that need an
 /// election.
 ///
 /// # Errors
 /// No such kind of election is known, or the answer would be too large.
-pub(crate) fn to_commands(
+#[doc(hidden)]
+pub fn to_commands(
     version: i16,
     request: &ElectLeadersRequest,
     image: &Image,
@@ -138,7 +139,7 @@ fn audit_items(request: &ElectLeadersRequest, visit: &mut dyn FnMut(Value)) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use ringlog_machine::metadata::Reply;
 
     #[test]

@@ -3,10 +3,10 @@
 //! The pipeline sees them as a `dyn` [`Steps`], so it is compiled once. The generic code in this file is compiled for every
 //! API: keep it small.
 
-use crate::api::access::{self, Authorized, Decision, Scope};
-use crate::api::quota::{Mutation, MutationQuota};
-use crate::api::table::{ApiSpec, Exchange};
-use crate::api::{Api, View};
+use crate::access::{self, Authorized, Decision, Scope};
+use crate::quota::{Mutation, MutationQuota};
+use crate::table::{ApiSpec, Exchange};
+use crate::{Api, View};
 use bytes::Bytes;
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
@@ -19,7 +19,7 @@ use std::mem;
 pub(super) const UNDECODABLE: GuardError = GuardError { field: "body", cause: Cause::Library };
 
 /// The steps of the pipeline that depend on the API, in their order. A step that is called out of order panics.
-pub(crate) trait Steps {
+pub trait Steps {
     /// Removes the denied items. Returns whether the handler must run. If not, the next step is [`Steps::complete`].
     fn authorize(&mut self, scope: Scope<'_>) -> bool;
 
@@ -40,19 +40,19 @@ pub(crate) trait Steps {
 }
 
 /// The steps of a [`MutationQuota`].
-pub(crate) trait Metered {
+pub trait Metered {
     /// One entry per allowed topic, in the order of the request.
     fn mutations(&self, version: i16, view: View<'_>, config: &BrokerConfig) -> Vec<Mutation>;
 
     /// Keeps only the first `topics` of the request.
     fn truncate(&mut self, topics: usize);
 
-    /// See [`MutationQuota::settle`].
+    /// See `MutationQuota::settle`.
     fn settle(&mut self, topics: &[Mutation], admitted: usize) -> u64;
 }
 
 /// The messages of one API's [`Exchange`].
-pub(crate) struct Messages<R: Api> {
+pub struct Messages<R: Api> {
     state: State<R>,
     /// The errors of the items that authorization has removed.
     denied: Option<R::Response>,
@@ -77,7 +77,7 @@ impl<R: Api> Messages<R> {
     }
 
     /// The request, for its handler.
-    pub(crate) fn take_request(&mut self) -> Authorized<R> {
+    pub fn take_request(&mut self) -> Authorized<R> {
         let State::Authorized(request) = mem::replace(&mut self.state, State::Handling) else {
             out_of_order()
         };
@@ -85,7 +85,7 @@ impl<R: Api> Messages<R> {
     }
 
     /// Stores the handler's response.
-    pub(crate) fn set_response(&mut self, response: R::Response) {
+    pub fn set_response(&mut self, response: R::Response) {
         self.state = State::Responded(response);
     }
 
@@ -95,7 +95,7 @@ impl<R: Api> Messages<R> {
     }
 
     /// The response, once the handler or authorization has made it.
-    pub(crate) fn response(&mut self) -> &mut R::Response {
+    pub fn response(&mut self) -> &mut R::Response {
         let State::Responded(response) = &mut self.state else { out_of_order() };
         response
     }
@@ -183,11 +183,11 @@ pub(super) fn checked_body(api: &ApiSpec, version: i16, body: Bytes) -> Result<B
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::access::Access;
-    use crate::api::balance;
-    use crate::api::fixture::Fixture;
-    use crate::api::quota::can_refuse_mutations;
-    use crate::api::table::{ApiId, SPECS};
+    use crate::access::Access;
+    use crate::balance;
+    use crate::fixture::Fixture;
+    use crate::quota::can_refuse_mutations;
+    use crate::table::{ApiId, SPECS};
     use bytes::BytesMut;
     use kafka_protocol::messages::CreateTopicsRequest;
     use kafka_protocol::protocol::Encodable;

@@ -1,9 +1,9 @@
 //! Export (20006): a backup's reads, leases and high watermarks. The handler checks each topic when it looks it up.
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
@@ -13,11 +13,11 @@ use ringlog_machine::export::wire::{EXPORT_KEY, ExportHead};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ExportRequest(pub Export);
+pub struct ExportRequest(pub Export);
 
 /// A response without its records.
 #[derive(Clone, Debug)]
-pub(crate) struct ExportResponse(pub ExportHead);
+pub struct ExportResponse(pub ExportHead);
 
 impl ExportResponse {
     /// The start of a frame that the records complete.

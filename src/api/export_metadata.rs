@@ -1,9 +1,9 @@
 //! ExportMetadata (20007): the metadata of a restore point. It changes nothing, but is audited because it returns SCRAM keys.
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::error::ErrorCode;
@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ExportMetadataRequest {}
+pub struct ExportMetadataRequest {}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ExportMetadataResponse(pub Result<Box<Metadata>, ApiError>);
+pub struct ExportMetadataResponse(pub Result<Box<Metadata>, ApiError>);
 
 json_messages! {
     ExportMetadataRequest: 1;

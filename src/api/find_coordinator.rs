@@ -7,15 +7,15 @@
 //! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
-pub use crate::api::compat::{
+pub use crate::compat::{
     find_coordinator_reply as reply, find_coordinator_to_create as to_create, offsets_topic,
 };
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::text;
-use crate::api::{Api, ClientView, OFFSETS_TOPIC, View, cluster, transactions};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::text;
+use crate::{Api, ClientView, OFFSETS_TOPIC, View, cluster, transactions};
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_machine::config::BrokerConfig;
@@ -70,7 +70,8 @@ pub fn offsets_partitions(image: &Image) -> Option<i32> {
 }
 
 /// The topic to create before the answer is made.
-pub(crate) fn missing_topic(
+#[doc(hidden)]
+pub fn missing_topic(
     request: &FindCoordinatorRequest,
     view: View<'_>,
     config: &BrokerConfig,
@@ -86,7 +87,8 @@ pub(crate) fn missing_topic(
 }
 
 /// The response to one client.
-pub(crate) fn reply_to(
+#[doc(hidden)]
+pub fn reply_to(
     version: i16,
     request: &FindCoordinatorRequest,
     view: ClientView<'_>,
@@ -198,7 +200,7 @@ impl Api for FindCoordinatorRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
 
     fn single(key_type: i8) -> FindCoordinatorRequest {
         FindCoordinatorRequest::default().with_key(text("g")).with_key_type(key_type)

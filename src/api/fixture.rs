@@ -1,7 +1,7 @@
 //! A small cluster for the tests of the APIs: one broker, `orders` with three partitions, `compacted` with one, and
 //! `__consumer_offsets`. Everything in it was decided and applied by the metadata machine.
 
-use crate::api::View;
+use crate::View;
 use ringlog_machine::config::Settings;
 use ringlog_machine::metadata::{
     Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Record, Registration,

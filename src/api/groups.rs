@@ -1,8 +1,8 @@
 //! Requests about several groups: dealt out to the partitions of `__consumer_offsets` that hold the groups, and the
 //! answers put back in the order asked.
 
-use crate::api::access::Access;
-use crate::api::find_coordinator::offsets_partition;
+use crate::access::Access;
+use crate::find_coordinator::offsets_partition;
 use kafka_protocol::messages::{GroupId, TopicName};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::membership::{Description, GroupError, MemberDescription};
@@ -40,7 +40,8 @@ impl<T> Part<T> {
 }
 
 /// Each name once. There is room for many in a request, and what is said of one group may be long.
-pub(crate) fn once(names: &[GroupId]) -> Vec<String> {
+#[doc(hidden)]
+pub fn once(names: &[GroupId]) -> Vec<String> {
     let mut seen = HashSet::new();
     names.iter().filter(|name| seen.insert(name.as_str())).map(|name| name.to_string()).collect()
 }
@@ -76,7 +77,8 @@ pub fn join<R>(parts: impl IntoIterator<Item = (Places, Vec<R>)>) -> Vec<R> {
 }
 
 /// Checks the metadata level for a request about a consumer or share group.
-pub(crate) fn check_level(image: &Image) -> Result<(), GroupError> {
+#[doc(hidden)]
+pub fn check_level(image: &Image) -> Result<(), GroupError> {
     image.check_groups_level().map_err(|error| GroupError::new(error.code, error.message))
 }
 
@@ -92,7 +94,8 @@ pub(super) fn check_subscription(
 
 /// Authorizes the topics in a member's assignments, except those that are `checked` already. One forbidden topic fails the
 /// group's whole description, because a partial assignment would mislead (KAFKA-18813).
-pub(crate) fn check_assigned(
+#[doc(hidden)]
+pub fn check_assigned(
     access: Access<'_>,
     image: &Image,
     member: &MemberDescription,
@@ -106,7 +109,8 @@ pub(crate) fn check_assigned(
 }
 
 /// Fails the descriptions that do not fit one response, and reports the limit and the group for each.
-pub(crate) fn limit_descriptions(
+#[doc(hidden)]
+pub fn limit_descriptions(
     results: &mut [(String, Result<Description, GroupError>)],
     mut report: impl FnMut(&'static str, &str),
 ) {
@@ -135,7 +139,7 @@ fn subscription_bytes(description: &Description) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use ringlog_machine::group::partition_for;
 
     #[test]

@@ -1,9 +1,9 @@
 //! Heartbeat (12): a member says that it is alive, and learns whether its group rebalances.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::owned;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::owned;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::HeartbeatRequest as Asked;
@@ -45,7 +45,7 @@ impl Api for HeartbeatRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::{group_id, text};
+    use crate::wire::{group_id, text};
 
     #[test]
     fn there_and_back() {

@@ -2,9 +2,9 @@
 //! Import has a [binary body](codec). The others are encoded like the [balancer's APIs](super::balance).
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use anyhow::Context;
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
@@ -22,22 +22,22 @@ use uuid::Uuid;
 const WRITE_PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster), permission!(Write on Topic)];
 
 #[derive(Clone, Debug)]
-pub(crate) struct ImportMessage(pub ImportRequest);
+pub struct ImportMessage(pub ImportRequest);
 
 #[derive(Clone, Debug)]
-pub(crate) struct ImportReply(pub ImportResponse);
+pub struct ImportReply(pub ImportResponse);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AlterImportsRequest(pub Change);
+pub struct AlterImportsRequest(pub Change);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct AlterImportsResponse(pub Changed);
+pub struct AlterImportsResponse(pub Changed);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DescribeImportsRequest(pub DescribeImports);
+pub struct DescribeImportsRequest(pub DescribeImports);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct DescribeImportsResponse(pub Result<Described, ApiError>);
+pub struct DescribeImportsResponse(pub Result<Described, ApiError>);
 
 json_messages! {
     AlterImportsRequest: 1;

@@ -1,11 +1,11 @@
 //! IncrementalAlterConfigs (44): single settings are set, deleted, appended to or subtracted from (KIP-339).
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{self, Audit};
-use crate::api::definition::error_codes;
-use crate::api::resource::{self, Changes};
-use crate::api::wire::{outcome, owned};
-use crate::api::{Api, Outcomes};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{self, Audit};
+use crate::definition::error_codes;
+use crate::resource::{self, Changes};
+use crate::wire::{outcome, owned};
+use crate::{Api, Outcomes};
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -15,7 +15,7 @@ use ringlog_machine::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
-pub use crate::api::compat::commands::incremental_alter_configs as command;
+pub use crate::compat::commands::incremental_alter_configs as command;
 
 /// The audit log's names of the operations, by wire code.
 const CONFIG_OPERATIONS: &[&str] = &["set", "delete", "append", "subtract"];
@@ -70,7 +70,8 @@ fn settings(asked: &AlterConfigsResource) -> Result<Vec<SettingChange>, ApiError
 }
 
 /// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directories.
-pub(crate) fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &[&Path])) {
+#[doc(hidden)]
+pub fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &[&Path])) {
     changes.refuse(|of, changes| {
         let mut added = changes.iter().filter(|change| matches!(change.op, AlterOp::Set | AlterOp::Append));
         added.try_for_each(|change| {
@@ -81,7 +82,8 @@ pub(crate) fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: 
 
 /// The command; none if everything was refused.
 #[must_use]
-pub(crate) fn to_command(
+#[doc(hidden)]
+pub fn to_command(
     request: &IncrementalAlterConfigsRequest,
     changes: &mut Changes<Vec<SettingChange>>,
 ) -> Option<Command> {
@@ -173,7 +175,7 @@ fn audit_items(request: &IncrementalAlterConfigsRequest, visit: &mut dyn FnMut(V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::text;
+    use crate::wire::text;
     use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
     use ringlog_machine::error::ErrorCode;
 

@@ -1,9 +1,9 @@
 //! InitProducerId (22): an id for an idempotent producer, or the next epoch of a transactional id.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::transactions::error_code;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::transactions::error_code;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::acl::ResourceType;
@@ -25,7 +25,8 @@ pub fn plan(request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
 }
 
 /// The request to the coordinator of a transactional id.
-pub(crate) fn plan_transactional(id: &str, request: &InitProducerIdRequest) -> Result<Request, ErrorCode> {
+#[doc(hidden)]
+pub fn plan_transactional(id: &str, request: &InitProducerIdRequest) -> Result<Request, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
@@ -47,7 +48,8 @@ pub fn reply(producer_id: Result<i64, ErrorCode>) -> InitProducerIdResponse {
     respond(FENCED_SINCE, producer_id.map(|id| Producer { id, epoch: 0 }))
 }
 
-pub(crate) fn respond(version: i16, result: Result<Producer, ErrorCode>) -> InitProducerIdResponse {
+#[doc(hidden)]
+pub fn respond(version: i16, result: Result<Producer, ErrorCode>) -> InitProducerIdResponse {
     let Producer { id, epoch } = result.unwrap_or(Producer { id: -1, epoch: -1 });
     InitProducerIdResponse::default()
         .with_error_code(error_code(result, version >= FENCED_SINCE).0)
@@ -80,7 +82,7 @@ impl Api for InitProducerIdRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::text;
+    use crate::wire::text;
     use kafka_protocol::messages::TransactionalId;
 
     #[test]

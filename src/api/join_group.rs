@@ -1,9 +1,9 @@
 //! JoinGroup (11): a client becomes, or stays, a member of a group.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::{owned, some_text, text};
-use crate::api::{Api, Client};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::{owned, some_text, text};
+use crate::{Api, Client};
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};

@@ -1,7 +1,7 @@
 //! Whom a client that asked the wrong broker should ask instead: Produce and Fetch name the leader and where it is, so
 //! that the client need not ask for metadata first (KIP-951).
 
-use crate::api::cluster;
+use crate::cluster;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Image;
 use ringlog_net::{NodeEndpoint, TopicRef};
@@ -16,7 +16,8 @@ pub struct Leaders<'a> {
 
 impl<'a> Leaders<'a> {
     /// An empty set, for a client of this listener.
-    pub(crate) fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
+    #[doc(hidden)]
+    pub fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
         Leaders { image, listener, named: Vec::new() }
     }
 
@@ -56,7 +57,7 @@ impl<'a> Leaders<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
 
     #[test]
     fn the_leader_is_named_once_with_where_it_is() {

@@ -1,10 +1,10 @@
 //! LeaveGroup (13): members leave their group, or an administrator removes them (from version 3 on, KIP-345).
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{owned, some_text, text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{owned, some_text, text};
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use ringlog_machine::error::ErrorCode;

@@ -1,9 +1,9 @@
 //! ListConfigResources (74): names of what has settings (KIP-1142). Version 0 is ListClientMetricsResources.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::text;
-use crate::api::{Api, View, resource};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::text;
+use crate::{Api, View, resource};
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use ringlog_machine::error::ErrorCode;
@@ -62,7 +62,7 @@ impl Api for ListConfigResourcesRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
 
     fn list(version: i16, kinds: &[i8]) -> ListConfigResourcesResponse {
         let request = ListConfigResourcesRequest::default().with_resource_types(kinds.to_vec());

@@ -1,9 +1,9 @@
 //! ListGroups (16): all groups of all coordinators of this broker, by state (KIP-518) and type (KIP-848).
 
-use crate::api::Api;
-use crate::api::access::{Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::{group_id, text};
+use crate::Api;
+use crate::access::{Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::{group_id, text};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_machine::error::ErrorCode;
@@ -20,7 +20,8 @@ pub fn plan(request: &ListGroupsRequest) -> ListRequest {
 }
 
 /// Leaves out the groups that the client may not describe.
-pub(crate) fn leave_out_hidden(replies: &mut [ListReply], access: Access<'_>) {
+#[doc(hidden)]
+pub fn leave_out_hidden(replies: &mut [ListReply], access: Access<'_>) {
     for reply in replies {
         reply.groups.retain(|group| access.shows(ResourceType::Group, &group.group));
     }

@@ -1,11 +1,11 @@
 //! ListOffsets (2): the first, last or timestamped offset of partitions.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::partitions::{About, Plan, find};
-use crate::api::wire::topic_name;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::partitions::{About, Plan, find};
+use crate::wire::topic_name;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
@@ -135,7 +135,7 @@ impl Api for latest::ListOffsetsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
     fn request(partitions: &[(i32, i64)]) -> ListOffsetsRequest {

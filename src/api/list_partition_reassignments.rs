@@ -1,9 +1,9 @@
 //! ListPartitionReassignments (46): which partitions are on their way to other brokers (KIP-455).
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::{broker_ids, topic_name};
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::{broker_ids, topic_name};
+use crate::{Api, View};
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
@@ -69,7 +69,7 @@ impl Api for ListPartitionReassignmentsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 
     #[test]

@@ -1,10 +1,10 @@
 //! ListTransactions (66): the transactional ids that this broker coordinates, by state and producer id (KIP-664), duration
 //! (KIP-994) and pattern (KIP-1152).
 
-use crate::api::Api;
-use crate::api::access::{Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::text;
+use crate::Api;
+use crate::access::{Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::text;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId};
 use regex_lite::{Regex, RegexBuilder};
@@ -23,7 +23,7 @@ const PATTERN_BYTES_MAX: usize = 64 << 10;
 type Entry = (Arc<str>, i64, Status);
 
 /// The filters of a request.
-pub(crate) struct Filter {
+pub struct Filter {
     states: Vec<Status>,
     /// Empty for all.
     producer_ids: HashSet<i64>,
@@ -71,7 +71,7 @@ impl Filter {
     }
 }
 
-pub(crate) fn reply(
+pub fn reply(
     request: &ListTransactionsRequest,
     listed: Result<Vec<TransactionState>, ErrorCode>,
 ) -> ListTransactionsResponse {

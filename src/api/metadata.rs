@@ -5,14 +5,14 @@
 //! a topic is created on every shard before the answer is made, so the answer has it at once; where that takes longer than a
 //! second, or the controller refuses it, the client is told the same and asks again.
 
-pub use crate::api::compat::{metadata_reply as reply, metadata_to_create as to_create};
+pub use crate::compat::{metadata_reply as reply, metadata_to_create as to_create};
 
-use crate::api::access::{Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::find_coordinator::new_offsets_topic;
-use crate::api::wire::{broker_ids, some_text, text, topic_name};
-use crate::api::{Api, ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
+use crate::access::{Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::find_coordinator::new_offsets_topic;
+use crate::wire::{broker_ids, some_text, text, topic_name};
+use crate::{Api, ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -88,7 +88,8 @@ fn refuse(version: i16, request: &MetadataRequest, error: ErrorCode) -> Metadata
 }
 
 /// The topics to create before the answer is made.
-pub(crate) fn missing_topics(
+#[doc(hidden)]
+pub fn missing_topics(
     wanted: &Wanted,
     request: &MetadataRequest,
     view: View<'_>,
@@ -116,7 +117,8 @@ pub(crate) fn missing_topics(
 
 /// Removes the topics that the client may not describe, and those that it may not create although the request would.
 /// Returns their part of the response.
-pub(crate) fn restrict(
+#[doc(hidden)]
+pub fn restrict(
     wanted: &mut Wanted,
     request: &MetadataRequest,
     view: ClientView<'_>,
@@ -148,7 +150,8 @@ pub(crate) fn restrict(
 }
 
 /// The response to one client. `wanted` has passed [`restrict`]. It lists `recently_fenced` with the brokers in service.
-pub(crate) fn reply_to(
+#[doc(hidden)]
+pub fn reply_to(
     version: i16,
     wanted: &Wanted,
     request: &MetadataRequest,
@@ -290,7 +293,7 @@ impl Api for MetadataRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
     fn named(names: &[&str]) -> MetadataRequest {

@@ -1,12 +1,12 @@
 //! OffsetCommit (8): a group's offsets are stored. Partitions that do not exist are refused here; the others go to
 //! the coordinator.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::partitions::{Outline, find};
-use crate::api::wire::{owned, partition_results, topic_id, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::partitions::{Outline, find};
+use crate::wire::{owned, partition_results, topic_id, topic_name};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -85,7 +85,8 @@ pub fn reply(outline: Outline, committed: Option<&CommitReply>) -> OffsetCommitR
 }
 
 /// The response for any version. `ids` are the topic ids of the request, in its order.
-pub(crate) fn reply_with_ids(
+#[doc(hidden)]
+pub fn reply_with_ids(
     outline: Outline,
     ids: &[Uuid],
     committed: Option<&CommitReply>,
@@ -134,8 +135,8 @@ impl Api for messages::OffsetCommitRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
-    use crate::api::wire::text;
+    use crate::fixture::Fixture;
+    use crate::wire::text;
     use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 
     fn topic(name: &str, partitions: &[i32]) -> OffsetCommitRequestTopic {

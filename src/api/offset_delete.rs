@@ -1,11 +1,11 @@
 //! OffsetDelete (47): an administrator deletes offsets of a group (KIP-496).
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::partitions::{Outline, find};
-use crate::api::wire::{partition_results, topic_name};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{Audit, Listed};
+use crate::definition::error_codes;
+use crate::partitions::{Outline, find};
+use crate::wire::{partition_results, topic_name};
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
@@ -107,8 +107,8 @@ fn audit_items(request: &OffsetDeleteRequest, visit: &mut dyn FnMut(Value)) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
-    use crate::api::wire::group_id;
+    use crate::fixture::Fixture;
+    use crate::wire::group_id;
     use kafka_protocol::messages::offset_delete_request::{
         OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     };

@@ -1,11 +1,11 @@
 //! OffsetFetch (9): the offsets that groups have committed. An unknown group, topic or partition is no error: its
 //! offset is -1.
 
-use crate::api::Api;
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{group_id, text, topic_id, topic_name};
+use crate::Api;
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{group_id, text, topic_id, topic_name};
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -36,11 +36,8 @@ const TOPIC_IDS_SINCE: i16 = 10;
 pub(crate) type GroupAndMember = (FetchGroup, Option<FetchingMember>);
 
 /// Names the topics that a request gives by id, and removes the unknown ones. Returns their errors, for [`Api::merge`].
-pub(crate) fn resolve_ids(
-    version: i16,
-    request: &mut OffsetFetchRequest,
-    image: &Image,
-) -> OffsetFetchResponse {
+#[doc(hidden)]
+pub fn resolve_ids(version: i16, request: &mut OffsetFetchRequest, image: &Image) -> OffsetFetchResponse {
     if version < TOPIC_IDS_SINCE {
         return OffsetFetchResponse::default();
     }
@@ -55,7 +52,8 @@ pub(crate) fn resolve_ids(
 }
 
 /// Adds the members to the result of [`groups`]. An admin client names no member.
-pub(crate) fn with_members(groups: Vec<FetchGroup>, request: &OffsetFetchRequest) -> Vec<GroupAndMember> {
+#[doc(hidden)]
+pub fn with_members(groups: Vec<FetchGroup>, request: &OffsetFetchRequest) -> Vec<GroupAndMember> {
     let mut seen = HashSet::new();
     let mut members =
         request.groups.iter().filter(|group| seen.insert(group.group_id.as_str())).map(|group| {
@@ -68,11 +66,8 @@ pub(crate) fn with_members(groups: Vec<FetchGroup>, request: &OffsetFetchRequest
 }
 
 /// The request to one coordinator.
-pub(crate) fn to_request(
-    version: i16,
-    request: &OffsetFetchRequest,
-    groups: Vec<GroupAndMember>,
-) -> GroupRequest {
+#[doc(hidden)]
+pub fn to_request(version: i16, request: &OffsetFetchRequest, groups: Vec<GroupAndMember>) -> GroupRequest {
     let (groups, members): (Vec<_>, Vec<_>) = groups.into_iter().unzip();
     let mut fetch = plan(version, request, groups);
     // An earlier commit of this connection may not be in the log yet. Wait for it, even if the client did not set
@@ -88,7 +83,8 @@ pub(crate) fn to_request(
 }
 
 /// Sets the ids of the topics that the request does not name. A deleted topic has no id, so it is left out.
-pub(crate) fn add_ids(version: i16, groups: &mut [FetchedGroup], are_all: &[bool], image: &Image) {
+#[doc(hidden)]
+pub fn add_ids(version: i16, groups: &mut [FetchedGroup], are_all: &[bool], image: &Image) {
     for (group, _) in
         groups.iter_mut().zip(are_all).filter(|(_, are_all)| **are_all && version >= TOPIC_IDS_SINCE)
     {
@@ -135,7 +131,8 @@ pub fn leave_out_gone(groups: &mut [FetchedGroup], are_all: &[bool], image: &Ima
 }
 
 /// Leaves out the topics that the client may not describe, of the groups whose topics the request does not name.
-pub(crate) fn leave_out_hidden(groups: &mut [FetchedGroup], are_all: &[bool], access: Access<'_>) {
+#[doc(hidden)]
+pub fn leave_out_hidden(groups: &mut [FetchedGroup], are_all: &[bool], access: Access<'_>) {
     for (group, _) in groups.iter_mut().zip(are_all).filter(|(_, are_all)| **are_all) {
         group.topics.retain(|topic| access.shows(ResourceType::Topic, &topic.name));
     }

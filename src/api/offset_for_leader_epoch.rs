@@ -1,12 +1,12 @@
 //! OffsetForLeaderEpoch (23): where a leader epoch ends, so that a consumer finds out what it read of a log that was
 //! truncated (KIP-320).
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::partitions::{About, Plan, find};
-use crate::api::wire::topic_name;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::partitions::{About, Plan, find};
+use crate::wire::topic_name;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
@@ -94,7 +94,7 @@ impl Api for OffsetForLeaderEpochRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
+    use crate::fixture::Fixture;
     use kafka_protocol::messages::offset_for_leader_epoch_request::{
         OffsetForLeaderPartition, OffsetForLeaderTopic,
     };

@@ -1,7 +1,7 @@
 //! The operations that a client may perform on a resource, as bit fields (KIP-430). Without ACLs these are all operations
 //! of the resource's type.
 
-use crate::api::access::Access;
+use crate::access::Access;
 use ringlog_machine::security::acl::Operation::{self, *};
 use ringlog_machine::security::acl::{CLUSTER_NAME, ResourceType};
 

@@ -1,7 +1,7 @@
 //! Requests that ask one thing of each of many partitions: which of them can be asked, and the answers put back
 //! in the order of the request.
 
-use crate::api::View;
+use crate::View;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Topic};
 use ringlog_storage::PartitionKey;

@@ -37,8 +37,8 @@ pub(super) fn voter(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
-    use crate::api::wire::text;
+    use crate::fixture::Fixture;
+    use crate::wire::text;
 
     #[test]
     fn who_is_named() {

@@ -1,8 +1,8 @@
 //! What quotas need to know of a request: which quota delays it, and the partitions that it creates or deletes (KIP-599).
 
-use crate::api::table::ApiId;
-use crate::api::wire::text;
-use crate::api::{Api, View};
+use crate::table::ApiId;
+use crate::wire::text;
+use crate::{Api, View};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::BrokerConfig;
@@ -15,12 +15,12 @@ use uuid::Uuid;
 const EXCEEDED: &str = "The controller_mutation_rate quota is exceeded. Retry after the throttle time.";
 
 /// Whether this version of an API that changes partitions can return THROTTLING_QUOTA_EXCEEDED. `None` for other APIs.
-pub(crate) fn can_refuse_mutations(api: ApiId, version: i16) -> Option<bool> {
+pub fn can_refuse_mutations(api: ApiId, version: i16) -> Option<bool> {
     api.spec().refuses_mutations_since.map(|since| version >= since)
 }
 
 /// The quota, besides that of request time, for whose debt a request must wait because it cannot be refused.
-pub(crate) fn delaying_quota(api: ApiId, version: i16) -> Option<QuotaKey> {
+pub fn delaying_quota(api: ApiId, version: i16) -> Option<QuotaKey> {
     match api {
         ApiId::Produce => Some(QuotaKey::ProducerByteRate),
         ApiId::Fetch | ApiId::ShareFetch | ApiId::Export | ApiId::SearchRecords => {
@@ -32,7 +32,7 @@ pub(crate) fn delaying_quota(api: ApiId, version: i16) -> Option<QuotaKey> {
 
 /// One topic of a request, and the number of partitions that the request would create or delete for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mutation {
+pub struct Mutation {
     /// `None` for an unknown topic id.
     pub name: Option<TopicName>,
     /// Nil unless the request names the topic by its id.
@@ -50,7 +50,7 @@ impl Mutation {
 type TopicResults<'a> = Vec<(Option<&'a TopicName>, i16)>;
 
 /// How `controller_mutation_rate` applies to an API that creates or deletes partitions.
-pub(crate) struct MutationQuota<R: Api> {
+pub struct MutationQuota<R: Api> {
     /// The first version that can return THROTTLING_QUOTA_EXCEEDED.
     pub refuses_since: i16,
     /// Returns one entry per topic of a request of this version, in order. Empty if the request changes nothing.
@@ -89,7 +89,7 @@ fn refuse(admitted: &[Mutation], refused: &[Mutation], add_error: &mut dyn FnMut
 }
 
 /// The partitions of a topic that is created without a request for it.
-pub(crate) fn auto_created_partitions(topic: &NewTopic, config: &BrokerConfig) -> u64 {
+pub fn auto_created_partitions(topic: &NewTopic, config: &BrokerConfig) -> u64 {
     new_partitions(topic.partitions, topic.assignments.len(), config.num_partitions)
 }
 
@@ -104,7 +104,7 @@ pub(super) fn new_partitions(count: i32, assignments: usize, default: i32) -> u6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::topic_name;
+    use crate::wire::topic_name;
     use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
     #[test]

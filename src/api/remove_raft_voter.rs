@@ -1,9 +1,9 @@
 //! RemoveRaftVoter (81): a voter stops being a voter of the metadata log (KIP-853). A broker of the cluster goes on as a learner.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::outcome;
-use crate::api::{Api, quorum};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::outcome;
+use crate::{Api, quorum};
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ringlog_machine::controller::VoterChange;
 use ringlog_machine::error::ErrorCode;

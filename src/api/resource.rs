@@ -1,7 +1,7 @@
 //! Config resources: Kafka's numbers for their kinds, and which of them can be changed here.
 
-use crate::api::Outcomes;
-use crate::api::access::{Access, permission};
+use crate::Outcomes;
+use crate::access::{Access, permission};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::split_list;
 use ringlog_machine::error::ErrorCode;
@@ -152,7 +152,8 @@ impl<C> Changes<C> {
     }
 
     /// The command for the groups, if there are any.
-    pub(crate) fn group_command(&self, replaces: bool, validate_only: bool) -> Option<Command> {
+    #[doc(hidden)]
+    pub fn group_command(&self, replaces: bool, validate_only: bool) -> Option<Command> {
         let groups = self
             .groups
             .iter()
@@ -165,7 +166,8 @@ impl<C> Changes<C> {
     }
 
     /// Takes the results of that command, in its order.
-    pub(crate) fn set_group_results(&mut self, results: impl IntoIterator<Item = Result<(), ApiError>>) {
+    #[doc(hidden)]
+    pub fn set_group_results(&mut self, results: impl IntoIterator<Item = Result<(), ApiError>>) {
         for ((index, _), result) in self.groups.iter().zip(results) {
             self.resources[*index].2 = Some(result);
         }

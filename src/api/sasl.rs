@@ -1,10 +1,10 @@
 //! SaslHandshake (17) and SaslAuthenticate (36), and the requests that a client may send before it has authenticated.
 
-use crate::api::Api;
-use crate::api::access::{Permission, Restricted, Scope};
-use crate::api::audit::Audit;
-use crate::api::table::ApiId;
-use crate::api::wire::text;
+use crate::Api;
+use crate::access::{Permission, Restricted, Scope};
+use crate::audit::Audit;
+use crate::table::ApiId;
+use crate::wire::text;
 use bytes::Bytes;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -20,7 +20,7 @@ use ringlog_net::messages::ApiVersionsRequest;
 const LIFETIME_MS_MAX: u64 = 365 * 24 * 3_600_000;
 
 /// A request before the login.
-pub(crate) enum LoginRequest {
+pub enum LoginRequest {
     /// `None` for a version that is not served.
     ApiVersions(Option<ApiVersionsRequest>),
     Handshake(SaslHandshakeRequest),
@@ -29,14 +29,14 @@ pub(crate) enum LoginRequest {
 
 /// The broker's next SASL message.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub struct Reply {
     pub message: Vec<u8>,
     /// Set in the last message of a login whose session expires.
     pub lifetime_ms: Option<u64>,
 }
 
 /// Decodes a frame without its length prefix. The body of any other API is never looked at.
-pub(crate) fn decode(frame: &Bytes) -> Result<(RequestHead<'_>, LoginRequest), String> {
+pub fn decode(frame: &Bytes) -> Result<(RequestHead<'_>, LoginRequest), String> {
     let head = RequestHead::parse(frame).map_err(|error| error.to_string())?;
     let (version, body) = (head.api_version, frame.slice(head.body_at..));
     let api = ApiId::from_key(head.api_key).ok_or_else(|| format!("unsupported API key {}", head.api_key))?;
@@ -50,19 +50,13 @@ pub(crate) fn decode(frame: &Bytes) -> Result<(RequestHead<'_>, LoginRequest), S
     Ok((head, request.map_err(|error| error.to_string())?))
 }
 
-pub(crate) fn handshake_response(
-    enabled: &[Mechanism],
-    result: &Result<(), Failure>,
-) -> SaslHandshakeResponse {
+pub fn handshake_response(enabled: &[Mechanism], result: &Result<(), Failure>) -> SaslHandshakeResponse {
     SaslHandshakeResponse::default()
         .with_error_code(result.as_ref().err().map_or(0, |failure| failure.code.0))
         .with_mechanisms(enabled.iter().map(|mechanism| text(mechanism.name())).collect())
 }
 
-pub(crate) fn authenticate_response(
-    version: i16,
-    result: Result<Reply, Failure>,
-) -> SaslAuthenticateResponse {
+pub fn authenticate_response(version: i16, result: Result<Reply, Failure>) -> SaslAuthenticateResponse {
     let response = SaslAuthenticateResponse::default();
     match result {
         Ok(Reply { message, lifetime_ms }) => {

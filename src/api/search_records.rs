@@ -2,9 +2,9 @@
 //! [balancer's APIs](super::balance). The handler checks the topic, because a request can wait for its turn.
 
 use super::balance::json_messages;
-use crate::api::Api;
-use crate::api::access::{Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
+use crate::Api;
+use crate::access::{Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
@@ -14,10 +14,10 @@ use ringlog_machine::search;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct SearchRecordsRequest(pub search::Request);
+pub struct SearchRecordsRequest(pub search::Request);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct SearchRecordsResponse(pub Result<search::Response, ApiError>);
+pub struct SearchRecordsResponse(pub Result<search::Response, ApiError>);
 
 impl SearchRecordsResponse {
     /// The whole frame. The general encoder would serialize the matches twice, to learn their size first.

@@ -1,12 +1,12 @@
 //! ShareAcknowledge (79): a member of a share group reports the outcome of records that it holds. ShareFetch carries the same
 //! fields, and uses the same [`Plan`].
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::leaders::Leaders;
-use crate::api::wire::{some_text, text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::leaders::Leaders;
+use crate::wire::{some_text, text};
 use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
@@ -27,12 +27,12 @@ const MEMBER_ID_BYTES_MAX: usize = 36;
 const RUNS_MAX: usize = 200_000;
 
 /// The acknowledgements of each partition. `None` if they are malformed.
-pub(crate) type Acks = BTreeMap<PartitionKey, Option<Vec<Acknowledgement>>>;
+pub type Acks = BTreeMap<PartitionKey, Option<Vec<Acknowledgement>>>;
 /// The result of each partition's acknowledgements.
-pub(crate) type AckResults = BTreeMap<PartitionKey, ErrorCode>;
+pub type AckResults = BTreeMap<PartitionKey, ErrorCode>;
 
 /// What a request does to its session and its locks.
-pub(crate) struct Plan {
+pub struct Plan {
     pub group: Arc<str>,
     pub member_id: Arc<str>,
     pub epoch: i32,
@@ -116,12 +116,12 @@ impl Plan {
     }
 
     /// The limit for which some acknowledgements count as malformed.
-    pub(crate) fn exceeded_limit(&self) -> Option<&'static str> {
+    pub fn exceeded_limit(&self) -> Option<&'static str> {
         (self.runs > RUNS_MAX).then_some("200,000 acknowledged ranges per request")
     }
 }
 
-pub(crate) fn plan(request: &ShareAcknowledgeRequest, image: &Image) -> Result<Plan, ApiError> {
+pub fn plan(request: &ShareAcknowledgeRequest, image: &Image) -> Result<Plan, ApiError> {
     image.check_groups_level()?;
     let epoch = request.share_session_epoch;
     let mut plan =
@@ -145,7 +145,7 @@ pub(crate) fn plan(request: &ShareAcknowledgeRequest, image: &Image) -> Result<P
     Ok(plan)
 }
 
-pub(crate) fn refuse(error: &ApiError) -> ShareAcknowledgeResponse {
+pub fn refuse(error: &ApiError) -> ShareAcknowledgeResponse {
     ShareAcknowledgeResponse {
         error_code: error.code.0,
         error_message: Some(text(&error.message)),
@@ -153,7 +153,7 @@ pub(crate) fn refuse(error: &ApiError) -> ShareAcknowledgeResponse {
     }
 }
 
-pub(crate) fn reply(
+pub fn reply(
     results: AckResults,
     lock_timeout_ms: i32,
     mut leaders: Leaders<'_>,
@@ -209,7 +209,7 @@ impl Api for ShareAcknowledgeRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::group_id;
+    use crate::wire::group_id;
 
     fn parse(batches: &[(i64, i64, &[i8])]) -> Option<Vec<(i64, i64, AckKind)>> {
         let mut plan = Plan::new(Some(&group_id("g")), Some(&text("m")), 1, false).unwrap();

@@ -2,12 +2,12 @@
 //!
 //! The response struct has only the top-level fields. [`encode`] adds the [`Partitions`] without copying their records.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::leaders::Leaders;
-use crate::api::share_acknowledge::{AckResults, Plan, invalid};
-use crate::api::wire::text;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::leaders::Leaders;
+use crate::share_acknowledge::{AckResults, Plan, invalid};
+use crate::wire::text;
 use kafka_protocol::messages::ShareFetchResponse as Head;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
@@ -29,7 +29,7 @@ const RECORD_LIMIT: i8 = 1;
 
 /// How much a request acquires.
 #[derive(Clone, Copy)]
-pub(crate) struct Limits {
+pub struct Limits {
     pub max_wait_ms: u64,
     pub min_bytes: u64,
     pub max_bytes: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Limits {
     pub is_strict: bool,
 }
 
-pub(crate) fn plan(request: &ShareFetchRequest, image: &Image) -> Result<(Plan, Limits), ApiError> {
+pub fn plan(request: &ShareFetchRequest, image: &Image) -> Result<(Plan, Limits), ApiError> {
     image.check_groups_level()?;
     let ShareFetchRequest {
         share_session_epoch: epoch, max_wait_ms, min_bytes, max_bytes, max_records, ..
@@ -82,21 +82,21 @@ pub(crate) fn plan(request: &ShareFetchRequest, image: &Image) -> Result<(Plan, 
     Ok((plan, limits))
 }
 
-pub(crate) fn refuse(error: &ApiError) -> ShareFetchResponse {
+pub fn refuse(error: &ApiError) -> ShareFetchResponse {
     Head::default().with_error_code(error.code.0).with_error_message(Some(text(&error.message))).into()
 }
 
-pub(crate) fn reply(lock_timeout_ms: i32) -> ShareFetchResponse {
+pub fn reply(lock_timeout_ms: i32) -> ShareFetchResponse {
     Head::default().with_acquisition_lock_timeout_ms(lock_timeout_ms).into()
 }
 
 /// The partitions of a response, each with the result of its acknowledgements.
 #[derive(Default)]
-pub(crate) struct Partitions(BTreeMap<Uuid, BTreeMap<i32, (Delivery, ErrorCode)>>);
+pub struct Partitions(BTreeMap<Uuid, BTreeMap<i32, (Delivery, ErrorCode)>>);
 
 impl Partitions {
     /// Lists the partitions that have entered the session, or that have acknowledgements, records or an error.
-    pub(crate) fn new(entered: &[PartitionKey], acks: AckResults, deliveries: Vec<Delivery>) -> Partitions {
+    pub fn new(entered: &[PartitionKey], acks: AckResults, deliveries: Vec<Delivery>) -> Partitions {
         let mut partitions = Partitions::default();
         entered.iter().for_each(|key| _ = partitions.entry(*key));
         acks.into_iter().for_each(|(key, result)| partitions.entry(key).1 = result);
@@ -112,13 +112,13 @@ impl Partitions {
         self.0.entry(key.topic).or_default().entry(key.partition).or_insert_with(empty)
     }
 
-    pub(crate) fn error_codes(&self) -> impl Iterator<Item = ErrorCode> {
+    pub fn error_codes(&self) -> impl Iterator<Item = ErrorCode> {
         self.0.values().flat_map(BTreeMap::values).flat_map(|(delivery, ack)| [delivery.error, *ack])
     }
 }
 
 /// The frame of a successful response, length prefix included.
-pub(crate) fn encode(
+pub fn encode(
     correlation_id: i32,
     response: &ShareFetchResponse,
     Partitions(topics): Partitions,

@@ -1,10 +1,10 @@
 //! ShareGroupDescribe (77): the state, members and assignments of share groups.
 
-use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::{group_id, some_text, text, topic_name};
-use crate::api::{Api, operations};
+use crate::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::{group_id, some_text, text, topic_name};
+use crate::{Api, operations};
 use kafka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
@@ -14,7 +14,7 @@ use ringlog_machine::membership::{Description, GroupError, MemberDescription, Pa
 use ringlog_machine::metadata::Image;
 
 /// One group of the response. Its members come from [`member`].
-pub(crate) fn group(
+pub fn group(
     request: &ShareGroupDescribeRequest,
     id: &str,
     result: Result<(Description, Vec<Member>), GroupError>,
@@ -40,7 +40,7 @@ pub(crate) fn group(
         .with_authorized_operations(operations)
 }
 
-pub(crate) fn member(member: &MemberDescription, image: &Image) -> Member {
+pub fn member(member: &MemberDescription, image: &Image) -> Member {
     Member::default()
         .with_member_id(text(&member.member_id))
         .with_member_epoch(member.member_epoch)

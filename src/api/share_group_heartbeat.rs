@@ -1,19 +1,19 @@
 //! ShareGroupHeartbeat (76): a member joins or leaves a share group, or stays in it and receives its assignment
 //! (KIP-932). The coordinator validates the fields.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::groups::check_subscription;
-use crate::api::wire::{owned, some_text, text};
-use crate::api::{Api, Client};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::groups::check_subscription;
+use crate::wire::{owned, some_text, text};
+use crate::{Api, Client};
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply};
 
 /// The request to the coordinator.
-pub(crate) fn plan(request: &ShareGroupHeartbeatRequest, client: Client<'_>) -> Heartbeat {
+pub fn plan(request: &ShareGroupHeartbeatRequest, client: Client<'_>) -> Heartbeat {
     Heartbeat {
         group_type: GroupType::Share,
         group: request.group_id.to_string(),
@@ -30,7 +30,7 @@ pub(crate) fn plan(request: &ShareGroupHeartbeatRequest, client: Client<'_>) -> 
     }
 }
 
-pub(crate) fn reply(result: Result<HeartbeatReply, GroupError>) -> ShareGroupHeartbeatResponse {
+pub fn reply(result: Result<HeartbeatReply, GroupError>) -> ShareGroupHeartbeatResponse {
     let response = ShareGroupHeartbeatResponse::default();
     let reply = match result {
         Ok(reply) => reply,

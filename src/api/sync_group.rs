@@ -1,9 +1,9 @@
 //! SyncGroup (14): the leader hands out the assignments, each member gets its own.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::{owned, some_text};
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::{owned, some_text};
 use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_machine::error::ErrorCode;
@@ -69,7 +69,7 @@ impl Api for SyncGroupRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire::text;
+    use crate::wire::text;
 
     #[test]
     fn the_protocol_is_mandatory_since_version_5() {

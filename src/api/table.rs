@@ -7,17 +7,17 @@ mod compat;
 
 pub use compat::{APIS, Api, Kind, find};
 
-use crate::api::access::{Permission, permission};
-use crate::api::alter_backup::AlterBackupRequest;
-use crate::api::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};
-use crate::api::describe_archive::DescribeArchiveRequest;
-use crate::api::describe_compaction::DescribeCompactionRequest;
-use crate::api::describe_latency::DescribeLatencyRequest;
-use crate::api::exchange::{self, Messages, Steps};
-use crate::api::export::ExportRequest;
-use crate::api::export_metadata::ExportMetadataRequest;
-use crate::api::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
-use crate::api::search_records::SearchRecordsRequest;
+use crate::access::{Permission, permission};
+use crate::alter_backup::AlterBackupRequest;
+use crate::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};
+use crate::describe_archive::DescribeArchiveRequest;
+use crate::describe_compaction::DescribeCompactionRequest;
+use crate::describe_latency::DescribeLatencyRequest;
+use crate::exchange::{self, Messages, Steps};
+use crate::export::ExportRequest;
+use crate::export_metadata::ExportMetadataRequest;
+use crate::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
+use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
@@ -28,7 +28,8 @@ use std::fmt::Write;
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ApiSpec {
+#[doc(hidden)]
+pub struct ApiSpec {
     /// Kafka's API key.
     pub key: i16,
     /// Kafka's name of the API.
@@ -81,7 +82,7 @@ const fn versions(min: i16, max: i16) -> ApiSpec {
 
 impl ApiSpec {
     /// Whether `version` is served.
-    pub(crate) fn serves(&self, version: i16) -> bool {
+    pub fn serves(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
     }
 
@@ -148,14 +149,15 @@ macro_rules! apis {
     ) => {
         /// Names a served API. The discriminant is its slot: its index in [`SPECS`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum ApiId {
+        #[doc(hidden)]
+        pub enum ApiId {
             $($hot,)*
             $($name,)*
         }
 
         impl ApiId {
             /// The API with this key, if it is served.
-            pub(crate) fn from_key(key: i16) -> Option<ApiId> {
+            pub fn from_key(key: i16) -> Option<ApiId> {
                 match key {
                     $($hot_key => Some(ApiId::$hot),)*
                     $($key => Some(ApiId::$name),)*
@@ -164,13 +166,14 @@ macro_rules! apis {
             }
 
             /// The API's row.
-            pub(crate) const fn spec(self) -> &'static ApiSpec {
+            pub const fn spec(self) -> &'static ApiSpec {
                 &SPECS[self as usize]
             }
         }
 
         /// Every served API.
-        pub(crate) const SPECS: &[ApiSpec] = &[
+        #[doc(hidden)]
+        pub const SPECS: &[ApiSpec] = &[
             $(ApiSpec {
                 key: $hot_key,
                 name: stringify!($hot),
@@ -182,13 +185,14 @@ macro_rules! apis {
         ];
 
         /// A request of any API that has a handler, and later its response. It is an enum to avoid an allocation.
-        pub(crate) enum Exchange {
+        #[doc(hidden)]
+        pub enum Exchange {
             $($name(Messages<$request>),)*
         }
 
         impl Exchange {
             /// Decodes the body of a request.
-            pub(crate) fn decode(api: ApiId, version: i16, body: Bytes) -> Result<Exchange, GuardError> {
+            pub fn decode(api: ApiId, version: i16, body: Bytes) -> Result<Exchange, GuardError> {
                 let body = &mut exchange::checked_body(api.spec(), version, body)?;
                 let decoded = match api {
                     $(ApiId::$hot)|* => unreachable!("{api:?} is decoded in place"),
@@ -198,7 +202,7 @@ macro_rules! apis {
             }
 
             /// The messages without their types.
-            pub(crate) fn steps(&mut self) -> &mut dyn Steps {
+            pub fn steps(&mut self) -> &mut dyn Steps {
                 match self {
                     $(Exchange::$name(messages) => messages,)*
                 }
@@ -207,6 +211,8 @@ macro_rules! apis {
 
         /// Awaits the handler of an authorized `&mut Exchange`, and stores its response. It is a macro because `api` may
         /// not import the handlers.
+        #[doc(hidden)]
+        #[macro_export]
         macro_rules! route {
             ($call:ident, $exchange:ident) => {
                 match $exchange {
@@ -217,7 +223,6 @@ macro_rules! apis {
                 }
             };
         }
-        pub(crate) use route;
     };
 }
 
@@ -495,7 +500,7 @@ mod tests {
     fn the_document_shows_this_table() {
         const BEGIN: &str = "<!-- table: made from src/api/table.rs -->\n";
         const END: &str = "<!-- end of table -->\n";
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/protocol.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/protocol.md");
         let text = std::fs::read_to_string(&path).expect("docs/reference/protocol.md is there");
         let (before, rest) = text.split_once(BEGIN).expect("the document marks where the table begins");
         let (_, after) = rest.split_once(END).expect("the document marks where the table ends");

@@ -10,7 +10,7 @@ use ringlog_machine::transaction::{
 use ringlog_net::produce::PartitionResult;
 
 /// Checks that the cluster serves transactions. The error is the only one on which every client gives up.
-pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
+pub fn check_level(image: &Image) -> Result<(), ApiError> {
     if image.metadata_level() >= LEVEL_8 {
         return Ok(());
     }
@@ -42,12 +42,12 @@ pub(super) fn new_topic(config: &TransactionLogConfig) -> NewTopic {
 }
 
 /// The number of partitions of `__transaction_state`, if it exists.
-pub(crate) fn partitions(image: &Image) -> Option<usize> {
+pub fn partitions(image: &Image) -> Option<usize> {
     Some(image.topic_named(TRANSACTION_TOPIC)?.partitions.len())
 }
 
 /// The partition of `__transaction_state` that holds a transactional id.
-pub(crate) fn partition_of(image: &Image, id: &str) -> Result<i32, ErrorCode> {
+pub fn partition_of(image: &Image, id: &str) -> Result<i32, ErrorCode> {
     check_level(image).map_err(|error| error.code)?;
     Ok(coordinator_partition(id, partitions(image).ok_or(ErrorCode::NOT_COORDINATOR)?))
 }
@@ -62,7 +62,7 @@ pub(super) fn error_code(result: Result<Producer, ErrorCode>, knows_fenced: bool
 }
 
 /// Makes the results of a Produce request for partitions that were not added abortable instead of fatal.
-pub(crate) fn mark_abortable(results: &mut [PartitionResult], image: &Image) {
+pub fn mark_abortable(results: &mut [PartitionResult], image: &Image) {
     for result in results.iter_mut().filter(|result| result.error_code == ErrorCode::INVALID_TXN_STATE.0) {
         if check_level(image).is_ok() {
             result.error_code = ErrorCode::TRANSACTION_ABORTABLE.0;
@@ -71,7 +71,7 @@ pub(crate) fn mark_abortable(results: &mut [PartitionResult], image: &Image) {
 }
 
 /// Why a coordinator has refused a request with POLICY_VIOLATION.
-pub(crate) fn limit_reason(request: &Request) -> String {
+pub fn limit_reason(request: &Request) -> String {
     match request {
         Request::Init { .. } => String::from(
             "The transactional ids that were used within transaction.max.timeout.ms fill \

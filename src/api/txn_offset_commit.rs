@@ -1,12 +1,12 @@
 //! TxnOffsetCommit (28): offsets that take effect if a transaction commits. They are checked like those of OffsetCommit.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::partitions::Outline;
-use crate::api::transactions::check_level;
-use crate::api::wire::partition_results;
-use crate::api::{Api, offset_commit};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::partitions::Outline;
+use crate::transactions::check_level;
+use crate::wire::partition_results;
+use crate::{Api, offset_commit};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -37,7 +37,7 @@ const TOPIC_IDS_SINCE: i16 = 6;
 const COMMIT_VERSION: i16 = 8;
 
 /// The request to the group's coordinator, or the response if no partition is left for it.
-pub(crate) fn plan(
+pub fn plan(
     version: i16,
     request: &TxnOffsetCommitRequest,
     image: &Image,
@@ -57,7 +57,7 @@ pub(crate) fn plan(
 }
 
 /// The topic ids of a request, for [`reply`].
-pub(crate) fn topic_ids(request: &TxnOffsetCommitRequest) -> Vec<Uuid> {
+pub fn topic_ids(request: &TxnOffsetCommitRequest) -> Vec<Uuid> {
     request.topics.iter().map(|topic| topic.topic_id).collect()
 }
 
@@ -83,7 +83,7 @@ fn as_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
         .with_topics(topics.collect())
 }
 
-pub(crate) fn reply(
+pub fn reply(
     version: i16,
     outline: Outline,
     ids: &[Uuid],
@@ -111,7 +111,7 @@ pub(crate) fn reply(
 }
 
 /// The limits of which one has refused the offsets, if so.
-pub(crate) fn limit_reason(reply: &CommitReply) -> Option<String> {
+pub fn limit_reason(reply: &CommitReply) -> Option<String> {
     partition_results(reply.topics.iter()).any(|result| result == Err(ErrorCode::POLICY_VIOLATION)).then(|| {
         format!(
             "A transaction has at most {TRANSACTION_PARTITIONS_MAX} partitions, and a partition of __consumer_offsets \
@@ -175,8 +175,8 @@ impl Api for TxnOffsetCommitRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::fixture::Fixture;
-    use crate::api::wire::topic_name;
+    use crate::fixture::Fixture;
+    use crate::wire::topic_name;
     use ringlog_machine::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
 
     #[test]

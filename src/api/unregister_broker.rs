@@ -1,19 +1,20 @@
 //! UnregisterBroker (64): a broker that is gone for good is forgotten, and leaves the group that keeps the metadata.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::wire::outcome;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::wire::outcome;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command};
 use serde_json::{Value, json};
 
-pub use crate::api::compat::commands::unregister_broker as plan;
+pub use crate::compat::commands::unregister_broker as plan;
 
 /// The command.
 #[must_use]
-pub(crate) fn to_command(request: &UnregisterBrokerRequest) -> Command {
+#[doc(hidden)]
+pub fn to_command(request: &UnregisterBrokerRequest) -> Command {
     Command::UnregisterBroker { id: request.broker_id.0 }
 }
 

@@ -1,10 +1,10 @@
 //! UpdateFeatures (57): levels of what the whole cluster agrees on (KIP-584). All of them change, or none.
 
-use crate::api::Api;
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::Audit;
-use crate::api::definition::error_codes;
-use crate::api::wire::text;
+use crate::Api;
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::Audit;
+use crate::definition::error_codes;
+use crate::wire::text;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -12,11 +12,12 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
 use serde_json::{Value, json};
 
-pub use crate::api::compat::commands::update_features as plan;
+pub use crate::compat::commands::update_features as plan;
 
 /// The command.
 #[must_use]
-pub(crate) fn to_command(version: i16, request: &UpdateFeaturesRequest) -> Command {
+#[doc(hidden)]
+pub fn to_command(version: i16, request: &UpdateFeaturesRequest) -> Command {
     let update = |asked: &FeatureUpdateKey| {
         let upgrade = match (version, asked.upgrade_type) {
             (0, _) if asked.allow_downgrade => UpgradeType::SafeDowngrade,

@@ -4,10 +4,10 @@
 mod group_apis;
 mod transaction_apis;
 
-use crate::api::fixture::Fixture;
-use crate::api::table::{ApiId, kafka_specs};
-use crate::api::wire::{group_id, text, topic_name};
-use crate::api::*;
+use crate::fixture::Fixture;
+use crate::table::{ApiId, kafka_specs};
+use crate::wire::{group_id, text, topic_name};
+use crate::*;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use ringlog_machine::controller::{LogFigures, MemberFigures, QuorumReplica, QuorumState};

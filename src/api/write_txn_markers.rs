@@ -1,11 +1,11 @@
 //! WriteTxnMarkers (27): an operator aborts a hanging transaction (KIP-664). Coordinators send their markers over the peer
 //! port, so a commit is refused and `transaction_version`, which only a coordinator sets, is ignored.
 
-use crate::api::access::{self, Permission, Restricted, Scope, permission};
-use crate::api::audit::{Audit, Listed};
-use crate::api::definition::error_codes;
-use crate::api::partitions::find_here;
-use crate::api::{Api, View};
+use crate::access::{self, Permission, Restricted, Scope, permission};
+use crate::audit::{Audit, Listed};
+use crate::definition::error_codes;
+use crate::partitions::find_here;
+use crate::{Api, View};
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
@@ -20,14 +20,14 @@ const PARTITIONS_MAX: usize = 1_000;
 
 /// An abort in one partition.
 #[derive(Clone, Copy)]
-pub(crate) struct Abort {
+pub struct Abort {
     pub key: PartitionKey,
     pub producer: Producer,
     pub coordinator_epoch: i32,
 }
 
 /// One entry for each partition of the request, in its order.
-pub(crate) fn plan(request: &WriteTxnMarkersRequest, view: View<'_>) -> Vec<Result<Abort, ErrorCode>> {
+pub fn plan(request: &WriteTxnMarkersRequest, view: View<'_>) -> Vec<Result<Abort, ErrorCode>> {
     let mut planned = Vec::new();
     for marker in &request.markers {
         let producer = Producer { id: marker.producer_id.0, epoch: marker.producer_epoch };
@@ -45,7 +45,7 @@ pub(crate) fn plan(request: &WriteTxnMarkersRequest, view: View<'_>) -> Vec<Resu
 }
 
 /// The response. `results` are in the order of the plan.
-pub(crate) fn reply(
+pub fn reply(
     request: &WriteTxnMarkersRequest,
     mut results: impl Iterator<Item = Result<(), ErrorCode>>,
 ) -> WriteTxnMarkersResponse {

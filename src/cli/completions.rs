@@ -6,7 +6,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
 use super::Cli;
-use super::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// Options of `ringlog completions`.
 #[derive(Args, Debug)]

@@ -17,13 +17,13 @@ use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{BLOCK, Disk, RealDisk, is_full};
 use serde_json::{Value, json};
 
-use super::failure::Failure;
-use super::output::{self, Table};
-use crate::clock::monotonic_us;
-use crate::host;
-use crate::host::sizing::Limits;
 pub(super) use read_only::read_only_document;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{self, Table};
 use ringlog_machine::config::Settings;
+use ringlog_server::clock::monotonic_us;
+use ringlog_server::host;
+use ringlog_server::host::sizing::Limits;
 
 /// How long the disk's flush latency is measured.
 const MEASURE_US: u64 = 1_000_000;

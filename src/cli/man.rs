@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, CommandFactory};
 
 use super::Cli;
-use super::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// Options of `ringlog man`.
 #[derive(Args, Debug)]

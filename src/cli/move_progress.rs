@@ -1,12 +1,12 @@
 //! Waiting for the balancer, with a progress bar. Interrupting the wait does not stop the work.
 
-use super::client::Client;
-use super::failure::Failure;
-use super::output::{counted, progress, warn};
-use super::stop::Stop;
-use crate::clock::monotonic_ms;
 use indicatif::{DecimalBytes, HumanDuration};
+use ringlog_client::client::Client;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, progress, warn};
+use ringlog_client::stop::Stop;
 use ringlog_machine::balance::Status;
+use ringlog_server::clock::monotonic_ms;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

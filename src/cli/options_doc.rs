@@ -16,7 +16,7 @@ const HEAD: &str = "\
 # Options
 
 This file is generated from the tables in `src/machine/config/`, and a test
-checks it. After a change, regenerate it with `RINGLOG_BLESS=1 cargo test -p ringlog --lib options_doc`.
+checks it. After a change, regenerate it with `RINGLOG_BLESS=1 cargo test --lib options_doc`.
 [Configuration](../operating/configuration.md) explains how to set them and which matter most.
 
 A default of `null` means that there is no value, and `\"\"` is the empty string.
@@ -178,7 +178,7 @@ fn default(option: &OptionDef) -> String {
 
 #[test]
 fn the_reference_says_what_the_tables_say() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/options.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/options.md");
     let wanted = render();
     if std::env::var_os("RINGLOG_BLESS").is_some_and(|value| value == "1") {
         std::fs::write(&path, &wanted).expect("docs/reference/options.md can be written");

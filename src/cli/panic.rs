@@ -1,6 +1,6 @@
 //! What a bug looks like from outside: one line on standard error and exit status 1.
 
-use crate::telemetry::stderr;
+use ringlog_server::telemetry::stderr;
 use std::panic::PanicHookInfo;
 
 /// A violated invariant ends the process, whichever thread finds it: going on could break a promise.
@@ -34,7 +34,7 @@ mod tests {
             return;
         }
         let mut child = Command::new(std::env::current_exe().unwrap());
-        let name = "cli::panic::tests::a_panic_in_any_thread_is_one_line_and_exit_1";
+        let name = "panic::tests::a_panic_in_any_thread_is_one_line_and_exit_1";
         let output = child.args(["--exact", name, "--nocapture"]).env(CHILD, "1").output().unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{errors}");

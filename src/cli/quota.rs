@@ -8,12 +8,12 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasReq
 use serde::Serialize;
 use serde_json::json;
 
-use super::client::error::Result as ClientResult;
-use super::client::{Client, caps, check, wire_text};
-use super::failure::Failure;
-use super::output::{Table, print_escaped, print_json};
 use super::user::user_name;
-use super::{ConnectArgs, units};
+use ringlog_client::client::error::Result as ClientResult;
+use ringlog_client::client::{Client, caps, check, wire_text};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped, print_json};
+use ringlog_client::{ConnectArgs, units};
 use ringlog_machine::security::quota::{CLIENT_ID, QuotaKey, USER};
 
 /// Names by entity type. `None` is the type's default.

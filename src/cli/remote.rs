@@ -6,15 +6,15 @@ use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::ConnectArgs;
-use super::client::error::ClientError;
-use super::client::{Client, TopicInfo, caps};
-use super::failure::Failure;
-use super::output::{counted, print_escaped, print_json, print_line};
 use super::store::S3Args;
-use super::transfer::{self, Endpoints};
-use crate::api::describe_archive::{DescribeArchiveRequest, Described};
-use crate::objects::Access;
+use ringlog_api::describe_archive::{DescribeArchiveRequest, Described};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::ClientError;
+use ringlog_client::client::{Client, TopicInfo, caps};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_escaped, print_json, print_line};
+use ringlog_client::transfer::{self, Endpoints};
+use ringlog_server::objects::Access;
 use ringlog_transfer::backup::archives::{Check, Checked};
 use ringlog_transfer::backup::verify::PROBLEMS_MAX;
 

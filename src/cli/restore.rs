@@ -6,14 +6,14 @@ use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::ConnectArgs;
-use super::failure::Failure;
-use super::output::{Table, counted, print_json, print_line};
 use super::store::StoreArgs;
-use super::transfer::{self, Endpoints, TopicArgs};
-use super::units::{self, Position};
-use crate::clock::wall_ms;
-use crate::objects::Access;
+use ringlog_client::ConnectArgs;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_json, print_line};
+use ringlog_client::transfer::{self, Endpoints, TopicArgs};
+use ringlog_client::units::{self, Position};
+use ringlog_server::clock::wall_ms;
+use ringlog_server::objects::Access;
 use ringlog_transfer::restore::{At, Limits, Options, Restore, Restored};
 
 /// Options of `ringlog restore`.

@@ -11,16 +11,16 @@ mod resolve;
 
 pub(super) use command::StartCommand;
 
-use super::failure::Failure;
-use super::output::print_line;
 use super::start_args::{LogFormat, StartArgs};
-use crate::broker::{Broker, Options};
-use crate::host::file_system::Medium;
-use crate::host::{self, tasks};
-use crate::telemetry::{stderr, subscriber};
 use notice::Notice;
 use resolve::{Refused, Resolved, resolve};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::print_line;
 use ringlog_machine::config::Settings;
+use ringlog_server::broker::{Broker, Options};
+use ringlog_server::host::file_system::Medium;
+use ringlog_server::host::{self, tasks};
+use ringlog_server::telemetry::{stderr, subscriber};
 use signal_hook::iterator::Signals;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -38,7 +38,7 @@ pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     notices.iter().for_each(Notice::log);
     let options = options(args, settings);
     let medium = if ephemeral { Medium::DiskOrMemory } else { Medium::Disk };
-    let mut signals = Signals::new(super::stop::signals())
+    let mut signals = Signals::new(ringlog_client::stop::signals())
         .map_err(|e| Failure::failed(format!("cannot handle signals: {e}")))?;
     let (tell, told) = mpsc::channel();
     let is_ready = Arc::new(AtomicBool::new(false));

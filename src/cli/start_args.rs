@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, ValueEnum};
 
-use super::units;
+use ringlog_client::units;
+pub use ringlog_client::units::{CoreList, Voter};
 
 /// Options of `ringlog start`.
 #[derive(Args, Debug, Clone)]
@@ -81,19 +82,6 @@ pub(super) fn listeners(text: &str) -> Result<String, String> {
 pub(super) fn http_address(text: &str) -> Result<String, String> {
     listen_address(text).or_else(|_| units::address_or_off(text))
 }
-
-/// One member of `--voters`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Voter {
-    /// Node id.
-    pub id: i32,
-    /// Peer address, `host:port`.
-    pub address: String,
-}
-
-/// The cores of `--cores`, ascending and without doubles.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CoreList(pub Vec<u32>);
 
 /// Form of log lines on stderr.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

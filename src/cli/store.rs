@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::failure::Failure;
-use crate::api::describe_archive::StoreInfo;
-use crate::objects::{Access, Addressing, Checksum, Credentials, Location, S3Options, Store};
+use ringlog_api::describe_archive::StoreInfo;
+use ringlog_client::failure::Failure;
+use ringlog_server::objects::{Access, Addressing, Checksum, Credentials, Location, S3Options, Store};
 
 /// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
 const RETRY_PAUSES_MS: [u64; 2] = [100, 900];

@@ -12,12 +12,12 @@ use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScr
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::client::error::Result as ClientResult;
-use super::client::{Client, caps, check, wire_text};
-use super::failure::Failure;
-use super::output::{Table, print_escaped, print_json, warn};
-use super::settings;
-use super::{ConnectArgs, secret};
+use ringlog_client::client::error::Result as ClientResult;
+use ringlog_client::client::{Client, caps, check, wire_text};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped, print_json, warn};
+use ringlog_client::settings;
+use ringlog_client::{ConnectArgs, secret};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;

@@ -11,6 +11,9 @@ struct Rule {
     why: &'static str,
 }
 
+/// The crates of pure state machines.
+const MACHINES: &[&str] = &["src/machine", "src/transfer"];
+
 const RULES: &[Rule] = &[
     Rule {
         folders: &["storage"],
@@ -25,11 +28,13 @@ const RULES: &[Rule] = &[
         why: "net knows nothing of partitions, and its users drive the sockets",
     },
     Rule {
-        folders: &["src/machine"],
+        folders: MACHINES,
         but_not: &[],
         forbidden: &[
             "ringlog",
+            "ringlog_api",
             "ringlog_net",
+            "ringlog_server",
             "glommio",
             "futures_lite",
             "hyper",
@@ -63,26 +68,18 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["src/api"],
         but_not: &[],
-        forbidden: &[
-            "ringlog::shard",
-            "ringlog::control",
-            "ringlog::cli",
-            "ringlog::runtime",
-            "ringlog::telemetry",
-            "ringlog::transport",
-            "glommio",
-        ],
+        forbidden: &["ringlog_server", "glommio", "tracing"],
         why: "an API is check, plan and reply; the shell waits",
     },
     Rule {
         folders: &["src"],
-        but_not: &["src/runtime"],
+        but_not: &["src/server/runtime"],
         forbidden: &["glommio"],
         why: "the runtime wraps glommio, so that a busy shard notices every wake-up",
     },
     Rule {
         folders: &["src"],
-        but_not: &["src/logging.rs", "src/control/start.rs"],
+        but_not: &["src/server/logging.rs", "src/server/control/start.rs"],
         forbidden: &[
             "tracing::debug",
             "tracing::error",
@@ -91,46 +88,55 @@ const RULES: &[Rule] = &[
             "tracing::trace",
             "tracing::warn",
         ],
-        why: "logger names are released: use the macros of src/logging.rs",
+        why: "logger names are released: use the macros of src/server/logging.rs",
     },
     Rule {
-        folders: &["src/shard", "src/api"],
+        folders: &["src/server/shard", "src/api"],
         but_not: &[],
         forbidden: &["std::sync::Mutex", "std::sync::MutexGuard", "std::sync::RwLock", "std::sync::Condvar"],
         why: "shards share nothing: Rc and RefCell inside, messages between",
     },
     Rule {
-        folders: &["src/shard"],
-        but_not: &["src/shard/housekeeping.rs", "src/shard/bootstrap.rs", "src/shard/controller.rs"],
-        forbidden: &["ringlog::runtime::timer"],
-        why: "what there may be many of has no timer of its own: src/shard/timers.rs",
+        folders: &["src/server/shard"],
+        but_not: &[
+            "src/server/shard/housekeeping.rs",
+            "src/server/shard/bootstrap.rs",
+            "src/server/shard/controller.rs",
+        ],
+        forbidden: &["ringlog_server::runtime::timer"],
+        why: "what there may be many of has no timer of its own: src/server/shard/timers.rs",
     },
     Rule {
-        folders: &["src/runtime", "src/transport"],
+        folders: &["src/server/runtime", "src/server/transport"],
         but_not: &[],
         forbidden: &[
-            "ringlog::api",
-            "ringlog::broker",
-            "ringlog::cli",
-            "ringlog::control",
+            "ringlog_api",
+            "ringlog_server::broker",
+            "ringlog_server::control",
             "ringlog_machine",
-            "ringlog::node",
-            "ringlog::shard",
+            "ringlog_server::node",
+            "ringlog_server::shard",
             "kafka_protocol",
             "ringlog_storage",
         ],
         why: "the runtime and the transport know nothing about requests, partitions or metadata",
     },
     Rule {
-        folders: &["src/telemetry"],
+        folders: &["src/api", "src/server"],
         but_not: &[],
-        forbidden: &["ringlog::shard", "ringlog::control", "ringlog::api"],
+        forbidden: &["ringlog_transfer", "clap"],
+        why: "they run in a command, not in a broker",
+    },
+    Rule {
+        folders: &["src/server/telemetry"],
+        but_not: &[],
+        forbidden: &["ringlog_server::shard", "ringlog_server::control", "ringlog_api"],
         why: "telemetry is told; it never asks a shard",
     },
     Rule {
         folders: &["tests/sim"],
         but_not: &[],
-        forbidden: &["glommio", "ringlog", "std::thread"],
+        forbidden: &["glommio", "ringlog", "ringlog_server", "std::thread"],
         why: "the simulator runs machines and pure storage, repeatably",
     },
 ];
@@ -138,12 +144,12 @@ const RULES: &[Rule] = &[
 /// Paths that a folder may use although a rule forbids what they lie in.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (
-        "src/shard/host.rs",
+        "src/server/shard/host.rs",
         "std::sync::Mutex",
         "all shards share the throttles' quotas and the rejected batches; neither is locked for an ordinary append",
     ),
     (
-        "src/shard/decompress.rs",
+        "src/server/shard/decompress.rs",
         "std::sync::Mutex",
         "only helper threads take the lock, to decompress in turn",
     ),
@@ -157,10 +163,15 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// The one file that reads clocks.
-const CLOCK: &str = "src/clock.rs";
+const CLOCK: &str = "src/server/clock.rs";
 
 /// The source directory of each library, and its name.
-const CRATES: [(&str, &str); 4] = [
+const CRATES: [(&str, &str); 9] = [
+    ("src/api/", "ringlog_api"),
+    ("src/cli/", "ringlog_cli"),
+    ("src/client/", "ringlog_client"),
+    ("src/server/", "ringlog_server"),
+    ("src/transfer/", "ringlog_transfer"),
     ("src/machine/", "ringlog_machine"),
     ("src/", "ringlog"),
     ("storage/src/", "ringlog_storage"),
@@ -233,7 +244,7 @@ fn imports_follow_the_table() {
 #[test]
 fn machines_never_await() {
     let mut found = Vec::new();
-    for file in files::rust().iter().filter(|file| file.is_in("src/machine")) {
+    for file in files::rust().iter().filter(|file| MACHINES.iter().any(|path| file.is_in(path))) {
         let code = code_only(&file.text);
         for word in ["async", "await"] {
             found
@@ -253,7 +264,7 @@ fn one_file_reads_the_clock() {
             }
         }
     }
-    report("time is an argument; only src/clock.rs reads it", &found);
+    report("time is an argument; only src/server/clock.rs reads it", &found);
 }
 
 #[test]
@@ -262,22 +273,22 @@ fn forbidden_paths_are_found() {
     for (path, text, is_found) in [
         ("src/machine/a.rs", "use glommio::Task;", true),
         ("src/machine/a.rs", "use ringlog::{clock, shard::Mesh};", true),
-        ("src/telemetry/a/b.rs", "use super::super::super::api::x;", true),
+        ("src/server/telemetry/a/b.rs", "use super::super::super::shard::x;", true),
         ("src/machine/a/b.rs", "use super::super::error::ErrorCode;", false),
         ("src/machine/a.rs", "// glommio::Task\nuse std::collections::BTreeMap;", false),
         ("src/machine/a.rs", "fn f() { std::fs::read(p) }", true),
         ("src/machine/group.rs", "use raft::RawNode;", true),
         ("src/machine/consensus/node.rs", "use raft::RawNode;", false),
         ("net/src/lib.rs", "use ringlog_storage::wal;", true),
-        ("src/shard/mod.rs", "use glommio::Task;", true),
-        ("src/runtime/task.rs", "use glommio::Task;", false),
-        ("src/shard/mod.rs", "use std::sync::{Arc, MutexGuard};", true),
-        ("src/shard/host.rs", "use std::sync::{Mutex, PoisonError};", false),
-        ("src/shard/fetch.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", true),
-        ("src/shard/housekeeping.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", false),
-        ("src/runtime/task.rs", "use ringlog_machine::metadata::Image;", true),
-        ("src/transport/mod.rs", "use ringlog_storage::PartitionKey;", true),
-        ("src/transport/mod.rs", "use {crate::runtime::signal::Signal, ringlog_net::peer};", false),
+        ("src/server/shard/mod.rs", "use glommio::Task;", true),
+        ("src/server/runtime/task.rs", "use glommio::Task;", false),
+        ("src/server/shard/mod.rs", "use std::sync::{Arc, MutexGuard};", true),
+        ("src/server/shard/host.rs", "use std::sync::{Mutex, PoisonError};", false),
+        ("src/server/shard/fetch.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", true),
+        ("src/server/shard/housekeeping.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", false),
+        ("src/server/runtime/task.rs", "use ringlog_machine::metadata::Image;", true),
+        ("src/server/transport/mod.rs", "use ringlog_storage::PartitionKey;", true),
+        ("src/server/transport/mod.rs", "use {crate::runtime::signal::Signal, ringlog_net::peer};", false),
         ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
         ("tests/sim/disk.rs", "use ringlog::control::run;", true),
         ("tests/sim/disk.rs", "use ringlog_machine::files::raft_log::{self, RaftLog};", false),

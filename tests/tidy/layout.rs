@@ -23,40 +23,8 @@ const ROOT: &[&str] = &[
     "tools",
 ];
 /// What may lie in `src/`.
-const SRC: &[&str] = &[
-    "api",
-    "broker",
-    "broker.rs",
-    "build.rs",
-    "cli",
-    "clock.rs",
-    "compat",
-    "config",
-    "config.rs",
-    "control",
-    "device",
-    "escape.rs",
-    "host",
-    "host.rs",
-    "http.rs",
-    "lib.rs",
-    "logging.rs",
-    "machine",
-    "main.rs",
-    "node",
-    "node.rs",
-    "objects",
-    "remote",
-    "runtime",
-    "search.rs",
-    "security",
-    "shard",
-    "telemetry",
-    "text.rs",
-    "tls",
-    "transport",
-    "units.rs",
-];
+const SRC: &[&str] =
+    &["api", "build.rs", "cli", "client", "compat", "lib.rs", "machine", "main.rs", "server", "transfer"];
 /// What may lie in `tests/`.
 const TESTS: &[&str] = &[
     "Cargo.toml",

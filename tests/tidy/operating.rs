@@ -98,7 +98,7 @@ fn the_seccomp_profile_allows_every_system_call_that_the_broker_names() {
         }
     }
     let source =
-        std::fs::read_to_string(files::root().join("src/host/syscalls.rs")).expect("the list exists");
+        std::fs::read_to_string(files::root().join("src/server/host/syscalls.rs")).expect("the list exists");
     let needed: Vec<&str> =
         source.split("libc::SYS_").skip(1).filter_map(|rest| rest.split(',').next()).collect();
     assert!(needed.contains(&"io_uring_setup"), "{needed:?}");

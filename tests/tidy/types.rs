@@ -12,13 +12,13 @@ const IMPL_LINES_MAX: usize = 1_500;
 
 /// Types with limits of their own: file, name, fields, files with `impl` blocks. Lower them, never raise them.
 const OWN_LIMITS: &[(&str, &str, usize, usize)] = &[
-    ("src/control/peers/shell.rs", "Shell", 27, 2),
+    ("src/server/control/peers/shell.rs", "Shell", 27, 2),
     ("src/machine/consensus/node.rs", "Consensus", 25, 7),
     ("src/machine/group/state.rs", "Group", 23, 5),
     ("src/machine/partition/replication.rs", "Replication", 20, 10),
     ("src/machine/replica/mod.rs", "ReplicaManager", 12, 10),
-    ("src/shard/connection.rs", "Conn", 26, 2),
-    ("src/shard/mod.rs", "Shard", 12, 3),
+    ("src/server/shard/connection.rs", "Conn", 26, 2),
+    ("src/server/shard/mod.rs", "Shard", 12, 3),
 ];
 
 /// Types with more lines in their `impl` blocks: file, name, lines. Lower them, never raise them.

@@ -14,15 +14,21 @@ const MAY: &[(&str, &str)] = &[
     ("storage/src/copy.rs", "a copy past the caches has no safe form"),
     ("storage/src/disk/", "O_DIRECT needs aligned memory, mapping and preallocation need system calls"),
     ("storage/src/prefetch.rs", "the prefetch instruction has no safe form"),
-    ("src/host.rs", "limits, file systems and io_uring are asked about by system calls"),
-    ("src/host/syscalls.rs", "tries system calls in a forked child, to find those that seccomp blocks"),
+    ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
+    (
+        "src/server/host/syscalls.rs",
+        "tries system calls in a forked child, to find those that seccomp blocks",
+    ),
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),
     ("tests/lib/confine.rs", "limits and seccomp filters for a child, set between fork and exec"),
     ("tests/lib/loop_device.rs", "where a loop device ends is told to its driver by ioctl"),
-    ("src/runtime/rings.rs", "reads the counters of io_uring rings from a mapping that the kernel writes"),
-    ("src/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
-    ("src/transport/timestamp.rs", "receives a timestamp with recvmsg"),
-    ("src/runtime/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),
+    (
+        "src/server/runtime/rings.rs",
+        "reads the counters of io_uring rings from a mapping that the kernel writes",
+    ),
+    ("src/server/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
+    ("src/server/transport/timestamp.rs", "receives a timestamp with recvmsg"),
+    ("src/server/runtime/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),
 ];
 
 /// How far above an unsafe block its SAFETY comment may begin.

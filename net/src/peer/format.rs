@@ -63,7 +63,7 @@ pub enum Stream {
     Bulk,
     /// Forwarded requests and their answers.
     Requests,
-    /// Replication between two shards. Behind the welcome it has a format of its own, `src/shard/replication/frame.rs`, and
+    /// Replication between two shards. Behind the welcome it has a format of its own, `src/server/shard/peers/frame.rs`, and
     /// none of these frames.
     Data,
 }

@@ -1,8 +1,7 @@
 //! Legacy: the functions that turn a request into a released [`Command`].
 
-use crate::api;
-use crate::api::alter_configs::Settings;
-use crate::api::resource::Changes;
+use crate::alter_configs::Settings;
+use crate::resource::Changes;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::compat::Command;
@@ -11,7 +10,7 @@ use ringlog_machine::metadata::{ApiError, Image, SettingChange};
 /// Legacy: the command for the request, unless it needs none.
 #[must_use]
 pub fn alter_configs(request: &AlterConfigsRequest, changes: &mut Changes<Settings>) -> Option<Command> {
-    api::alter_configs::to_command(request, changes).map(Command::view)
+    crate::alter_configs::to_command(request, changes).map(Command::view)
 }
 
 /// Legacy: the command for the request.
@@ -22,25 +21,25 @@ pub fn alter_partition_reassignments(
     version: i16,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Command, ErrorCode> {
-    api::alter_partition_reassignments::to_command(version, request).map(Command::view)
+    crate::alter_partition_reassignments::to_command(version, request).map(Command::view)
 }
 
 /// Legacy: the command for the request.
 #[must_use]
 pub fn create_partitions(request: &CreatePartitionsRequest) -> Command {
-    Command::view(api::create_partitions::to_command(request))
+    Command::view(crate::create_partitions::to_command(request))
 }
 
 /// Legacy: the command for the request.
 #[must_use]
 pub fn create_topics(request: &CreateTopicsRequest) -> Command {
-    Command::view(api::create_topics::to_command(request))
+    Command::view(crate::create_topics::to_command(request))
 }
 
 /// Legacy: the command for the request.
 #[must_use]
 pub fn delete_topics(version: i16, request: &DeleteTopicsRequest) -> Command {
-    Command::view(api::delete_topics::to_command(version, request))
+    Command::view(crate::delete_topics::to_command(version, request))
 }
 
 /// Legacy: the commands for the request.
@@ -52,7 +51,7 @@ pub fn elect_leaders(
     request: &ElectLeadersRequest,
     image: &Image,
 ) -> Result<Vec<Command>, ApiError> {
-    Ok(api::elect_leaders::to_commands(version, request, image)?.into_iter().map(Command::view).collect())
+    Ok(crate::elect_leaders::to_commands(version, request, image)?.into_iter().map(Command::view).collect())
 }
 
 /// Legacy: the command for the request, unless it needs none.
@@ -61,19 +60,19 @@ pub fn incremental_alter_configs(
     request: &IncrementalAlterConfigsRequest,
     changes: &mut Changes<Vec<SettingChange>>,
 ) -> Option<Command> {
-    api::incremental_alter_configs::to_command(request, changes).map(Command::view)
+    crate::incremental_alter_configs::to_command(request, changes).map(Command::view)
 }
 
 /// Legacy: the command for the request.
 #[must_use]
 pub fn unregister_broker(request: &UnregisterBrokerRequest) -> Command {
-    Command::view(api::unregister_broker::to_command(request))
+    Command::view(crate::unregister_broker::to_command(request))
 }
 
 /// Legacy: the command for the request.
 #[must_use]
 pub fn update_features(version: i16, request: &UpdateFeaturesRequest) -> Command {
-    Command::view(api::update_features::to_command(version, request))
+    Command::view(crate::update_features::to_command(version, request))
 }
 
 #[cfg(test)]
@@ -83,8 +82,8 @@ mod tests {
     #[test]
     fn a_released_plan_converts_to_the_brokers_command() {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(4));
-        let released = api::unregister_broker::plan(&request);
+        let released = crate::unregister_broker::plan(&request);
         assert_eq!(released, Command::UnregisterBroker { id: 4 });
-        assert_eq!(api::unregister_broker::to_command(&request), released.into());
+        assert_eq!(crate::unregister_broker::to_command(&request), released.into());
     }
 }

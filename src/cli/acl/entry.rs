@@ -3,7 +3,7 @@
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use serde_json::{Map, Value};
 
-use crate::cli::client::acls;
+use ringlog_client::client::acls;
 use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// The table's header. In lower case, these are the JSON keys.

@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::ConnectArgs;
-use super::client::error::{ClientError, Result as ClientResult};
-use super::client::{Client, acls, caps, check};
-use super::failure::Failure;
-use super::output::{Table, counted, print_escaped, print_json, print_line};
-use super::settings::{self, Resource};
 use entry::COLUMNS;
 pub(super) use entry::Entry;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::{ClientError, Result as ClientResult};
+use ringlog_client::client::{Client, acls, caps, check};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
+use ringlog_client::settings::{self, Resource};
 use selection::Selection;
 pub(super) use selection::host;
 

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use clap::Args;
 
 use super::entry::Entry;
-use crate::cli::failure::Failure;
-use crate::cli::user::user_name;
+use crate::user::user_name;
+use ringlog_client::failure::Failure;
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 
 #[derive(Args, Debug)]

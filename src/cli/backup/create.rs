@@ -5,12 +5,12 @@ use indicatif::HumanBytes;
 use ringlog_transfer::backup::create::{Create, Created, Limits, Options};
 use serde_json::json;
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{counted, print_json, print_line, warn};
-use crate::cli::store::StoreArgs;
-use crate::cli::transfer::{self, Endpoints, TopicArgs};
-use crate::cli::{ConnectArgs, units};
-use crate::objects::Access;
+use crate::store::StoreArgs;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_json, print_line, warn};
+use ringlog_client::transfer::{self, Endpoints, TopicArgs};
+use ringlog_client::{ConnectArgs, units};
+use ringlog_server::objects::Access;
 
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 10;

@@ -7,11 +7,11 @@ use ringlog_transfer::backup::catalog::PointInfo;
 use ringlog_transfer::backup::list::List;
 use serde_json::{Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_escaped, print_json, print_line};
-use crate::cli::store::StoreArgs;
-use crate::cli::transfer::{self, Endpoints};
-use crate::objects::Access;
+use crate::store::StoreArgs;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped, print_json, print_line};
+use ringlog_client::transfer::{self, Endpoints};
+use ringlog_server::objects::Access;
 
 #[derive(Args, Debug)]
 pub(super) struct ListArgs {

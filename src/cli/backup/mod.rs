@@ -7,7 +7,7 @@ mod verify;
 
 use clap::{Args, Subcommand};
 
-use super::failure::Failure;
+use ringlog_client::failure::Failure;
 
 #[derive(Args, Debug)]
 pub(super) struct BackupArgs {

@@ -6,12 +6,12 @@ use ringlog_transfer::backup::list::List;
 use ringlog_transfer::backup::prune::Prune;
 use serde_json::json;
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{counted, print_json, print_line};
-use crate::cli::store::StoreArgs;
-use crate::cli::transfer::{self, Endpoints};
-use crate::objects::Access;
-use crate::units;
+use crate::store::StoreArgs;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_json, print_line};
+use ringlog_client::transfer::{self, Endpoints};
+use ringlog_server::objects::Access;
+use ringlog_server::units;
 
 #[derive(Args, Debug)]
 pub(super) struct PruneArgs {

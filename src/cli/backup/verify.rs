@@ -5,11 +5,11 @@ use indicatif::HumanBytes;
 use ringlog_transfer::backup::verify::{PROBLEMS_MAX, Verified, Verify};
 use serde_json::{Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{counted, print_escaped, print_json, print_line};
-use crate::cli::store::StoreArgs;
-use crate::cli::transfer::{self, Endpoints};
-use crate::objects::Access;
+use crate::store::StoreArgs;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_escaped, print_json, print_line};
+use ringlog_client::transfer::{self, Endpoints};
+use ringlog_server::objects::Access;
 
 #[derive(Args, Debug)]
 pub(super) struct VerifyArgs {

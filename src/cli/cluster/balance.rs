@@ -1,12 +1,12 @@
 //! The commands that give the balancer work: `rebalance`, `decommission`, `recommission`, `maintenance` and `move`.
 
 use super::list_moves::{nodes, print_brokers};
-use crate::cli::ConnectArgs;
-use crate::cli::failure::Failure;
-use crate::cli::move_progress::wait;
-use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use crate::move_progress::wait;
 use clap::Args;
 use indicatif::DecimalBytes;
+use ringlog_client::ConnectArgs;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
 use ringlog_machine::balance::{BrokerMode, BrokerStatus, Change, PlanSummary, Status};
 use serde_json::{Value, json};
 

@@ -6,11 +6,11 @@ use kafka_protocol::messages::{
 use serde_json::json;
 
 use super::NodeArgs;
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::Result;
-use crate::cli::client::{Client, caps, check};
-use crate::cli::failure::Failure;
-use crate::cli::output::{print_json, print_line};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::Result;
+use ringlog_client::client::{Client, caps, check};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{print_json, print_line};
 
 /// The first version of DescribeCluster that tells of brokers that are fenced (KIP-1073).
 const WITH_FENCED: i16 = 2;

@@ -1,10 +1,10 @@
 //! `cluster config`: the settings of running brokers.
 
-use crate::cli::client::Client;
-use crate::cli::failure::Failure;
-use crate::cli::settings::{self, Change, Resource};
-use crate::cli::{ConnectArgs, units};
 use clap::{Args, Subcommand};
+use ringlog_client::client::Client;
+use ringlog_client::failure::Failure;
+use ringlog_client::settings::{self, Change, Resource};
+use ringlog_client::{ConnectArgs, units};
 use ringlog_machine::config::nearest_broker_option;
 
 #[derive(Args, Debug)]

@@ -1,13 +1,13 @@
 //! `cluster elect`: preferred and unclean leader elections.
 
-use crate::cli::ConnectArgs;
-use crate::cli::client::{caps, check, topic_name};
-use crate::cli::failure::Failure;
-use crate::cli::output::{counted, print_json, print_line};
-use crate::cli::topic::partitions_of;
 use clap::Args;
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::metadata::partitions_of;
+use ringlog_client::client::{caps, check, topic_name};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_json, print_line};
 use ringlog_machine::error::ErrorCode;
 use serde_json::json;
 

@@ -8,12 +8,12 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
 use super::FeaturesArgs;
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::Result;
-use crate::cli::client::{Client, caps, check};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json};
-use crate::telemetry::stderr::say;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::Result;
+use ringlog_client::client::{Client, caps, check};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_json};
+use ringlog_server::telemetry::stderr::say;
 
 /// Kafka's numbers of what may happen to a level.
 const UPGRADE: i8 = 1;

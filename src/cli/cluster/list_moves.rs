@@ -1,12 +1,12 @@
 //! `cluster moves`: shows, awaits or cancels the moves in progress.
 
-use crate::cli::ConnectArgs;
-use crate::cli::client::Client;
-use crate::cli::failure::Failure;
-use crate::cli::move_progress::{summary, wait};
-use crate::cli::output::{Table, print_escaped, print_json, print_line};
+use crate::move_progress::{summary, wait};
 use clap::Args;
 use indicatif::{DecimalBytes, FormattedDuration};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::Client;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped, print_json, print_line};
 use ringlog_machine::balance::{Change, Status};
 use serde_json::json;
 use std::time::Duration;

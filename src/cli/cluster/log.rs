@@ -7,11 +7,11 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
 use super::LogArgs;
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::Result;
-use crate::cli::client::{Client, caps, check};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::Result;
+use ringlog_client::client::{Client, caps, check};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_json};
 
 /// Kafka's number for the loggers of a broker.
 const BROKER_LOGGER: i8 = 8;

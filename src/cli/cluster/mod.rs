@@ -21,8 +21,8 @@ pub(super) use features::features_document;
 pub(super) use status::{Status, brokers_document, status_document};
 pub(super) use voters::lacks_controller;
 
-use super::failure::Failure;
-use super::{ConnectArgs, units};
+use ringlog_client::failure::Failure;
+use ringlog_client::{ConnectArgs, units};
 
 /// Options of `ringlog cluster`.
 #[derive(Args, Debug)]
@@ -147,7 +147,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::shown_id;
+    use ringlog_client::client::shown_id;
 
     #[test]
     fn ids_are_read_as_they_are_shown() {

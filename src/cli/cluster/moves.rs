@@ -7,8 +7,8 @@ use kafka_protocol::messages::{
 };
 use serde_json::{Value, json};
 
-use crate::cli::client::error::Result;
-use crate::cli::client::{Client, TopicPartition, caps, check};
+use ringlog_client::client::error::Result;
+use ringlog_client::client::{Client, TopicPartition, caps, check};
 
 /// Who is to come to a partition, and who is to go.
 #[derive(Debug)]
@@ -78,10 +78,10 @@ pub fn lines(moves: &Moves) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::client::topic_name;
     use kafka_protocol::messages::list_partition_reassignments_response::{
         OngoingPartitionReassignment, OngoingTopicReassignment,
     };
+    use ringlog_client::client::topic_name;
 
     #[test]
     fn who_comes_and_who_goes() {

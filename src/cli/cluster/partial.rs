@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::client::error::Result;
-use crate::cli::client::offsets::Offsets;
-use crate::cli::client::{Client, TopicInfo, TopicPartition};
+use ringlog_client::client::error::Result;
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::client::{Client, TopicInfo, TopicPartition};
 
 /// Runs `call` for each broker in service, and returns a warning for each one that is unavailable.
 pub fn each_broker(

@@ -1,8 +1,8 @@
 //! Tiered storage in `cluster status`.
 
-use crate::api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse, Described};
-use crate::cli::client::{Client, caps};
-use crate::cli::output::counted;
+use ringlog_api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse, Described};
+use ringlog_client::client::{Client, caps};
+use ringlog_client::output::counted;
 use ringlog_machine::archive::status::Summary;
 use serde::Serialize;
 use std::collections::BTreeSet;

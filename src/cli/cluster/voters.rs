@@ -9,11 +9,11 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::VoterArgs;
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::{ClientError, Result};
-use crate::cli::client::{Client, caps, check, shown_id, topic_name};
-use crate::cli::failure::Failure;
-use crate::cli::output::{print_json, print_line};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::{ClientError, Result};
+use ringlog_client::client::{Client, caps, check, shown_id, topic_name};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{print_json, print_line};
 use ringlog_machine::error::ErrorCode;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";

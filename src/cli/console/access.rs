@@ -11,17 +11,17 @@ use super::lock;
 use super::params::Params;
 use super::session::Session;
 use super::tokens::{Entry, SESSIONS_MAX, Tokens};
-use crate::cli::client::profile::{Login, Profile};
-use crate::cli::client::token::TokenSource;
-use crate::cli::client::{Client, login};
-use crate::cli::failure::Failure;
-use crate::cli::schema::Decoder;
-use crate::cli::{ConnectArgs, secret};
-use crate::clock::monotonic_ms;
-use crate::logging;
+use ringlog_client::client::profile::{Login, Profile};
+use ringlog_client::client::token::TokenSource;
+use ringlog_client::client::{Client, login};
+use ringlog_client::failure::Failure;
+use ringlog_client::schema::Decoder;
+use ringlog_client::{ConnectArgs, secret};
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
+use ringlog_server::clock::monotonic_ms;
+use ringlog_server::logging;
 
 const SESSION_MS_MAX: u64 = 8 * 60 * 60 * 1_000;
 /// The longest user name, which also bounds the log message of a failed login.

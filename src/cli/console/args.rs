@@ -7,13 +7,13 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::browser;
-use crate::cli::ConnectArgs;
-use crate::cli::schema::RegistryArgs;
-use crate::cli::start_args::{self, LogFormat};
-use crate::tls::ServerTls;
+use crate::start_args::{self, LogFormat};
+use ringlog_client::ConnectArgs;
+use ringlog_client::schema::RegistryArgs;
 use ringlog_machine::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
+use ringlog_server::tls::ServerTls;
 
-pub(in crate::cli) const DEFAULT_ADDRESS: &str = "127.0.0.1:9680";
+pub(crate) const DEFAULT_ADDRESS: &str = "127.0.0.1:9680";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,7 +23,7 @@ Examples:
 
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
-pub(in crate::cli) struct ConsoleArgs {
+pub(crate) struct ConsoleArgs {
     /// Address to listen on; any but a loopback address needs --login
     #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_ADDRESS, value_parser = listen_address)]
     pub(super) listen: SocketAddr,
@@ -58,7 +58,7 @@ pub(in crate::cli) struct ConsoleArgs {
 }
 
 /// `HOST:PORT`, or `:PORT` for all interfaces.
-pub(in crate::cli) fn listen_address(text: &str) -> Result<SocketAddr, String> {
+pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let mut address = start_args::listen_address(text)?;
     if address.starts_with(':') {
         address.insert_str(0, "0.0.0.0");
@@ -106,7 +106,7 @@ impl ConsoleArgs {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::{Cli, Command};
+    use crate::{Cli, Command};
     use clap::Parser;
 
     #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::{ApiError, Result};
-use crate::http::acquire;
+use ringlog_server::http::acquire;
 
 /// Every connection may hold a body of this size.
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;

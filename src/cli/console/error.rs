@@ -2,8 +2,8 @@
 
 use axum::http::StatusCode;
 
-use crate::cli::client::error::ClientError;
-use crate::cli::failure::Failure;
+use ringlog_client::client::error::ClientError;
+use ringlog_client::failure::Failure;
 
 pub(super) type Result<T> = std::result::Result<T, ApiError>;
 

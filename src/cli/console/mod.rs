@@ -11,7 +11,7 @@
 //! | `session`, `params`, `error` | what a route works with |
 //! | `api/` | the routes of the front end, which the build script embeds from `web/` |
 
-mod access;
+pub mod access;
 mod api;
 mod args;
 mod attempts;
@@ -37,13 +37,14 @@ use nix::sys::resource::{getrlimit, setrlimit};
 use serde_json::json;
 use signal_hook::iterator::Signals;
 
-use super::failure::Failure;
-use super::output::{print_json, print_line};
-use super::{secret, start, stop};
-use crate::tls::Reloader;
+use crate::start;
 use access::Access;
 use bodies::Bodies;
 use browser::Site;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{print_json, print_line};
+use ringlog_client::{secret, stop};
+use ringlog_server::tls::Reloader;
 use server::Console;
 
 /// How often ended sessions are dropped and the certificate is checked for a change.

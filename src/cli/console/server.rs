@@ -20,10 +20,10 @@ use super::browser::{self, Site, header};
 use super::error::{ApiError, Result};
 use super::params::{Params, quote_large_integers};
 use super::session::Session;
-use crate::http::{Config, Context, Server, acquire};
-use crate::logging;
-use crate::tls::ServerTls;
 use ringlog_machine::config::security::is_sensitive;
+use ringlog_server::http::{Config, Context, Server, acquire};
+use ringlog_server::logging;
+use ringlog_server::tls::ServerTls;
 
 /// The path, media type and content of each file in `web/`.
 static ASSETS: &[(&str, &str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console_assets.rs"));
@@ -88,7 +88,7 @@ impl Console {
                 "login": self.access.has_logins(),
                 "read_only": self.is_read_only,
                 "schema_registry": session.decoder.is_some(),
-                "version": crate::VERSION,
+                "version": ringlog_server::version::get(),
             })),
             "logout" => {
                 self.access.log_out(session, address);

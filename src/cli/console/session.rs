@@ -5,8 +5,8 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 
 use super::lock;
-use crate::cli::client::Client;
-use crate::cli::schema::Decoder;
+use ringlog_client::client::Client;
+use ringlog_client::schema::Decoder;
 
 /// Clients that stay connected between requests.
 const IDLE_CLIENTS_MAX: usize = 4;

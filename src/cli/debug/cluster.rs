@@ -7,17 +7,18 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::collection::{Collection, Output, pretty};
-use crate::api::audit;
-use crate::cli::client::profile::Profile;
-use crate::cli::client::{Client, wire_text};
-use crate::cli::failure::Failure;
-use crate::cli::settings::{BROKER, Resource, TOPIC};
-use crate::cli::{ConnectArgs, cluster, disk, group, latency, topic, transaction};
+use crate::{cluster, disk, group, latency, topic, transaction};
+use ringlog_api::audit;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::profile::Profile;
+use ringlog_client::client::{Client, wire_text};
+use ringlog_client::failure::Failure;
+use ringlog_client::settings::{BROKER, Resource, TOPIC};
 use ringlog_machine::latency::Query;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-type Fetched = crate::cli::client::error::Result<Value>;
+type Fetched = ringlog_client::client::error::Result<Value>;
 type Fetch = fn(&mut Client) -> Fetched;
 
 const DOCUMENTS: [(&str, Fetch); 5] = [

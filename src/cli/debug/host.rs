@@ -10,7 +10,7 @@ use regex_lite::Regex;
 use serde_json::{Value, json};
 
 use super::collection::{Collection, Output, pretty};
-use crate::cli::doctor;
+use crate::doctor;
 
 const JOURNAL_LINES: &str = "20000";
 

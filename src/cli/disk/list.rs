@@ -1,12 +1,12 @@
 //! `disk list`: the controller's table of directories, and the sizes that their brokers report.
 
-use crate::cli::ConnectArgs;
-use crate::cli::client::{Client, caps, check, error, shown_id};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json, warn};
 use indicatif::DecimalBytes;
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::{Client, caps, check, error, shown_id};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_json, warn};
 use ringlog_machine::balance::{BrokerStatus, DirectoryStatus, Status};
 use serde::Serialize;
 use serde_json::{Value, json};

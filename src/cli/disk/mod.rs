@@ -4,13 +4,13 @@ mod list;
 
 pub(super) use list::{list_document, space_document};
 
-use super::ConnectArgs;
-use super::client::{Client, shown_id};
-use super::failure::Failure;
 use super::move_progress::wait_with;
-use super::output::{counted, print_escaped, print_json};
 use clap::{Args, Subcommand};
 use indicatif::DecimalBytes;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::{Client, shown_id};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_escaped, print_json};
 use ringlog_machine::balance::{Change, DirectoryAction, DirectoryStatus, Status};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! The findings about several data directories together.
 
 use super::{Finding, Level, existing};
-use crate::cli::tune::disk_names;
-use crate::version_file;
+use crate::tune::disk_names;
+use ringlog_machine::files::version_file;
 use ringlog_storage::disk::RealDisk;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

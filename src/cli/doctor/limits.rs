@@ -1,9 +1,9 @@
 //! The findings that repeat a broker's checks at start: memory, tasks, system calls and file system features.
 
 use super::{Finding, Level};
-use crate::host::sizing::Limits;
-use crate::host::{file_system, syscalls, tasks};
 use ringlog_machine::config::Settings;
+use ringlog_server::host::sizing::Limits;
+use ringlog_server::host::{file_system, syscalls, tasks};
 use serde_json::{Map, Value, json};
 use std::fs::File;
 use std::os::fd::AsRawFd;

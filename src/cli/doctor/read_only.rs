@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Finding, directories, file_system, free_space, host_findings};
 
-pub(in crate::cli) fn read_only_document(dirs: &[PathBuf]) -> Value {
+pub(crate) fn read_only_document(dirs: &[PathBuf]) -> Value {
     let mut findings = host_findings();
     for dir in dirs.iter().filter(|dir| dir.is_dir()) {
         let named = |finding| Finding { data_dir: Some(dir.display().to_string()), ..finding };

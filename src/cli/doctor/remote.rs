@@ -1,12 +1,12 @@
 //! The check of the object store, with the settings that `ringlog start` would read.
 
 use super::{Finding, Level};
-use crate::cli::units;
-use crate::config::source::{Entries, Entry, Origin};
-use crate::config::{environment, file, settings, templates};
-use crate::objects::{Access, Location, S3Options, Store};
-use crate::remote::settings::{for_broker, parse};
+use ringlog_client::units;
 use ringlog_machine::config::{Layers, RemoteConfig, Settings};
+use ringlog_server::config::source::{Entries, Entry, Origin};
+use ringlog_server::config::{environment, file, settings, templates};
+use ringlog_server::objects::{Access, Location, S3Options, Store};
+use ringlog_server::remote::settings::{for_broker, parse};
 use std::path::PathBuf;
 
 const CHECK: &str = "object store";

@@ -2,9 +2,9 @@
 
 use clap::Subcommand;
 
-use crate::cli::failure::Failure;
-use crate::cli::settings::{Change, Resource};
-use crate::cli::{ConnectArgs, units};
+use ringlog_client::failure::Failure;
+use ringlog_client::settings::{Change, Resource};
+use ringlog_client::{ConnectArgs, units};
 
 #[derive(Subcommand, Debug)]
 pub(super) enum ConfigCommand {

@@ -7,12 +7,12 @@ use kafka_protocol::messages::{DeleteGroupsRequest, OffsetDeleteRequest};
 use serde_json::json;
 
 use super::DeleteArgs;
-use super::description::{Group, GroupType};
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::Result as ClientResult;
-use crate::cli::client::{Client, caps, check, share_offsets, topic_name, wire_text};
-use crate::cli::failure::Failure;
-use crate::cli::output::{print_escaped, print_json, warn};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::Result as ClientResult;
+use ringlog_client::client::groups::{Group, GroupType};
+use ringlog_client::client::{Client, caps, check, share_offsets, topic_name, wire_text};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{print_escaped, print_json, warn};
 
 /// Deletes each group that can be deleted and prints which were; the first error is the command's own.
 pub(super) fn run(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failure> {

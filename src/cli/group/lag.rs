@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::description::{Group, GroupType};
-use crate::cli::client::error::Result;
-use crate::cli::client::offsets::Offsets;
-use crate::cli::client::{Client, TopicPartition, share_offsets};
-use crate::cli::cluster::partial;
-use crate::cli::output::{counted, warn};
+use crate::cluster::partial;
+use ringlog_client::client::error::Result;
+use ringlog_client::client::groups::{Group, GroupType};
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::client::{Client, TopicPartition, share_offsets};
+use ringlog_client::output::{counted, warn};
 use ringlog_machine::error::ErrorCode;
 
 /// A group's position in one partition.

@@ -8,13 +8,13 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
 use serde_json::{Value, json};
 
-use super::description::{Group, GroupType};
 use super::lag::GroupLag;
-use crate::cli::client::error::Result;
-use crate::cli::client::offsets::Offsets;
-use crate::cli::client::{Client, TopicPartition, caps, check, wire_text};
-use crate::cli::cluster::partial;
-use crate::cli::output::counted;
+use crate::cluster::partial;
+use ringlog_client::client::error::Result;
+use ringlog_client::client::groups::{Group, GroupType};
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::client::{Client, TopicPartition, caps, check, wire_text};
+use ringlog_client::output::counted;
 
 /// The topic whose partition leaders coordinate the groups.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";

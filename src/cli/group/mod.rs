@@ -2,7 +2,6 @@
 
 mod config;
 pub(super) mod delete;
-mod description;
 mod lag;
 pub(super) mod listing;
 pub(super) mod reset;
@@ -13,12 +12,10 @@ use clap::{Args, Subcommand};
 pub(super) use listing::list_document;
 pub(super) use show::describe_document;
 
-use super::client::Client;
-use super::client::error::Result as ClientResult;
-use super::failure::Failure;
-use super::partition::{self, Partition};
-use super::{ConnectArgs, units};
-use description::GroupType;
+use ringlog_client::client::groups::GroupType;
+use ringlog_client::failure::Failure;
+use ringlog_client::partition::{self, Partition};
+use ringlog_client::{ConnectArgs, units};
 
 /// Options of `ringlog group`.
 #[derive(Args, Debug)]
@@ -117,9 +114,4 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         GroupCommand::Reset(args) => reset::run(connect, &args),
         GroupCommand::Delete(args) => delete::run(connect, &args),
     }
-}
-
-/// The number of members of a group of any type. An unknown group has none.
-pub(super) fn count_members(client: &mut Client, group: &str) -> ClientResult<usize> {
-    Ok(description::Group::find(client, group)?.map_or(0, |group| group.members.len()))
 }

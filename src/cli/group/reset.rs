@@ -3,16 +3,16 @@
 use serde_json::{Value, json};
 
 use super::ResetArgs;
-use super::description::{Group, GroupType};
-use crate::cli::ConnectArgs;
-use crate::cli::client::offsets::{Committer, Offsets};
-use crate::cli::client::{Client, TopicPartition, share_offsets};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, counted, print_json};
-use crate::cli::partition;
-use crate::cli::topic::partitions_of;
-use crate::cli::units::Position;
-use crate::telemetry::stderr::say;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::groups::{Group, GroupType};
+use ringlog_client::client::metadata::partitions_of;
+use ringlog_client::client::offsets::{Committer, Offsets};
+use ringlog_client::client::{Client, TopicPartition, share_offsets};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_json};
+use ringlog_client::partition;
+use ringlog_client::units::Position;
+use ringlog_server::telemetry::stderr::say;
 
 /// The offsets of a group before and after a reset.
 pub struct Plan {

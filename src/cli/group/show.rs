@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::description::Group;
 use super::lag::GroupLag;
 use super::listing::{Listed, Listing};
 use super::{DescribeArgs, ListArgs};
-use crate::cli::ConnectArgs;
-use crate::cli::client::{Client, TopicPartition, error};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::groups::Group;
+use ringlog_client::client::{Client, TopicPartition, error};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
 
 /// `group list`.
 pub fn list(connect: &ConnectArgs, args: &ListArgs) -> Result<(), Failure> {

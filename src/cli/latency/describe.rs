@@ -1,11 +1,11 @@
 //! The client side of DescribeLatency.
 
-use crate::api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
-use crate::cli::client::error::{ClientError, Result};
-use crate::cli::client::{Client, caps};
-use crate::telemetry::sample::Sample;
+use ringlog_api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
+use ringlog_client::client::error::{ClientError, Result};
+use ringlog_client::client::{Client, caps};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::latency::Query;
+use ringlog_server::telemetry::sample::Sample;
 
 /// Takes one sample of the broker `node`, in one attempt.
 pub(crate) fn describe(client: &mut Client, node: i32, query: Query) -> Result<Sample> {

@@ -16,14 +16,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use hdrhistogram::serialization::V2DeflateSerializer;
 
-use super::failure::Failure;
-use super::hdr;
-use super::security::HttpSecurityArgs;
-use super::stop::Stop;
-use super::units;
-use crate::clock::monotonic_ms;
-use crate::telemetry::get::get_with;
-use crate::telemetry::io::LatencyReport;
+use ringlog_client::failure::Failure;
+use ringlog_client::hdr;
+use ringlog_client::security::HttpSecurityArgs;
+use ringlog_client::stop::Stop;
+use ringlog_client::units;
+use ringlog_server::clock::monotonic_ms;
+use ringlog_server::telemetry::get::get_with;
+use ringlog_server::telemetry::io::LatencyReport;
 
 /// How long a broker may take to answer.
 const ANSWER_MS: u64 = 5_000;
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_document_says_the_same_of_each_stage() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/latency.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operating/latency.md");
         let text = std::fs::read_to_string(path).expect("the document is there");
         for stage in Stage::ALL {
             let row = format!("| `{}` | {} |", stage.name(), stage.what());

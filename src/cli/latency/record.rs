@@ -17,13 +17,13 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::Tag;
 
-use crate::cli::failure::Failure;
-use crate::cli::hdr::{self, new_histogram};
-use crate::telemetry::histogram::{bucket_of, range_of};
-use crate::telemetry::io::{ClassReport, NO_CLASS};
-use crate::telemetry::report::{ApiReport, Counts, Report};
-use crate::telemetry::requests::ALIKE_BUCKETS;
+use ringlog_client::failure::Failure;
+use ringlog_client::hdr::{self, new_histogram};
 use ringlog_machine::latency::{Stage, TICK_NS};
+use ringlog_server::telemetry::histogram::{bucket_of, range_of};
+use ringlog_server::telemetry::io::{ClassReport, NO_CLASS};
+use ringlog_server::telemetry::report::{ApiReport, Counts, Report};
+use ringlog_server::telemetry::requests::ALIKE_BUCKETS;
 
 /// The quantiles at which stages are told together, and their names.
 const QUANTILES: [(f64, &str); 3] = [(0.5, "p50"), (0.99, "p99"), (0.999, "p99.9")];

@@ -4,12 +4,12 @@ use std::io::IsTerminal;
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_escaped, print_json, print_line};
-use crate::escape;
-use crate::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
-use crate::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped, print_json, print_line};
 use ringlog_machine::latency::Stage;
+use ringlog_server::escape;
+use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
+use ringlog_server::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
 
 /// Clears a terminal, so that the next table takes the place of the one before.
 const CLEAR: &str = "\x1b[H\x1b[2J";

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::client::Client;
-use super::failure::Failure;
-use super::security::SecurityArgs;
-use super::transfer::{self, Endpoints, TopicArgs};
-use super::{ConnectArgs, units};
+use ringlog_client::client::Client;
+use ringlog_client::failure::Failure;
+use ringlog_client::security::SecurityArgs;
+use ringlog_client::transfer::{self, Endpoints, TopicArgs};
+use ringlog_client::{ConnectArgs, units};
 use ringlog_transfer::migrate::{Cutover, Mirror, Options, Status, Verify};
 
 const EXAMPLES: &str = "\

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
 use ringlog_transfer::migrate::{
     Compared, CutoverReport, MirrorReport, PartitionStatus, State, StatusReport, TopicStatus, VerifiedTopic,
 };

@@ -13,18 +13,19 @@ use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::survey::{Surveyed, survey};
 use ringlog_storage::{PartitionKey, layout};
 
-use super::check::{refuse_strangers, require_data_dir};
-use super::failure::Failure;
-use crate::control::log_file::random_draw;
-use crate::control::recovery::{EXPORT, install, is_interrupted};
-use crate::control::{metadata_dir, raft_log, usable_id};
-use crate::version_file::VersionFile;
-use crate::{host, version_file};
 use report::Report;
+use ringlog_client::check::{refuse_strangers, require_data_dir};
+use ringlog_client::failure::Failure;
 use ringlog_machine::consensus::Peer;
 use ringlog_machine::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control::recovery::{self, Recovery, Refusal};
 use ringlog_machine::files::directories::Membership;
+use ringlog_machine::files::version_file;
+use ringlog_machine::files::version_file::VersionFile;
+use ringlog_server::control::log_file::random_draw;
+use ringlog_server::control::recovery::{EXPORT, install, is_interrupted};
+use ringlog_server::control::{metadata_dir, raft_log, usable_id};
+use ringlog_server::host;
 
 /// Options of `ringlog recover-quorum`.
 #[derive(Args, Debug)]

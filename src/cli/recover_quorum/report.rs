@@ -9,12 +9,12 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::RecoverQuorumArgs;
-use crate::cli::failure::Failure;
-use crate::cli::output::{self, Table, counted};
-use crate::control::recovery::EXPORT;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{self, Table, counted};
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::control::recovery::{Recovery, Survival};
 use ringlog_machine::metadata::{id_text, is_internal};
+use ringlog_server::control::recovery::EXPORT;
 
 /// The name of a partition's state, and its meaning.
 type State = (&'static str, &'static str);
@@ -98,7 +98,7 @@ impl Report<'_> {
         let members = &self.recovery.snapshot.members;
         let is_written =
             self.args.accept_data_loss && members.is_voter(self.node) && !members.learners.is_empty();
-        is_written.then(|| crate::control::metadata_dir::home_of(&self.args.data_dir).join(EXPORT))
+        is_written.then(|| ringlog_server::control::metadata_dir::home_of(&self.args.data_dir).join(EXPORT))
     }
 
     /// Users' topics come first.

@@ -2,7 +2,7 @@
 
 use super::listeners::{self, Listener};
 use super::notice::Notice;
-use crate::cli::start_args::StartArgs;
+use crate::start_args::StartArgs;
 use std::net::ToSocketAddrs;
 
 /// Returns the name under which this host can be reached, if it has one. It may block on DNS.

@@ -1,9 +1,9 @@
 //! The whole command line of `ringlog start`: the flags of [`StartArgs`], later flags, and which of them were given.
 
-use crate::cli::start_args::StartArgs;
-use crate::config::keys::{self, FLAGS};
+use crate::start_args::StartArgs;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use ringlog_server::config::keys::{self, FLAGS};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

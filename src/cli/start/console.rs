@@ -4,11 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::process::{ChildStdin, Command, Stdio};
 
-use crate::broker::Broker;
-use crate::cli::client::bracketed;
-use crate::cli::console::{DEFAULT_ADDRESS, listen_address};
-use crate::cli::start_args::LogFormat;
-use crate::logging;
+use crate::console::{DEFAULT_ADDRESS, listen_address};
+use crate::start_args::LogFormat;
+use ringlog_client::client::bracketed;
+use ringlog_server::broker::Broker;
+use ringlog_server::logging;
 
 /// The value of `--console`: a loopback address, `on` or `off`.
 pub(super) fn address(text: &str) -> Result<Option<SocketAddr>, String> {

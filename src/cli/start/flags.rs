@@ -1,16 +1,16 @@
 //! Fills in the flags that are not on the command line from the keys that stand for them.
 
 use super::command::StartCommand;
-use crate::telemetry::subscriber::filter_of;
 use super::listeners::has_unnamed;
-use crate::cli::start_args::{self, LogFormat, listen_address};
-use crate::cli::units;
-use crate::config::keys::{self, BOOTSTRAP_SERVERS, VOTERS};
-use crate::config::listeners;
-use crate::config::source::{Entries, Entry, Problem};
+use crate::start_args::{self, LogFormat, listen_address};
 use clap::ValueEnum;
+use ringlog_client::units;
 use ringlog_machine::config::security::Protocol;
 use ringlog_machine::config::split_list;
+use ringlog_server::config::keys::{self, BOOTSTRAP_SERVERS, VOTERS};
+use ringlog_server::config::listeners;
+use ringlog_server::config::source::{Entries, Entry, Problem};
+use ringlog_server::telemetry::subscriber::filter_of;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;

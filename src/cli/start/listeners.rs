@@ -1,10 +1,10 @@
 //! The client listeners: pairs the addresses of `--listen` and `--advertise` by name.
 
 use super::flags::Chosen;
-use crate::cli::start_args::StartArgs;
-use crate::config::listeners::{ADVERTISED, LISTENERS};
-use crate::config::source::{Origin, Problem};
+use crate::start_args::StartArgs;
 use ringlog_machine::config::{Settings, split_list};
+use ringlog_server::config::listeners::{ADVERTISED, LISTENERS};
+use ringlog_server::config::source::{Origin, Problem};
 
 /// The name of a listener whose address has none.
 const UNNAMED: &str = "PLAINTEXT";

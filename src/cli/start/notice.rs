@@ -1,7 +1,7 @@
 //! What the broker logs about a valid configuration. The log starts only once the configuration is known.
 
-use crate::config::environment::Unread;
-use crate::logging;
+use ringlog_server::config::environment::Unread;
+use ringlog_server::logging;
 
 /// One log message.
 #[derive(Debug, PartialEq, Eq)]

@@ -12,10 +12,10 @@
 use super::addresses::{HostName, is_localhost, split};
 use super::flags::Chosen;
 use super::notice::Notice;
-use crate::cli::start_args::StartArgs;
-use crate::config::keys::{BOOTSTRAP_SERVERS, VOTERS};
-use crate::config::source::{Entries, Entry, Problem};
+use crate::start_args::StartArgs;
 use ringlog_machine::config::split_list;
+use ringlog_server::config::keys::{BOOTSTRAP_SERVERS, VOTERS};
+use ringlog_server::config::source::{Entries, Entry, Problem};
 
 const ROLES: &str = "process.roles";
 

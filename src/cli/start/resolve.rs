@@ -4,16 +4,16 @@ use super::addresses::{self, HostName, is_localhost, split};
 use super::command::StartCommand;
 use super::flags::{self, Chosen};
 use super::notice::Notice;
-use crate::telemetry::subscriber::filter_of;
 use super::{listeners, options, quorum};
-use crate::config::keys::{self, FLAGS};
-use crate::config::listeners::ADVERTISED;
-use crate::config::source::{self, Entries, Entry, Origin, Problem};
-use crate::config::{environment, file, settings, templates};
-use crate::host;
 use ringlog_machine::config::groups::unsupported_assignors;
 use ringlog_machine::config::security::SecurityConfig;
 use ringlog_machine::config::{Layers, QuorumConfig, Settings};
+use ringlog_server::config::keys::{self, FLAGS};
+use ringlog_server::config::listeners::ADVERTISED;
+use ringlog_server::config::source::{self, Entries, Entry, Origin, Problem};
+use ringlog_server::config::{environment, file, settings, templates};
+use ringlog_server::host;
+use ringlog_server::telemetry::subscriber::filter_of;
 use std::ffi::OsString;
 
 /// A valid configuration.

@@ -1,7 +1,7 @@
 //! Tests of merging the sources, with files as Kafka operators have them. Nothing listens.
 
 use super::*;
-use crate::cli::start_args::{LogFormat, StartArgs};
+use crate::start_args::{LogFormat, StartArgs};
 use clap::{Args, FromArgMatches};
 
 /// The single-node file that Kafka 4 ships, shortened.

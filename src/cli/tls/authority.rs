@@ -1,15 +1,15 @@
 //! A certificate authority in two files, and the certificates that it signs. All keys are ECDSA P-256.
 
 use super::files::{Files, PRIVATE, PUBLIC};
-use crate::cli::failure::Failure;
-use crate::cli::output::warn;
-use crate::clock::wall_ms;
-use crate::tls::node_uri;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType, SerialNumber, date_time_ymd,
 };
+use ringlog_client::failure::Failure;
+use ringlog_client::output::warn;
+use ringlog_server::clock::wall_ms;
+use ringlog_server::tls::node_uri;
 use std::time::Duration;
 use uuid::Uuid;
 

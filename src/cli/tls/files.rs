@@ -1,6 +1,6 @@
 //! The output directory of `ringlog tls init`.
 
-use crate::cli::failure::Failure;
+use ringlog_client::failure::Failure;
 use std::cell::RefCell;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};

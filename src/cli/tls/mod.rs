@@ -13,11 +13,11 @@ mod files;
 mod properties;
 mod review;
 
-use super::failure::Failure;
-use super::{output, units};
 use authority::{Authority, Purpose};
 use clap::Subcommand;
 use files::{Files, PRIVATE, PUBLIC};
+use ringlog_client::failure::Failure;
+use ringlog_client::{output, units};
 use rustls::pki_types::ServerName;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;

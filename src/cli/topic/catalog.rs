@@ -1,7 +1,7 @@
 //! The names and the health of all topics, without their healthy partitions.
 
-use crate::cli::client::error::Result;
-use crate::cli::client::{Client, TopicInfo};
+use ringlog_client::client::error::Result;
+use ringlog_client::client::{Client, TopicInfo};
 
 /// The topics that the client may describe.
 pub struct Catalog {

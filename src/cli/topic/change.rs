@@ -14,14 +14,15 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
 use super::{AlterArgs, CreateArgs, DeleteArgs, TrimArgs};
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::{ClientError, Result};
-use crate::cli::client::offsets::Offsets;
-use crate::cli::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
-use crate::cli::failure::Failure;
-use crate::cli::move_progress::wait;
-use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
-use crate::cli::{partition, settings};
+use crate::move_progress::wait;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::{ClientError, Result};
+use ringlog_client::client::metadata::partitions_of;
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
+use ringlog_client::{partition, settings};
 use ringlog_machine::balance::Change;
 use ringlog_machine::error::ErrorCode;
 
@@ -309,21 +310,6 @@ pub fn trim(connect: &ConnectArgs, args: &TrimArgs) -> std::result::Result<(), F
         table.row(vec![at.partition.to_string(), offset.to_string()]);
     }
     table.print()
-}
-
-/// The partitions of a topic, or those of them that are asked for.
-pub fn partitions_of(client: &mut Client, topic: &str, only: &[i32]) -> Result<Vec<TopicPartition>> {
-    let info = client.retry(|client| client.topic(topic, false))?;
-    let count = info.partitions.len();
-    if let Some(missing) = only.iter().find(|p| !info.partitions.iter().any(|known| known.index == **p)) {
-        return Err(ClientError::Kafka {
-            code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            what: format!("partition {missing} of topic `{topic}`"),
-            message: Some(format!("the topic has {}", counted(count, "partition"))),
-        });
-    }
-    let indexes = info.partitions.iter().map(|p| p.index).filter(|p| only.is_empty() || only.contains(p));
-    Ok(indexes.map(|partition| TopicPartition::new(topic, partition)).collect())
 }
 
 /// Returns the new log start offsets.

@@ -1,11 +1,11 @@
 //! The compaction status in `topic describe`.
 
-use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
-use crate::cli::client::{Client, PartitionInfo, TopicInfo, caps};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_escaped};
-use crate::clock::wall_ms;
+use ringlog_api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
+use ringlog_client::client::{Client, PartitionInfo, TopicInfo, caps};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped};
 use ringlog_machine::replica::CompactionStatus;
+use ringlog_server::clock::wall_ms;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

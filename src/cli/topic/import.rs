@@ -1,12 +1,12 @@
 //! The state of an import in `topic describe`.
 
-use crate::api::import::DescribeImportsRequest;
-use crate::cli::client::{Client, caps};
+use ringlog_api::import::DescribeImportsRequest;
+use ringlog_client::client::{Client, caps};
 use ringlog_machine::import::request::{DescribeImports, ImportState, Kind, Phase};
 use serde_json::{Value, json};
 
 /// The topic's unfinished import. It is also `None` if the broker fails, denies the request or does not serve it.
-pub(in crate::cli) fn fetch(client: &mut Client, topic: &str, broker: i32) -> Option<ImportState> {
+pub(crate) fn fetch(client: &mut Client, topic: &str, broker: i32) -> Option<ImportState> {
     let request = DescribeImports { topics: Some(vec![topic.to_owned()]), ..DescribeImports::default() };
     let mut described = client.call_node(broker, &DescribeImportsRequest(request), caps::ANY).ok()?.0.ok()?;
     Some(described.topics.pop()?.state).filter(|state| state.phase != Phase::Open)

@@ -10,12 +10,12 @@ mod tiers;
 use clap::{Args, Subcommand};
 
 pub(super) use catalog::Catalog;
-pub(super) use change::{alter_topic, create_topic, delete_topic, partitions_of};
+pub(super) use change::{alter_topic, create_topic, delete_topic};
 pub(super) use show::{describe_document, list_document, partitions_document, summaries};
 
-use super::failure::Failure;
-use super::partition::{self, Partition};
-use super::{ConnectArgs, units};
+use ringlog_client::failure::Failure;
+use ringlog_client::partition::{self, Partition};
+use ringlog_client::{ConnectArgs, units};
 
 /// Options of `ringlog topic`.
 #[derive(Args, Debug)]

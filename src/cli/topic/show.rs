@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 use super::compaction::Compaction;
 use super::tiers::Tiers;
 use super::{DescribeArgs, ListArgs, import};
-use crate::cli::client::error::Result;
-use crate::cli::client::offsets::Offsets;
-use crate::cli::client::{
+use crate::cluster::partial;
+use ringlog_client::client::error::Result;
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::client::{
     Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, shown_id, topic_name,
 };
-use crate::cli::cluster::partial;
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
-use crate::cli::{ConnectArgs, settings};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
+use ringlog_client::{ConnectArgs, settings};
 use ringlog_machine::import::request::ImportState;
 
 /// DescribeConfigs' source of a setting made on the topic itself.

@@ -1,9 +1,9 @@
 //! The local and remote ranges of a tiered topic in `topic describe`.
 
-use crate::api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse};
-use crate::cli::client::{Client, TopicInfo, caps};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, counted, print_escaped};
+use ringlog_api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse};
+use ringlog_client::client::{Client, TopicInfo, caps};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped};
 use ringlog_machine::archive::pointer::Pointer;
 use ringlog_machine::archive::status::LeaderStatus;
 use serde_json::{Value, json};

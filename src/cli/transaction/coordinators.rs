@@ -6,15 +6,15 @@ use kafka_protocol::messages::{DescribeTransactionsRequest, InitProducerIdReques
 use kafka_protocol::protocol::Request;
 use serde_json::{Value, json};
 
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::ClientError;
-use crate::cli::client::{Client, TopicPartition, caps, check, wire_text};
-use crate::cli::cluster::partial;
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
-use crate::clock::wall_ms;
+use crate::cluster::partial;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::ClientError;
+use ringlog_client::client::{Client, TopicPartition, caps, check, wire_text};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::{Status, TRANSACTION_TOPIC};
+use ringlog_server::clock::wall_ms;
 
 /// The most ids in one DescribeTransactions request.
 const BATCH_IDS: usize = 500;

@@ -8,10 +8,10 @@ use clap::{Args, Subcommand};
 pub(super) use coordinators::{abort_ongoing, available, list_document};
 pub(super) use partitions::{abort_hanging, topic_document};
 
-use super::ConnectArgs;
-use super::client::TopicPartition;
-use super::failure::Failure;
-use super::partition::{self, Partition};
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::TopicPartition;
+use ringlog_client::failure::Failure;
+use ringlog_client::partition::{self, Partition};
 use ringlog_machine::transaction::Status;
 
 /// Options of `ringlog transaction`.

@@ -6,12 +6,13 @@ use kafka_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest
 use serde_json::{Value, json};
 
 use super::coordinators::{describe_one, list_all, missing_coordinators, partitions};
-use crate::cli::ConnectArgs;
-use crate::cli::client::error::ClientError;
-use crate::cli::client::{Client, TopicPartition, caps, check_led, topic_name};
-use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_escaped, print_json, warn};
-use crate::cli::topic::{import, partitions_of};
+use crate::topic::import;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::ClientError;
+use ringlog_client::client::metadata::partitions_of;
+use ringlog_client::client::{Client, TopicPartition, caps, check_led, topic_name};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_escaped, print_json, warn};
 
 /// An open transaction in a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]

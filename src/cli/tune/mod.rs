@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::failure::Failure;
 use super::start_args::CoreList;
-use super::units;
 use plan::{Item, Status};
+use ringlog_client::failure::Failure;
+use ringlog_client::units;
 use saved::Saved;
 use tree::Tree;
 

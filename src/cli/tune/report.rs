@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::Mode;
 use super::plan::{Item, Status, Tuner, count};
-use crate::cli::failure::Failure;
-use crate::cli::output::{self, Table};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{self, Table};
 
 pub(super) fn print(mode: Mode, items: &[Item], as_json: bool) -> Result<(), Failure> {
     if as_json {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::plan::{Item, Previous, Status};
 use super::tree::Tree;
-use crate::cli::failure::Failure;
+use ringlog_client::failure::Failure;
 
 const DIR: &str = "/run/ringlog-tune";
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::plan::{Device, Disk, Governor, Host, Irq, SYSCTLS, Setting};
 use super::tree::Tree;
-use crate::cli::units;
+use ringlog_client::units;
 
 const CPUFREQ: &str = "/sys/devices/system/cpu/cpufreq";
 

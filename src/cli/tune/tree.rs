@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use crate::cli::failure::Failure;
+use ringlog_client::failure::Failure;
 
 pub(super) struct Tree {
     /// Canonical.

@@ -1,4 +1,4 @@
-//! Scheduling of a device's background I/O. `src/device` is the shell.
+//! Scheduling of a device's background I/O. `src/server/device` is the shell.
 //!
 //! | File | Contents |
 //! |---|---|

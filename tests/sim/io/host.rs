@@ -1,4 +1,4 @@
-//! Drives the scheduler as `src/device` does, for shards that commit and for workers that always have work.
+//! Drives the scheduler as `src/server/device` does, for shards that commit and for workers that always have work.
 
 use super::device::{Device, Model};
 use super::mutants::{Bug, has};

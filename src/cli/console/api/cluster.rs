@@ -4,9 +4,9 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session, lists};
-use crate::cli::cluster::{Status, brokers_document, lacks_controller};
-use crate::cli::disk;
-use crate::cli::settings::Resource;
+use crate::cluster::{Status, brokers_document, lacks_controller};
+use crate::disk;
+use ringlog_client::settings::Resource;
 use ringlog_machine::balance::{self, Change};
 
 pub(super) const ROUTES: &[Route] = &[

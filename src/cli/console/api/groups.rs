@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session, lists};
-use crate::cli::client::TopicPartition;
-use crate::cli::client::offsets::Offsets;
-use crate::cli::group::listing::{self, Listed};
-use crate::cli::group::{self, ResetArgs, delete, reset};
-use crate::cli::{partition, units};
+use crate::group::listing::{self, Listed};
+use crate::group::{self, ResetArgs, delete, reset};
+use ringlog_client::client::TopicPartition;
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::{partition, units};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("groups/list", list),

@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Session};
-use crate::cli::client::Client;
-use crate::cli::console::lock;
-use crate::cli::group::listing::Listing;
-use crate::cli::topic::Catalog;
-use crate::clock::monotonic_ms;
+use crate::console::lock;
+use crate::group::listing::Listing;
+use crate::topic::Catalog;
+use ringlog_client::client::Client;
+use ringlog_server::clock::monotonic_ms;
 
 /// A list is reused for one millisecond per partition or group, up to this time.
 const REUSE_MS_MAX: u64 = 15_000;

@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session, lists};
-use crate::cli::acl::{self, Entry};
-use crate::cli::{quota, user};
+use crate::acl::{self, Entry};
+use crate::{quota, user};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::acl::PatternType;

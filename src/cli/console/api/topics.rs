@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session, lists};
-use crate::cli::topic::{self, AlterArgs, CreateArgs};
-use crate::cli::units;
+use crate::topic::{self, AlterArgs, CreateArgs};
+use ringlog_client::units;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("topics/list", list),

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{Params, Result, Route, Session, lists};
-use crate::cli::client::TopicPartition;
-use crate::cli::transaction;
-use crate::clock::wall_ms;
+use crate::transaction;
+use ringlog_client::client::TopicPartition;
+use ringlog_server::clock::wall_ms;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("transactions/list", list),

@@ -7,8 +7,8 @@ use super::canvas::{Canvas, LABEL, Stroke, Symbol};
 use super::chart::{GRID, LEFT, RIGHT, XAxis, duration_text};
 use super::read::{IoInterval, Run};
 use super::text::wrap;
-use crate::cli::output::counted;
-use crate::telemetry::io::{ClassReport, NO_CLASS, SLOW_REQUEST_MS};
+use ringlog_client::output::counted;
+use ringlog_server::telemetry::io::{ClassReport, NO_CLASS, SLOW_REQUEST_MS};
 
 const LANE_HEIGHT: i32 = 40;
 const BUSY: RGBColor = RGBColor(179, 205, 227);

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::failure::Failure;
-use crate::cli::output::print_line;
-use crate::escape;
 use read::Run;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::print_line;
+use ringlog_server::escape;
 
 /// Options of `ringlog latency plot`.
 #[derive(Args, Debug)]

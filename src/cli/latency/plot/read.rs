@@ -10,10 +10,10 @@ use hdrhistogram::serialization::interval_log::{
     IntervalLogHistogram, IntervalLogIterator, LogEntry, LogIteratorError,
 };
 
-use crate::cli::hdr::{self, new_histogram};
-use crate::cli::latency::record::{BY_LATENCY, IO, STALLS, band_of};
-use crate::telemetry::io::ClassReport;
+use crate::latency::record::{BY_LATENCY, IO, STALLS, band_of};
+use ringlog_client::hdr::{self, new_histogram};
 use ringlog_machine::latency::Stage;
+use ringlog_server::telemetry::io::ClassReport;
 
 /// The percentiles that are marked on the curve and broken down by stage, with the samples that each needs.
 const PERCENTILES: [(&str, f64, u64); 4] =
@@ -228,11 +228,11 @@ mod tests {
     use hdrhistogram::serialization::V2DeflateSerializer;
 
     use super::*;
-    use crate::cli::latency::plot::draw;
-    use crate::cli::latency::record;
-    use crate::telemetry::report::Report;
-    use crate::telemetry::requests::RequestTimes;
+    use crate::latency::plot::draw;
+    use crate::latency::record;
     use ringlog_machine::latency::Trace;
+    use ringlog_server::telemetry::report::Report;
+    use ringlog_server::telemetry::requests::RequestTimes;
 
     /// A count of requests, and the microseconds that each spent in each stage.
     type Requests<'a> = (u64, &'a [(Stage, u64)]);

@@ -5,8 +5,8 @@ mod sampler;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session};
-use crate::clock::wall_ms;
-use crate::telemetry::history::{Area, KEPT_SECONDS};
+use ringlog_server::clock::wall_ms;
+use ringlog_server::telemetry::history::{Area, KEPT_SECONDS};
 use sampler::{Sampler, SeriesKey};
 
 pub(super) const ROUTES: &[Route] = &[Route::read("latency", latency)];

@@ -12,14 +12,14 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::latency::Query;
 
 use super::{ApiError, Result, Session};
-use crate::cli::client::Client;
-use crate::cli::client::error::ClientError;
-use crate::cli::cluster::brokers;
-use crate::cli::console::lock;
-use crate::cli::latency::describe;
-use crate::clock::{monotonic_ms, wall_ms};
-use crate::telemetry::history::{History, KEPT_SECONDS};
-use crate::telemetry::sample::Sample;
+use crate::cluster::brokers;
+use crate::console::lock;
+use crate::latency::describe;
+use ringlog_client::client::Client;
+use ringlog_client::client::error::ClientError;
+use ringlog_server::clock::{monotonic_ms, wall_ms};
+use ringlog_server::telemetry::history::{History, KEPT_SECONDS};
+use ringlog_server::telemetry::sample::Sample;
 
 /// The histories of one session. A further one replaces the one that was viewed longest ago.
 const SERIES_MAX: usize = 4;

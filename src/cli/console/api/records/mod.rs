@@ -8,11 +8,11 @@ mod searches;
 use serde_json::{Map, Value, json};
 
 use super::{ApiError, Params, Result, Route, Session};
-use crate::cli::client::records::Record;
-use crate::cli::client::{Client, TopicPartition};
-use crate::cli::search::fetch_record;
-use crate::cli::{produce, record_json};
-use crate::clock::{monotonic_ms, wall_ms};
+use ringlog_client::client::records::Record;
+use ringlog_client::client::{Client, TopicPartition};
+use ringlog_client::search::fetch_record;
+use ringlog_client::{produce, record_json};
+use ringlog_server::clock::{monotonic_ms, wall_ms};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("records/search", searches::start),

@@ -6,9 +6,9 @@ use std::ops::Range;
 use serde_json::Value;
 
 use super::{ApiError, Params, Result, Session};
-use crate::cli::search::{ConditionArgs, Filter, Query, Target};
-use crate::cli::units;
-use crate::clock::wall_ms;
+use ringlog_client::search::{ConditionArgs, Filter, Query, Target};
+use ringlog_client::units;
+use ringlog_server::clock::wall_ms;
 use ringlog_transfer::search::{Order, Plan};
 
 const ROWS: u64 = 50;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{query, row};
-use crate::cli::client::TopicPartition;
-use crate::cli::client::records::Record;
-use crate::cli::console::lock;
-use crate::cli::failure::Failure;
-use crate::cli::schema::Decoder;
-use crate::cli::search::{End, Observer, Summary};
-use crate::clock::monotonic_ms;
+use crate::console::lock;
+use ringlog_client::client::TopicPartition;
+use ringlog_client::client::records::Record;
+use ringlog_client::failure::Failure;
+use ringlog_client::schema::Decoder;
+use ringlog_client::search::{End, Observer, Summary};
+use ringlog_server::clock::monotonic_ms;
 use ringlog_transfer::search::{Gap, Totals};
 
 /// Further gaps are only counted.

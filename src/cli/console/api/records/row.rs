@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::cli::client::records::Record;
-use crate::cli::schema::{DecodeError, Decoded, Decoder};
+use ringlog_client::client::records::Record;
+use ringlog_client::schema::{DecodeError, Decoded, Decoder};
 
 #[derive(Clone, Copy)]
 pub(super) struct Limits {

@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use super::results::Results;
 use super::{ApiError, Params, Result, Session, query};
-use crate::cli::console::lock;
-use crate::cli::search::{Connections, search};
-use crate::cli::units::Position;
+use crate::console::lock;
+use ringlog_client::search::{Connections, search};
+use ringlog_client::units::Position;
 use ringlog_transfer::search::{Order, Plan};
 
 /// Another search replaces the one that was polled least recently.

@@ -1,0 +1,136 @@
+//! The output of `consume` and `search`.
+
+use std::collections::HashSet;
+use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+
+use clap::Args;
+
+use super::export::incomplete;
+use super::format::{self, Format, Style};
+use crate::client::TopicPartition;
+use crate::client::records::Record;
+use crate::failure::Failure;
+use crate::output::warn;
+use crate::property::{self, Property};
+use crate::schema::Decoder;
+use crate::{record_json, units};
+use ringlog_server::text::LINE_BYTES_MAX;
+
+/// The most causes of undecodable records that get a warning.
+const WARNINGS_MAX: usize = 20;
+
+/// The options that select how records are printed.
+#[derive(Args, Debug)]
+pub(crate) struct FormatArgs {
+    /// Print the key and TEXT before each value; accepts escapes like \t and \x1f
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator,
+        conflicts_with_all = ["format", "json"])]
+    key_separator: Option<Separator>,
+    /// print.key=true or key.separator=TEXT, as in kafka-console-consumer; repeatable
+    #[arg(long = "property", alias = "formatter-property", value_name = "NAME=VALUE",
+        value_parser = property::of_consumer, conflicts_with_all = ["key_separator", "format", "json"])]
+    properties: Vec<Property>,
+    /// Output format: lines, json, or a template as in kcat: %s value, %k key, %h headers, %t topic,
+    /// %p partition, %o offset, %T timestamp in ms, %S value size, %K key size (-1 for null), \n newline
+    #[arg(short, long, value_name = "FORMAT", value_parser = format::style, conflicts_with = "json")]
+    format: Option<Style>,
+}
+
+/// Bytes of a separator. An alias, because clap takes a plain `Vec` for a repeatable option.
+type Separator = Vec<u8>;
+
+/// Writes records to standard output and counts them.
+pub(crate) struct Printer {
+    out: BufWriter<io::StdoutLock<'static>>,
+    style: Style,
+    pub(crate) count: u64,
+    count_max: u64,
+    line: Vec<u8>,
+    pub(super) is_export: bool,
+    decoder: Option<Arc<Decoder>>,
+    warned: HashSet<String>,
+}
+
+impl Printer {
+    pub(crate) fn new(
+        args: &FormatArgs,
+        json: bool,
+        count: Option<u64>,
+        decoder: Option<Arc<Decoder>>,
+    ) -> Printer {
+        let separator = args.key_separator.clone().or_else(|| property::key_separator(&args.properties));
+        let style = match (&args.format, &separator) {
+            _ if json => Style::Json,
+            (Some(style), _) => style.clone(),
+            (None, Some(separator)) => Style::Format(Format::key_and_value(separator)),
+            (None, None) => Style::Format(Format::value()),
+        };
+        let out = BufWriter::with_capacity(256 << 10, io::stdout().lock());
+        Printer {
+            out,
+            style,
+            count: 0,
+            count_max: count.unwrap_or(u64::MAX),
+            line: Vec::new(),
+            is_export: false,
+            decoder,
+            warned: HashSet::new(),
+        }
+    }
+
+    /// How many more are printed.
+    pub(crate) fn room(&self) -> u64 {
+        self.count_max - self.count
+    }
+
+    pub(crate) fn full(&self) -> bool {
+        self.room() == 0
+    }
+
+    pub(crate) fn print(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
+        self.line.clear();
+        match (&self.style, &self.decoder) {
+            (Style::Json, None) => {
+                writeln!(self.line, "{}", record_json::to_json(at, record)).expect("a vector grows")
+            }
+            (Style::Json, Some(decoder)) => {
+                writeln!(self.line, "{}", record_json::to_decoded_line(at, record, decoder))
+                    .expect("a vector grows")
+            }
+            (Style::Format(format), None) => format.write(at, record, &mut self.line),
+            (Style::Format(format), Some(decoder)) => {
+                format.write(at, &decoded(at, record, decoder, &mut self.warned), &mut self.line);
+            }
+        }
+        if self.is_export && self.line.len() > LINE_BYTES_MAX {
+            return Err(incomplete(&format!(
+                "the record at offset {} of {at} is too large for `produce`; copy this topic with another client",
+                record.offset
+            )));
+        }
+        self.count += 1;
+        self.out.write_all(&self.line).map_err(|error| Failure::of_stdout(&error))
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+        self.out.flush().map_err(|error| Failure::of_stdout(&error))
+    }
+}
+
+/// The record with its key and value as text. Undecodable bytes stay, with one warning for each cause.
+fn decoded(at: &TopicPartition, record: &Record, decoder: &Decoder, warned: &mut HashSet<String>) -> Record {
+    let mut copy = record.clone();
+    for ((name, result), bytes) in
+        decoder.decode_record(record).into_iter().zip([&mut copy.key, &mut copy.value])
+    {
+        match result {
+            Ok(Some(decoded)) => *bytes = Some(decoded.into_text().into()),
+            Err(error) if warned.len() < WARNINGS_MAX && warned.insert(error.to_string()) => {
+                warn(format_args!("the {name} at offset {} of {at} is not decoded: {error}", record.offset));
+            }
+            Ok(None) | Err(_) => {}
+        }
+    }
+    copy
+}

@@ -1,0 +1,166 @@
+//! Kafka's requests for settings, ACLs and quotas.
+
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest,
+};
+
+use super::cluster::{in_order, item, malformed};
+use crate::client::error::Result;
+use crate::client::{Client, acls, caps, check, wire_text};
+use crate::settings::{GROUP, alterable};
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::acl::Acl;
+use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
+use ringlog_machine::security::request::QuotaChange;
+use ringlog_transfer::transfer::Reply;
+use ringlog_transfer::transfer::kafka::{ConfigChanges, ConfigEntry, Resource};
+
+/// Kafka's resource type.
+const TOPIC: i8 = 2;
+/// Kafka's config sources for a topic's and a group's own settings.
+const OWN_SOURCES: [i8; 2] = [1, 8];
+
+fn type_and_name(resource: &Resource) -> (i8, &str) {
+    match resource {
+        Resource::Topic(name) => (TOPIC, name),
+        Resource::Group(name) => (GROUP, name),
+    }
+}
+
+pub(super) fn describe_configs(client: &mut Client, resources: &[Resource]) -> Result<Reply> {
+    let wanted = resources.iter().map(type_and_name).map(|(kind, name)| {
+        let resource = DescribeConfigsResource::default().with_resource_type(kind);
+        resource.with_resource_name(wire_text(name)).with_configuration_keys(None)
+    });
+    let response =
+        client.call_any(&DescribeConfigsRequest::default().with_resources(wanted.collect()), caps::ANY)?;
+    let results = response.results.iter().map(|result| {
+        let entries = result.configs.iter().filter_map(|it| {
+            let is_own = OWN_SOURCES.contains(&it.config_source);
+            Some(ConfigEntry { name: it.name.to_string(), value: it.value.as_ref()?.to_string(), is_own })
+        });
+        let entries = item(result.error_code, result.error_message.as_ref()).map(|()| entries.collect());
+        ((result.resource_type, result.resource_name.as_str()), entries)
+    });
+    in_order(resources.iter().map(type_and_name), results).map(Reply::Configs)
+}
+
+pub(super) fn alter_configs(client: &mut Client, changes: &[(Resource, ConfigChanges)]) -> Result<Reply> {
+    let resources = changes.iter().map(|(resource, changes)| {
+        let (kind, name) = type_and_name(resource);
+        let configs = changes.iter().map(|(name, value)| alterable((name, value.as_deref())));
+        let resource = AlterConfigsResource::default().with_resource_type(kind);
+        resource.with_resource_name(wire_text(name)).with_configs(configs.collect())
+    });
+    let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+    let response = client.call_any(&request, caps::ANY)?;
+    let results = response.responses.iter().map(|it| {
+        ((it.resource_type, it.resource_name.as_str()), item(it.error_code, it.error_message.as_ref()))
+    });
+    in_order(changes.iter().map(|(resource, _)| type_and_name(resource)), results).map(Reply::Altered)
+}
+
+pub(super) fn describe_acls(client: &mut Client) -> Result<Reply> {
+    let response = client.call_any(&acls::describe_request(), caps::ANY)?;
+    check(response.error_code, || "listing ACLs".to_owned(), response.error_message.as_ref())?;
+    let (mut acls, mut unsupported) = (Vec::new(), Vec::new());
+    for resource in &response.resources {
+        for acl in &resource.acls {
+            match acls::decode(resource, acl) {
+                Some(acl) => acls.push(acl),
+                None => unsupported.push(format!(
+                    "the ACL of {} for operation {} on `{}` of resource type {}",
+                    acl.principal, acl.operation, resource.resource_name, resource.resource_type
+                )),
+            }
+        }
+    }
+    Ok(Reply::Acls { acls, unsupported })
+}
+
+pub(super) fn create_acls(client: &mut Client, acls: Vec<Acl>) -> Result<Reply> {
+    let request = acls::create_request(acls.into_iter());
+    let response = client.call_any(&request, caps::ANY)?;
+    let results = response.results.iter().map(|it| item(it.error_code, it.error_message.as_ref()));
+    altered(request.creations.len(), results.collect())
+}
+
+pub(super) fn delete_acls(client: &mut Client, acls: Vec<Acl>) -> Result<Reply> {
+    let request = acls::delete_request(acls.into_iter());
+    let response = client.call_any(&request, caps::ANY)?;
+    let results = response.filter_results.iter().map(|result| {
+        item(result.error_code, result.error_message.as_ref())?;
+        result.matching_acls.iter().try_for_each(|it| item(it.error_code, it.error_message.as_ref()))
+    });
+    altered(request.filters.len(), results.collect())
+}
+
+pub(super) fn describe_quotas(client: &mut Client) -> Result<Reply> {
+    let response = client.call_any(&DescribeClientQuotasRequest::default(), caps::ANY)?;
+    check(response.error_code, || "listing quotas".to_owned(), response.error_message.as_ref())?;
+    let (mut quotas, mut unsupported) = (Vec::new(), Vec::new());
+    for entry in response.entries.unwrap_or_default() {
+        let parts = entry.entity.iter().map(|it| (it.entity_type.as_str(), it.entity_name.as_deref()));
+        let (entity, mut values) = (entity(parts.clone()), Vec::new());
+        for it in &entry.values {
+            match QuotaKey::from_name(&it.key).filter(|_| entity.is_some()) {
+                Some(key) => values.push((key, Some(it.value))),
+                None => {
+                    let names =
+                        parts.clone().map(|(kind, name)| format!("{kind} {}", name.unwrap_or("<default>")));
+                    unsupported.push(format!(
+                        "the quota {} of {}",
+                        it.key,
+                        names.collect::<Vec<_>>().join(", ")
+                    ));
+                }
+            }
+        }
+        values.sort_by_key(|(key, _)| *key);
+        quotas.extend(entity.filter(|_| !values.is_empty()).map(|entity| QuotaChange { entity, values }));
+    }
+    Ok(Reply::Quotas { quotas, unsupported })
+}
+
+/// `None` for an entity type that Ringlog lacks, such as `ip`.
+fn entity<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Option<Entity> {
+    let mut entity = Entity::default();
+    for (kind, name) in parts {
+        let selector = name.map_or(Selector::Default, |name| Selector::Named(name.to_owned()));
+        match kind {
+            USER => entity.user = selector,
+            CLIENT_ID => entity.client_id = selector,
+            _ => return None,
+        }
+    }
+    Some(entity)
+}
+
+pub(super) fn alter_quotas(client: &mut Client, changes: &[QuotaChange]) -> Result<Reply> {
+    let entries = changes.iter().map(|change| {
+        let parts = change.entity.parts().map(|(kind, name)| {
+            EntityData::default().with_entity_type(wire_text(kind)).with_entity_name(name.map(wire_text))
+        });
+        let operations = change.values.iter().map(|(key, value)| {
+            let operation = OpData::default().with_key(wire_text(key.name()));
+            operation.with_value(value.unwrap_or(0.0)).with_remove(value.is_none())
+        });
+        EntryData::default().with_entity(parts.collect()).with_ops(operations.collect())
+    });
+    let response =
+        client.call_any(&AlterClientQuotasRequest::default().with_entries(entries.collect()), caps::ANY)?;
+    let results = response.entries.iter().map(|it| item(it.error_code, it.error_message.as_ref()));
+    altered(changes.len(), results.collect())
+}
+
+/// For responses in which Ringlog keeps the order of the request.
+fn altered(requested: usize, results: Vec<std::result::Result<(), ApiError>>) -> Result<Reply> {
+    match results.len() {
+        count if count == requested => Ok(Reply::Altered(results)),
+        count => Err(malformed(format!("{count} results instead of {requested}"))),
+    }
+}

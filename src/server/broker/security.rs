@@ -1,0 +1,159 @@
+//! Security at a broker's start: its settings, keys and listeners, and the checks against the cluster's metadata.
+
+use super::Options;
+use super::listen::Taken;
+use super::peering;
+use crate::logging;
+use crate::security::Security;
+use crate::tls::{ReloadEvent, Reloader};
+use ringlog_machine::config::Settings;
+use ringlog_machine::config::security::{
+    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
+};
+use ringlog_machine::metadata::{BrokerState, Image};
+use ringlog_machine::peer;
+use ringlog_machine::security::acl::AclMode;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+impl Options {
+    /// Whether other hosts may reach the peer port. Of all host names, only `localhost` counts as loopback.
+    #[doc(hidden)]
+    pub fn has_open_peer_port(&self) -> bool {
+        self.peer_listen.as_ref().is_some_and(|address| match address.parse::<SocketAddr>() {
+            Ok(address) => !address.ip().to_canonical().is_loopback(),
+            Err(_) => !address.starts_with("localhost:"),
+        })
+    }
+
+    /// The settings with the client listeners. Unless the settings name some, `listen` and `advertise` are the only one.
+    pub(super) fn settings_with_listeners(&self) -> Settings {
+        let mut settings = self.settings.clone();
+        if !settings.contains_key("listeners") {
+            let named = |address: &String| format!("PLAINTEXT://{address}");
+            settings.insert("listeners".to_owned(), named(&self.listen));
+            settings.extend(
+                self.advertise.iter().map(|address| ("advertised.listeners".to_owned(), named(address))),
+            );
+        }
+        settings
+    }
+}
+
+/// Resolves the security settings and loads the files that they name.
+pub(super) fn load(options: &Options) -> Result<Security, String> {
+    let settings = options.settings_with_listeners();
+    let config = SecurityConfig::resolve(&settings, options.has_open_peer_port())
+        .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
+    config.unused(&settings).iter().for_each(warn_of_unused);
+    config.listeners.iter().for_each(warn_of_open_user_list);
+    Security::load(config, options.node_id)
+}
+
+/// In Kafka, a JAAS entry lists all users of PLAIN, and an operator may rely on that.
+fn warn_of_open_user_list(listener: &ListenerConfig) {
+    let Some(sasl) = &listener.sasl else { return };
+    if !sasl.plain_users.is_empty() && sasl.is_plain_jaas_only.is_none() {
+        logging::warn!(
+            listener = %listener.name,
+            fix = "set ringlog.sasl.plain.jaas.only=true to admit only the listed users, or false to keep this",
+            "unlike in Kafka, PLAIN also admits SCRAM users that sasl.jaas.config does not list"
+        );
+    }
+}
+
+fn warn_of_unused(unused: &Invalid) {
+    logging::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
+}
+
+/// The cluster-wide ACL mode overrides this broker's own.
+pub(super) fn warn_of_unenforced_acls(config: &SecurityConfig, options: &Options, image: &Image) {
+    config.unenforced(&options.settings, image.acl_mode(config.acl.mode)).iter().for_each(warn_of_unused);
+}
+
+/// Prepares the settings that the broker's threads share and describe: without secrets, and with the ACL mode that
+/// `authorizer.class.name` implies.
+pub(super) fn publish(settings: &mut Settings, config: &SecurityConfig) {
+    for (_, value) in settings.iter_mut().filter(|(name, _)| is_sensitive(name)) {
+        "[hidden]".clone_into(value);
+    }
+    if config.acl.mode == AclMode::Enforce {
+        settings.insert(ACL_MODE.to_owned(), "enforce".to_owned());
+    }
+}
+
+/// Binds every client listener, and sets the address that it advertises.
+pub(super) fn bind(security: &mut Security) -> Result<Vec<(Taken, SocketAddr)>, String> {
+    let (mut sockets, mut advertised) = (Vec::new(), Vec::new());
+    for listener in &security.config.listeners {
+        let socket = Taken::new(&listener.bind, "--listen or listeners")?;
+        let bound = socket.address().map_err(|e| e.to_string())?;
+        advertised.push(match &listener.advertised {
+            Some(text) => {
+                let (host, port) = peering::split(text).map_err(|why| format!("--advertise {why}"))?;
+                (host, if port == 0 { bound.port() } else { port })
+            }
+            None => {
+                peering::check_reachable(bound.ip(), peering::CLIENTS)?;
+                (default_advertised_host(listener, bound), bound.port())
+            }
+        });
+        sockets.push((socket, bound));
+    }
+    security.advertise(advertised);
+    Ok(sockets)
+}
+
+/// A TLS listener keeps its host name, because clients check it against the certificate. A plaintext listener advertises
+/// its IP address, as released versions do: its clients may be unable to resolve the name.
+fn default_advertised_host(listener: &ListenerConfig, bound: SocketAddr) -> String {
+    let keeps_name = listener.protocol.has_tls() && listener.bind.parse::<SocketAddr>().is_err();
+    match peering::split(&listener.bind) {
+        Ok((name, _)) if keeps_name => name,
+        _ => bound.ip().to_string(),
+    }
+}
+
+/// Starts the thread that reloads changed certificates, if any port has one.
+pub(super) fn start_reloader(security: &Security) -> Result<Reloader, String> {
+    let clients =
+        security.listeners.iter().filter_map(|l| Some((l.name.to_string(), l.tls.as_ref()?.certificates())));
+    let peer = security.peer_tls.iter().map(|tls| ("peer".to_owned(), tls.certificates()));
+    let http = security.http_tls.iter().map(|tls| ("http".to_owned(), tls.certificates()));
+    let ports = clients.chain(peer).chain(http).collect();
+    let metrics = Arc::clone(&security.metrics);
+    let report = move |event: ReloadEvent<'_>| match event {
+        ReloadEvent::Loaded { port, expiry_s } => metrics.set_certificate_expiry(port, expiry_s),
+        ReloadEvent::Failed => _ = metrics.tls_reload_failures.inc(),
+    };
+    Reloader::start(ports, security.config.tls_reload_interval_ms, report)
+        .map_err(|e| format!("cannot start the thread that reloads certificates: {e}"))
+}
+
+/// Refuses to enforce the cluster's ACLs beside a peer port that bypasses them.
+pub(super) fn check_peers(security: &Security, options: &Options, image: &Image) -> Result<(), String> {
+    let config = &security.config;
+    if image.acl_mode(config.acl.mode) == AclMode::Enforce
+        && !config.secures_peers(options.has_open_peer_port())
+    {
+        return Err(OPEN_PEER_PORT.to_owned());
+    }
+    Ok(())
+}
+
+/// A client learns only of the brokers that have a listener with the name of the one that it uses.
+pub(super) fn warn_of_missing_listeners(config: &SecurityConfig, options: &Options, image: &Image) {
+    let others =
+        image.brokers().filter(|broker| broker.id != options.node_id && broker.state != BrokerState::Fenced);
+    let names = others.flat_map(|broker| &broker.endpoints).map(|endpoint| endpoint.listener.as_str());
+    let is_missing =
+        |name: &&str| *name != peer::plan::LISTENER && config.listeners.iter().all(|l| l.name != *name);
+    for listener in names.filter(is_missing).collect::<BTreeSet<_>>() {
+        logging::warn!(
+            %listener,
+            fix = "give this broker a listener of that name, unless the listener is being removed",
+            "other brokers have a listener that this broker lacks; its clients cannot use partitions that this broker leads"
+        );
+    }
+}

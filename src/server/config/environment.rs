@@ -1,0 +1,227 @@
+//! `RINGLOG_*` environment variables: a flag or a setting in upper case, with `_` for `-` and `.`.
+//!
+//! Scripts, the client commands and Kubernetes use the same prefix, so an unknown variable is never an error. One that
+//! asks for security is reported, and so are the `KAFKA_*` variables that configure Kafka's container images.
+
+use super::keys::{self, FLAGS};
+use super::settings;
+use super::source::{Entries, Entry, Origin, Problem};
+use super::unknown::asks_for_security;
+use ringlog_machine::config::{broker_setting, kafka};
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+/// The security variables of the client commands.
+const CLIENT_VARIABLES: [&str; 2] = ["RINGLOG_SASL_PASSWORD", "RINGLOG_SASL_TOKEN"];
+
+/// What the environment configures.
+#[derive(Debug, Default)]
+pub struct Environment {
+    /// `RINGLOG_CONFIG`.
+    pub file: Option<PathBuf>,
+    pub entries: Vec<Entry>,
+    /// Unknown variables that look like typos, each with the nearest known one.
+    pub misspelled: Vec<(String, String)>,
+}
+
+/// Reads the variables. An empty one counts as not set.
+pub fn read(
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    problems: &mut Vec<Problem>,
+) -> Environment {
+    let mut variables: Vec<_> = variables.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+    variables.sort();
+    let mut environment = Environment::default();
+    for (variable, value) in variables {
+        let Some(variable) = variable.to_str() else { continue };
+        let Some(suffix) = variable.strip_prefix("RINGLOG_").filter(|rest| !is_service_link(rest)) else {
+            continue;
+        };
+        if suffix == "CONFIG" {
+            environment.file = Some(value.into());
+            continue;
+        }
+        let origin = Origin::Environment(variable.to_owned());
+        match (key_of(variable, suffix), value.to_str()) {
+            (Some(key), Some(value)) => environment.entries.push(Entry::new(&key, value, origin)),
+            (Some(_), None) => problems.push(origin.problem("the value is not valid UTF-8")),
+            (None, _) => {
+                let nearest = nearest(variable, suffix);
+                environment.misspelled.extend(nearest.map(|nearest| (variable.to_owned(), nearest)));
+            }
+        }
+    }
+    environment
+}
+
+/// Whether Kubernetes may have set the variable for a service whose name starts with `ringlog`: `RINGLOG_PORT`,
+/// `RINGLOG_SSL_SERVICE_HOST`, `RINGLOG_PORT_9092_TCP_ADDR`.
+fn is_service_link(suffix: &str) -> bool {
+    let words = format!("_{suffix}_");
+    let is_port = |after: &str| after.chars().next().is_none_or(|c| c.is_ascii_digit());
+    let is_link = words.ends_with("_SERVICE_HOST_")
+        || words.contains("_SERVICE_PORT_")
+        || words.split("_PORT_").skip(1).any(is_port);
+    // A listener can have any name.
+    is_link && !suffix.starts_with("LISTENER_NAME_")
+}
+
+/// A variable that seems to be meant for the broker, but is not read.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Unread {
+    pub variable: String,
+    pub is_security: bool,
+    pub fix: String,
+}
+
+/// The `KAFKA_*` variables that name a setting with an effect, and those of both prefixes that ask for security and have no effect.
+/// `entries` must still have their references to config providers.
+pub fn unread(variables: &[(OsString, OsString)], entries: &Entries) -> Vec<Unread> {
+    let check = |(variable, value): &(OsString, OsString)| {
+        let (variable, value) = (variable.to_str()?, value.to_string_lossy());
+        let suffix =
+            ["KAFKA_CFG_", "KAFKA_", "RINGLOG_"].iter().find_map(|prefix| variable.strip_prefix(prefix))?;
+        let own = format!("RINGLOG_{suffix}");
+        let key = key_of(&own, suffix);
+        let reference = format!(":{variable}}}");
+        let is_read = (own == variable && key.is_some())
+            || CLIENT_VARIABLES.contains(&variable)
+            || entries.iter().any(|entry| entry.value.contains(&reference));
+        if is_read || value.is_empty() || is_service_link(suffix) {
+            return None;
+        }
+        let has_jaas_file = value.contains("java.security.auth.login.config");
+        let is_security = asks_for_security(suffix)
+            || has_jaas_file
+            || value.contains("SSL://")
+            || value.contains("SASL_PLAINTEXT://");
+        let fix = match key.filter(|key| settings::is_used(key)) {
+            Some(_) => format!("rename it to {own}"),
+            None if has_jaas_file => "move the entries of the JAAS file into sasl.jaas.config".to_owned(),
+            None if is_security => "remove it, or use a setting from docs/reference/options.md".to_owned(),
+            None => return None,
+        };
+        Some(Unread { variable: variable.to_owned(), is_security, fix })
+    };
+    variables.iter().filter_map(check).collect()
+}
+
+/// The key that a variable sets. `RINGLOG_LOG_DIR` is not `log.dir`: scripts use such a name for log files.
+fn key_of(variable: &str, suffix: &str) -> Option<String> {
+    if let Some((flag, _)) = FLAGS.iter().find(|(flag, _)| keys::variable(flag) == variable) {
+        return Some(keys::key(flag));
+    }
+    let name = suffix.to_ascii_lowercase().replace('_', ".");
+    if let Some(rest) = name.strip_prefix("listener.name.") {
+        return Some(listener_key(rest));
+    }
+    let own = format!("ringlog.{name}");
+    let is_known = |name: &String| {
+        broker_setting(name).is_some() || keys::all().any(|key| key == *name) || kafka::is_known(name)
+    };
+    [name, own].into_iter().find(is_known)
+}
+
+/// The key for what follows `listener.name.`, where a dot may also stand for the `_` in `SASL_SSL` or the `-` in
+/// `SCRAM-SHA-256`. An unknown key is returned too, and refused later: no other program sets such a variable.
+fn listener_key(rest: &str) -> String {
+    let rest = rest.replace("scram.sha.", "scram-sha-");
+    let key =
+        |(at, _): (usize, &str)| format!("listener.name.{}{}", rest[..at].replace('.', "_"), &rest[at..]);
+    let keys = || rest.match_indices('.').map(key);
+    // Settings come first: the end of a listener's name can look like an ignored family, such as `share.`.
+    let known =
+        keys().find(|key| broker_setting(key).is_some()).or_else(|| keys().find(|key| kafka::is_known(key)));
+    known.unwrap_or_else(|| format!("listener.name.{rest}"))
+}
+
+/// The known variable that differs by a few letters, if there is one.
+fn nearest(variable: &str, suffix: &str) -> Option<String> {
+    let flags = FLAGS.iter().map(|(flag, _)| *flag).chain(["config"]).map(str::to_owned);
+    let known = flags.chain(settings::names()).map(|name| keys::variable(&name));
+    let (distance, nearest) =
+        known.map(|known| (strsim::damerau_levenshtein(&known, variable), known)).min()?;
+    (distance <= (suffix.len() / 4).min(3)).then_some(nearest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlog_machine::config::BROKER_OPTIONS;
+
+    fn environment(variables: &[(&str, &str)]) -> Environment {
+        let mut problems = Vec::new();
+        let read = read(variables.iter().map(|(name, value)| (name.into(), value.into())), &mut problems);
+        assert_eq!(problems, []);
+        read
+    }
+
+    #[test]
+    fn every_setting_and_flag_has_a_variable() {
+        let key_of = |variable: &str| environment(&[(variable, "x")]).entries.pop().map(|entry| entry.name);
+        for name in BROKER_OPTIONS.iter().map(|def| def.name).filter(|name| *name != "node.id") {
+            assert_eq!(key_of(&keys::variable(name)).as_deref(), Some(name));
+        }
+        for (flag, _) in FLAGS {
+            assert_eq!(key_of(&keys::variable(flag)), Some(keys::key(flag)));
+        }
+        assert_eq!(key_of("RINGLOG_RINGLOG_DURABILITY").as_deref(), Some("ringlog.durability"));
+        for name in [
+            "ringlog.acl.mode",
+            "ssl.keystore.location",
+            "listener.name.sasl_ssl.ssl.client.auth",
+            "listener.name.node_port.ssl.client.auth",
+            "listener.name.service_port_9094.max.connections",
+            "listener.name.data_share.ssl.client.auth",
+            "listener.name.out.scram-sha-256.sasl.jaas.config",
+        ] {
+            assert_eq!(key_of(&keys::variable(name)).as_deref(), Some(name));
+        }
+        assert_eq!(key_of("RINGLOG_LOG_LEVEL").as_deref(), Some("ringlog.log.level"));
+    }
+
+    #[test]
+    fn variables_of_scripts_and_kubernetes_are_ignored_silently() {
+        let names = "BIN TEST_CACHE BOOTSTRAP OPTIONS SEED SEEDS CHAOS HOST_NAME VERSION HOME PORT SERVICE_HOST \
+                     SERVICE_PORT_KAFKA PORT_9092_TCP_ADDR HTTP_PORT SSL_PORT SASL_SERVICE_HOST";
+        for name in names.split(' ') {
+            let read =
+                environment(&[(&format!("RINGLOG_{name}"), "tcp://10.0.0.1:9092"), ("RINGLOG_LISTEN", "")]);
+            assert!(read.entries.is_empty() && read.misspelled.is_empty(), "{name}: {read:?}");
+        }
+    }
+
+    #[test]
+    fn variables_that_are_meant_for_the_broker_and_not_read_are_reported() {
+        let mut entries = Entries::default();
+        entries.extend([Entry::new("super.users", "${env:KAFKA_SUPER_USERS}", Origin::CommandLine)]);
+        for (variable, value, is_security) in [
+            ("KAFKA_CFG_SSL_CLIENT_AUTH", "required", Some(true)),
+            ("KAFKA_LISTENERS", "SASL_SSL://:9093", Some(true)),
+            ("KAFKA_OPTS", "-Djava.security.auth.login.config=jaas.conf", Some(true)),
+            ("RINGLOG_LISTENER_NODE_PORT_SSL_CLIENT_AUTH", "required", Some(true)),
+            ("KAFKA_NUM_PARTITIONS", "3", Some(false)),
+            ("KAFKA_SUPER_USERS", "User:admin", None),
+            ("KAFKA_HEAP_OPTS", "-Xmx1g", None),
+            ("KAFKA_SERVICE_PORT_TLS", "9093", None),
+            ("RINGLOG_SSL_PORT_9093_TCP_PROTO", "tcp", None),
+            ("RINGLOG_SASL_PASSWORD", "x", None),
+            ("RINGLOG_ACL_MODE", "enforce", None),
+        ] {
+            let found = unread(&[(variable.into(), value.into())], &entries).pop();
+            assert_eq!(found.map(|unread| unread.is_security), is_security, "{variable}");
+        }
+    }
+
+    #[test]
+    fn a_typo_gets_a_suggestion() {
+        let read = environment(&[
+            ("RINGLOG_DATADIR", "d"),
+            ("RINGLOG_LOG_DIR", "d"),
+            ("RINGLOG_NUM_PARTITION", "3"),
+        ]);
+        let nearest: Vec<&str> = read.misspelled.iter().map(|(_, nearest)| nearest.as_str()).collect();
+        assert_eq!(nearest, ["RINGLOG_DATA_DIR", "RINGLOG_LOG_DIRS", "RINGLOG_NUM_PARTITIONS"]);
+        assert_eq!(read.entries, []);
+    }
+}

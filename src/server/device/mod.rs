@@ -1,0 +1,244 @@
+//! The shell of the I/O [`Scheduler`]: one for each device.
+//!
+//! Background I/O runs on worker threads, which block here until it is their turn. Shards never block: they publish
+//! their foreground writes and debts in atomics.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `disk` | the [`Disk`](ringlog_storage::disk::Disk) that splits a classed thread's I/O into turns |
+//! | `trash` | removed files, and the thread that frees them |
+
+mod disk;
+mod trash;
+
+pub(crate) use disk::{ScheduledDisk, with_class};
+pub(crate) use trash::Trash;
+
+use crate::clock::monotonic_ns;
+use ringlog_machine::io::{Class, ClassSet, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Request, Scheduler};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+#[doc(hidden)]
+pub struct Device {
+    scheduler: Mutex<Scheduler<Arc<Waiter>>>,
+    /// Whether a foreground completion may let a request start.
+    has_waiting: AtomicBool,
+    /// When a producer's records last became durable.
+    produced_ms: AtomicU64,
+    shards: Vec<ShardLoad>,
+    classes: [ClassCounters; Class::ALL.len()],
+}
+
+/// One shard's part of the [`Load`], on cache lines of its own.
+#[derive(Default)]
+#[repr(align(128))]
+struct ShardLoad {
+    writes: AtomicU32,
+    /// 0 before the first write.
+    completed_ns: AtomicU64,
+    took_ns: AtomicU64,
+    debts: [AtomicU8; Class::ALL.len()],
+}
+
+#[derive(Default)]
+struct ClassCounters {
+    bytes: AtomicU64,
+    wait_ns: AtomicU64,
+    busy_ns: AtomicU64,
+    in_flight: AtomicU32,
+    finished_ns: AtomicU64,
+}
+
+/// A class's totals since the start, and its current debt.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct ClassStats {
+    pub bytes: u64,
+    pub wait_ns: u64,
+    pub busy_ns: u64,
+    pub debt: Debt,
+}
+
+struct Waiter {
+    thread: Thread,
+    grant: OnceLock<Grant>,
+}
+
+/// One piece of background I/O is at the device until this is dropped.
+#[doc(hidden)]
+pub struct Turn<'a> {
+    device: &'a Device,
+    class: Class,
+    grant: Grant,
+    started_ns: u64,
+}
+
+impl Device {
+    pub fn new(shards: usize) -> Device {
+        Device {
+            scheduler: Mutex::default(),
+            has_waiting: AtomicBool::new(false),
+            produced_ms: AtomicU64::new(0),
+            shards: (0..shards).map(|_| ShardLoad::default()).collect(),
+            classes: Default::default(),
+        }
+    }
+
+    /// A shard submits a commit or a direct write.
+    pub fn begin_foreground(&self, shard: usize) {
+        self.shards[shard].writes.fetch_add(1, Relaxed);
+    }
+
+    pub fn end_foreground(&self, shard: usize, began_ns: u64, now_ns: u64) {
+        let load = &self.shards[shard];
+        load.took_ns.store(now_ns.saturating_sub(began_ns), Relaxed);
+        load.completed_ns.store(now_ns, Relaxed);
+        load.writes.fetch_sub(1, SeqCst);
+        self.poll();
+    }
+
+    /// A producer's records have become durable, on a leader or a follower.
+    pub fn on_produced(&self, now_ms: u64) {
+        // All shards share this cache line, so it is written only once a millisecond.
+        if self.produced_ms.load(Relaxed) < now_ms {
+            self.produced_ms.store(now_ms, Relaxed);
+        }
+    }
+
+    /// Of the shards' debts for a class, the highest counts.
+    pub fn set_debt(&self, class: Class, shard: usize, debt: Debt) {
+        let published = &self.shards[shard].debts[class as usize];
+        if published.load(Relaxed) != debt.0 && published.swap(debt.0, SeqCst) < debt.0 {
+            self.poll();
+        }
+    }
+
+    /// Counts background bytes that a commit has just written, without a turn of their own.
+    pub fn record(&self, class: Class, bytes: u64, now_ns: u64) {
+        let counters = &self.classes[class as usize];
+        counters.bytes.fetch_add(bytes, Relaxed);
+        counters.finished_ns.fetch_max(now_ns, Relaxed);
+    }
+
+    /// Whether foreground I/O is active.
+    pub fn is_busy(&self) -> bool {
+        let since_ns = monotonic_ns().saturating_sub(IDLE_AFTER_NS);
+        self.shards
+            .iter()
+            .any(|load| load.writes.load(Relaxed) > 0 || load.completed_ns.load(Relaxed) > since_ns)
+    }
+
+    /// The classes that have been at the device at any time since then.
+    pub fn classes_since(&self, since_ns: u64) -> ClassSet {
+        let was_active = |class: &Class| {
+            let counters = &self.classes[*class as usize];
+            counters.in_flight.load(SeqCst) > 0 || counters.finished_ns.load(Relaxed) > since_ns
+        };
+        Class::ALL.into_iter().filter(was_active).collect()
+    }
+
+    pub fn stats(&self, class: Class) -> ClassStats {
+        let counters = &self.classes[class as usize];
+        ClassStats {
+            bytes: counters.bytes.load(Relaxed),
+            wait_ns: counters.wait_ns.load(Relaxed),
+            busy_ns: counters.busy_ns.load(Relaxed),
+            debt: self.load().debts[class as usize],
+        }
+    }
+
+    /// Blocks until a piece of up to `bytes` may start.
+    pub fn turn(&self, class: Class, operation: Operation, bytes: u64) -> Turn<'_> {
+        let requested_ns = monotonic_ns();
+        let waiter = Arc::new(Waiter { thread: thread::current(), grant: OnceLock::new() });
+        let request = Request { class, operation, bytes };
+        let mut patience =
+            self.step(self.lock(), |scheduler| scheduler.request(request, Arc::clone(&waiter)));
+        let grant = loop {
+            if let Some(grant) = waiter.grant.get() {
+                break *grant;
+            }
+            thread::park_timeout(patience);
+            if waiter.grant.get().is_none() {
+                patience = self.step(self.lock(), |_| {});
+            }
+        };
+        let (counters, started_ns) = (&self.classes[class as usize], monotonic_ns());
+        counters.wait_ns.fetch_add(started_ns - requested_ns, Relaxed);
+        counters.in_flight.fetch_add(1, Relaxed);
+        Turn { device: self, class, grant, started_ns }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Scheduler<Arc<Waiter>>> {
+        self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the requests that a change of the load allows, without blocking. If a worker holds the lock and misses
+    /// the change, they start at the next completion or at their timeout.
+    fn poll(&self) {
+        if self.has_waiting.load(SeqCst)
+            && let Ok(scheduler) = self.scheduler.try_lock()
+        {
+            self.step(scheduler, |_| {});
+        }
+    }
+
+    /// Gives the scheduler an input, and wakes the threads whose turn it is. Returns when to step again at the latest.
+    fn step(
+        &self,
+        mut scheduler: MutexGuard<'_, Scheduler<Arc<Waiter>>>,
+        input: impl FnOnce(&mut Scheduler<Arc<Waiter>>),
+    ) -> Duration {
+        scheduler.observe(monotonic_ns(), self.load());
+        input(&mut scheduler);
+        let granted: Vec<_> = std::iter::from_fn(|| scheduler.next_grant()).collect();
+        self.has_waiting.store(scheduler.has_waiting(), SeqCst);
+        let patience = Duration::from_nanos(scheduler.patience_ns());
+        drop(scheduler);
+        for (waiter, grant) in granted {
+            waiter.grant.set(grant).expect("a request is granted once");
+            waiter.thread.unpark();
+        }
+        patience
+    }
+
+    fn load(&self) -> Load {
+        let mut load = Load::default();
+        for shard in &self.shards {
+            load.is_writing |= shard.writes.load(SeqCst) > 0;
+            let completed_ns = shard.completed_ns.load(Relaxed);
+            if completed_ns > load.completed_ns.unwrap_or(0) {
+                (load.completed_ns, load.took_ns) = (Some(completed_ns), shard.took_ns.load(Relaxed));
+            }
+            for (highest, debt) in load.debts.iter_mut().zip(&shard.debts) {
+                *highest = Debt(debt.load(Relaxed)).max(*highest);
+            }
+        }
+        let expiry_ns = self.produced_ms.load(Relaxed) * 1_000_000 + IDLE_AFTER_NS;
+        load.is_only_coordinators = load.completed_ns >= Some(expiry_ns);
+        load
+    }
+}
+
+impl Turn<'_> {
+    /// All of the bytes that were requested, or fewer in whole blocks.
+    pub fn bytes(&self) -> u64 {
+        self.grant.bytes
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let (counters, now_ns) = (&self.device.classes[self.class as usize], monotonic_ns());
+        let took_ns = now_ns - self.started_ns;
+        counters.bytes.fetch_add(self.grant.bytes, Relaxed);
+        counters.busy_ns.fetch_add(took_ns, Relaxed);
+        counters.finished_ns.fetch_max(now_ns, Relaxed);
+        counters.in_flight.fetch_sub(1, SeqCst);
+        self.device.step(self.device.lock(), |scheduler| scheduler.finish(self.grant, took_ns));
+    }
+}

@@ -1,0 +1,484 @@
+//! What a broker needs of its host, checked at start: each finding is one line that says what to change.
+
+mod cgroup;
+pub(crate) mod drives;
+#[doc(hidden)]
+pub mod file_system;
+pub(crate) mod locked;
+pub(crate) mod memory;
+#[doc(hidden)]
+pub mod sizing;
+#[doc(hidden)]
+pub mod syscalls;
+#[doc(hidden)]
+pub mod tasks;
+pub(crate) mod workers;
+pub(crate) mod write_lock;
+
+use crate::logging;
+pub(crate) use drives::total_bytes;
+use file_system::Medium;
+use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use std::ffi::CString;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// File descriptors that a broker must be able to have.
+pub const FILES_MIN: u64 = 2048;
+/// Those that clients never get: 1,024 segments being written and read, files of the WAL, connections of other brokers. A
+/// broker that cannot open a file of its own ends.
+const FILES_KEPT: u64 = 1536;
+const _: () = assert!(FILES_KEPT < FILES_MIN);
+/// Magic numbers of file systems that keep nothing.
+const TMPFS: i64 = 0x0102_1994;
+const RAMFS: i64 = 0x8584_58f6;
+const NO_IO_URING: &str = "this kernel has no io_uring: use Linux 5.14 or newer, built with CONFIG_IO_URING";
+
+/// Raises a soft limit to its hard limit, if that is permitted, and returns the soft limit.
+fn raise(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: `limit` is plain data that the call fills.
+    if unsafe { libc::getrlimit(resource, &raw mut limit) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    let raised = libc::rlimit { rlim_cur: limit.rlim_max, ..limit };
+    // SAFETY: `raised` is a valid value for the same resource.
+    if limit.rlim_cur < limit.rlim_max && unsafe { libc::setrlimit(resource, &raw const raised) } == 0 {
+        return Ok(raised.rlim_cur);
+    }
+    Ok(limit.rlim_cur)
+}
+
+fn system_value(name: libc::c_int) -> Option<u64> {
+    // SAFETY: a call that takes and returns a number.
+    u64::try_from(unsafe { libc::sysconf(name) }).ok()
+}
+
+fn page_bytes() -> u64 {
+    system_value(libc::_SC_PAGESIZE).expect("every system has a page size")
+}
+
+/// The host's physical memory; unlimited if the kernel does not report it.
+fn ram_bytes() -> u64 {
+    let pages = system_value(libc::_SC_PHYS_PAGES).filter(|pages| *pages > 0);
+    pages.map_or(u64::MAX, |pages| pages.saturating_mul(page_bytes())).min(i64::MAX as u64)
+}
+
+/// How many connections clients may have, so that there are file descriptors left for all else.
+///
+/// # Errors
+/// What the system says of the limit.
+pub fn clients_max() -> io::Result<u64> {
+    raise(libc::RLIMIT_NOFILE).map(clients_of)
+}
+
+/// Of so many file descriptors. A large broker has more of everything: a quarter is kept at the least.
+fn clients_of(files: u64) -> u64 {
+    files.saturating_sub(FILES_KEPT.max(files / 4))
+}
+
+/// Checks the process's limits, that it may make the system calls of `executors` executors, and that the kernel is new enough.
+///
+/// # Errors
+/// The first finding.
+pub fn check_process(executors: u64) -> Result<(), String> {
+    let files = raise(libc::RLIMIT_NOFILE).map_err(|e| format!("cannot read the open file limit: {e}"))?;
+    if files < FILES_MIN {
+        return Err(format!(
+            "the open file limit is {files}, but the broker needs {FILES_MIN}: raise it with `ulimit -n` or \
+             LimitNOFILE= in the service unit"
+        ));
+    }
+    let locked =
+        raise(libc::RLIMIT_MEMLOCK).map_err(|e| format!("cannot read the locked memory limit: {e}"))?;
+    let needed = locked_bytes(executors);
+    if locked < needed {
+        return Err(format!(
+            "the locked memory limit is {} KiB, but {executors} executors need {} KiB: {}",
+            locked / 1024,
+            needed / 1024,
+            locked::FIX
+        ));
+    }
+    check_io_uring()?;
+    syscalls::check()?;
+    check_mapped_reads()
+}
+
+/// Tries what closed segments are read with (MADV_POPULATE_READ) on a file that is always there and never changes: this
+/// program's own. Kernels with io_uring may lack it.
+fn check_mapped_reads() -> Result<(), String> {
+    let program = RealDisk::new(Path::new("/proc/self")).open("exe", Open::Read);
+    let tried = program.and_then(|program| program.make_resident(&program.share(1)?, 0, 1));
+    match tried {
+        Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
+            Err("this kernel has no MADV_POPULATE_READ: use Linux 5.14 or newer".to_owned())
+        }
+        // Whatever else goes wrong here is of this file alone.
+        _ => Ok(()),
+    }
+}
+
+/// The user as which this process runs.
+pub fn user() -> u32 {
+    // SAFETY: a system call without arguments that cannot fail.
+    unsafe { libc::geteuid() }
+}
+
+/// How much memory this process must be allowed to lock for so many executors.
+pub fn locked_bytes(executors: u64) -> u64 {
+    // The kernel does not apply the limit to root.
+    let rings = if user() == 0 { 0 } else { locked::ring_bytes(executors) };
+    rings.max(locked::LIMIT_BYTES_MIN)
+}
+
+/// The cores that this thread, and what it starts, may run on.
+///
+/// # Errors
+/// The kernel does not name them.
+pub fn allowed_cores() -> Result<Vec<usize>, String> {
+    let allowed = sched_getaffinity(None).map_err(|e| format!("cannot read the CPU affinity: {e}"))?;
+    Ok((0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect())
+}
+
+/// The cores of a broker that is not told any: those it may run on, but no more than its container has processor time for.
+///
+/// # Errors
+/// The kernel does not name them.
+pub fn cores() -> Result<Vec<usize>, String> {
+    let mut cores = allowed_cores()?;
+    cores.truncate(std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
+    Ok(cores)
+}
+
+/// Keeps this thread, and what it starts from now on, on these cores.
+///
+/// # Errors
+/// It may not run on one of them.
+pub fn stay_on(cores: &[u32]) -> Result<(), String> {
+    let allowed = allowed_cores()?;
+    let mut set = CpuSet::new();
+    for core in cores {
+        if !allowed.contains(&(*core as usize)) {
+            return Err(format!("core {core} does not exist or is outside this process's CPU affinity"));
+        }
+        set.set(*core as usize);
+    }
+    sched_setaffinity(None, &set).map_err(|e| format!("cannot set the CPU affinity: {e}"))
+}
+
+/// Where this kernel has the counters of an io_uring ring, in bytes from the ring's start.
+#[derive(Clone, Copy, Debug)]
+pub struct RingLayout {
+    /// Operations that the kernel has taken: the head of the submission queue.
+    pub submitted: usize,
+    /// Those that it has completed: the tail of the completion queue.
+    pub completed: usize,
+    /// Completions that the ring's owner has taken: the head of that queue.
+    pub reaped: usize,
+}
+
+/// Makes a small ring to learn its layout (io_uring_setup(2)).
+///
+/// # Errors
+/// The kernel makes none.
+pub fn ring_layout() -> io::Result<RingLayout> {
+    // struct io_uring_params: 120 bytes, zero means no option. `sq_off` begins at word 10, `cq_off` at 20, each with head and tail.
+    let mut params = [0u32; 30];
+    // SAFETY: the kernel writes at most the 120 bytes of the structure.
+    let fd = unsafe { libc::syscall(libc::SYS_io_uring_setup, 4, params.as_mut_ptr()) };
+    if fd < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the descriptor was just made and belongs to nobody else.
+    unsafe { libc::close(i32::try_from(fd).expect("a descriptor is small")) };
+    let [submitted, reaped, completed] = [10, 20, 21].map(|word| params[word] as usize);
+    Ok(RingLayout { submitted, completed, reaped })
+}
+
+/// Tries to make a ring.
+///
+/// # Errors
+/// One line that says what to change.
+pub fn check_io_uring() -> Result<(), String> {
+    // First, because a filter may kill the process for the attempt.
+    syscalls::check_io_uring()?;
+    let Err(error) = ring_layout() else { return Ok(()) };
+    check_io_uring_is_enabled()?;
+    Err(match error.raw_os_error() {
+        Some(libc::ENOSYS) => NO_IO_URING.to_owned(),
+        Some(libc::ENOMEM) => format!("cannot set up io_uring: {}", locked::exhausted()),
+        Some(libc::EPERM | libc::EACCES) => {
+            "io_uring is blocked: allow it in the SELinux or AppArmor policy, or in the seccomp profile"
+                .to_owned()
+        }
+        _ => format!("cannot set up io_uring: {error}"),
+    })
+}
+
+/// Checks that the kernel is new enough for io_uring, and that its sysctl allows it to this process.
+fn check_io_uring_is_enabled() -> Result<(), String> {
+    let sysctl = |name: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
+    let release = sysctl("osrelease");
+    let mut version = release.split('.').map_while(|number| number.parse::<u32>().ok());
+    if version.next().zip(version.next()).is_some_and(|version| version < (5, 14)) {
+        return Err(NO_IO_URING.to_owned());
+    }
+    match sysctl("io_uring_disabled").trim() {
+        // 1 leaves it to privileged processes.
+        "1" if user() == 0 => Ok(()),
+        value @ ("1" | "2") => Err(format!(
+            "io_uring is blocked by kernel.io_uring_disabled={value}: run `sysctl kernel.io_uring_disabled=0`"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that the data folder's file system keeps what is synced and takes direct I/O, and that root leaves other users'
+/// folders alone.
+///
+/// # Errors
+/// The first finding.
+pub fn check_data_dir(dir: &Path) -> Result<(), String> {
+    check_data_dir_on(dir, Medium::Disk)
+}
+
+/// [`check_data_dir`], which accepts a file system in memory if `medium` does.
+pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String> {
+    let path = CString::new(dir.as_os_str().as_bytes())
+        .map_err(|_| "the data directory path contains a NUL byte".to_owned())?;
+    // SAFETY: `stat` is plain data that the call fills; the path is a C string that lives across it.
+    let kind = unsafe {
+        let mut stat: libc::statfs = std::mem::zeroed();
+        if libc::statfs(path.as_ptr(), &raw mut stat) != 0 {
+            return Err(format!("{}: {}", dir.display(), io::Error::last_os_error()));
+        }
+        stat.f_type
+    };
+    if kind != TMPFS && kind != RAMFS {
+        return refuse_root(dir, check_direct_io(dir)?);
+    }
+    if medium == Medium::Disk {
+        return Err(format!(
+            "{} is on a file system in memory, which is not durable: set --data-dir or log.dirs to a directory on a \
+             disk, or add --ephemeral for a throw-away broker",
+            std::path::absolute(dir).as_deref().unwrap_or(dir).display()
+        ));
+    }
+    let owner = check_direct_io(dir)
+        .map_err(|why| format!("{why} (--ephemeral needs tmpfs on Linux 6.6 or newer)"))?;
+    logging::warn!(
+        directory = %dir.display(),
+        "the directory is in memory (--ephemeral): nothing is durable, and a reboot loses all data"
+    );
+    refuse_root(dir, owner)
+}
+
+/// Returns the user to whom belongs what this process makes there.
+fn check_direct_io(dir: &Path) -> Result<u32, String> {
+    const PROBE: &str = ".direct-io-probe";
+    let probe = dir.join(PROBE);
+    let made = open_direct(&probe, true);
+    let features = if made.is_ok() { file_system::check_features(dir, PROBE) } else { Ok(()) };
+    let _ = std::fs::remove_file(&probe);
+    features?;
+    owner_of_new(dir, made).map_err(|e| match e.raw_os_error() {
+        Some(libc::EINVAL) => {
+            format!("{} is on a file system without direct I/O (O_DIRECT): use ext4 or XFS", dir.display())
+        }
+        _ => format!("{} cannot be written: {}", dir.display(), explained_to_broker(dir, &e)),
+    })
+}
+
+/// Opens a file as the write-ahead log is.
+fn open_direct(path: &Path, may_make: bool) -> io::Result<std::fs::File> {
+    use std::os::unix::fs::OpenOptionsExt;
+    std::fs::OpenOptions::new()
+        .create(may_make)
+        .truncate(false)
+        .write(true)
+        .custom_flags(libc::O_DIRECT | libc::O_DSYNC)
+        .open(path)
+}
+
+/// The user to whom belongs what this process makes in a folder, told by a file that it made there.
+fn owner_of_new(dir: &Path, made: io::Result<std::fs::File>) -> io::Result<u32> {
+    match made {
+        // A full XFS takes not even an empty file, until the reserve is given up. The lock of a folder in use shows the same.
+        Err(e) if is_full(&e) => open_direct(&dir.join("LOCK"), false).map(|_| user()).map_err(|_| e),
+        made => Ok(made?.metadata()?.uid()),
+    }
+}
+
+/// Refuses root a folder on which another user's broker ran: that one could neither write nor remove what root makes there,
+/// and would not start any more. All others are denied the files themselves, or share them on purpose.
+fn refuse_root(dir: &Path, own: u32) -> Result<(), String> {
+    // A folder without a lock is fresh: it may be a mount, which is often root's. What root makes some file systems give to
+    // another user, `own`.
+    match std::fs::metadata(dir.join("LOCK")).map(|lock| lock.uid()) {
+        Ok(theirs) if user() == 0 && theirs != own => Err(format!(
+            "the files in {0} belong to another user, and files created by root would keep that user's broker \
+             from starting: put `sudo -u '#{theirs}'` before the command, or make root the owner with \
+             `chown -R 0 {0}`",
+            dir.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The owner of a place in a data folder, where an error says that it is denied to this process as another user's.
+fn denied_by(place: &Path, error: &io::Error) -> Option<u32> {
+    // What may not even be looked at lies in a folder that may be: its owner is who gets further.
+    let owner = place.ancestors().find_map(|at| std::fs::metadata(at).ok())?.uid();
+    (error.kind() == io::ErrorKind::PermissionDenied && owner != user()).then_some(owner)
+}
+
+/// An error met at a place in a data folder, with what to do where that is another user's.
+pub fn explained(place: &Path, error: &io::Error) -> String {
+    match denied_by(place, error) {
+        Some(owner) => {
+            format!("{error}; it belongs to another user: put `sudo -u '#{owner}'` before the command")
+        }
+        None => error.to_string(),
+    }
+}
+
+/// The same for a broker that starts. It needs no root: a folder of root's, as on a disk that was just mounted, is given
+/// to the broker's user.
+pub fn explained_to_broker(place: &Path, error: &io::Error) -> String {
+    if denied_by(place, error) != Some(0) {
+        return explained(place, error);
+    }
+    let folder = if place.is_dir() { place } else { place.parent().unwrap_or(place) };
+    let (user, folder) = (user(), folder.display());
+    format!("{error}; it belongs to root: make this user the owner with `sudo chown -R {user} {folder}`")
+}
+
+/// Bytes of the file system that holds `dir`.
+pub fn file_system_bytes(dir: &Path) -> Option<u64> {
+    let path = CString::new(dir.as_os_str().as_bytes()).ok()?;
+    // SAFETY: `stat` is plain data that the call fills; the path is a C string that lives across it.
+    unsafe {
+        let mut stat: libc::statvfs = std::mem::zeroed();
+        (libc::statvfs(path.as_ptr(), &raw mut stat) == 0).then(|| stat.f_blocks * stat.f_frsize)
+    }
+}
+
+/// Bytes that the fastest network interface carries in a second; none where the kernel does not know, as for virtual ones.
+pub fn network_bytes_per_s() -> Option<u64> {
+    fastest_link(Path::new("/sys/class/net"))
+}
+
+/// Hardware comes first: a bridge, or a pair of virtual interfaces, says a number that no wire keeps.
+fn fastest_link(interfaces: &Path) -> Option<u64> {
+    let speed = |at: &Path| {
+        let megabits = std::fs::read_to_string(at.join("speed")).ok()?;
+        let megabits: u64 = megabits.trim().parse().ok().filter(|megabits| *megabits > 0)?;
+        Some((at.join("device").exists(), megabits * 125_000))
+    };
+    let entries = std::fs::read_dir(interfaces).ok()?.flatten();
+    entries.filter_map(|entry| speed(&entry.path())).max().map(|(_, bytes_per_s)| bytes_per_s)
+}
+
+/// Takes the data folder's lock, which goes with the process. The file stays open as long as the value lives. `explain`
+/// tells why it cannot be opened: [`explained`] or [`explained_to_broker`].
+///
+/// # Errors
+/// Another process has it.
+pub fn lock(dir: &Path, explain: fn(&Path, &io::Error) -> String) -> Result<std::fs::File, String> {
+    let path = dir.join("LOCK");
+    let file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(&path);
+    let file = file.map_err(|e| format!("{}: {}", path.display(), explain(&path, &e)))?;
+    match file.try_lock() {
+        Ok(()) => {
+            write_lock::wait(dir);
+            Ok(file)
+        }
+        Err(std::fs::TryLockError::WouldBlock) => Err(format!(
+            "{} is in use by another ringlog process: stop that process, or choose another --data-dir",
+            dir.display()
+        )),
+        Err(std::fs::TryLockError::Error(e)) => Err(format!("{} cannot be locked: {e}", path.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_leave_descriptors_to_the_broker() {
+        assert_eq!([FILES_MIN, 4096, 65_536, 1 << 20].map(clients_of), [512, 2560, 49_152, 786_432]);
+        assert!(clients_of(libc::RLIM_INFINITY) > u64::from(u32::MAX));
+    }
+
+    #[test]
+    fn what_a_thread_starts_stays_on_its_cores() {
+        let last = cores().unwrap().pop().unwrap();
+        let started = move || {
+            stay_on(&[last as u32]).unwrap();
+            std::thread::spawn(cores).join().unwrap()
+        };
+        assert_eq!(std::thread::spawn(started).join().unwrap(), Ok(vec![last]));
+        assert_eq!(
+            stay_on(&[4_095]).unwrap_err(),
+            "core 4095 does not exist or is outside this process's CPU affinity"
+        );
+    }
+
+    #[test]
+    fn a_full_disk_that_takes_no_file_shows_direct_io_by_one_that_is_there() {
+        // On a disk: in memory there may be none.
+        let folder = ringlog_tests::broker::folder();
+        let full = || Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        let refused = owner_of_new(folder.path(), full()).expect_err("no broker ran there");
+        assert!(is_full(&refused), "{refused}");
+        let _lock = lock(folder.path(), explained).unwrap();
+        assert_eq!(owner_of_new(folder.path(), full()).unwrap(), user());
+    }
+
+    #[test]
+    fn who_is_denied_what_is_anothers_is_told_whose_it_is() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = folder.path().join("not/there");
+        let denied = io::Error::from(io::ErrorKind::PermissionDenied);
+        assert_eq!(explained(&own, &denied), denied.to_string());
+        // Only root can give a folder away. To all others that of root is another's.
+        let owner = user() + 1;
+        let (place, owner) = match std::os::unix::fs::chown(folder.path(), Some(owner), None) {
+            Ok(()) => (own.as_path(), owner),
+            Err(_) => (Path::new("/not/there"), 0),
+        };
+        let told = explained(place, &denied);
+        assert!(told.ends_with(&format!("put `sudo -u '#{owner}'` before the command")), "{told}");
+        let to_broker = explained_to_broker(place, &denied);
+        match owner {
+            0 => assert!(to_broker.ends_with(&format!("`sudo chown -R {} /not`", user())), "{to_broker}"),
+            _ => assert_eq!(to_broker, told),
+        }
+        let missing = io::Error::from(io::ErrorKind::NotFound);
+        assert_eq!(explained(place, &missing), missing.to_string());
+    }
+
+    #[test]
+    fn the_fastest_wire_counts_and_virtual_ones_only_where_there_is_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let interface = |name: &str, speed: &str, is_hardware: bool| {
+            let at = dir.path().join(name);
+            std::fs::create_dir_all(if is_hardware { at.join("device") } else { at.clone() }).unwrap();
+            std::fs::write(at.join("speed"), speed).unwrap();
+        };
+        assert_eq!(fastest_link(dir.path()), None);
+        interface("lo", "", false);
+        interface("unplugged", "-1\n", true);
+        assert_eq!(fastest_link(dir.path()), None);
+        interface("veth0", "10000\n", false);
+        assert_eq!(fastest_link(dir.path()), Some(1_250_000_000));
+        interface("eth0", "100\n", true);
+        interface("eth1", "1000\n", true);
+        assert_eq!(fastest_link(dir.path()), Some(125_000_000));
+    }
+}

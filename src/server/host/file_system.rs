@@ -1,0 +1,34 @@
+//! Checks the features that a broker needs of a file system, beyond opening a file for direct I/O.
+
+use ringlog_storage::chunk::AlignedBuffer;
+use ringlog_storage::disk::{BLOCK, Disk, Open, RealDisk};
+use std::io;
+use std::path::Path;
+
+/// What a broker's directories may be stored on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Medium {
+    Disk,
+    /// `--ephemeral`.
+    DiskOrMemory,
+}
+
+/// Uses an existing scratch file, whose path is absolute or relative to `dir`, in the ways in which the broker uses its files.
+///
+/// # Errors
+/// Names the feature that the file system lacks. Other errors, such as a full disk, are not reported here.
+pub fn check_features(dir: &Path, scratch: &str) -> Result<(), String> {
+    let check = |feature: &str, result: io::Result<()>| match result.map_err(|e| e.raw_os_error()) {
+        Err(Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL | libc::ENODEV)) => {
+            Err(format!("{} is on a file system without {feature}: use ext4 or XFS", dir.display()))
+        }
+        _ => Ok(()),
+    };
+    let disk = RealDisk::new(dir);
+    let Ok(file) = disk.open(scratch, Open::Direct) else { return Ok(()) };
+    check("preallocation (fallocate)", file.allocate(0, BLOCK as u64))?;
+    check("direct I/O (O_DIRECT) in blocks of 4 KiB", file.write_at(0, &AlignedBuffer::zeroed(BLOCK)))?;
+    let mapped = disk.open(scratch, Open::Read).and_then(|file| file.share(BLOCK as u64));
+    check("memory-mapped files (mmap)", mapped.map(drop))?;
+    check("syncing of directories (fsync)", disk.sync_dir(""))
+}

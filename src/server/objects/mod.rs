@@ -1,0 +1,113 @@
+//! Object stores: a directory, or S3. Every call blocks and makes one attempt, so none may run on a shard.
+
+mod directory;
+mod location;
+mod s3;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringlog_machine::objects::{
+    GET_BYTES_MAX, LIST_PAGE_MAX, Listed, ObjectName, Payload, StoreError, StoreErrorKind, StoreReply,
+    StoreRequest,
+};
+
+pub use location::Location;
+pub use s3::parse_s3_text;
+pub use s3::{Addressing, Checksum, Credentials, S3Options};
+
+/// Long copies, checksums and writes run in steps of this size. A shard that wakes on the same core waits for one.
+pub(crate) const STEP_BYTES: usize = 256 << 10;
+
+/// Takes the bytes of a step, and returns how long to wait before it.
+pub(crate) type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
+
+/// What the caller will do with a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Only read. Opening writes nothing.
+    Read,
+    /// Also write and delete.
+    Write,
+    /// The same, and a missing directory is created.
+    Create,
+}
+
+/// The operations of [`StoreRequest`], which has their contract.
+trait Backend: Send + Sync {
+    fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError>;
+    fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError>;
+    fn get(&self, name: &ObjectName, range: Option<Range<u64>>) -> Result<Bytes, StoreError>;
+    fn list(
+        &self,
+        directory: &ObjectName,
+        after: Option<&ObjectName>,
+        limit: usize,
+    ) -> Result<Vec<Listed>, StoreError>;
+    fn delete(&self, names: &[ObjectName]) -> Result<(), StoreError>;
+}
+
+/// An open store, which threads can share.
+#[derive(Clone)]
+pub struct Store {
+    backend: Arc<dyn Backend>,
+    url: Arc<str>,
+    pace: Option<Pace>,
+}
+
+impl Store {
+    /// Checks that the store exists, accepts the credentials and has the features that `access` needs.
+    pub fn open(location: &Location, options: &S3Options, access: Access) -> Result<Store, StoreError> {
+        let backend: Arc<dyn Backend> = match location {
+            Location::Directory(path) => Arc::new(directory::Directory::open(path, access)?),
+            Location::S3 { bucket, prefix } => Arc::new(s3::S3::open(bucket, prefix, options, access)?),
+        };
+        Ok(Store { backend, url: location.to_string().into(), pace: None })
+    }
+
+    /// The same store, with a pace for large puts.
+    pub(crate) fn paced(self, pace: Pace) -> Store {
+        Store { pace: Some(pace), ..self }
+    }
+
+    /// The URL, for messages.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Makes one attempt at a request.
+    pub fn execute(&self, request: &StoreRequest) -> Result<StoreReply, StoreError> {
+        let (backend, done) = (&self.backend, |()| StoreReply::Done);
+        match request {
+            StoreRequest::Put { name, payload } => {
+                let pace = self.pace.as_ref().filter(|_| payload.bytes() > STEP_BYTES as u64);
+                backend.put(name, payload, pace).map(done)
+            }
+            StoreRequest::PutIfAbsent { name, payload } => backend.put_if_absent(name, payload).map(done),
+            StoreRequest::Get { range: Some(range), .. } if range.is_empty() => {
+                Ok(StoreReply::Data(Bytes::new()))
+            }
+            StoreRequest::Get { name, range } => backend.get(name, range.clone()).map(StoreReply::Data),
+            StoreRequest::List { directory, after, limit } => {
+                backend.list(directory, after.as_ref(), LIST_PAGE_MAX.min(*limit)).map(StoreReply::Listed)
+            }
+            StoreRequest::Delete { names } => backend.delete(names).map(done),
+        }
+    }
+}
+
+fn invalid(message: impl Into<String>) -> StoreError {
+    StoreError::new(StoreErrorKind::Invalid, message)
+}
+
+/// An empty buffer for reading `bytes` of an object.
+fn read_buffer(name: &ObjectName, bytes: u64) -> Result<Vec<u8>, StoreError> {
+    if bytes > GET_BYTES_MAX {
+        return Err(invalid(format!("{name} has {bytes} bytes, above the limit of {GET_BYTES_MAX}")));
+    }
+    Ok(Vec::with_capacity(bytes as usize))
+}

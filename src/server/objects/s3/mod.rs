@@ -1,0 +1,253 @@
+//! A store in an S3 bucket, through `object_store`.
+//!
+//! Checksums run on the calling threads. The runtime's own threads serve the connections and collect downloads.
+
+mod credentials;
+mod errors;
+mod http;
+mod options;
+mod paced;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_lite::{StreamExt, stream};
+use md5::{Digest, Md5};
+use object_store::aws::AmazonS3;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
+use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
+use tokio::runtime::{self, Runtime};
+
+use super::{Access, Backend, Pace, STEP_BYTES, invalid, read_buffer};
+pub use credentials::Credentials;
+use errors::{Refusal, explain};
+use http::{ContentMd5, OtherBody};
+pub use options::{Addressing, Checksum, S3Options};
+use paced::PacedBody;
+
+const THREADS_MAX: usize = 4;
+/// The longest wait for a response, or for the next bytes of a download.
+const SILENCE_S_MAX: u64 = 30;
+/// A slower upload times out.
+const UPLOAD_BYTES_PER_S_MIN: u64 = 64 << 10;
+/// The most keys that S3 lists or deletes in one request.
+const KEYS_MAX: usize = 1_000;
+/// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
+const PROBE: &str = "probe";
+
+pub(super) struct S3 {
+    client: AmazonS3,
+    runtime: Runtime,
+    bucket: String,
+    /// Empty, or ends with a slash.
+    prefix: String,
+    checksum: Checksum,
+}
+
+impl S3 {
+    pub(super) fn open(
+        bucket: &str,
+        prefix: &str,
+        options: &S3Options,
+        access: Access,
+    ) -> Result<S3, StoreError> {
+        let checksum = options.checksum.unwrap_or(Checksum::Crc64);
+        let client = options.client(bucket, checksum).map_err(invalid)?;
+        let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
+        let runtime = (runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name("s3")
+            .enable_all()
+            .build())
+        .map_err(|error| invalid(format!("cannot start the threads of the S3 client: {error}")))?;
+        let mut store =
+            S3 { client, runtime, bucket: bucket.to_owned(), prefix: prefix.to_owned(), checksum };
+        let probe = ObjectName::new(PROBE).expect("the name is valid");
+        store.check_access()?;
+        if access != Access::Read {
+            if options.checksum.is_none() && !store.verifies_checksum(&probe)? {
+                store.checksum = Checksum::Md5;
+                store.client = options.client(bucket, store.checksum).map_err(invalid)?;
+            }
+            store.check_condition(&probe)?;
+        }
+        Ok(store)
+    }
+
+    fn check_access(&self) -> Result<(), StoreError> {
+        self.wait("", 0, self.client.credentials().get_credential()).map_err(|error| {
+            let message = "cannot obtain the credentials of a role (attach one to this host, or use other --credentials)";
+            StoreError::new(error.kind, message)
+        })?;
+        let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
+        self.wait(&self.action("open", ""), 0, self.client.list_paginated(Some(&self.prefix), options))
+            .map(drop)
+    }
+
+    /// Whether the server accepts an intact upload and refuses a corrupted one.
+    fn verifies_checksum(&self, probe: &ObjectName) -> Result<bool, StoreError> {
+        let payload = Payload::from(vec![b'1']);
+        match self.put(probe, &payload, None) {
+            Err(error) if error.kind == StoreErrorKind::Invalid => return Ok(false),
+            result => result?,
+        }
+        let mut options = PutOptions::default();
+        options.extensions.insert(OtherBody(Bytes::from_static(b"0")));
+        let path = self.path(probe);
+        self.wait(&self.action("write", PROBE), 0, async {
+            let result = self.client.put_opts(&path, payload.0.into_iter().collect(), options).await;
+            Ok(result.is_err_and(|error| Refusal::of(&error).is_some_and(|it| it.status == 400)))
+        })
+    }
+
+    /// On a server that ignores the condition, two writers would overwrite each other's commits.
+    fn check_condition(&self, probe: &ObjectName) -> Result<(), StoreError> {
+        let put = || self.put_if_absent(probe, &vec![b'1'].into());
+        match put().and_then(|()| put()) {
+            Err(error) if error.kind == StoreErrorKind::AlreadyExists => Ok(()),
+            Err(error) => Err(error),
+            Ok(()) => Err(invalid(format!(
+                "cannot {}: the server ignores If-None-Match (use one that supports conditional writes)",
+                self.action("write to", "")
+            ))),
+        }
+    }
+
+    fn path(&self, name: &ObjectName) -> Path {
+        Path::parse(format!("{}{name}", self.prefix)).expect("the prefix and the name were validated")
+    }
+
+    fn action(&self, verb: &str, name: &str) -> String {
+        format!("{verb} s3://{}/{}{name}", self.bucket, self.prefix)
+    }
+
+    /// Blocks on [`with_timeout`].
+    fn wait<T>(
+        &self,
+        action: &str,
+        bytes: u64,
+        step: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, StoreError> {
+        self.runtime.block_on(with_timeout(action, bytes, step))
+    }
+
+    fn upload(
+        &self,
+        name: &ObjectName,
+        payload: &Payload,
+        mut options: PutOptions,
+    ) -> Result<(), StoreError> {
+        if self.checksum == Checksum::Md5 {
+            let steps = payload.0.iter().flat_map(|piece| piece.chunks(STEP_BYTES));
+            let digest =
+                steps.inspect(|_| std::thread::yield_now()).fold(Md5::new(), Digest::chain_update).finalize();
+            options
+                .extensions
+                .insert(ContentMd5(BASE64.encode(digest).parse().expect("Base64 is a valid header")));
+        }
+        let path = self.path(name);
+        let put = self.client.put_opts(&path, payload.0.iter().cloned().collect(), options);
+        self.wait(&self.action("write", name.as_str()), payload.bytes(), put).map(drop)
+    }
+}
+
+/// Runs one step of `action`, which uploads `bytes`.
+async fn with_timeout<T>(
+    action: &str,
+    bytes: u64,
+    step: impl Future<Output = object_store::Result<T>>,
+) -> Result<T, StoreError> {
+    let seconds = SILENCE_S_MAX + bytes / UPLOAD_BYTES_PER_S_MIN;
+    match tokio::time::timeout(Duration::from_secs(seconds), step).await {
+        Ok(result) => result.map_err(|error| explain(action, &error)),
+        Err(_) => Err(StoreError::new(
+            StoreErrorKind::Unavailable,
+            format!("cannot {action}: no response for {seconds} s (check --endpoint and the network)"),
+        )),
+    }
+}
+
+impl Backend for S3 {
+    fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError> {
+        let mut options = PutOptions::from(PutMode::Overwrite);
+        if let Some(pace) = pace {
+            options.extensions.insert(PacedBody(payload.clone(), Pace::clone(pace)));
+        }
+        self.upload(name, payload, options)
+    }
+
+    fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
+        self.upload(name, payload, PutMode::Create.into())
+    }
+
+    fn get(&self, name: &ObjectName, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let (action, path) = (self.action("read", name.as_str()), self.path(name));
+        let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
+        let response = self.wait(&action, 0, async {
+            match self.client.get_opts(&path, options).await {
+                // The object ends before the range starts.
+                Err(error) if Refusal::of(&error).is_some_and(|it| it.status == 416) => Ok(None),
+                result => result.map(Some),
+            }
+        })?;
+        let Some(response) = response else { return Ok(Bytes::new()) };
+        let mut buffer = read_buffer(name, response.range.end - response.range.start)?;
+        let mut chunks = response.into_stream();
+        // Beside the connection's task, a chunk wakes no thread, and is copied while it is in the CPU's cache.
+        let download = self.runtime.spawn(async move {
+            while let Some(chunk) = with_timeout(&action, 0, chunks.try_next()).await? {
+                buffer.extend_from_slice(&chunk);
+            }
+            Ok::<Bytes, StoreError>(buffer.into())
+        });
+        self.runtime.block_on(download).expect("a download does not panic")
+    }
+
+    fn list(
+        &self,
+        directory: &ObjectName,
+        after: Option<&ObjectName>,
+        limit: usize,
+    ) -> Result<Vec<Listed>, StoreError> {
+        let (action, prefix) =
+            (self.action("list", directory.as_str()), format!("{}{directory}/", self.prefix));
+        let offset = after.map(|name| format!("{}{name}", self.prefix));
+        let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
+        let mut page = Vec::new();
+        while page.len() < limit {
+            options.max_keys = Some(KEYS_MAX.min(limit - page.len()));
+            let response = self.wait(&action, 0, self.client.list_paginated(Some(&prefix), options))?;
+            page.extend(response.result.objects.iter().filter_map(|object| {
+                let name = ObjectName::new(object.location.as_ref().strip_prefix(&self.prefix)?)?;
+                Some(Listed { name, bytes: object.size })
+            }));
+            if response.page_token.is_none() {
+                break;
+            }
+            options =
+                PaginatedListOptions { page_token: response.page_token, ..PaginatedListOptions::default() };
+        }
+        Ok(page)
+    }
+
+    fn delete(&self, names: &[ObjectName]) -> Result<(), StoreError> {
+        let action = self.action("delete from", "");
+        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
+        let mut deleted = self.client.delete_stream(stream::iter(paths).boxed());
+        while self.wait(&action, 0, deleted.try_next())?.is_some() {}
+        Ok(())
+    }
+}
+
+/// Parses `text` as an error response, a URL and a credentials file, for fuzzing. Returns whether it is one of the last two.
+pub fn parse_s3_text(text: &str) -> bool {
+    std::hint::black_box(Refusal::parse(400, None, text));
+    super::Location::parse(text).is_ok() | credentials::parse_file(text, None).is_ok()
+}

@@ -1,0 +1,83 @@
+//! The security state that all threads of a broker share. The decisions are in `machine::security`.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `listener` | one client listener: its keys, its advertised address, its connection count |
+//! | `admission` | the limit on unauthenticated connections |
+//! | `oauth` | validates OAUTHBEARER tokens |
+//! | `quotas` | what the shards share of the client quotas |
+//! | `audit` | the audit log |
+
+pub(crate) mod admission;
+pub mod audit;
+mod listener;
+pub(crate) mod oauth;
+pub(crate) mod quotas;
+
+pub(crate) use listener::Listener;
+
+use crate::runtime::pool::CryptoPool;
+use crate::telemetry::security::SecurityMetrics;
+use crate::tls::{PeerTls, ServerTls};
+use ringlog_machine::config::security::SecurityConfig;
+use ringlog_machine::config::{Layers, listener_connections_max};
+use std::sync::Arc;
+
+/// The security state that all threads of a broker share.
+pub(crate) struct Security {
+    pub config: SecurityConfig,
+    /// In the order of `config.listeners`.
+    pub listeners: Vec<Arc<Listener>>,
+    pub peer_tls: Option<Arc<PeerTls>>,
+    pub http_tls: Option<Arc<ServerTls>>,
+    pub pool: CryptoPool,
+    pub admission: admission::Admission,
+    pub audit: audit::AuditLog,
+    pub quotas: quotas::SharedQuotas,
+    pub metrics: Arc<SecurityMetrics>,
+}
+
+impl Security {
+    /// Loads every certificate and key that `config` names. Each listener advertises an empty address, and the audit log
+    /// is disabled, until the caller sets them.
+    ///
+    /// # Errors
+    /// One line that names the file and the fix.
+    pub(crate) fn load(config: SecurityConfig, node_id: i32) -> Result<Security, String> {
+        let listeners = config.listeners.iter().map(|listener| Listener::load(listener).map(Arc::new));
+        let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+        let peer_tls = config.peer_tls.as_ref().map(|peer| PeerTls::load(peer, node_id)).transpose()?;
+        Ok(Security {
+            http_tls: config.http_tls.as_ref().map(ServerTls::load).transpose()?,
+            pool: CryptoPool::new(config.authenticates() || peer_tls.is_some()),
+            admission: admission::Admission::new(config.login_connections_max),
+            audit: audit::AuditLog::disabled(),
+            quotas: quotas::SharedQuotas::new(config.quota_windows),
+            metrics: Arc::default(),
+            listeners,
+            peer_tls,
+            config,
+        })
+    }
+
+    /// One `PLAINTEXT` listener with this address, and nothing else.
+    pub(crate) fn plaintext(node_id: i32, advertised: (String, u16)) -> Security {
+        let mut security = Security::load(SecurityConfig::default(), node_id).expect("it reads no file");
+        security.advertise([advertised]);
+        security
+    }
+
+    /// Sets each listener's advertised address, which may depend on the port that the kernel chose.
+    pub(crate) fn advertise(&mut self, addresses: impl IntoIterator<Item = (String, u16)>) {
+        for (listener, address) in self.listeners.iter_mut().zip(addresses) {
+            Arc::get_mut(listener).expect("no thread has the listener yet").advertised = address;
+        }
+    }
+
+    /// Applies `listener.name.<listener>.max.connections`. Existing connections stay.
+    pub(crate) fn limit_listeners(&self, layers: Layers<'_>) {
+        for listener in &self.listeners {
+            listener.limit_connections(listener_connections_max(layers, &listener.name));
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Applies the ACLs to the requests of this shard's connections. The rules are in each API's `impl Api`.
+//!
+//! Produce and Fetch remember on their connection which topics are allowed, until the ACLs or the mode change. So their
+//! cost does not depend on the number of ACLs.
+
+use super::connection::Conn;
+use super::handlers::Call;
+use super::{Shard, audit, fetch};
+use ringlog_api::access::{Access, Action, Checks, Denials, Scope};
+use ringlog_api::context::{RequestContext, Session};
+use ringlog_api::exchange::Steps;
+use ringlog_api::table::ApiId;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
+use ringlog_machine::replica::TopicView;
+use ringlog_machine::security::acl::{AclMode, Acls, ResourceType};
+use ringlog_machine::security::authorizer::Authorizer;
+use ringlog_net::TopicRef;
+use ringlog_net::produce::ProduceRequest;
+use ringlog_storage::batch;
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// The most decisions that a connection remembers. Further topics are looked up in the ACLs each time.
+const CACHED_TOPICS_MAX: usize = 4096;
+
+/// The ACLs and the mode that this shard has applied.
+#[derive(Default)]
+pub(super) struct ShardAccess {
+    mode: Cell<AclMode>,
+    acls: RefCell<Option<Arc<Acls>>>,
+    /// Counts the changes of both.
+    version: Cell<u64>,
+}
+
+/// The topics that a connection may produce to or fetch from.
+#[derive(Default)]
+pub(super) struct ConnectionAccess {
+    /// The shard's version for which `allowed` holds.
+    version: Cell<u64>,
+    /// Topic ids with the slot of the API. Denials are not remembered, because each is audited.
+    allowed: RefCell<hashbrown::HashSet<(Uuid, u8), foldhash::fast::RandomState>>,
+}
+
+/// Takes over the ACLs of the image that the shard has just applied.
+pub(super) fn on_image(shard: &Shard) {
+    let (state, image) = (&shard.requests.access, shard.image());
+    let mode = image.acl_mode(shard.security().config.acl.mode);
+    let previous = state.acls.replace(Some(Arc::clone(image.acls())));
+    if state.mode.replace(mode) != mode || !previous.is_some_and(|acls| Arc::ptr_eq(&acls, image.acls())) {
+        state.version.update(|version| version + 1);
+        // A waiting fetch may have lost a permission.
+        fetch::wake_all(shard);
+    }
+}
+
+/// Changes whenever a decision may have changed.
+pub(super) fn version(shard: &Shard) -> u64 {
+    shard.requests.access.version.get()
+}
+
+pub(super) fn is_off(shard: &Shard) -> bool {
+    shard.requests.access.mode.get() == AclMode::Off
+}
+
+/// What the sender of a request may do.
+pub(super) fn of<'a>(call: &'a Call, image: &'a Image) -> Access<'a> {
+    build(&call.shard, image, (call.api, &call.session, call.client_address), call)
+}
+
+fn build<'a>(
+    shard: &Shard,
+    image: &'a Image,
+    (api, session, address): (ApiId, &'a Session, IpAddr),
+    denials: &'a dyn Denials,
+) -> Access<'a> {
+    if is_off(shard) {
+        return Access::UNRESTRICTED;
+    }
+    Access::new(Checks {
+        authorizer: Authorizer::new(image.acls(), &shard.security().config.acl, session.principal(), address),
+        rule: api.spec().permissions,
+        is_enforced: shard.requests.access.mode.get() == AclMode::Enforce,
+        denials,
+    })
+}
+
+impl Denials for Call {
+    fn record(&self, action: Action<'_>, is_enforced: bool) {
+        audit::denial(&self.shard, &self.context(), action, is_enforced);
+    }
+}
+
+/// Removes the denied items of a request. Returns whether its handler must run.
+pub(super) fn authorize(call: &Call, steps: &mut dyn Steps) -> bool {
+    let replicas = call.shard.replicas();
+    let image = replicas.image();
+    steps.authorize(Scope { access: of(call, image), version: call.version, image })
+}
+
+/// Authorizes the topics of one Produce or Fetch request while ACLs are not off.
+pub(super) struct TopicGate<'a> {
+    pub shard: &'a Shard,
+    pub conn: &'a Conn,
+    pub context: &'a RequestContext<'a>,
+}
+
+impl Denials for TopicGate<'_> {
+    fn record(&self, action: Action<'_>, is_enforced: bool) {
+        audit::denial(self.shard, self.context, action, is_enforced);
+    }
+}
+
+impl TopicGate<'_> {
+    fn with_access<T>(&self, decide: impl FnOnce(Access<'_>) -> T) -> T {
+        let (replicas, context) = (self.shard.replicas(), self.context);
+        decide(build(
+            self.shard,
+            replicas.image(),
+            (context.api, context.session, context.client_address),
+            self,
+        ))
+    }
+
+    /// Checks a topic as the request names it. `topic` is `None` if it does not exist.
+    pub(super) fn check(&self, named: &TopicRef<'_>, topic: Option<&TopicView>) -> Result<(), ErrorCode> {
+        match (topic, named) {
+            (Some(topic), _) => self.check_existing(topic),
+            (None, TopicRef::Name(name)) => {
+                self.with_access(|access| access.check(ResourceType::Topic, name))
+            }
+            // There is no name to check, and the caller responds with UNKNOWN_TOPIC_ID.
+            (None, TopicRef::Id(_)) => Ok(()),
+        }
+    }
+
+    fn check_existing(&self, topic: &TopicView) -> Result<(), ErrorCode> {
+        let (cache, version) = (&self.conn.access, version(self.shard));
+        let mut allowed = cache.allowed.borrow_mut();
+        if cache.version.replace(version) != version {
+            allowed.clear();
+        }
+        let key = (topic.id, self.context.api as u8);
+        if allowed.contains(&key) {
+            return Ok(());
+        }
+        self.with_access(|access| {
+            if !access.is_granted(ResourceType::Topic, &topic.name) {
+                return access.check(ResourceType::Topic, &topic.name);
+            }
+            if allowed.len() < CACHED_TOPICS_MAX {
+                allowed.insert(key);
+            }
+            Ok(())
+        })
+    }
+
+    /// A request with a transactional batch needs a transactional id, and the permission to write with it.
+    pub(super) fn check_transaction(&self, request: &ProduceRequest<'_>) -> Result<(), ErrorCode> {
+        let mut batches =
+            request.topics().flat_map(|topic| topic.partitions).filter_map(|partition| partition.records);
+        if !batches.any(|records| batch::peek(records).is_ok_and(|info| info.is_transactional())) {
+            return Ok(());
+        }
+        let id = request.transactional_id.ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
+        self.with_access(|access| access.check(ResourceType::TransactionalId, id))
+    }
+}

@@ -1,0 +1,270 @@
+//! The start of a connection on a secured listener: the TLS handshake, then the SASL exchange.
+//!
+//! The reader and the writer start only afterwards, so an unauthenticated client uses none of the shard's budgets. This
+//! code reads one frame at a time and nothing beyond it. Its memory is limited by the number of unauthenticated
+//! connections, and by [`LARGE_FRAMES_MAX`].
+
+use super::{Conn, sasl};
+use crate::clock::{monotonic_ms, monotonic_ns};
+use crate::logging;
+use crate::runtime::signal::Signal;
+use crate::security::Listener;
+use crate::security::admission::Problem;
+use crate::shard::{ById, Shard, audit, handlers};
+use crate::tls::{self, ServerTls};
+use crate::transport::IoError;
+use bytes::Bytes;
+use futures_lite::FutureExt;
+use ringlog_api::api_versions;
+use ringlog_api::sasl::{self as api, LoginRequest};
+use ringlog_machine::connection::CloseReason;
+use ringlog_machine::latency::Arrivals;
+use ringlog_machine::security::Principal;
+use ringlog_machine::security::admission::Ticket;
+use ringlog_machine::security::sasl::MESSAGE_BYTES_MAX;
+use ringlog_net::frame::LENGTH_BYTES;
+use ringlog_net::response;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io::IoSlice;
+use std::rc::Rc;
+
+/// A frame above this size is large. Only a long token makes one.
+const SMALL_FRAME_BYTES_MAX: usize = 8 << 10;
+/// The most unauthenticated connections of a shard that have sent a large frame. Beyond it, the oldest is closed.
+const LARGE_FRAMES_MAX: usize = 64;
+/// The most requests before a login. SCRAM needs five if the client has to repeat ApiVersions.
+const REQUESTS_MAX: usize = 8;
+
+/// The unauthenticated connections of a shard, by the id of their ticket.
+#[derive(Default)]
+pub(in crate::shard) struct Logins {
+    pending: ById<Rc<Conn>>,
+    /// Those that have sent a large frame, oldest first.
+    large: RefCell<VecDeque<u64>>,
+}
+
+impl Logins {
+    pub fn close_all(&self) {
+        let pending: Vec<Rc<Conn>> = self.pending.borrow().values().cloned().collect();
+        pending.iter().for_each(|conn| conn.close(CloseReason::Shutdown));
+    }
+}
+
+/// Closes a connection to make room for another, unless it has authenticated meanwhile.
+pub(in crate::shard) fn evict(shard: &Shard, ticket_id: u64) {
+    let Some(conn) = shard.clients.logins.pending.borrow().get(&ticket_id).cloned() else { return };
+    shard.security().metrics.unauthenticated_evictions.inc();
+    report(shard, &conn, Problem::Evicted, "too many connections are unauthenticated");
+    conn.close(CloseReason::Idle);
+}
+
+/// Logs a problem with a client and its fix, unless the same kind was logged recently.
+pub(in crate::shard) fn report(shard: &Shard, conn: &Conn, problem: Problem, reason: &str) {
+    let Some(suppressed) = shard.security().admission.may_log(monotonic_ms(), problem) else { return };
+    let message = match problem {
+        Problem::PlaintextOnTls => {
+            "client sent plaintext to a TLS listener: set its security.protocol to SSL or SASL_SSL"
+        }
+        Problem::TlsOnPlaintext => {
+            "client sent TLS to a plaintext listener: connect it to a TLS listener, or change its security.protocol"
+        }
+        Problem::TlsHandshake => "TLS handshake failed",
+        Problem::MissingSasl => {
+            "client did not log in with SASL: set its security.protocol to SASL_SSL or SASL_PLAINTEXT"
+        }
+        Problem::UnexpectedSasl => {
+            "client tried to log in with SASL: set its security.protocol to SSL or PLAINTEXT"
+        }
+        Problem::Credentials => "authentication failed",
+        Problem::Timeout | Problem::Evicted | Problem::SessionEnded => "closing client connection",
+    };
+    logging::warn!(client = %conn.peer, listener = &*conn.session.listener, reason, suppressed, "{message}");
+}
+
+/// Authenticates a new connection and releases its ticket. Returns false if the connection is closed instead.
+pub(in crate::shard) async fn run(
+    shard: &Shard,
+    conn: &Rc<Conn>,
+    listener: &Listener,
+    ticket: Ticket,
+) -> bool {
+    let (security, logins) = (shard.security(), &shard.clients.logins);
+    logins.pending.borrow_mut().insert(ticket.id, Rc::clone(conn));
+    security.metrics.unauthenticated_connections.inc();
+    let (login, end) = (Login { shard, conn, ticket }, Rc::new(Signal::default()));
+    let deadline_ms = monotonic_ms() + security.config.login_timeout_ms;
+    shard.timers.set_at(deadline_ms, &end);
+    let interrupted = async {
+        // Alarms also ring for other reasons than a close.
+        while !conn.is_closed() && monotonic_ms() < deadline_ms {
+            conn.alarm(&end);
+            end.wait().await;
+        }
+        if conn.is_closed() {
+            return None;
+        }
+        login.refuse(Problem::Timeout, "it did not authenticate within ringlog.login.timeout.ms")
+    };
+    let is_authenticated = login.authenticate(listener).or(interrupted).await.is_some();
+    logins.pending.borrow_mut().remove(&ticket.id);
+    logins.large.borrow_mut().retain(|id| *id != ticket.id);
+    security.metrics.unauthenticated_connections.dec();
+    security.admission.release(ticket);
+    if is_authenticated {
+        *conn.arrivals.borrow_mut() = Arrivals::new(monotonic_ns());
+    } else {
+        conn.close(CloseReason::Malformed);
+    }
+    !conn.is_closed()
+}
+
+/// A login in progress. Each method returns `None` if the connection must be closed.
+struct Login<'a> {
+    shard: &'a Shard,
+    conn: &'a Conn,
+    ticket: Ticket,
+}
+
+impl Login<'_> {
+    async fn authenticate(&self, listener: &Listener) -> Option<()> {
+        let certified = match &listener.tls {
+            Some(tls) => self.accept_tls(tls).await?,
+            None => None,
+        };
+        // As in Kafka, SASL decides the principal even if the client has a certificate.
+        if self.conn.sasl.is_some() {
+            return self.exchange_requests().await;
+        }
+        if let Some(name) = certified {
+            self.conn.session.authenticate(Principal::user(name.as_str()));
+            audit::login(self.shard, self.conn.peer, &self.conn.session, "SSL", &name, Ok(()));
+        }
+        Some(())
+    }
+
+    /// Returns the principal of the client's certificate, if it has one.
+    async fn accept_tls(&self, tls: &ServerTls) -> Option<Option<String>> {
+        let security = self.shard.security();
+        match self.conn.transport.accept_tls(tls, &security.pool, self.shard.pulse()).await {
+            Ok(principal) => Some(principal),
+            Err(error) if error.is_closed() => None,
+            Err(error) => {
+                security.metrics.tls_handshake_failures.inc();
+                let problem =
+                    if error.is_plaintext() { Problem::PlaintextOnTls } else { Problem::TlsHandshake };
+                self.refuse(problem, &error.to_string())
+            }
+        }
+    }
+
+    async fn exchange_requests(&self) -> Option<()> {
+        let (shard, conn) = (self.shard, self.conn);
+        for _ in 0..REQUESTS_MAX {
+            let frame = self.read_frame().await?;
+            let (head, request) = match api::decode(&frame) {
+                Ok(decoded) => decoded,
+                Err(reason) => return self.refuse(Problem::MissingSasl, &reason),
+            };
+            let (version, id) = (head.api_version, head.correlation_id);
+            let is_bare = version == 0 && matches!(request, LoginRequest::Handshake(_));
+            let response = match request {
+                LoginRequest::ApiVersions(None) => {
+                    response::encode(0, id, &api_versions::unsupported_version())
+                }
+                LoginRequest::ApiVersions(Some(request)) => {
+                    let image = shard.image();
+                    let response =
+                        api_versions::respond_before_login(version, &request, handlers::view(shard, &image));
+                    response::encode(version, id, &response)
+                }
+                LoginRequest::Handshake(request) => {
+                    response::encode(version, id, &sasl::handshake(shard, conn, version, &request).await)
+                }
+                LoginRequest::Authenticate(request) => {
+                    let result = sasl::authenticate(shard, conn, &request.auth_bytes).await;
+                    response::encode(version, id, &api::authenticate_response(version, result))
+                }
+            };
+            self.write(&response.ok()?).await?;
+            if conn.machine.borrow().is_drained() {
+                // The login has failed.
+                return None;
+            } else if conn.session.is_authenticated() {
+                return Some(());
+            } else if is_bare {
+                return self.exchange_bare_messages().await;
+            }
+        }
+        self.refuse(Problem::MissingSasl, "too many requests before the login")
+    }
+
+    /// After version 0 of SaslHandshake, messages have only a length prefix, and a failure has no response.
+    async fn exchange_bare_messages(&self) -> Option<()> {
+        while !self.conn.session.is_authenticated() {
+            let frame = self.read_frame().await?;
+            let message = sasl::authenticate(self.shard, self.conn, &frame).await.ok()?.message;
+            let length = u32::try_from(message.len()).ok()?.to_be_bytes();
+            self.write(&[&length[..], &message].concat()).await?;
+        }
+        Some(())
+    }
+
+    /// Reads a frame, and returns it without its length prefix.
+    async fn read_frame(&self) -> Option<Bytes> {
+        let mut prefix = [0; LENGTH_BYTES];
+        self.read(&mut prefix).await?;
+        let len = u32::from_be_bytes(prefix) as usize;
+        if tls::looks_like_handshake(&prefix) {
+            return self.refuse(Problem::TlsOnPlaintext, "TLS handshake in place of a request");
+        } else if len > MESSAGE_BYTES_MAX {
+            return self.refuse(Problem::MissingSasl, &format!("request of {len} bytes before the login"));
+        } else if len > SMALL_FRAME_BYTES_MAX {
+            self.make_room_for_large_frame();
+        }
+        let mut frame = vec![0; len];
+        self.read(&mut frame).await?;
+        Some(frame.into())
+    }
+
+    /// A real client's frame arrives within milliseconds, so the oldest is the most likely to be stalled.
+    fn make_room_for_large_frame(&self) {
+        let oldest = {
+            let mut large = self.shard.clients.logins.large.borrow_mut();
+            if !large.contains(&self.ticket.id) {
+                large.push_back(self.ticket.id);
+            }
+            if large.len() > LARGE_FRAMES_MAX { large.pop_front() } else { None }
+        };
+        if let Some(oldest) = oldest {
+            evict(self.shard, oldest);
+        }
+    }
+
+    async fn read(&self, mut buffer: &mut [u8]) -> Option<()> {
+        while !buffer.is_empty() {
+            match self.conn.transport.read(buffer) {
+                Ok(count) => buffer = &mut buffer[count..],
+                Err(IoError::WouldBlock) => self.conn.transport.readable(self.shard.pulse()).await.ok()?,
+                Err(IoError::Closed | IoError::Failed(_)) => return None,
+            }
+        }
+        Some(())
+    }
+
+    async fn write(&self, mut bytes: &[u8]) -> Option<()> {
+        while !bytes.is_empty() {
+            match self.conn.transport.write_vectored(&[IoSlice::new(bytes)]) {
+                Ok(count) => bytes = &bytes[count..],
+                Err(IoError::WouldBlock) => self.conn.transport.writable(self.shard.pulse()).await.ok()?,
+                Err(IoError::Closed | IoError::Failed(_)) => return None,
+            }
+        }
+        Some(())
+    }
+
+    fn refuse<T>(&self, problem: Problem, reason: &str) -> Option<T> {
+        report(self.shard, self.conn, problem, reason);
+        None
+    }
+}

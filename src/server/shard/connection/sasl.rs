@@ -1,0 +1,140 @@
+//! Carries out the steps of a connection's SASL machine, for its first login and for re-authentication, and ends
+//! sessions whose user is deleted.
+
+use super::Conn;
+use super::login::report;
+use crate::clock::{monotonic_ms, wall_ms};
+use crate::logging;
+use crate::security::Listener;
+use crate::security::admission::Problem;
+use crate::shard::{Shard, audit};
+use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use ringlog_api::sasl::{self as api, Reply};
+use ringlog_machine::config::security::{Mechanism, SaslConfig};
+use ringlog_machine::connection::CloseReason;
+use ringlog_machine::security::Principal;
+use ringlog_machine::security::sasl::{Context, Failure, Sasl, Step, Users};
+use std::cell::RefCell;
+use std::sync::Arc;
+
+const NOT_ENABLED: &str = "this listener does not use SASL";
+
+/// The state of a connection on a SASL listener.
+pub(super) struct SaslState {
+    listener: Arc<Listener>,
+    machine: RefCell<Sasl>,
+}
+
+impl SaslState {
+    /// `None` if the listener does not use SASL.
+    pub fn new(listener: &Arc<Listener>) -> Option<Box<SaslState>> {
+        let state = || Box::new(SaslState { listener: Arc::clone(listener), machine: RefCell::default() });
+        listener.config.sasl.is_some().then(state)
+    }
+
+    fn config(&self) -> &SaslConfig {
+        self.listener.config.sasl.as_ref().expect("only a SASL listener has this state")
+    }
+
+    fn mechanism_name(&self) -> &'static str {
+        self.machine.borrow().mechanism().map_or("", Mechanism::name)
+    }
+
+    /// Gives the machine an input, with the users of the shard's current image.
+    fn input<T>(&self, shard: &Shard, input: impl FnOnce(&mut Sasl, &Context<'_>) -> T) -> T {
+        let (image, nonce) = (shard.image(), shard.random_uuid().simple().to_string());
+        let users =
+            Users { credentials: image.credentials(), secret: image.login_secret().unwrap_or_default() };
+        input(&mut self.machine.borrow_mut(), &Context { config: self.config(), users, nonce: &nonce })
+    }
+}
+
+/// Handles SaslHandshake.
+pub(in crate::shard) async fn handshake(
+    shard: &Shard,
+    conn: &Conn,
+    version: i16,
+    request: &SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
+    let Some(state) = &conn.sasl else {
+        report(shard, conn, Problem::UnexpectedSasl, NOT_ENABLED);
+        return api::handshake_response(&[], &Err(Failure::misplaced(NOT_ENABLED)));
+    };
+    let result = state.machine.borrow_mut().handshake(state.config(), version, &request.mechanism);
+    if let Err(failure) = &result {
+        fail(shard, conn, state, failure, monotonic_ms()).await;
+    }
+    api::handshake_response(&state.config().mechanisms, &result)
+}
+
+/// Handles the client's next SASL message.
+pub(in crate::shard) async fn authenticate(
+    shard: &Shard,
+    conn: &Conn,
+    message: &[u8],
+) -> Result<Reply, Failure> {
+    let state = conn.sasl.as_ref().ok_or_else(|| Failure::misplaced(NOT_ENABLED))?;
+    let (began_ms, pool) = (monotonic_ms(), &shard.security().pool);
+    let mut step = state.input(shard, |sasl, context| sasl.authenticate(context, message));
+    loop {
+        step = match step {
+            Ok(Step::Challenge(message)) => return Ok(Reply { message, lifetime_ms: None }),
+            Ok(Step::CheckPassword(check)) => {
+                let matched = pool.run(move || check.run()).await.unwrap_or_default();
+                state.input(shard, |sasl, context| sasl.password_checked(context, &matched))
+            }
+            Ok(Step::CheckToken(token)) => {
+                let validator = state.listener.oauth.clone().expect("OAUTHBEARER has a validator");
+                let token = pool.run(move || validator.validate(token.expose(), wall_ms())).await;
+                let token = token.unwrap_or_else(|| Err("the broker could not check it".to_owned()));
+                state.input(shard, |sasl, context| sasl.token_checked(context, token))
+            }
+            Ok(Step::Done { user, reply, lifetime_ms }) => {
+                conn.session.authenticate(Principal::user(user.as_str()));
+                conn.session_ends_ms.set(monotonic_ms().saturating_add(lifetime_ms.unwrap_or(u64::MAX)));
+                audit::login(shard, conn.peer, &conn.session, state.mechanism_name(), &user, Ok(()));
+                return Ok(Reply { message: reply, lifetime_ms });
+            }
+            Err(failure) => {
+                fail(shard, conn, state, &failure, began_ms).await;
+                return Err(failure);
+            }
+        };
+    }
+}
+
+/// Records a fatal failure, ends the session and delays the response. The delay counts from the request's arrival, so
+/// that it hides how long the check took.
+async fn fail(shard: &Shard, conn: &Conn, state: &SaslState, failure: &Failure, began_ms: u64) {
+    if !failure.is_fatal {
+        return;
+    }
+    let (mechanism, Failure { user, reason, .. }) = (state.mechanism_name(), failure);
+    audit::login(shard, conn.peer, &conn.session, mechanism, user, Err(reason));
+    if let Some(suppressed) = shard.security().admission.may_log(began_ms, Problem::Credentials) {
+        let (client, listener) = (conn.peer, &*conn.session.listener);
+        logging::warn!(%client, listener, mechanism, user, reason, suppressed, "authentication failed");
+    }
+    if conn.session.is_authenticated() {
+        conn.session_ends_ms.set(0);
+        conn.ring_alarms();
+    }
+    conn.drain();
+    let due_ms = began_ms + shard.security().config.failed_login_delay_ms;
+    shard.timers.sleep(due_ms.saturating_sub(monotonic_ms())).await;
+}
+
+/// Closes the connections of users that the shard's image no longer has.
+pub(in crate::shard) fn close_deleted_users(shard: &Shard) {
+    let image = shard.image();
+    for conn in shard.clients.all() {
+        let Some(state) = &conn.sasl else { continue };
+        if state.machine.borrow().stored_user().is_none_or(|user| image.credentials().has_user(user)) {
+            continue;
+        }
+        report(shard, &conn, Problem::SessionEnded, "its user was deleted");
+        // An administrator who deletes their own user still gets the response.
+        let runs_admin_request = conn.machine.borrow().runs_one_exclusive_request();
+        if runs_admin_request { conn.drain() } else { conn.close(CloseReason::Shutdown) }
+    }
+}

@@ -1,0 +1,170 @@
+//! The cluster: its metadata quorum, brokers, features, reassignments and leader elections.
+
+use super::admin::{change_ms, propose, propose_for};
+use super::{Call, MISMATCH};
+use crate::clock::monotonic_ms;
+use crate::shard::{PROPOSAL_MS, controller};
+use kafka_protocol::messages::*;
+use ringlog_api::access::Authorized;
+use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
+use ringlog_api::{
+    add_raft_voter, alter_partition_reassignments, describe_quorum, elect_leaders,
+    list_partition_reassignments, remove_raft_voter, unregister_broker, update_features,
+};
+use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
+use ringlog_net::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+
+/// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
+const QUORUM_MS: u64 = PROPOSAL_MS / 2;
+
+pub(super) async fn describe_quorum(
+    call: &Call,
+    request: Authorized<DescribeQuorumRequest>,
+) -> DescribeQuorumResponse {
+    let version = call.version;
+    if let Err(refused) = describe_quorum::plan(version, &request) {
+        return refused;
+    }
+    let state = call.shard.ask_quorum(QuorumAsk::Describe, QUORUM_MS).await.map(|told| match told {
+        QuorumTold::Described(state) => state,
+        _ => unreachable!("{MISMATCH}"),
+    });
+    describe_quorum::with_versions(describe_quorum::reply(version, state), &call.shard.image())
+}
+
+/// Changes the quorum's members.
+async fn change(call: &Call, change: VoterChange, timeout_ms: u64) -> Result<(), ApiError> {
+    let ask = QuorumAsk::Change { change, is_again: false };
+    match call.shard.ask_quorum(ask, timeout_ms).await {
+        Ok(QuorumTold::Changed(result)) => result,
+        Ok(_) => unreachable!("{MISMATCH}"),
+        Err(code) => Err(ApiError::new(code, "Request timed out waiting for a leader")),
+    }
+}
+
+pub(super) async fn add_raft_voter(
+    call: &Call,
+    request: Authorized<AddRaftVoterRequest>,
+) -> AddRaftVoterResponse {
+    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let result = match add_raft_voter::plan(&request, &call.shard.image()) {
+        Ok(voters) => change(call, voters, timeout_ms).await,
+        Err(error) => Err(error),
+    };
+    add_raft_voter::reply(&result).into()
+}
+
+pub(super) async fn remove_raft_voter(
+    call: &Call,
+    request: Authorized<RemoveRaftVoterRequest>,
+) -> RemoveRaftVoterResponse {
+    let result = match remove_raft_voter::plan(&request, &call.shard.image()) {
+        Ok(voters) => change(call, voters, QUORUM_MS).await,
+        Err(error) => Err(error),
+    };
+    remove_raft_voter::reply(&result)
+}
+
+pub(super) async fn unregister_broker(
+    call: &Call,
+    request: Authorized<UnregisterBrokerRequest>,
+) -> UnregisterBrokerResponse {
+    let command = unregister_broker::to_command(&request);
+    let unregistered = match controller::propose(&call.shard, command, QUORUM_MS).await {
+        Ok(Reply::Unregistered(result)) => result,
+        Ok(_) => unreachable!("{MISMATCH}"),
+        Err(code) => Err(ApiError::bare(code)),
+    };
+    let is_unknown = |result: &Result<(), ApiError>| matches!(result, Err(error) if error.code == ErrorCode::BROKER_ID_NOT_REGISTERED);
+    if unregistered.is_err() && !is_unknown(&unregistered) {
+        return unregister_broker::reply(&unregistered);
+    }
+    // An unregistered broker may still be a member: it never registered, or an earlier request stopped at this point.
+    let left = change(call, VoterChange::Leave(request.broker_id.0), QUORUM_MS).await;
+    unregister_broker::reply(if is_unknown(&left) { &unregistered } else { &left })
+}
+
+pub(super) async fn update_features(
+    call: &Call,
+    request: Authorized<UpdateFeaturesRequest>,
+) -> UpdateFeaturesResponse {
+    let version = call.version;
+    let command = update_features::to_command(version, &request);
+    let result = match propose(call, request.timeout_ms, command).await {
+        Ok(Reply::FeaturesUpdated(result)) => result,
+        Ok(_) => unreachable!("{MISMATCH}"),
+        Err(code) => Err(ApiError::bare(code)),
+    };
+    update_features::reply(version, &request, result)
+}
+
+pub(super) async fn alter_partition_reassignments(
+    call: &Call,
+    request: Authorized<AlterPartitionReassignmentsRequest>,
+) -> AlterPartitionReassignmentsResponse {
+    let results = match alter_partition_reassignments::to_command(call.version, &request) {
+        Ok(command) => propose(call, request.timeout_ms, command).await.map(|reply| match reply {
+            Reply::Reassigned(results) => results,
+            _ => unreachable!("{MISMATCH}"),
+        }),
+        Err(refused) => Err(refused),
+    };
+    alter_partition_reassignments::reply(results)
+}
+
+pub(super) async fn list_partition_reassignments(
+    call: &Call,
+    request: Authorized<ListPartitionReassignmentsRequest>,
+) -> ListPartitionReassignmentsResponse {
+    let image = call.shard.image();
+    list_partition_reassignments::reply(&request, call.view(&image))
+}
+
+pub(super) async fn describe_balance(
+    call: &Call,
+    request: Authorized<DescribeBalanceRequest>,
+) -> BalanceResponse {
+    BalanceResponse(controller::query_balance(&call.shard, request.plan()).await)
+}
+
+pub(super) async fn alter_balance(call: &Call, request: Authorized<AlterBalanceRequest>) -> BalanceResponse {
+    let AlterBalanceRequest(change) = &*request;
+    // An older controller would not respond.
+    if let Err(error) = change.check_level(&call.shard.image()) {
+        return BalanceResponse(Err(error));
+    }
+    BalanceResponse(controller::alter_balance(&call.shard, change.clone()).await)
+}
+
+pub(super) async fn elect_leaders(
+    call: &Call,
+    request: Authorized<ElectLeadersRequest>,
+) -> ElectLeadersResponse {
+    let version = call.version;
+    let planned = elect_leaders::to_commands(version, &request, &call.shard.image());
+    let results = match planned {
+        Ok(steps) => elect_in_steps(call, request.timeout_ms, steps).await.map_err(ApiError::bare),
+        Err(error) => Err(error),
+    };
+    elect_leaders::reply(version, &request, results)
+}
+
+/// Elects leaders, one command after the other. If a command fails, the earlier elections stand.
+async fn elect_in_steps(
+    call: &Call,
+    timeout_ms: i32,
+    steps: Vec<Command>,
+) -> Result<Vec<PartitionResult>, ErrorCode> {
+    let mut results = Vec::new();
+    let deadline_ms = monotonic_ms() + change_ms(call, timeout_ms);
+    for step in steps {
+        let left_ms = deadline_ms.checked_sub(monotonic_ms()).ok_or(ErrorCode::REQUEST_TIMED_OUT)?;
+        match propose_for(call, left_ms, step).await? {
+            Reply::Elected(elected) => results.extend(elected),
+            _ => unreachable!("{MISMATCH}"),
+        }
+    }
+    Ok(results)
+}

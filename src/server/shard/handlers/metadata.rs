@@ -1,0 +1,118 @@
+//! APIs that are served from the metadata image, and the topics that Metadata auto-creates.
+
+use super::Call;
+use super::admin::auto_create;
+use crate::clock::monotonic_ms;
+use crate::logging;
+use crate::shard::access;
+use kafka_protocol::messages::*;
+use ringlog_api::access::Authorized;
+use ringlog_api::{
+    ClientView, Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata,
+};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
+use ringlog_net::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The least time between two warnings of one kind, in ms.
+const WARN_EVERY_MS: u64 = 60_000;
+
+/// The metadata in `image` as the sender of a request sees it.
+pub(super) fn client_view<'a>(call: &'a Call, image: &'a Image) -> ClientView<'a> {
+    ClientView { view: call.view(image), listener: &call.session.listener, access: access::of(call, image) }
+}
+
+pub(super) async fn api_versions(
+    call: &Call,
+    request: Authorized<ApiVersionsRequest>,
+) -> ApiVersionsResponse {
+    let image = call.shard.image();
+    api_versions::respond(call.version, &request, call.view(&image))
+}
+
+pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) -> MetadataResponse {
+    let version = call.version;
+    let mut wanted = match metadata::plan(version, &request) {
+        Ok(wanted) => wanted,
+        Err(refused) => return refused,
+    };
+    let mut image = call.shard.image();
+    let denied = metadata::restrict(&mut wanted, &request, client_view(call, &image), &call.shard.config());
+    let topics = metadata::missing_topics(&wanted, &request, call.view(&image), &call.shard.config());
+    if !topics.is_empty() {
+        log_not_created(&auto_create(call, topics).await);
+        image = call.shard.image();
+    }
+    let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
+    let mut response = metadata::reply_to(version, &wanted, &request, client_view(call, &image), &fenced);
+    response.topics.extend(denied);
+    response
+}
+
+/// Logs why a topic was not created: a client learns only that it is unknown, and keeps retrying.
+pub(in crate::shard) fn log_not_created<T>(created: &Outcomes<String, T>) {
+    static DUE_MS: AtomicU64 = AtomicU64::new(0);
+    let refused = created.iter().flatten().find_map(|(name, result)| {
+        // If another client was faster, the topic exists.
+        let error = result.as_ref().err().filter(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS)?;
+        Some((name, &error.message))
+    });
+    let Some((topic, error)) = refused else { return };
+    // The client chooses the name, and the error can quote it. String fields are escaped; `%` fields are not.
+    if is_due(&DUE_MS, monotonic_ms()) {
+        logging::warn!(topic, error, "cannot auto-create topic");
+    } else {
+        logging::debug!(topic, error, "cannot auto-create topic");
+    }
+}
+
+/// Whether a warning is due. If so, the next one is due after [`WARN_EVERY_MS`].
+pub(in crate::shard) fn is_due(due_ms: &AtomicU64, now_ms: u64) -> bool {
+    let next = |due_ms: u64| (now_ms >= due_ms).then_some(now_ms + WARN_EVERY_MS);
+    due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+}
+
+pub(super) async fn describe_cluster(
+    call: &Call,
+    request: Authorized<DescribeClusterRequest>,
+) -> DescribeClusterResponse {
+    let image = call.shard.image();
+    describe_cluster::reply_to(call.version, &request, client_view(call, &image))
+}
+
+pub(super) async fn describe_topic_partitions(
+    call: &Call,
+    request: Authorized<DescribeTopicPartitionsRequest>,
+) -> DescribeTopicPartitionsResponse {
+    let image = call.shard.image();
+    describe_topic_partitions::reply_to(&request, client_view(call, &image))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::perturb::Perturbation;
+    use crate::shard::tests::lab::Lab;
+    use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+    use ringlog_tests::requests::topic;
+
+    #[test]
+    fn a_topic_that_the_controller_refuses_is_unknown() {
+        let lab = Lab::start(1, &[("default.replication.factor", "3")], Perturbation::default());
+        let mut client = lab.client();
+        client.create_topic("a.b", 1, &[]);
+        // One name collides, for the other there are too few brokers.
+        let named = ["a_b", "c"].map(|name| MetadataRequestTopic::default().with_name(Some(topic(name))));
+        let found = client.call(&MetadataRequest::default().with_topics(Some(named.into())), 8);
+        let errors: Vec<i16> = found.topics.iter().map(|topic| topic.error_code).collect();
+        assert_eq!(errors, [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0; 2]);
+    }
+
+    #[test]
+    fn a_warning_is_due_once_a_minute() {
+        let due_ms = AtomicU64::new(0);
+        let is_due = [5, 6, 60_004, 60_005, 60_006, 200_000].map(|now_ms| is_due(&due_ms, now_ms));
+        assert_eq!(is_due, [true, false, false, true, false, true]);
+    }
+}

@@ -1,0 +1,240 @@
+//! Requests about partitions other than Produce and Fetch: sends each to its partition's shard, and collects the results.
+
+use super::ask::{Ask, Question, Told};
+use super::host::WaitToken;
+use super::watch::{self, Signal, Watcher};
+use super::{Shard, decompress, file_reads};
+use crate::clock::monotonic_ms;
+use crate::logging;
+use crate::runtime::join::all;
+use crate::runtime::task;
+use ringlog_api::describe_log_dirs::OnDisk;
+use ringlog_api::list_offsets::Found;
+use ringlog_api::partitions::About;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::replica::archive::{ArchiveSearch, SearchStep};
+use ringlog_machine::replica::{OffsetLookup, TimestampTarget};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::reader;
+use ringlog_storage::store::{PartitionIx, SearchError};
+use std::rc::Rc;
+
+/// Returns the results in the order of the queries.
+pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
+    let run = async |owner: &Rc<Shard>, query: Ask| run(owner, &query).await.unwrap_or_else(Told::Error);
+    spread(shard, queries, |query| query.key, run).await
+}
+
+/// Runs each query on the shard of its partition. Returns the results in the order of the queries.
+pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
+    shard: &Rc<Shard>,
+    queries: Vec<Q>,
+    key: impl Fn(&Q) -> PartitionKey,
+    run: impl AsyncFn(&Rc<Shard>, Q) -> R + Copy + Send + 'static,
+) -> Vec<R> {
+    let mut by_shard: Vec<Vec<(usize, Q)>> = (0..shard.shared.shards).map(|_| Vec::new()).collect();
+    for (index, query) in queries.into_iter().enumerate() {
+        by_shard[shard.replicas().shard_of(&key(&query))].push((index, query));
+    }
+    let call = |(owner, queries): (usize, Vec<(usize, Q)>)| {
+        shard.call(owner, move |owner, results| {
+            let owner = Rc::clone(owner);
+            // In a task of its own, so that a deletion goes on if the caller stops waiting.
+            task::spawn(async move {
+                let run_one = async |(index, query): (usize, Q)| (index, run(&owner, query).await);
+                let _ = results.send(all(queries.into_iter().map(&run_one).collect()).await);
+                owner.pulse().beat();
+            });
+        })
+    };
+    let calls = by_shard.into_iter().enumerate().filter(|(_, queries)| !queries.is_empty()).map(call);
+    let mut results: Vec<(usize, R)> = all(calls.collect()).await.into_iter().flatten().collect();
+    results.sort_unstable_by_key(|(index, _)| *index);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
+    let Ask { ref key, leader_epoch, .. } = *query;
+    match query.question {
+        Question::Offset { timestamp } => {
+            let Found { offset, timestamp, leader_epoch } =
+                list_offset(shard, About { key: *key, leader_epoch, question: timestamp }, false).await?;
+            Ok(Told::Offset { offset, timestamp, leader_epoch })
+        }
+        Question::DeleteBefore { offset, timeout_ms } => {
+            let (now, timeout_ms) = (shard.timing.read_time(), u64::try_from(timeout_ms).unwrap_or(0));
+            let delete = |token| {
+                shard.input().replicas.delete_records(now, (key, leader_epoch), offset, timeout_ms, token)
+            };
+            WaitToken::wait(delete).await.map(Told::LogStart)
+        }
+        Question::EpochEnd { epoch } => {
+            // Another broker may lead in an epoch that this one does not know yet.
+            let needs_confirmation = shard
+                .replicas()
+                .table()
+                .find_leader(key, leader_epoch)
+                .map(|partition| partition.is_replicated && epoch > partition.leader_epoch)?;
+            if needs_confirmation {
+                confirm_leadership(shard).await?;
+            }
+            let replicas = shard.replicas();
+            let partition = replicas.table().find_leader(key, leader_epoch)?;
+            let (epoch, end_offset) = replicas.epoch_end(partition, epoch).unwrap_or((-1, -1));
+            Ok(Told::EpochEnd { epoch, end_offset })
+        }
+        // Followers answer these too.
+        Question::Size => {
+            let (replicas, store) = (shard.replicas(), shard.store());
+            let ix = replicas.table().find(key)?.ix;
+            Ok(Told::Size(OnDisk { bytes: store.bytes(ix), lacks: replicas.replication().lacks(ix, &store) }))
+        }
+        Question::Producers => {
+            let ix = shard.replicas().table().find(key)?.ix;
+            Ok(Told::Producers(shard.store().producers(ix).active().collect()))
+        }
+    }
+}
+
+/// ListOffsets for a partition of this shard.
+pub(super) async fn list_offset(
+    shard: &Rc<Shard>,
+    query: About<i64>,
+    read_committed: bool,
+) -> Result<Found, ErrorCode> {
+    list_offset_within(shard, query, read_committed, None).await
+}
+
+/// The same with the client's timeout for the object store (KIP-1075).
+pub(super) async fn list_offset_within(
+    shard: &Rc<Shard>,
+    query: About<i64>,
+    read_committed: bool,
+    timeout_ms: Option<u64>,
+) -> Result<Found, ErrorCode> {
+    let (ix, lookup) = {
+        let replicas = shard.replicas();
+        let partition = replicas.table().find_leader(&query.key, query.leader_epoch)?;
+        (partition.ix, replicas.list_offset(partition, query.question, read_committed)?)
+    };
+    match lookup {
+        OffsetLookup::Found { offset, leader_epoch } => Ok(Found { offset, timestamp: -1, leader_epoch }),
+        OffsetLookup::Search { target, limit } => {
+            let deadline_ms =
+                monotonic_ms() + timeout_ms.unwrap_or(shard.config().remote.list_offsets_timeout_ms);
+            Ok(match search(shard, (query.key, ix), target, limit, deadline_ms).await? {
+                Some(reader::Found { offset, timestamp, leader_epoch }) => {
+                    Found { offset, timestamp, leader_epoch }
+                }
+                None => Found { offset: -1, timestamp: -1, leader_epoch: -1 },
+            })
+        }
+    }
+}
+
+/// Waits until every shard's image is at least as new as this call.
+///
+/// # Errors
+/// NOT_LEADER_OR_FOLLOWER: the controller cannot be reached.
+pub(super) async fn confirm_leadership(shard: &Shard) -> Result<(), ErrorCode> {
+    WaitToken::wait(|token| shard.input().replicas.confirm_leadership(shard.timing.read_time(), token))
+        .await
+        .map(drop)
+}
+
+/// Searches the records below `limit` by timestamp.
+async fn search(
+    shard: &Rc<Shard>,
+    (key, ix): (PartitionKey, PartitionIx),
+    target: TimestampTarget,
+    limit: i64,
+    deadline_ms: u64,
+) -> Result<Option<reader::Found>, ErrorCode> {
+    let mut archived = ArchiveSearch::new(ix, target, limit);
+    let start_offset = || {
+        let replicas = shard.replicas();
+        replicas.table().get(ix).map(|_| replicas.store().start_offset(ix))
+    };
+    loop {
+        if let Some(found) = search_archive(shard, &key, &mut archived, deadline_ms).await? {
+            return Ok(Some(found));
+        }
+        let start = start_offset();
+        let _permit = shard.file_reads.search_permit().await;
+        let topic = Rc::clone(&shard.replicas().table().leader(ix)?.topic);
+        match decompress::search(shard, ix, target, limit).await {
+            // Neither search has seen the records that have left the disk meanwhile.
+            Ok(_) if start_offset() != start && shard.image().archives().pointer(&key).is_some() => {}
+            Ok(found) => return Ok(archived.result(found)),
+            // The files of the search may have been deleted in the meantime.
+            Err(_) if start_offset() != start => {}
+            Err(SearchError { error, read: Some(segment) }) => {
+                let offset = segment.base.max(start.unwrap_or(0));
+                if let Some(code) = file_reads::report_error(shard, key, offset, *segment, &error).await {
+                    return Err(code);
+                }
+            }
+            Err(SearchError { error, read: None }) => {
+                logging::error!(%topic, partition = key.partition, %error, "offset lookup failed");
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+        }
+    }
+}
+
+/// Searches up to the local log, and returns the result if it is final. While it waits for the store, it holds no permit
+/// or memory that local searches need.
+async fn search_archive(
+    shard: &Rc<Shard>,
+    key: &PartitionKey,
+    search: &mut ArchiveSearch,
+    deadline_ms: u64,
+) -> Result<Option<reader::Found>, ErrorCode> {
+    loop {
+        let step = shard.input().replicas.search_archive(shard.timing.read_time(), search)?;
+        match step {
+            SearchStep::Found(found) => return Ok(Some(found)),
+            SearchStep::Local => return Ok(None),
+            SearchStep::Wait if monotonic_ms() >= deadline_ms => return Err(ErrorCode::REQUEST_TIMED_OUT),
+            SearchStep::Wait => {
+                let signal = Rc::new(Signal::default());
+                watch::watch(shard, key, i64::MAX, false, Watcher::Here(Rc::downgrade(&signal)));
+                shard.timers.set_at(deadline_ms, &signal);
+                signal.wait().await;
+            }
+            SearchStep::Block(block) => {
+                let _permit = shard.file_reads.search_permit().await;
+                let found = decompress::search_block(shard, &block).await.map_err(|error| {
+                    logging::error!(topic_id = %key.topic, partition = key.partition, %error, "offset lookup failed");
+                    ErrorCode::KAFKA_STORAGE_ERROR
+                })?;
+                search.on_block(block, found);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::runtime::perturb::Perturbation;
+    use crate::shard::tests::lab::Lab;
+    use crate::shard::tests::leadership::lead;
+    use kafka_protocol::messages::DescribeProducersRequest;
+    use kafka_protocol::messages::describe_producers_request::TopicRequest;
+    use ringlog_tests::requests::{batch, topic};
+
+    #[test]
+    fn a_replica_that_does_not_lead_says_which_producers_it_knows() {
+        let lab = Lab::start(1, &[], Perturbation::default());
+        let mut client = lab.client();
+        client.create_topic("t", 1, &[]);
+        assert_eq!(client.produce("t", 0, batch(&[b"value"], 1, Some((7, 0, 0)))), (0, 0));
+        lead(&lab, "t", 0, None);
+        let asked = TopicRequest::default().with_name(topic("t")).with_partition_indexes(vec![0]);
+        let request = DescribeProducersRequest::default().with_topics(vec![asked]);
+        let response = client.call(&request, 0);
+        let found = &response.topics[0].partitions[0];
+        let known: Vec<i64> = found.active_producers.iter().map(|producer| producer.producer_id.0).collect();
+        assert_eq!((found.error_code, known), (0, vec![7]));
+    }
+}

@@ -1,0 +1,321 @@
+//! The store's writes: WAL commits and direct writes go through io_uring, and other jobs run on helper threads.
+
+mod direct;
+pub(super) mod format;
+mod resubmit;
+mod state;
+
+pub(super) use state::StorageIo;
+
+use super::Shard;
+use super::timing::{self, Doing};
+use crate::clock::{monotonic_ms, monotonic_ns};
+use crate::device::with_class;
+use crate::logging;
+use crate::node::DataDir;
+use crate::runtime::blocking::{Lane, blocking_in_set};
+use crate::runtime::file::{DirectFile, DmaBuffer, FileError, allocate_dma_buffer, is_cancelled};
+use crate::runtime::perturb::{Step, pause};
+use crate::runtime::signal::Signal;
+use crate::runtime::task;
+use resubmit::{is_written, resubmit};
+use ringlog_machine::io::{Class, Debt};
+use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
+use ringlog_storage::job::{self, Job, JobId, Output};
+use ringlog_storage::store::VolumeIx;
+use ringlog_storage::wal::writer::{COMMIT_BYTES, CommitBuffer, Submission};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+/// How long a store counts as full after it found no room. It retries several times within that.
+const FULL_HOLD_MS: u64 = 1_000;
+/// The WAL files that a shard keeps open in several directories together. A single directory keeps all of its own open.
+const OPEN_WAL_FILES_MAX: usize = 16;
+/// The unused bytes that a shard's commits in flight may hold in several directories together: as many as in a single one.
+const SLACK_BYTES_MAX: usize = 4 * COMMIT_BYTES;
+
+/// A commit's memory: the executor's, so that the kernel may know it already.
+pub struct DmaCommit {
+    buffer: DmaBuffer,
+    capacity: usize,
+}
+
+impl CommitBuffer for DmaCommit {
+    fn with_capacity(bytes: usize) -> DmaCommit {
+        DmaCommit { buffer: allocate_dma_buffer(bytes), capacity: bytes }
+    }
+
+    fn bytes_mut(&mut self) -> &mut [u8] {
+        self.buffer.as_bytes_mut()
+    }
+
+    fn cut(&mut self, bytes: usize) {
+        self.buffer.trim_to_size(bytes);
+    }
+}
+
+impl DmaCommit {
+    /// Returns the buffer and its unused bytes. If those exceed `slack_max`, the commit is copied to a buffer of its size.
+    fn shrink(self, slack_max: usize) -> (DmaBuffer, usize) {
+        let slack = self.capacity - self.buffer.len();
+        if slack <= slack_max {
+            return (self.buffer, slack);
+        }
+        let mut exact = allocate_dma_buffer(self.buffer.len());
+        exact.as_bytes_mut().copy_from_slice(self.buffer.as_bytes());
+        (exact, 0)
+    }
+}
+
+/// The set of helper threads for a directory. Each of several has its own, so that a slow drive delays no other work.
+pub(super) fn thread_set(shard: &Shard, volume: VolumeIx) -> usize {
+    if shard.storage.has_one_volume() { 0 } else { 1 + volume.index() }
+}
+
+/// Runs blocking work on the helper threads of a directory.
+pub(super) fn blocking_on<T: Send + 'static>(
+    shard: &Shard,
+    volume: VolumeIx,
+    lane: Lane,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> {
+    blocking_in_set(thread_set(shard, volume), lane, work)
+}
+
+/// Never returns once the directory has failed. The kernel reports an error only once, so a later sync proves nothing.
+pub(super) async fn halt_if_failed(dir: &DataDir) {
+    if dir.has_failed.load(Ordering::Relaxed) {
+        std::future::pending::<()>().await;
+    }
+}
+
+pub(super) fn set_debt(shard: &Shard, volume: VolumeIx, class: Class, debt: Debt) {
+    shard.storage.set_debt(&shard.shared.data_dirs, volume, class, debt);
+}
+
+pub(super) fn start_commit(shard: &Rc<Shard>, volume: VolumeIx, commit: Submission<DmaCommit>) {
+    format::raise_when_wanted(shard, volume);
+    shard.counters().wal_commits.increment();
+    shard.timing.commit_begins(volume, commit.last_lsn);
+    task::spawn(write_commit(Rc::clone(shard), volume, commit));
+}
+
+async fn write_commit(
+    shard: Rc<Shard>,
+    volume: VolumeIx,
+    Submission { commit, file, position, buffer, .. }: Submission<DmaCommit>,
+) {
+    let (io, dir) = (&shard.storage[volume], &shard.shared.data_dirs[volume]);
+    let path = || shard.store().volume(volume).wal_path(file);
+    let slack_max = if shard.storage.has_one_volume() { usize::MAX } else { SLACK_BYTES_MAX };
+    let (buffer, slack) = buffer.shrink(slack_max - shard.storage.slack_bytes.get());
+    shard.storage.slack_bytes.update(|bytes| bytes + slack);
+    // Before the open, which a stalled drive can hold up too.
+    if io.commits_in_flight.replace(io.commits_in_flight.get() + 1) == 0 {
+        io.progress_ms.set(monotonic_ms());
+    }
+    let handle = match open_wal_file(&shard, volume, file).await {
+        Ok(handle) => Some(handle),
+        Err(error) if is_cancelled(&error) => None,
+        Err(error) => {
+            return shard.shared.fail_directory(volume, &format!("opening {} failed: {error}", path()));
+        }
+    };
+    let buffer = Rc::new(buffer);
+    shard.counters().wal_bytes.add(buffer.len() as u64);
+    dir.written_bytes.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+    wait_for_segments(&shard, volume).await;
+    pause(Step::Commit).await;
+    let (device, began_ns) = (&dir.device, monotonic_ns());
+    device.begin_foreground(shard.id);
+    let submitted = match handle {
+        Some(handle) => is_written(handle.write_at(Rc::clone(&buffer), position).await, buffer.len()),
+        None => Ok(false),
+    };
+    let written = match submitted {
+        Ok(true) => Ok(()),
+        // Boxed, like the open: rare branches must not enlarge the future that every commit spawns.
+        Ok(false) => {
+            io.resubmissions.update(|count| count + 1);
+            publish_wal_debt(&shard, volume);
+            let result = Box::pin(resubmit(&shard, volume, path(), position, buffer.as_bytes())).await;
+            io.resubmissions.update(|count| count - 1);
+            result
+        }
+        Err(error) => Err(error),
+    };
+    drop(buffer);
+    shard.storage.slack_bytes.update(|bytes| bytes - slack);
+    io.commits_in_flight.update(|count| count - 1);
+    if let Err(error) = written {
+        return shard.shared.fail_directory(volume, &format!("writing {} failed: {error}", path()));
+    }
+    halt_if_failed(dir).await;
+    let now = shard.timing.read_time();
+    device.end_foreground(shard.id, began_ns, now.monotonic_ns);
+    io.progress_ms.set(now.ms());
+    dir.committed_ms.store(now.ms(), Ordering::Relaxed);
+    shard.input().replicas.on_commit(now, volume, commit);
+    shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
+    shard.timing.heard_from(shard.shared.node_id);
+    shard.pump();
+    timing::check_stall(&shard, Doing::Commit, now.monotonic_ns);
+}
+
+/// Publishes how urgent the next WAL file is. A resubmitted commit waits for the thread that prepares that file.
+pub(super) fn publish_wal_debt(shard: &Shard, volume: VolumeIx) {
+    let is_awaited = shard.storage[volume].resubmissions.get() > 0;
+    let debt = if is_awaited { Debt::FULL } else { shard.store().volume(volume).wal().preparation_debt() };
+    set_debt(shard, volume, Class::Preallocation, debt);
+}
+
+/// Holds a commit back while segment writes lag too far behind the WAL. To the store this is a slow disk.
+async fn wait_for_segments(shard: &Shard, volume: VolumeIx) {
+    while shard.store().volume(volume).segments_lag() {
+        let job_done = Rc::new(Signal::default());
+        shard.storage.held_commits.borrow_mut().push(Rc::clone(&job_done));
+        shard.storage[volume].held_commits.update(|count| count + 1);
+        job_done.wait().await;
+        shard.storage[volume].held_commits.update(|count| count - 1);
+    }
+}
+
+async fn open_wal_file(shard: &Shard, volume: VolumeIx, file: u32) -> Result<DirectFile, FileError> {
+    if let Some(handle) = shard.storage[volume].files.borrow().get(&file) {
+        return Ok(handle.clone());
+    }
+    // With O_DSYNC a commit needs no separate sync. It is one command if the device supports FUA.
+    let flags = if ringlog_storage::mutant::of_process() == Some("WalNotSynced") { 0 } else { libc::O_DSYNC };
+    let path = shard.shared.data_dirs[volume].path.join(shard.store().volume(volume).wal_path(file));
+    let opened = DirectFile::open(&path, flags).await?;
+    let mut files = shard.storage[volume].files.borrow_mut();
+    let is_at_limit =
+        !shard.storage.has_one_volume() && files.len() >= OPEN_WAL_FILES_MAX / shard.storage.volumes().len();
+    if is_at_limit
+        && !files.contains_key(&file)
+        && let Some((evicted, handle)) = files.pop_last()
+    {
+        task::spawn(close(evicted, handle));
+    }
+    Ok(files.entry(file).or_insert(opened).clone())
+}
+
+/// Closes an idle WAL file before it is removed, so that its space is freed and a later file with its number gets a new handle.
+async fn close_wal_file(shard: &Shard, volume: VolumeIx, file: u32) {
+    let handle = shard.storage[volume].files.borrow_mut().remove(&file);
+    if let Some(handle) = handle {
+        close(file, handle).await;
+    }
+}
+
+async fn close(file: u32, handle: DirectFile) {
+    if let Err(error) = handle.close().await {
+        logging::warn!(file, %error, "cannot close WAL file");
+    }
+}
+
+pub(super) fn start_job(shard: &Rc<Shard>, id: JobId, job: Job) {
+    if job.is_direct_write() {
+        task::spawn(direct::write(Rc::clone(shard), id, job));
+    } else {
+        task::spawn(run_job(Rc::clone(shard), id, job));
+    }
+}
+
+async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
+    let (name, volume) = (job.name(), VolumeIx::of_job(id));
+    let dir = &shard.shared.data_dirs[volume];
+    if let Some(file) = job.removes_wal() {
+        close_wal_file(&shard, volume, file).await;
+    }
+    pause(Step::Job).await;
+    let lane = if job.prepares_wal() {
+        Lane::Wal
+    } else if job.class().is_none() {
+        // All threads of the store's lane may be waiting for their turns.
+        Lane::General
+    } else {
+        Lane::Store
+    };
+    let (disk, files, segments) = (dir.disk.clone(), dir.files.clone(), dir.segments.clone());
+    shard.storage.jobs_in_flight.update(|count| count + 1);
+    let result = blocking_on(&shard, volume, lane, move || {
+        let ((removed_files, removed_directory), truncated) = (job.removes(), job.cuts());
+        let output = match job.class() {
+            Some(class) => with_class(class, || job::run(&*disk, &files, job)),
+            None => job::run(&*disk, &files, job),
+        };
+        removed_files.iter().for_each(|path| segments.forget(path));
+        removed_directory.iter().for_each(|directory| segments.forget_below(directory));
+        truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
+        output
+    })
+    .await;
+    shard.storage.jobs_in_flight.update(|count| count - 1);
+    pause(Step::Job).await;
+    let output = match result {
+        Ok(output) => output,
+        Err(error) => return shard.shared.fail_directory(volume, &format!("{name} failed: {error}")),
+    };
+    halt_if_failed(dir).await;
+    match &output {
+        Output::Damaged(error) => logging::error!(job = name, %error, "corrupt or unreadable log data"),
+        Output::Uncut(error) => logging::warn!(job = name, %error, "cannot truncate log"),
+        _ => {}
+    }
+    shard.pulse().beat();
+    shard.input().replicas.on_job(shard.timing.read_time(), id, output);
+    if shard.storage[volume].held_commits.get() > 0 {
+        // The disk makes progress, so their wait is no stall.
+        shard.storage[volume].progress_ms.set(shard.timing.now_ms());
+    }
+    shard.counters().segments_reused.set_total(shard.store().segments_reused());
+    shard.storage.held_commits.take().iter().for_each(|commit| commit.set());
+}
+
+/// Publishes whether each directory is full, slow or stalled. `since_ms` is the time since the last call.
+pub(super) fn check_disk(shard: &Shard, now_ms: u64, since_ms: u64) {
+    let mut is_slow = false;
+    for volume in shard.storage.volumes() {
+        is_slow |= check_volume(shard, volume, now_ms, since_ms);
+    }
+    shard.pulse().set_disk_slow(is_slow);
+}
+
+/// Returns whether the directory is slow.
+fn check_volume(shard: &Shard, volume: VolumeIx, now_ms: u64, since_ms: u64) -> bool {
+    let (io, dir) = (&shard.storage[volume], &shard.shared.data_dirs[volume]);
+    if shard.store().volume(volume).is_full() {
+        io.last_full_ms.set(Some(now_ms));
+    }
+    let is_full = io.last_full_ms.get().is_some_and(|at_ms| now_ms < at_ms + FULL_HOLD_MS);
+    dir.stores_full[shard.id].store(is_full, Ordering::Relaxed);
+    // A pause of the whole machine does not count against the disk.
+    io.progress_ms.update(|at_ms| now_ms.min(at_ms + since_ms.saturating_sub(TICK_INTERVAL_MS_MAX)));
+    let is_waiting = io.commits_in_flight.get() > 0 || shard.store().volume(volume).wal().is_held();
+    if !is_waiting {
+        io.progress_ms.set(now_ms);
+    }
+    let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
+    let lag_ms = shard.config().replica_lag_time_max_ms;
+    dir.stores_stalled[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
+    has_waited(lag_ms / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_gives_up_its_unused_bytes_only_beyond_the_limit() {
+        crate::runtime::executor::run(async {
+            for (slack_max, expected) in [(8192, 8192), (8191, 0)] {
+                let mut commit = DmaCommit::with_capacity(12_288);
+                commit.bytes_mut().fill(7);
+                commit.cut(4096);
+                let (buffer, slack) = commit.shrink(slack_max);
+                assert_eq!((buffer.as_bytes(), slack), (&[7; 4096][..], expected));
+            }
+        });
+    }
+}

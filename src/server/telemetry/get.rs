@@ -1,0 +1,50 @@
+//! One HTTP GET, for commands that ask a broker what only its HTTP server tells.
+
+use crate::tls::{explain_io, http_agent_with};
+use bytes::Bytes;
+use rustls::ClientConfig;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+use ureq::Error;
+use ureq::http::StatusCode;
+
+/// The body that a server answers to a GET, within so many ms.
+///
+/// # Errors
+/// Why there is none, in one line.
+pub fn get(address: &str, path: &str, timeout_ms: u64) -> Result<Bytes, String> {
+    get_with(address, path, timeout_ms, None)
+}
+
+/// As [`get`], over TLS if `tls` is set.
+#[doc(hidden)]
+pub fn get_with(
+    address: &str,
+    path: &str,
+    timeout_ms: u64,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<Bytes, String> {
+    let url = format!("{}://{address}{path}", if tls.is_some() { "https" } else { "http" });
+    let agent = http_agent_with(tls, Duration::from_millis(timeout_ms));
+    loop {
+        let body = agent.get(&url).call().and_then(|mut response| match response.status() {
+            // The metrics of many partitions exceed ureq's default limit.
+            StatusCode::OK => response.body_mut().with_config().limit(u64::MAX).read_to_vec(),
+            status => Err(Error::StatusCode(status.as_u16())),
+        });
+        let cause = match body {
+            Ok(body) => return Ok(body.into()),
+            Err(Error::StatusCode(status)) => {
+                let status = StatusCode::from_u16(status).expect("it was parsed as a status");
+                return Err(format!("{address} returned HTTP {status} for {path}"));
+            }
+            // A signal handler ran, or the process was stopped and continued.
+            Err(Error::Io(error)) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(Error::Io(error)) => explain_io(&error),
+            Err(Error::Timeout(_)) => "the connection timed out".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        return Err(format!("no HTTP response from {address}: {cause}"));
+    }
+}

@@ -1,0 +1,41 @@
+//! Seeing inside: the counters of each shard, where the time of requests goes, and the small HTTP server that shows both.
+//!
+//! A shard's thread only updates counters that it alone writes. Sums, limits and encoding are the work of the HTTP threads.
+
+pub(crate) mod archive;
+pub(crate) mod balance;
+pub mod cluster;
+pub(crate) mod compaction;
+mod compat;
+pub(crate) mod consumer_lag;
+pub(crate) mod counters;
+pub(crate) mod directories;
+pub(crate) mod errors;
+mod exposition;
+pub mod get;
+pub(crate) mod groups;
+pub mod histogram;
+#[doc(hidden)]
+pub mod history;
+pub mod http;
+#[doc(hidden)]
+pub mod io;
+pub mod latency;
+pub mod levels;
+pub mod metrics;
+pub mod peers;
+pub(crate) mod probe;
+mod process;
+pub mod replication;
+pub mod report;
+pub mod requests;
+#[doc(hidden)]
+pub mod sample;
+pub(crate) mod security;
+pub mod stderr;
+#[doc(hidden)]
+pub mod subscriber;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+
+pub use compat::socket;
