@@ -20,6 +20,7 @@ use ringlog_machine::config::Settings;
 use ringlog_server::broker::{Broker, Options};
 use ringlog_server::host::file_system::Medium;
 use ringlog_server::host::{self, tasks};
+use ringlog_server::logging;
 use ringlog_server::telemetry::{stderr, subscriber};
 use signal_hook::iterator::Signals;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,6 +58,11 @@ pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     let waiting = std::thread::Builder::new().name("signals".into()).spawn(wait);
     waiting.map_err(|e| Failure::failed(format!("cannot wait for signals: {}", tasks::explained(&e))))?;
     let broker = Broker::start_on(options, medium).map_err(Failure::failed)?;
+    if cfg!(debug_assertions) {
+        logging::warn!(
+            "this build is not optimized; use `cargo run --release` for production and measurements"
+        );
+    }
     is_ready.store(true, Ordering::Release);
     // Clients are served, whoever is told of it or not.
     let _ = print_line(&broker.ready_line());

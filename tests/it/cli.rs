@@ -450,7 +450,9 @@ fn a_setting_of_the_command_line_wins_over_the_file() {
     assert_eq!(fields(max, &["value", "source"]), ["2000000", "static broker"]);
     // A frame of a negative length is worth a line.
     broker.client().send_raw(&[0xff; 4]).unwrap();
-    broker.wait_stderr("\"level\":\"WARN\"", 1);
+    let logger = r#""target":"ringlog::shard::dispatch""#;
+    broker.wait_stderr(logger, 1);
+    assert!(broker.stderr().lines().any(|line| line.contains(logger) && line.contains(r#""level":"WARN""#)));
     for line in broker.stderr().lines() {
         serde_json::from_str::<Value>(line).unwrap_or_else(|error| panic!("{error}: {line}"));
     }

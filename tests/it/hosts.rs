@@ -59,7 +59,9 @@ fn caches_and_budgets_follow_the_memory_total_unless_they_are_set() {
     broker.wait_stderr(r#"memory plan total="512 MiB (ringlog.memory.total.bytes)""#, 1);
     assert_eq!([TOTAL, PRODUCE_BUDGET].map(|name| setting(&broker, name)), [512 * MIB, 5_000_000]);
     assert!((16 * MIB..128 * MIB).contains(&setting(&broker, CACHE)));
-    assert!(!stopped_log(broker).contains("WARN"));
+    assert!(
+        stopped_log(broker).lines().all(|line| !line.contains("WARN") || line.contains("is not optimized"))
+    );
 
     let broker = start(4096).ready();
     assert_eq!([CACHE, PRODUCE_BUDGET].map(|name| setting(&broker, name)), [256 * MIB, 128 * MIB]);
