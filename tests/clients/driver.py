@@ -30,6 +30,11 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
 # These tests mostly wait for timers, so each counts as a part of a job.
 IDLE = ["protocol.consumer_pauses*", "kafka_python.*_assignor", "kcat", "librdkafka", "kafkajs.admin", "java_client.groups_*"]
 IDLE_SHARE = 0.5
+# --short leaves out the tests in HEAVY, except those in KEPT. Each client and each feature keeps a test.
+HEAVY = ["java", "security", "groups", "group_tools", "together", "transactions", "compaction", "batches", "librdkafka_groups",
+         "kafka_python.*_assignor", "protocol.consumer_pauses*"]
+KEPT = ["java_tools.get_offsets", "java_client.acksAndIdempotence", "security.librdkafka", "groups.franz_go_rebalance",
+        "groups.librdkafka_queue", "transactions.librdkafka", "compaction.librdkafka", "librdkafka_groups.cooperative_assignor"]
 TAIL_LINES = 40
 # The exit code of a test whose client is missing.
 SKIPPED = 77
@@ -43,6 +48,7 @@ def arguments():
     parser.add_argument("--against", choices=["ringlog", "kafka"], default="ringlog",
                         help="which broker listens there; decides which of the known differences apply")
     parser.add_argument("--only", metavar="NAME[,..]", help="a client (kcat, java), a test (kcat.keys) or a pattern (*group*)")
+    parser.add_argument("--short", action="store_true", help="leave out the heavy tests, as tests/run does without --release")
     parser.add_argument("--jobs", type=int, default=2, help="busy tests at a time (default 2)")
     parser.add_argument("--list", action="store_true", help="print the tests and what they assert, and stop")
     parser.add_argument("--logs", metavar="DIR", help="keep every test's log in this folder")
@@ -63,6 +69,10 @@ def selected(only):
     if not chosen:
         sys.exit(f"tests/clients/run: no test matches {only}; see --list")
     return chosen
+
+
+def is_heavy(name: str) -> bool:
+    return any(_matches(name, p) for p in HEAVY) and not any(_matches(name, p) for p in KEPT)
 
 
 def jobs_of(test):
@@ -184,6 +194,9 @@ def main():
     for module in MODULES:
         importlib.import_module(module)
     tests = selected(options.only)
+    if options.short:
+        print(f"{sum(is_heavy(t.name) for t in tests)} left to --release")
+        tests = [t for t in tests if not is_heavy(t.name)]
     unknown = set(differences.ONLY_ON) - {t.name for t in harness.TESTS}
     assert not unknown, f"differences.py names tests that do not exist: {sorted(unknown)}"
     if options.list:

@@ -181,7 +181,7 @@ impl Run {
         scenarios: &'static [Scenario],
     ) -> Option<Run> {
         let Some(path) = env::var_os("RINGLOG_MUTANT_BIN") else {
-            skip("RINGLOG_MUTANT_BIN does not name a binary with the feature `mutants`");
+            skip("RINGLOG_MUTANT_BIN does not name a debug build");
             return None;
         };
         let binary = Binary { path: path.into(), mutant: Some(mutant) };

@@ -68,6 +68,12 @@ fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("it prints UTF-8")
 }
 
+/// The distinct lines of `cargo tree`.
+pub fn tree(options: &[&str]) -> BTreeSet<String> {
+    let lines = output(cargo().args(["tree", "--locked", "--prefix", "none"]).args(options));
+    lines.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
 fn text<'a>(package: &'a Value, field: &str) -> &'a str {
     package[field].as_str().unwrap_or_default()
 }
@@ -107,15 +113,13 @@ fn no_package_is_there_twice_without_cause() {
     report("packages in more than one version", &found);
 }
 
-/// Otherwise `cargo bench` would measure another build than the users', and leave it in `target/release`.
+/// Otherwise `cargo bench` would measure another build than the users', and the tests would not share that of `cargo run`.
 #[test]
 fn development_dependencies_add_no_feature_to_the_broker() {
-    let features = |edges| -> BTreeSet<String> {
-        let tree = ["tree", "--locked", "--prefix", "none", "--format", "{p} {f}", "--edges", edges];
-        output(cargo().args(tree)).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-    };
-    let found: Vec<String> = features("no-dev").difference(&features("normal,build,dev")).cloned().collect();
-    report("packages that `cargo bench` builds with other features", &found);
+    let features = |scope| tree(&["--format", "{p} {f}", scope]);
+    let found: Vec<String> =
+        features("--edges=no-dev").difference(&features("--workspace")).cloned().collect();
+    report("packages that tests or benchmarks build with other features", &found);
 }
 
 #[test]

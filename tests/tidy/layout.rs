@@ -39,7 +39,6 @@ const TESTS: &[&str] = &[
     "lint",
     "nextest.toml",
     "powercut",
-    "profile.toml",
     "run",
     "setup",
     "sim",

@@ -28,7 +28,7 @@ impl Simulated for Scheduling {
     const SEEDS: u64 = 200;
     const EXPECTED: &'static [&'static str] =
         &["serial devices", "parallel devices", "write caches", "full WALs", "full disks"];
-    const REPEAT: &'static str = "cargo test --release -p ringlog-sim io::seeds";
+    const REPEAT: &'static str = "cargo test --workspace --test sim io::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);

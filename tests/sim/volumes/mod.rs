@@ -286,7 +286,7 @@ impl Simulated for Volumes {
         "direct bytes",
         "segments reused",
     ];
-    const REPEAT: &'static str = "cargo test --release -p ringlog-sim volumes::moves";
+    const REPEAT: &'static str = "cargo test --workspace --test sim volumes::moves";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);
