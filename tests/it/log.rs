@@ -1,13 +1,14 @@
 //! The broker's log: its fields, its escaping, and a log that cannot be written.
 
 use crate::replication::whole;
-use kafka_protocol::messages::JoinGroupRequest;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{JoinGroupRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::confine;
-use ringlog_tests::requests::record;
+use ringlog_tests::requests::{record, topic};
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::fd::OwnedFd;
@@ -43,6 +44,23 @@ fn a_broker_needs_nobody_who_takes_its_log() {
     while log.write(&[b'x'; 4096]).is_ok() {}
     log.set_nonblocking(false).unwrap();
     serves("the reader stands still", log);
+}
+
+#[test]
+fn a_filter_selects_loggers_by_their_released_names() {
+    let data = folder();
+    let start = Start::new(data.path()).args(&["--log", "error,ringlog::shard=debug"]);
+    let broker = start.set("default.replication.factor", 3).ready();
+    let topic = MetadataRequestTopic::default().with_name(Some(topic("t")));
+    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+    let mut client = broker.client();
+    eventually("a repeated warning is logged at the debug level", || {
+        client.call(&request, 9);
+        broker.stderr().contains("DEBUG ringlog::shard::handlers::metadata: cannot auto-create topic")
+    });
+    let log = broker.stderr();
+    assert!(log.lines().all(|line| line.contains(" ringlog::shard")), "{log}");
+    broker.stop();
 }
 
 #[test]
