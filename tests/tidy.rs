@@ -14,6 +14,7 @@ mod tidy {
     pub mod licence;
     pub mod operating;
     pub mod production;
+    pub mod profiles;
     pub mod rust;
     pub mod sizes;
     pub mod structure;

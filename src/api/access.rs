@@ -124,6 +124,7 @@ impl<'a> Access<'a> {
     }
 
     /// Checks the API's rule for a resource.
+    #[inline]
     pub fn check(self, resource_type: ResourceType, name: &str) -> Result<(), ErrorCode> {
         self.0.map_or(Ok(()), |checks| self.require(checks.clause(resource_type), name))
     }

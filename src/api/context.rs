@@ -27,11 +27,13 @@ impl Session {
     }
 
     /// The client's identity. It is fixed before the first request that needs a permission, so decisions may be cached.
+    #[inline]
     pub fn principal(&self) -> &Principal {
         self.principal.get().unwrap_or(const { &Principal::ANONYMOUS })
     }
 
     /// Whether the client has proved an identity.
+    #[inline]
     pub fn is_authenticated(&self) -> bool {
         self.principal.get().is_some()
     }

@@ -17,6 +17,7 @@ pub struct Leaders<'a> {
 impl<'a> Leaders<'a> {
     /// An empty set, for a client of this listener.
     #[doc(hidden)]
+    #[inline]
     pub fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
         Leaders { image, listener, named: Vec::new() }
     }
@@ -49,6 +50,7 @@ impl<'a> Leaders<'a> {
 
     /// Where they are, each once.
     #[must_use]
+    #[inline]
     pub fn endpoints(&self) -> &[NodeEndpoint<'a>] {
         &self.named
     }

@@ -82,6 +82,7 @@ const fn versions(min: i16, max: i16) -> ApiSpec {
 
 impl ApiSpec {
     /// Whether `version` is served.
+    #[inline]
     pub fn serves(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
     }
@@ -157,6 +158,7 @@ macro_rules! apis {
 
         impl ApiId {
             /// The API with this key, if it is served.
+            #[inline]
             pub fn from_key(key: i16) -> Option<ApiId> {
                 match key {
                     $($hot_key => Some(ApiId::$hot),)*
@@ -166,6 +168,7 @@ macro_rules! apis {
             }
 
             /// The API's row.
+            #[inline]
             pub const fn spec(self) -> &'static ApiSpec {
                 &SPECS[self as usize]
             }
