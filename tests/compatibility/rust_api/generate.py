@@ -122,6 +122,8 @@ class Uses:
             # Unlike a function, a closure can leave types to inference.
             named = ", ".join(one for one in arguments if not has_unnameable(one))
             inferred = ", ".join(one for one in arguments if has_unnameable(one))
+            if "impl " in inferred:
+                return f"// {path} is not called: the bound of an argument has no public path."
             statement = f"let _{returns.replace(' ->', ':', 1)} = {body};"
             closure = f"{'async ' if header['is_async'] else ''}|{inferred}| {{ {statement} }}"
             return f"fn @{parameters}({named}){where} {{ let _ = {closure}; }}"
