@@ -3,26 +3,26 @@
 use ringlog::control::raft_log;
 use ringlog_machine::metadata::{Batch, BrokerFeatures, METADATA_LEVEL, Record};
 use ringlog_storage::disk::RealDisk;
-use ringlog_tests::broker::eventually;
+use ringlog_tests::broker::{Broker, eventually};
 use ringlog_tests::cli::run;
-use ringlog_tests::released::contents::Contents;
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::released::contents::{Contents, Lines};
 use ringlog_tests::released::fixture::{CLUSTER, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch};
-use ringlog_tests::released::{RELEASES, V0_2, features, interface};
+use ringlog_tests::released::state::State;
+use ringlog_tests::released::{RELEASES, V0_2, V0_3, interface};
 
 /// Where a record batch has its producer id.
 const PRODUCER_ID: std::ops::Range<usize> = 43..51;
 
 fn opens_whole(fixture: Fixture) {
     let (ids, mut opened) = (fixture.ids(), fixture.open());
-    let cluster = &mut opened.cluster;
+    let (cluster, state) = (&mut opened.cluster, &opened.state);
     cluster.start_again(&ids);
     let address = cluster.broker(1).address.clone();
     let contents = Contents(&address);
     contents.wait_in_sync(ids.len());
     contents.assert_equal(&fixture.expected());
-    if fixture.release.has_features {
-        features::verify(cluster);
-    }
+    state.verify(cluster);
 
     let (leader, _) = cluster.leaders(1, "idempotent")[0];
     let stored = cluster.client(leader).read_all("idempotent", 0, 0).remove(0).bytes;
@@ -34,24 +34,26 @@ fn opens_whole(fixture: Fixture) {
     );
     assert!(cluster.client(1).producer_id().0 > producer_id, "no producer id is given out twice");
 
-    contents.write(ROUNDS);
+    state.write(cluster, ROUNDS);
     let extended = contents.read();
     ids.iter().for_each(|id| cluster.take(*id).kill());
     cluster.start_again(&ids);
     contents.wait_in_sync(ids.len());
     contents.assert_equal(&extended);
-    if fixture.release.has_features {
-        features::verify(cluster);
-        features::commit_open_transaction(cluster);
-    }
+    state.verify(cluster);
+    state.resume(cluster);
     ids.iter().for_each(|id| cluster.take(*id).stop());
-    for directory in &opened.directories {
-        assert_eq!(
-            format_of(directory),
-            fixture.release.format,
-            "the released binary must still be able to open it"
-        );
-        let _ = run(&["check", "--data-dir", directory.to_str().unwrap()]).done();
+    for directories in ids.iter().map(|id| cluster.data_dirs(*id)) {
+        let mut check = vec!["check"];
+        for directory in &directories {
+            assert_eq!(
+                format_of(directory),
+                fixture.release.format,
+                "the released binary must still be able to open it"
+            );
+            check.extend(["--data-dir", directory.to_str().unwrap()]);
+        }
+        let _ = run(&check).done();
     }
 }
 
@@ -98,6 +100,63 @@ fn the_directories_of_a_killed_cluster_of_0_2_open_whole() {
 }
 
 #[test]
+fn the_directories_and_the_store_of_a_killed_broker_of_0_3_open_whole() {
+    opens_whole(SINGLE.of(V0_3));
+}
+
+#[test]
+fn the_directories_and_the_store_of_a_killed_cluster_of_0_3_open_whole() {
+    opens_whole(CLUSTER.of(V0_3));
+}
+
+/// The committed records of some topics. A restore changes leader epochs and producer ids, so batches would differ.
+fn records(broker: &Broker, topics: &[&str]) -> Lines {
+    let consume = ["consume", "-e", "--isolation", "read_committed", "-f", "%t %p %o %T %h %k %S %s\n"];
+    broker.cli(&[&consume, topics].concat()).done().out.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn the_backup_and_the_archive_of_0_3_are_restored() {
+    let fixture = SINGLE.of(V0_3);
+    let (mut opened, listing) = (fixture.open(), fixture.expected());
+    let store = opened.state.store.as_ref().unwrap();
+    let destination = Cluster::start_with(1, &V0_3.settings());
+    let restored = destination.broker(1);
+    let _ = restored.cli(&["restore", &store.archive_url(), "--from-archive"]).done();
+    let archived = records(restored, &["tiered"]);
+    assert_eq!(restored.client().delete_topic("tiered"), 0);
+    let _ = restored.cli(&["acl", "mode", "enforce"]).done();
+    let _ = restored.cli(&["restore", &store.backup_url()]).done();
+
+    State::verify_restored(restored);
+    let without_epoch = |line: &String| {
+        line.split(' ').filter(|word| !word.starts_with("epoch=")).collect::<Vec<_>>().join(" ")
+    };
+    let found: Lines = Contents(&restored.address).read().iter().map(without_epoch).collect();
+    // The destination has no store, so the settings of the tiered topic differ.
+    let is_restored = |line: &&String| {
+        ["log ", "offset ", "setting Topic:"].iter().any(|kind| line.starts_with(kind))
+            && !line.contains(":tiered ")
+    };
+    for line in listing.iter().filter(is_restored).map(without_epoch) {
+        assert!(found.contains(&line), "`{line}` is missing in {found:#?}");
+    }
+    let transactional = ["consume", "__transactional", "-e", "--isolation", "read_committed"];
+    assert_eq!(
+        restored.cli(&transactional).done().out,
+        "committed\nplain\n",
+        "the open transaction is aborted"
+    );
+
+    opened.cluster.start_again(&[1]);
+    let original = opened.cluster.broker(1);
+    assert_eq!(archived, records(original, &["tiered"]));
+    let listed = listing.iter().filter_map(|line| Some(line.strip_prefix("log ")?.split_once("-0 ")?.0));
+    let topics: Vec<&str> = listed.chain(["__cleaned"]).collect();
+    assert!(records(restored, &topics) == records(original, &topics), "the restored records differ");
+}
+
+#[test]
 fn cluster_status_tells_upgraded_brokers_from_those_of_each_release() {
     let printed = run(&["version"]).done().out;
     let current = printed.trim().strip_prefix("ringlog ").unwrap();
@@ -107,7 +166,10 @@ fn cluster_status_tells_upgraded_brokers_from_those_of_each_release() {
         opened.cluster.start_again(&[1, 2]);
         eventually("only broker 3 has the released version", || {
             let status = opened.cluster.broker(1).cli(&["cluster", "status", "--json"]).done().json();
-            crate::cli::column(&status["members"], "version") == [current, current, release.version]
+            let versions = crate::cli::column(&status["members"], "version");
+            // From 0.3.0 on, the commit follows the version.
+            let third = versions.get(2).and_then(|version| version.as_str()?.split(' ').next());
+            third == Some(release.version) && versions[..2] == [current, current]
         });
     }
 }

@@ -189,7 +189,14 @@ impl Cluster {
     /// # Panics
     /// When the broker is not in the cluster.
     pub fn add_data_dir(&mut self, id: i32) -> PathBuf {
-        let dir = folder();
+        self.adopt_data_dir(id, folder())
+    }
+
+    /// The same with a directory that may have data.
+    ///
+    /// # Panics
+    /// When the broker is not in the cluster.
+    pub fn adopt_data_dir(&mut self, id: i32, dir: TempDir) -> PathBuf {
         let path = dir.path().to_owned();
         self.added_dirs.push(dir);
         self.nodes.get_mut(&id).expect("it is in the cluster").extra_dirs.push(path.clone());

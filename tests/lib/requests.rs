@@ -156,6 +156,8 @@ pub enum Resource {
     Topic = 2,
     /// A broker, or all of them.
     Broker = 4,
+    /// A group.
+    Group = 32,
 }
 
 impl Client {

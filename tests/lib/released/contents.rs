@@ -34,6 +34,7 @@ const NOT_COORDINATOR: i16 = 16;
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const DYNAMIC_BROKER_CONFIG: i8 = 2;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
+const DYNAMIC_GROUP_CONFIG: i8 = 8;
 
 /// Lines that describe everything a cluster stores.
 pub type Lines = BTreeSet<String>;
@@ -48,7 +49,7 @@ pub(super) fn text(text: &str) -> StrBytes {
 
 /// Three records: with a key and headers, with a value that is large enough for the WAL to rely on the batch's own
 /// checksum, and with a null value.
-fn mixed_batch(codec: Codec, round: i32) -> Bytes {
+pub(super) fn mixed_batch(codec: Codec, round: i32) -> Bytes {
     let (mut batch, timestamp) = (BatchBuilder::new(codec), TIMESTAMP + i64::from(round) * 1000);
     let value = format!("round {round} ");
     batch.push(
@@ -67,7 +68,7 @@ impl Contents<'_> {
         Client::connect(self.0).call(&MetadataRequest::default().with_topics(None), 12)
     }
 
-    fn leader(self, name: &str, partition: i32) -> Option<Client> {
+    pub(super) fn leader(self, name: &str, partition: i32) -> Option<Client> {
         let metadata = self.metadata();
         let found = metadata.topics.iter().find(|found| found.name == Some(topic(name)))?;
         let leader = found.partitions.iter().find(|found| found.partition_index == partition)?.leader_id;
@@ -186,7 +187,7 @@ impl Contents<'_> {
         assert_eq!(client.alter(Resource::Topic, "codecs", &[("max.message.bytes", Some(&limit))]), 0);
     }
 
-    /// The settings of a topic, a broker, or all brokers (an empty name). None after an error.
+    /// The settings of a topic, a group, a broker, or all brokers (an empty name). None after an error.
     pub(super) fn settings(
         self,
         resource: Resource,
@@ -207,6 +208,7 @@ impl Contents<'_> {
             Resource::Topic => DYNAMIC_TOPIC_CONFIG,
             Resource::Broker if name.is_empty() => DYNAMIC_DEFAULT_BROKER_CONFIG,
             Resource::Broker => DYNAMIC_BROKER_CONFIG,
+            Resource::Group => DYNAMIC_GROUP_CONFIG,
         };
         for setting in self.settings(resource, name)?.iter().filter(|one| one.config_source == source) {
             let (key, value) = (&*setting.name, setting.value.as_deref().unwrap_or("null"));

@@ -25,12 +25,12 @@ pub(super) const SETTINGS: &[&str] = &[
 const TRANSACTIONS: &str = "__transactional";
 const PASSWORD: &str = "open sesame";
 
-fn cli(broker: &Broker, line: &str, input: &str) -> Ran {
+pub(super) fn cli(broker: &Broker, line: &str, input: &str) -> Ran {
     broker.cli_fed(&line.split(' ').collect::<Vec<_>>(), input).done()
 }
 
 /// Sends a request to each broker in turn, until one accepts it.
-fn accepted<R: Request>(
+pub(super) fn accepted<R: Request>(
     cluster: &Cluster,
     request: &R,
     version: i16,
@@ -46,7 +46,7 @@ fn accepted<R: Request>(
 }
 
 /// Begins a transaction with one record, whose value is the transactional id.
-fn begin(cluster: &Cluster, id: &str) {
+pub(super) fn begin(cluster: &Cluster, topic: &str, id: &str) {
     accepted(cluster, &FindCoordinatorRequest::default().with_key_type(1).with_key(text(id)), 3, |it| {
         it.error_code
     });
@@ -55,11 +55,11 @@ fn begin(cluster: &Cluster, id: &str) {
     let records = BatchBuilder::new(Codec::None).producer(producer.producer_id.0, producer.producer_epoch, 0);
     let mut records = records.transactional(true, false);
     records.push(TIMESTAMP, None, Some(id.as_bytes()), &[]);
-    let request = produce(-1, &[(TRANSACTIONS, 0, records.build(0, -1).into())]);
+    let request = produce(-1, &[(topic, 0, records.build(0, -1).into())]);
     accepted(cluster, &request.with_transactional_id(Some(text(id).into())), PRODUCE, |it| produced(it)[0].0);
 }
 
-fn end(cluster: &Cluster, id: &str, commits: bool) {
+pub(super) fn end(cluster: &Cluster, id: &str, commits: bool) {
     let described = cli(cluster.broker(1), &format!("transaction describe {id} --json"), "").json();
     let number = |key: &str| {
         described["transactions"][0][key].as_i64().unwrap_or_else(|| panic!("no {key} in {described}"))
@@ -106,10 +106,10 @@ pub fn create(cluster: &Cluster) {
     cli(broker, "topic alter __cleaned --config max.compaction.lag.ms=1", "");
     contents.create_topic(TRANSACTIONS, 1, &[]);
     for (id, commits) in [("aborted", false), ("committed", true)] {
-        begin(cluster, id);
+        begin(cluster, TRANSACTIONS, id);
         end(cluster, id, commits);
     }
-    begin(cluster, "open");
+    begin(cluster, TRANSACTIONS, "open");
     contents.produce(TRANSACTIONS, 0, &batch(&[b"plain"], TIMESTAMP, None));
     verify(cluster);
 }
@@ -132,16 +132,19 @@ pub fn verify(cluster: &Cluster) {
     wait_for_records(cluster, "__cleaned -f %o:%k=%s,", "2:a=3,5:b=2,");
     wait_for_records(cluster, &format!("{TRANSACTIONS} -f %s,"), "aborted,committed,open,plain,");
     wait_for_committed(cluster, "committed,");
+    cluster.ids().into_iter().for_each(|id| verify_security(cluster.broker(id)));
+}
+
+/// Checks the user, the ACL and the quota.
+pub(super) fn verify_security(broker: &Broker) {
     let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
-    for broker in cluster.ids().into_iter().map(|id| cluster.broker(id)) {
-        for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
-            let mut alice = Client::connect(&broker.listener("SASL_PLAINTEXT"));
-            assert!(login(&mut alice, mechanism, "alice", PASSWORD).is_ok(), "{mechanism}");
-            assert_ne!(alice.fetch("codecs", 0, 0).error_code, denied);
-            assert_eq!(alice.fetch("empty", 0, 0).error_code, denied);
-        }
-        assert!(cli(broker, "quota list --user alice --json", "").out.contains("12345678"));
+    for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
+        let mut alice = Client::connect(&broker.listener("SASL_PLAINTEXT"));
+        assert!(login(&mut alice, mechanism, "alice", PASSWORD).is_ok(), "{mechanism}");
+        assert_ne!(alice.fetch("codecs", 0, 0).error_code, denied);
+        assert_eq!(alice.fetch("empty", 0, 0).error_code, denied);
     }
+    assert!(cli(broker, "quota list --user alice --json", "").out.contains("12345678"));
 }
 
 /// Commits the open transaction, and waits until its record is visible.

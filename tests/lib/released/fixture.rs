@@ -1,9 +1,11 @@
 //! Archives of data directories that the released binary left behind when it was killed.
 //!
-//! `NAME.tar.gz` holds a directory for each broker, named by its node id. `NAME.txt` lists what the released binary
-//! served just before the kill.
+//! `NAME.tar.gz` holds a directory for each broker, named by its node id. From 0.3.0 on it also holds each broker's
+//! second data directory as `ID.1`, and the object store as `store`. `NAME.txt` lists what the released binary served
+//! just before the kill.
 
 use super::contents::{Contents, Lines};
+use super::state::State;
 use super::{Release, V0_1, features};
 use crate::broker::folder;
 use crate::cluster::Cluster;
@@ -18,6 +20,8 @@ use tempfile::TempDir;
 pub const FORMAT: u32 = V0_1.format;
 /// The rounds of [`Contents::write`] that a fixture holds.
 pub const ROUNDS: i32 = 2;
+/// The name of the object store in an archive.
+const STORE: &str = "store";
 
 /// A recorded cluster.
 #[derive(Clone, Copy)]
@@ -37,8 +41,10 @@ pub const CLUSTER: Fixture = Fixture { release: V0_1, name: "cluster", brokers: 
 pub struct Opened {
     /// The brokers.
     pub cluster: Cluster,
-    /// Their data directories, by node id from 1.
+    /// Their first data directories, by node id from 1.
     pub directories: Vec<PathBuf>,
+    /// Writes and checks what they store.
+    pub state: State,
     // Declared last, so that it is released after the brokers have ended.
     _addresses: File,
 }
@@ -60,8 +66,13 @@ pub fn idempotent_batch(producer_id: i64) -> Bytes {
     batch(&[b"once"], 1_700_000_000_000, Some((producer_id, 0, 0)))
 }
 
-fn utf8(path: &Path) -> &str {
+pub(super) fn utf8(path: &Path) -> &str {
     path.to_str().expect("the path is UTF-8")
+}
+
+/// A directory to record in. Brokers store the paths of their directories, so it lies outside the checkout.
+fn neutral_directory(name: &str) -> TempDir {
+    TempDir::with_prefix_in(format!("ringlog-{name}-"), "/var/tmp").expect("/var/tmp can be written")
 }
 
 impl Fixture {
@@ -85,44 +96,63 @@ impl Fixture {
         self.release.recorded(&format!("{}.txt", self.name))
     }
 
+    /// The names of a broker's data directories in the archive.
+    fn names(self, id: i32) -> Vec<String> {
+        let further = (1..self.release.directories).map(|index| format!("{id}.{index}"));
+        std::iter::once(id.to_string()).chain(further).collect()
+    }
+
+    /// `directory` returns the directory for a name in the archive.
+    ///
     /// The metadata contain the brokers' addresses, so these are fixed: loopback addresses that no other test uses. A
     /// lock keeps concurrent test runs apart.
-    fn over(self, directories: Vec<TempDir>) -> Opened {
+    fn over(self, directory: impl Fn(&str) -> TempDir) -> Opened {
         let path = std::env::temp_dir().join(format!("ringlog-fixture-{}.lock", self.name));
         let lock = File::open(&path).or_else(|_| File::create(&path)).expect("the lock file can be created");
         lock.lock().expect("the file can be locked");
+        let directories: Vec<TempDir> = self.ids().iter().map(|id| directory(&id.to_string())).collect();
         let paths = directories.iter().map(|directory| directory.path().to_owned()).collect();
         let hosts = (1..).map(|id| format!("127.30.{}.{id}", self.brokers));
         let places = directories.into_iter().zip(hosts).map(|(directory, host)| {
             (directory, format!("{host}:1092"), (self.brokers > 1).then(|| format!("{host}:1093")))
         });
-        Opened {
-            cluster: Cluster::stopped(places, &self.release.settings()),
-            directories: paths,
-            _addresses: lock,
+        let mut cluster = Cluster::stopped(places, &[]);
+        for id in self.ids() {
+            for name in &self.names(id)[1..] {
+                cluster.adopt_data_dir(id, directory(name));
+            }
         }
+        let state = State::new(self.release, || directory(STORE));
+        state.configure(&mut cluster);
+        Opened { cluster, directories: paths, state, _addresses: lock }
     }
 
-    /// Extracts the data directory of one broker.
+    fn unpack(self, name: &str) -> TempDir {
+        let (directory, archive) = (folder(), self.archive());
+        let into = utf8(directory.path());
+        run("tar", &["-xzf", utf8(&archive), "--no-same-owner", "--strip-components=1", "-C", into, name])
+            .expect("the archive can be extracted");
+        directory
+    }
+
+    /// Extracts the first data directory of one broker, which has its metadata log.
     ///
     /// # Panics
     /// When `tar` fails.
     #[must_use]
     pub fn extract(self, id: i32) -> TempDir {
-        let (directory, archive) = (folder(), self.archive());
-        let into = utf8(directory.path());
-        run(
-            "tar",
-            &["-xzf", utf8(&archive), "--no-same-owner", "--strip-components=1", "-C", into, &id.to_string()],
-        )
-        .expect("the archive can be extracted");
-        directory
+        self.unpack(&id.to_string())
     }
 
-    /// Extracts all data directories.
+    /// Extracts all data directories of one broker.
+    pub(super) fn extract_all(self, id: i32) -> Vec<TempDir> {
+        self.names(id).iter().map(|name| self.unpack(name)).collect()
+    }
+
+    /// Extracts all data directories, and the object store.
     #[must_use]
     pub fn open(self) -> Opened {
-        self.over(self.ids().into_iter().map(|id| self.extract(id)).collect())
+        self.over(|name| self.unpack(name))
     }
 
     /// What the released binary served.
@@ -142,39 +172,45 @@ impl Fixture {
     /// When a broker or `tar` fails.
     pub fn record(self) {
         let ids = self.ids();
-        let mut opened = self.over(ids.iter().map(|_| folder()).collect());
-        let cluster = &mut opened.cluster;
+        let mut opened = self.over(neutral_directory);
+        let Opened { cluster, state, .. } = &mut opened;
         cluster.start_again(&ids);
         let address = cluster.broker(1).address.clone();
         let contents = Contents(&address);
         contents.wait_in_sync(ids.len());
-        contents.create();
-        if self.release.has_features {
-            features::create(cluster);
-        }
-        contents.write(0);
+        state.create(cluster);
+        state.write(cluster, 0);
         ids.iter().for_each(|id| cluster.take(*id).stop());
         cluster.start_again(&ids);
         contents.wait_in_sync(ids.len());
-        contents.write(1);
+        state.write(cluster, 1);
         if self.release.has_features {
             features::write_directly(cluster);
         }
         let (producer_id, _) = cluster.client(1).producer_id();
         contents.produce("idempotent", 0, &idempotent_batch(producer_id));
+        if let Some(store) = &state.store {
+            store.back_up(cluster);
+        }
+        state.verify(cluster);
         let listing: Vec<String> = contents.read().into_iter().collect();
         ids.iter().for_each(|id| cluster.take(*id).kill());
         std::fs::write(self.listing(), listing.join("\n") + "\n").expect("the listing can be written");
+        self.pack(&opened);
+    }
 
-        let staging = folder();
-        let names: Vec<String> = ids.iter().map(i32::to_string).collect();
-        for (directory, name) in opened.directories.iter().zip(&names) {
+    fn pack(self, opened: &Opened) {
+        let staging = neutral_directory("staging");
+        let of_broker = |id| self.names(id).into_iter().zip(opened.cluster.data_dirs(id));
+        let store = opened.state.store.iter().map(|store| (STORE.to_owned(), store.0.path().to_owned()));
+        let members: Vec<_> = self.ids().into_iter().flat_map(of_broker).chain(store).collect();
+        for (name, directory) in &members {
             std::fs::rename(directory, staging.path().join(name)).expect("both are on one file system");
         }
         let archive = self.archive();
         let mut args = vec!["-I", "gzip -9", "-cf", utf8(&archive), "-C", utf8(staging.path())];
         args.extend(["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-        args.extend(names.iter().map(String::as_str));
+        args.extend(members.iter().map(|(name, _)| name.as_str()));
         run("tar", &args).expect("the archive can be written");
     }
 }

@@ -1,7 +1,8 @@
 //! Lists what scripts, clients and dashboards can depend on, one fact a line, by running the binary.
 
 use super::contents::{Contents, Lines};
-use super::{V0_2, features, flags, outputs};
+use super::fixture::{CLUSTER, SINGLE};
+use super::{V0_2, V0_3, features, flags, outputs, outputs_0_3};
 use crate::broker::{Broker, PATIENCE, eventually};
 use crate::cluster::Cluster;
 use crate::requests::Resource;
@@ -24,7 +25,9 @@ fn api_versions(broker: &Broker, lines: &mut Lines) {
 }
 
 fn settings(broker: &Broker, lines: &mut Lines) {
-    for (resource, name) in [(Resource::Broker, "1"), (Resource::Topic, "codecs")] {
+    for (resource, name) in
+        [(Resource::Broker, "1"), (Resource::Topic, "codecs"), (Resource::Group, "billing")]
+    {
         for setting in Contents(&broker.address).settings(resource, name).expect("the resource exists") {
             let line = format!("setting {resource:?} {}", &*setting.name);
             if !setting.read_only {
@@ -64,11 +67,11 @@ fn metrics(broker: &Broker, lines: &mut Lines) {
 
 /// Scrapes until the expected metrics have appeared, or [`PATIENCE`] is over. Some exist only on the controller or on a
 /// coordinator, and some only after an event, such as the first ping on an idle peer connection.
-fn await_metrics(cluster: &Cluster, expected: &Lines, lines: &mut Lines) {
+fn await_metrics(clusters: [&Cluster; 2], expected: &Lines, lines: &mut Lines) {
     let deadline_ms = monotonic_ms() + PATIENCE.as_secs() * 1000;
     loop {
-        for id in cluster.ids() {
-            metrics(cluster.broker(id), lines);
+        for cluster in clusters {
+            cluster.ids().into_iter().for_each(|id| metrics(cluster.broker(id), lines));
         }
         let is_missing = expected.difference(lines).any(|line| line.starts_with("metric"));
         if !is_missing || monotonic_ms() >= deadline_ms {
@@ -87,6 +90,7 @@ pub fn collect(expected: &Lines) -> Lines {
     let mut lines = Lines::new();
     flags::collect(&[], &mut lines);
     outputs::of_file_commands(&mut lines);
+    outputs_0_3::of_quorum_recovery(&CLUSTER.of(V0_3).open(), &mut lines);
     let cluster =
         Cluster::start_with(3, &[V0_2.settings(), vec!["group.initial.rebalance.delay.ms=0"]].concat());
     let broker = cluster.broker(1);
@@ -101,7 +105,13 @@ pub fn collect(expected: &Lines) -> Lines {
     for id in cluster.ids() {
         routes(cluster.broker(id), &mut lines);
     }
-    await_metrics(&cluster, expected, &mut lines);
+    let mut recorded = SINGLE.of(V0_3).open();
+    outputs_0_3::of_file_commands(&recorded, &mut lines);
+    recorded.cluster.start_again(&[1]);
+    recorded.state.verify(&recorded.cluster);
+    outputs_0_3::of_client_commands(&recorded, &mut lines);
+    await_metrics([&cluster, &recorded.cluster], expected, &mut lines);
+    drop(recorded);
     outputs::of_quorum_commands(&cluster, &mut lines);
     outputs::of_single_broker(&mut lines);
     lines

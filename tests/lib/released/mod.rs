@@ -7,15 +7,23 @@
 //! | `features` | the same for compaction, transactions, users, ACLs and quotas |
 //! | `fixture` | archives of data directories |
 //! | `flags` | the flags of all subcommands |
+//! | `groups` | writes and checks consumer groups and share groups |
 //! | `interface` | API versions, settings, metrics and routes, and the whole list |
 //! | `outputs` | exit codes and JSON keys of the subcommands |
+//! | `outputs_0_3` | the same for the subcommands that 0.3.0 added |
+//! | `state` | selects among `contents`, `features`, `groups` and `store` for a release |
+//! | `store` | writes and checks a tiered topic and a backup |
 
 pub mod contents;
 pub mod features;
 pub mod fixture;
 mod flags;
+mod groups;
 pub mod interface;
 mod outputs;
+mod outputs_0_3;
+pub mod state;
+pub mod store;
 
 use std::path::{Path, PathBuf};
 
@@ -28,14 +36,30 @@ pub struct Release {
     pub format: u32,
     /// Whether it can store the state of [`features`].
     pub has_features: bool,
+    /// Whether it has consumer groups (KIP-848) and share groups.
+    pub has_groups: bool,
+    /// Whether it has tiered storage and backups.
+    pub has_store: bool,
+    /// The number of data directories of each of its brokers in these tests.
+    pub directories: usize,
 }
 
 /// Commit 8cea9e1.
-pub const V0_1: Release = Release { version: "0.1.0", format: 6, has_features: false };
+pub const V0_1: Release = Release {
+    version: "0.1.0",
+    format: 6,
+    has_features: false,
+    has_groups: false,
+    has_store: false,
+    directories: 1,
+};
 /// Commit 8c86e7c.
-pub const V0_2: Release = Release { version: "0.2.0", format: 8, has_features: true };
+pub const V0_2: Release = Release { version: "0.2.0", format: 8, has_features: true, ..V0_1 };
+/// Commit 1b4e0e1.
+pub const V0_3: Release =
+    Release { version: "0.3.0", format: 9, has_groups: true, has_store: true, directories: 2, ..V0_2 };
 /// All releases, oldest first.
-pub const RELEASES: [Release; 2] = [V0_1, V0_2];
+pub const RELEASES: [Release; 3] = [V0_1, V0_2, V0_3];
 
 impl Release {
     /// The path of a recorded file.
@@ -48,6 +72,7 @@ impl Release {
     #[must_use]
     pub fn settings(self) -> Vec<&'static str> {
         let common = ["offsets.retention.minutes=2147483647", "offsets.topic.num.partitions=3"];
-        [&common[..], if self.has_features { features::SETTINGS } else { &[] }].concat()
+        let features = if self.has_features { features::SETTINGS } else { &[] };
+        [&common[..], features, if self.has_groups { groups::SETTINGS } else { &[] }].concat()
     }
 }

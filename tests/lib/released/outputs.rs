@@ -88,7 +88,7 @@ fn keys(path: &str, value: &Value, lines: &mut Lines) {
     }
 }
 
-fn add(label: &str, ran: &Ran, lines: &mut Lines) {
+pub(super) fn add(label: &str, ran: &Ran, lines: &mut Lines) {
     lines.insert(format!("exit `{label}` {}", ran.status.expect("no signal ended it")));
     for document in ran.json_lines() {
         // The lines of a dump have different keys for each `type`.
@@ -98,7 +98,7 @@ fn add(label: &str, ran: &Ran, lines: &mut Lines) {
 }
 
 /// The arguments of a command line, with `--json` and more.
-fn with_json<'a>(command: &'a str, more: &[&'a str]) -> Vec<&'a str> {
+pub(super) fn with_json<'a>(command: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     command.split(' ').chain(["--json"]).chain(more.iter().copied()).collect()
 }
 
