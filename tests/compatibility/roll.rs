@@ -1,6 +1,7 @@
 //! Rolls a loaded cluster of three from the released binary to the current one and back: first with clean stops, then
 //! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged, and every
-//! broker must forward security and balance changes.
+//! broker must forward security and balance changes. From 0.3.0 on, brokers have two data directories, and every round
+//! also uses a share group, uploads to a tiered store and extends a backup.
 
 use crate::forwarding;
 use ringlog::clock::monotonic_ms;
@@ -8,9 +9,10 @@ use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::ports::free_address;
+use ringlog_tests::released::Release;
 use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
 use ringlog_tests::released::fixture::format_of;
-use ringlog_tests::released::{Release, features};
+use ringlog_tests::released::state::State;
 use ringlog_tests::requests::{Stored, batches};
 use ringlog_tests::writer::{Writer, value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,10 +112,14 @@ impl Versions {
 }
 
 /// Starts the cluster on the released binary. Also returns the brokers' addresses.
-fn start(release: Release, released: &Path) -> (Cluster, [String; 3]) {
+fn start(release: Release, state: &State, released: &Path) -> (Cluster, [String; 3]) {
     let places = IDS.map(|_| (folder(), free_address(), Some(free_address())));
     let addresses = places.each_ref().map(|(_, address, _)| address.clone());
-    let mut cluster = Cluster::stopped(places, &release.settings());
+    let mut cluster = Cluster::stopped(places, &[]);
+    state.configure(&mut cluster);
+    for id in (1..release.directories).flat_map(|_| IDS) {
+        cluster.add_data_dir(id);
+    }
     IDS.iter().for_each(|id| cluster.use_binary(*id, released));
     // Unequal, so that each version must find a partition's shard on a leader of the other.
     IDS.iter().zip([2, 3, 2]).for_each(|(id, shards)| cluster.use_shards(*id, shards));
@@ -121,16 +127,31 @@ fn start(release: Release, released: &Path) -> (Cluster, [String; 3]) {
     (cluster, addresses)
 }
 
+/// Ends a broker, and checks the format of its data directories.
+fn stop(cluster: &mut Cluster, id: i32, signal: &str, release: Release) {
+    let broker = cluster.take(id);
+    if signal == "SIGKILL" {
+        broker.kill()
+    } else {
+        broker.stop()
+    }
+    for directory in cluster.data_dirs(id) {
+        assert_eq!(
+            format_of(&directory),
+            release.format,
+            "the released binary must still be able to open it"
+        );
+    }
+}
+
 pub fn run(release: Release, released: &Path) {
     let (current, started_ms) = (binary(), monotonic_ms());
     println!("released: {}\ncurrent:  {}", released.display(), current.display());
-    let (mut cluster, addresses) = start(release, released);
+    let state = State::new(release, folder);
+    let (mut cluster, addresses) = start(release, &state, released);
     let contents = Contents(&addresses[0]);
     contents.wait_in_sync(IDS.len());
-    contents.create();
-    if release.has_features {
-        features::create(&cluster);
-    }
+    state.create(&cluster);
     let topic = format!("{UNREAD_PREFIX}load");
     contents.create_topic(&topic, PARTITIONS as i32, &[("segment.bytes", "1048576")]);
     let load = Load { topic, acknowledged: Default::default(), is_over: AtomicBool::new(false) };
@@ -149,21 +170,10 @@ pub fn run(release: Release, released: &Path) {
         }
         for (round, &(signal, (name, binary), id)) in (0..).zip(&steps) {
             println!("[{}/{}] broker {id}: {signal}, then the {name} binary", round + 1, steps.len());
-            contents.write(round);
+            state.write(&cluster, round);
             cluster.agreed();
             let expected = contents.read();
-            let broker = cluster.take(id);
-            let directory = broker.data.clone();
-            if signal == "SIGKILL" {
-                broker.kill()
-            } else {
-                broker.stop()
-            }
-            assert_eq!(
-                format_of(&directory),
-                release.format,
-                "the released binary must still be able to open it"
-            );
+            stop(&mut cluster, id, signal, release);
             load.wait_for_progress();
             cluster.use_binary(id, binary);
             cluster.start_again(&[id]);
@@ -173,8 +183,8 @@ pub fn run(release: Release, released: &Path) {
             if release.has_features {
                 versions.running.insert(id, name);
                 versions.change_through_every_broker(&cluster);
-                features::verify(&cluster);
             }
+            state.verify(&cluster);
             load.verify(&cluster, &mut seen);
             let (records, seconds) =
                 (seen.iter().map(Vec::len).sum::<usize>(), (monotonic_ms() - started_ms) / 1000);
@@ -184,8 +194,8 @@ pub fn run(release: Release, released: &Path) {
     load.verify(&cluster, &mut seen);
     if release.has_features {
         assert_eq!(versions.forwarded.len(), 4, "a pair of versions is untested: {:?}", versions.forwarded);
-        features::commit_open_transaction(&cluster);
     }
+    state.resume(&cluster);
     IDS.iter().for_each(|id| cluster.take(*id).stop());
     println!(
         "ok: {} acknowledged records, none lost, reordered or altered",
