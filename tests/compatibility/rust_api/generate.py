@@ -15,8 +15,8 @@ from pathlib import Path
 from render import Json, Renderer, angled, has_unnameable, named_parameters
 
 FORMAT_VERSION = 57
-# Its items are public only at the paths where another crate re-exports them.
-INTERNAL = "ringlog_machine"
+# Their items are public only at the paths where another crate re-exports them.
+INTERNAL = {"ringlog_api", "ringlog_cli", "ringlog_client", "ringlog_machine", "ringlog_server"}
 # Traits that are unstable or internal to a library, and Drop, which no caller can depend on.
 IGNORED_TRAITS = {"Drop", "Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 
@@ -30,12 +30,12 @@ def is_open(item: Json) -> bool:
 
 
 def target_of(crates: dict[str, Json], crate: str, use: Json) -> tuple[str, Json | None]:
-    """The crate and item that a re-export names. Of other crates, only the internal one is searched."""
+    """The crate and item that a re-export names. Of other crates, only the internal ones are searched."""
     summary = crates[crate]["paths"].get(str(use["id"]))
-    if crate != INTERNAL and summary and summary["path"][0] == INTERNAL:
-        for number, other in crates[INTERNAL]["paths"].items():
+    if summary and (owner := summary["path"][0]) != crate and owner in INTERNAL:
+        for number, other in crates[owner]["paths"].items():
             if (other["path"], other["kind"]) == (summary["path"], summary["kind"]):
-                return INTERNAL, crates[INTERNAL]["index"].get(number)
+                return owner, crates[owner]["index"].get(number)
     return crate, crates[crate]["index"].get(str(use["id"]))
 
 
@@ -237,7 +237,7 @@ def main(output: Path, sources: list[Path]) -> None:
     for name, crate in crates.items():
         if crate["format_version"] != FORMAT_VERSION:
             sys.exit(f"{name}: rustdoc wrote format {crate['format_version']}, not {FORMAT_VERSION}: use Rust 1.95")
-    offered = [name for name in crates if name != INTERNAL]
+    offered = [name for name in crates if name not in INTERNAL]
     for name in offered:
         for path, owner, item in exported(crates, name):
             if item and (definition := crates[owner]["paths"].get(str(item["id"]))):

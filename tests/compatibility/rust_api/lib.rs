@@ -1,7 +1,8 @@
 //! Uses every public Rust item of each release, as a dependent crate could. It only has to compile.
 //!
 //! An error here is a breaking change in `ringlog`, `ringlog-net` or `ringlog-storage`: undo that change, and do not edit
-//! the included files. A moved item needs a `pub use` at its old path. New fields and variants go into new types.
+//! the included files. A moved item needs a `pub use` at its old path. A released type that must grow becomes a
+//! frozen view, in a `compat` module, of an internal type.
 //! `record` generates the included files at a release.
 #![allow(warnings, missing_docs, clippy::all)]
 
