@@ -26,7 +26,8 @@ fn record(release: Release, released: &str) {
         interface::collect(&Lines::new())
     });
     let common = runs.reduce(|common, lines| &common & &lines).expect("there was a run");
-    let text: String = common.into_iter().map(|line| line + "\n").collect();
+    let portable = common.into_iter().filter(|line| !interface::needs_locked_memory(line));
+    let text: String = portable.map(|line| line + "\n").collect();
     std::fs::write(release.recorded(interface::FILE), text).expect("the list can be written");
 }
 

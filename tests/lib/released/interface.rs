@@ -16,6 +16,13 @@ use std::time::Duration;
 pub const FILE: &str = "interface.txt";
 const ROUTES: [&str; 5] = ["/metrics", "/latency", "/health/live", "/health/ready", "/health/synced"];
 
+/// Whether a line is a key below a stall's `rings`, which is null under an ordinary user's limit of locked memory. Only
+/// the lists of 0.1.0 and 0.2.0 have such lines.
+#[must_use]
+pub fn needs_locked_memory(line: &str) -> bool {
+    line.contains(".rings.")
+}
+
 fn api_versions(broker: &Broker, lines: &mut Lines) {
     for api in broker.client().call(&ApiVersionsRequest::default(), 0).api_keys {
         lines.extend(
