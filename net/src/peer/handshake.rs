@@ -249,7 +249,7 @@ impl RawIdentity {
             node_id: I32::new(identity.node_id),
             zero: U32::ZERO,
             broker_epoch: I64::new(identity.broker_epoch.unwrap_or(NO_EPOCH)),
-            cluster_id: identity.cluster_id.unwrap_or(Uuid::nil()).into_bytes(),
+            cluster_id: identity.cluster_id.unwrap_or_default().into_bytes(),
             directory: identity.directory.into_bytes(),
             incarnation: identity.incarnation.into_bytes(),
         }

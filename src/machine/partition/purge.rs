@@ -4,7 +4,7 @@
 //! [purge offset](ringlog_storage::compaction::CompactionState::purge_offset). A leader sends its purge offset before the
 //! first records of a fetch, and whenever it rises. Before a follower appends, it applies the table in [`reconcile`].
 //!
-//! That table alone provides safety. [`Replication::purge_limit`] only makes it rare that a follower has to start over.
+//! That table alone provides safety. `Replication::purge_limit` only makes it rare that a follower has to start over.
 
 use super::action::{Action, Actions, Leader};
 use super::following::Stage;
