@@ -5,9 +5,9 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use hdrhistogram::Histogram;
-use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriter, IntervalLogWriterBuilder};
+use hdrhistogram::serialization::{DeserializeError, Deserializer, V2DeflateSerializer};
+use hdrhistogram::{AdditionError, Histogram};
 
 use super::failure::Failure;
 use ringlog_server::clock::wall_ms;
@@ -64,4 +64,24 @@ pub fn new_histogram() -> Histogram<u64> {
     let mut histogram = Histogram::new_with_bounds(100, 3_600_000_000_000, 3).expect("the bounds are valid");
     histogram.auto(true);
     histogram
+}
+
+// The library's loops over buckets are generic. These functions compile them here, and not in the unoptimized caller.
+
+/// Decodes one histogram of a log.
+#[inline(never)]
+pub fn decode(deserializer: &mut Deserializer, mut bytes: &[u8]) -> Result<Histogram<u64>, DeserializeError> {
+    deserializer.deserialize(&mut bytes)
+}
+
+/// Adds `histogram` to `sum`.
+#[inline(never)]
+pub fn add(sum: &mut Histogram<u64>, histogram: &Histogram<u64>) -> Result<(), AdditionError> {
+    sum.add(histogram)
+}
+
+/// The value at a quantile between 0 and 1.
+#[inline(never)]
+pub fn quantile(histogram: &Histogram<u64>, quantile: f64) -> u64 {
+    histogram.value_at_quantile(quantile)
 }

@@ -151,9 +151,9 @@ fn merge(lines: &Lines<'_>, tag: &str) -> Result<(Histogram<u64>, Vec<Interval>)
     let (mut sum, mut intervals, mut deserializer) = (new_histogram(), Vec::new(), Deserializer::new());
     for line in lines.get(tag).into_iter().flatten() {
         let histogram = decode(&mut deserializer, line)?;
-        sum.add(&histogram).map_err(|error| damaged(line, &error))?;
+        hdr::add(&mut sum, &histogram).map_err(|error| damaged(line, &error))?;
         if !histogram.is_empty() {
-            let [p50_ns, p99_ns] = [0.5, 0.99].map(|quantile| histogram.value_at_quantile(quantile));
+            let [p50_ns, p99_ns] = [0.5, 0.99].map(|quantile| hdr::quantile(&histogram, quantile));
             intervals.push(Interval { end_s: end_of(line), p50_ns, p99_ns, max_ns: histogram.max() });
         }
     }
@@ -199,7 +199,7 @@ fn decode(
     line: &IntervalLogHistogram<'_>,
 ) -> Result<Histogram<u64>, String> {
     let encoded = STANDARD.decode(line.encoded_histogram()).map_err(|error| damaged(line, &error))?;
-    deserializer.deserialize(&mut encoded.as_slice()).map_err(|error| damaged(line, &error))
+    hdr::decode(deserializer, &encoded).map_err(|error| damaged(line, &error))
 }
 
 fn damaged(line: &IntervalLogHistogram<'_>, error: &dyn std::fmt::Display) -> String {
