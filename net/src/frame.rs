@@ -189,6 +189,7 @@ pub fn client_id(request: &[u8]) -> Option<Cow<'_, str>> {
 }
 
 /// The client id: never compact, not even in header version 2.
+#[inline]
 fn read_client_id<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a str>, Cause> {
     let len = match reader.i16()? {
         -1 => return Ok(None),

@@ -19,6 +19,7 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// Adds a piece.
+    #[inline]
     pub fn push(&mut self, piece: Bytes) {
         if !piece.is_empty() {
             self.bytes += piece.len();
@@ -36,6 +37,7 @@ impl Outgoing {
     ///
     /// # Errors
     /// What the socket says; `WriteZero` where it takes nothing.
+    #[inline]
     pub fn write_to(&mut self, mut socket: impl Write) -> io::Result<usize> {
         if self.pieces.is_empty() {
             return Ok(0);

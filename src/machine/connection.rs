@@ -248,6 +248,7 @@ impl<R> Connection<R> {
     ///
     /// # Panics
     /// If [`Connection::can_open`] is false.
+    #[inline]
     pub fn open(&mut self, now_ms: u64, response: Response, access: Access) -> Opened {
         assert!(self.can_open(), "a request is read only when there is room for it");
         self.active_ms = now_ms;
@@ -275,6 +276,7 @@ impl<R> Connection<R> {
     /// # Panics
     /// If the request has no slot (it is silent, or was completed and answered), or is not settled: nothing is
     /// answered whose place in the order is open.
+    #[inline]
     pub fn complete(&mut self, id: RequestId, response: R, bytes: usize) {
         if self.closed.is_some() {
             return;

@@ -60,6 +60,7 @@ impl<T> Deadlines<T> {
     }
 
     /// Takes what is not over although its deadline has come, the earliest first.
+    #[inline]
     pub fn due(&mut self, now_ms: u64, is_over: impl Fn(&T) -> bool) -> Vec<T> {
         let mut due = Vec::new();
         while let Some(first) = self.waiting.peek_mut()

@@ -82,6 +82,7 @@ impl DiskSpace {
         DiskSpace { shards: shards.max(1) as u64, is_low: false, share: 0 }
     }
 
+    #[inline]
     pub fn plan(&mut self, sample: Sample) -> Plan {
         let reserve = RESERVE_BYTES.min(sample.total / RESERVE_PART);
         let file_min = file_bytes_min(sample.total);

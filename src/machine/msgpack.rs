@@ -22,6 +22,7 @@ pub(crate) fn encode(out: &mut dyn io::Write, value: &impl Serialize) {
 }
 
 /// `None` if the bytes are not exactly one `T`.
+#[inline]
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let mut decoder = Decoder { inner: rmp_serde::Deserializer::new(bytes), depth: 0 };
     let value = T::deserialize(&mut decoder).ok()?;

@@ -280,6 +280,7 @@ const CHECKED: &str = "the whole request was walked when it was decoded";
 impl<'a> Iterator for FetchTopics<'a> {
     type Item = FetchTopic<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<FetchTopic<'a>> {
         self.left = self.left.checked_sub(1)?;
         let flexible = self.version >= FLEXIBLE_SINCE;
@@ -303,6 +304,7 @@ impl ExactSizeIterator for FetchTopics<'_> {}
 impl Iterator for FetchPartitions<'_> {
     type Item = FetchPartition;
 
+    #[inline]
     fn next(&mut self) -> Option<FetchPartition> {
         self.left = self.left.checked_sub(1)?;
         Some(read_partition(&mut self.reader, self.version).expect(CHECKED))

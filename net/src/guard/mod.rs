@@ -62,6 +62,7 @@ pub fn serves(api_key: i16, api_version: i16) -> bool {
 
 /// Whether requests of this API and version are in the flexible format (KIP-482), header included. Also says so for
 /// versions above those that are served; an API without a skeleton counts as not flexible.
+#[inline]
 pub fn is_flexible(api_key: i16, api_version: i16) -> bool {
     find(api_key).is_some_and(|api| api_version >= api.flexible_since)
 }

@@ -142,6 +142,7 @@ impl Message {
     /// # Panics
     /// If the payload is larger than [`Kind::payload_bytes_max`], or holds what no peer would take.
     #[must_use]
+    #[inline]
     pub fn encode(&self, version: u16) -> Encoded {
         let (fixed, body) = self.payload();
         let mut head = Vec::with_capacity(HEAD_BYTES + fixed.len());

@@ -261,6 +261,7 @@ impl<'b> ProduceResponseWriter<'b> {
     }
 
     /// Writes the result of the topic's next partition. What the version has no field for is left out.
+    #[inline]
     pub fn partition(&mut self, result: &PartitionResult) {
         self.partitions_left =
             self.partitions_left.checked_sub(1).expect("no more partitions than were announced");

@@ -223,6 +223,7 @@ impl<W: Copy + Eq> Arriving<W> {
     }
 
     /// Takes the next one that is to be served out of the line.
+    #[inline]
     pub fn next(&mut self, room: Room) -> Option<Ask<W>> {
         if self.growing.iter().any(|ask| self.fits(room, ask)) {
             // Many may wait, and be looked at whenever memory comes back: so the frames are put in order only once.

@@ -38,6 +38,7 @@ impl Order {
     }
 
     /// Whether the first of those that wait may go beside those that go already.
+    #[inline]
     fn next_may_go(&self) -> bool {
         let is_shared = |at: usize| self.unsettled[at].1 == Access::Shared;
         self.going < self.unsettled.len() && (self.going == 0 || (is_shared(0) && is_shared(self.going)))

@@ -260,6 +260,7 @@ impl Consensus {
     ///
     /// # Errors
     /// It is none that a peer sends. The connection is to be closed.
+    #[inline]
     pub fn step(&mut self, from: Peer, frame: &Bytes, out: &mut Actions) -> Result<(), BadFrame> {
         match Frame::decode(frame).ok_or(BadFrame::Malformed)? {
             Frame::Ask { run } => self.asked(from, run, out),

@@ -84,6 +84,7 @@ impl Lifecycle {
         }
     }
 
+    #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
         let disk = sample.disk;
         let has_changed = self.life.note_disk_faults(cx.now_ms, disk.is_full, disk.is_stalled);

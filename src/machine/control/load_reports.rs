@@ -19,6 +19,7 @@ pub(super) struct LoadReports {
 }
 
 impl LoadReports {
+    #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context) {
         let (image, role, me) = (cx.image(), cx.consensus.role(), cx.node_id());
         let is_full_due = cx.now_ms >= self.next_full_ms || role.term != self.term;

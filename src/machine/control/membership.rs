@@ -42,6 +42,7 @@ impl Membership {
         }
     }
 
+    #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context, lifecycle: &Lifecycle, connected: &[i32]) {
         // Without a peer listener the node would wait for the other voters for ever. By the first tick it has applied every
         // membership change that its log knows to be committed.

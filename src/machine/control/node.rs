@@ -359,6 +359,7 @@ impl ControlNode {
     // Output.
 
     /// Returns the next effect, or `None` if there is nothing to do until the next input.
+    #[inline]
     pub fn poll(&mut self) -> Option<Effect> {
         while self.cx.effects.is_empty() {
             if !self.step() {

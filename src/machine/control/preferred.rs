@@ -28,6 +28,7 @@ impl PreferredLeaders {
     }
 
     /// Checks the leaders if that is due, and returns the first command.
+    #[inline]
     pub(super) fn tick(&mut self, cx: &Context, sessions: &Sessions) -> Option<Command> {
         if cx.now_ms < self.next_check_ms {
             return None;

@@ -118,6 +118,7 @@ impl Proposals {
     }
 
     /// Forwards the commands that are due, and returns the next thing for another part to handle.
+    #[inline]
     pub(super) fn poll(&mut self, cx: &mut Context) -> Option<Output> {
         let known = cx.loader.known_index();
         for HeldReply { from, origin, reply, .. } in self.held.extract_if(.., |held| held.index <= known) {

@@ -69,6 +69,7 @@ impl Queries {
         }
     }
 
+    #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context) {
         let now_ms = cx.now_ms;
         for (token, _) in self.deadlines.extract_if(.., |_, deadline_ms| now_ms >= *deadline_ms) {

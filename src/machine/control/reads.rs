@@ -58,6 +58,7 @@ impl Reads {
         }
     }
 
+    #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context) {
         let is_late = |(sent_ms, reader): &(u64, Reader)| {
             !matches!(reader, Reader::Controller(_)) && cx.now_ms >= sent_ms + READ_TIMEOUT_MS

@@ -44,6 +44,7 @@ impl TickSchedule {
     }
 
     /// Moves the next tick forward to the first one that can have an effect.
+    #[inline]
     pub(super) fn limit_deferred(&mut self, cx: &mut Context, idle_until_ms: Option<u64>) {
         let Range { start, end } = cx.deferred_ticks;
         if start < end {

@@ -211,6 +211,7 @@ impl Life {
     }
 
     /// Time has passed. `metadata_offset` is what the broker's image holds; -1 for nothing.
+    #[inline]
     pub fn tick(&mut self, now_ms: u64, metadata_offset: i64, out: &mut Vec<Action>) {
         if self.again_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             self.again_at_ms = None;

@@ -309,6 +309,7 @@ impl Requester {
 
     /// When [`tick`](Requester::tick) is wanted next.
     #[must_use]
+    #[inline]
     pub fn next_deadline(&self) -> Option<u64> {
         self.waiting.values().map(Waiting::due_ms).min()
     }

@@ -42,6 +42,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     }
 
     /// The next effect to carry out.
+    #[inline]
     pub fn poll(&mut self) -> Option<CoordinatorEffect<H::RequestToken, M::Reply>> {
         while let Some(effect) = self.effects.pop_front() {
             let CoordinatorEffect::Job(job) = effect else { return Some(effect) };
@@ -176,6 +177,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     }
 
     /// Does what is due.
+    #[inline]
     pub fn tick(&mut self, now: Time, replicas: &mut ReplicaManager<H>) {
         let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
         self.hosted.values_mut().for_each(|hosted| hosted.tick(&mut cx));
@@ -194,6 +196,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
 
     /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
     #[must_use]
+    #[inline]
     pub fn next_deadline(&self) -> Option<u64> {
         self.hosted.values().filter_map(Hosted::next_deadline).min()
     }

@@ -145,6 +145,7 @@ pub struct Finish {
 /// # Panics
 /// If `shard` is not below `shards`.
 #[must_use]
+#[inline]
 pub fn session_id_candidate(shard: usize, shards: usize, random: u64) -> i32 {
     assert!(shard < shards, "shard {shard} of {shards}");
     let range = ids_per_shard(shards);
@@ -155,6 +156,7 @@ pub fn session_id_candidate(shard: usize, shards: usize, random: u64) -> i32 {
 
 /// The shard that owns a session id, also one that no broker ever gave out.
 #[must_use]
+#[inline]
 pub fn owner_shard(session_id: i32, shards: usize) -> usize {
     let id = u64::try_from(session_id).unwrap_or(0);
     usize::try_from(id / ids_per_shard(shards)).map_or(shards - 1, |shard| shard.min(shards - 1))

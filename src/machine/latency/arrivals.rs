@@ -37,6 +37,7 @@ impl Arrivals {
 
     /// A read has returned `bytes`, of which the last had waited for `waited_ns`. `is_drained` says that it left none.
     #[doc(hidden)]
+    #[inline]
     pub fn on_read(&mut self, now_ns: u64, waited_ns: u64, bytes: usize, is_drained: bool) {
         // The wait is measured by the wall clock, which can jump.
         self.last_ns = self.last_ns.max(now_ns.saturating_sub(waited_ns));

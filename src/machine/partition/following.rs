@@ -232,6 +232,7 @@ impl Replication {
         }
     }
 
+    #[inline]
     pub(super) fn following(&mut self, ix: PartitionIx) -> Option<&mut Following> {
         match self.replicas.get_mut(&ix).map(|replica| &mut replica.place) {
             Some(Place::Following(following)) => Some(following),
@@ -603,6 +604,7 @@ impl Replication {
     }
 
     /// More of a followed partition is durable.
+    #[inline]
     pub(super) fn note_end(&mut self, ix: PartitionIx, end: i64) {
         let Some(Place::Following(following)) = self.replicas.get(&ix).map(|replica| &replica.place) else {
             return;
@@ -619,6 +621,7 @@ impl Replication {
 }
 
 /// The part of a filler from `offset` on. This log may have some of the batches that the leader has replaced with it.
+#[inline]
 fn rest_of_filler(info: &BatchInfo, offset: i64) -> Option<[u8; batch::HEADER_BYTES]> {
     (info.is_filler() && info.contains(offset))
         .then(|| batch::filler(offset..info.last_offset() + 1, info.leader_epoch))
@@ -626,6 +629,7 @@ fn rest_of_filler(info: &BatchInfo, offset: i64) -> Option<[u8; batch::HEADER_BY
 
 /// Whether a batch is the next one of a log that goes on at this offset, or `begins` with whatever batch holds it. The checksum
 /// covers neither where a batch is nor its epoch, which is neither below 0 nor one that is still to come.
+#[inline]
 fn comes_next(info: &BatchInfo, offset: i64, begins: bool, epoch: i32) -> bool {
     let is_in_place = if begins { info.contains(offset) } else { info.continues(offset) };
     is_in_place && (0..=epoch).contains(&info.leader_epoch)

@@ -83,6 +83,7 @@ impl Intake {
     }
 
     /// Returns the previous value.
+    #[inline]
     pub fn set_space(&mut self, volume: VolumeIx, space: Space) -> Space {
         std::mem::replace(&mut self.volume_mut(volume).space, space)
     }
@@ -103,6 +104,7 @@ impl Intake {
     }
 
     /// Records that came on this lane were appended.
+    #[inline]
     pub fn note_append(&mut self, frame: WalPosition, lane: Lane, bytes: u64) {
         let volume = self.volume_mut(frame.volume);
         volume.unwritten.push_back((frame, lane, bytes));
@@ -146,6 +148,7 @@ impl Intake {
 impl Replication {
     /// Whether leaders are asked for what replicas out of sync lack.
     #[must_use]
+    #[inline]
     pub fn is_copying(&self) -> bool {
         self.links.iter().any(|(leader, link)| leader.lane == Lane::CatchUp && !link.slots.is_empty())
     }

@@ -224,6 +224,7 @@ impl Leadership {
     }
 
     /// The log has grown, or more of it is durable here.
+    #[inline]
     pub fn note_log(&mut self, own_end: i64, log_end: i64) {
         assert!(own_end <= log_end && log_end >= self.log_end, "a leader's log only grows");
         if own_end != self.own_end {
@@ -272,6 +273,7 @@ impl Leadership {
     }
 
     /// Moves the watermarks as far as they may go. Returns whether one moved.
+    #[inline]
     pub fn advance(&mut self) -> bool {
         if self.isr.len() < self.min_isr && !mutant::on(Mutant::MinIsrIgnored) {
             return false;

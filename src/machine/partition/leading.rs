@@ -36,6 +36,7 @@ impl Replication {
         }
     }
 
+    #[inline]
     fn led(&mut self, ix: PartitionIx) -> Option<&mut Led> {
         match self.replicas.get_mut(&ix).map(|replica| &mut replica.place) {
             Some(Place::Leading(led)) => Some(led),
@@ -237,6 +238,7 @@ impl Replication {
     }
 
     /// A led partition has grown: its followers are sent that with the next flush.
+    #[inline]
     pub fn note_append<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>, out: &mut Actions) {
         self.note_own(ix, store, out);
         let Some(replica) = self.replicas.get(&ix) else { return };

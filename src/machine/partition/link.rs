@@ -52,6 +52,7 @@ impl Link {
 
     /// What is to be said now, in order. `quantum` is how many bytes are taken before that is worth a word of its own; of no more
     /// than `allowed` it is said.
+    #[inline]
     pub fn say(&mut self, quantum: u64, allowed: u64) -> Vec<Ask> {
         let mut all = Vec::new();
         if !self.is_up {

@@ -51,6 +51,7 @@ pub(super) struct MinimumRate {
 }
 
 impl MinimumRate {
+    #[inline]
     pub fn note_ingest(&mut self, bytes: u64) {
         self.ingest_bytes = self.ingest_bytes.saturating_add(bytes).min(INGEST_BYTES_MAX);
     }
@@ -220,6 +221,7 @@ impl Replication {
     }
 
     /// Grants the credit for the time since the last call, if there are copies.
+    #[inline]
     pub(crate) fn refill_copies(&mut self, now_ms: u64) {
         let has_copies = self.pacing.was_copying || self.next_refill_ms().is_some();
         let pacing = &mut self.pacing;
@@ -251,6 +253,7 @@ impl Replication {
     /// The debt of reads for followers. It is full for a partition under min ISR, or one whose high watermark waits for the
     /// reader. Otherwise it rises as paced copies wait for files while they are behind their minimum rate.
     #[doc(hidden)]
+    #[inline]
     pub fn copy_debt(&self) -> Debt {
         let Pacing { piece, read_shortfall, refilled_ms, urgent_until_ms, .. } = &self.pacing;
         let is_reading = || self.sources.values().any(|source| source.is_reading);
@@ -262,6 +265,7 @@ impl Replication {
     }
 
     /// Whether the next records of a follower's slot are paced.
+    #[inline]
     pub(super) fn is_copy(&self, follower: i32, slot: &Slot) -> bool {
         !slot.is_at_end
             && self.leadership(slot.ix).is_some_and(|leads| leads.has_enough() && !leads.waits_for(follower))

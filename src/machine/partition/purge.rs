@@ -33,6 +33,7 @@ pub enum Change {
 }
 
 /// What a follower with this log does before it appends records of a leader, given the purge offsets of both.
+#[inline]
 pub fn reconcile(log: Range<i64>, own: i64, leaders: i64) -> Option<Change> {
     if own == leaders || own.max(leaders) <= log.end {
         return None;

@@ -172,6 +172,7 @@ impl Replication {
     }
 
     /// Bytes of records under way to each follower.
+    #[inline]
     pub(super) fn window(&self) -> u64 {
         let most = self.settings.window_bytes;
         let share = self.settings.all_windows_bytes / (self.sources.len() as u64).max(1);
@@ -361,6 +362,7 @@ impl Replication {
 
     /// The leadership of a partition, where this broker has it.
     #[must_use]
+    #[inline]
     pub fn leadership(&self, ix: PartitionIx) -> Option<&Leadership> {
         match self.replicas.get(&ix).map(|replica| &replica.place) {
             Some(Place::Leading(led)) => Some(&led.leads),
@@ -369,6 +371,7 @@ impl Replication {
     }
 
     /// Says what came together: records, marks, ends.
+    #[inline]
     pub fn flush<B: CommitBuffer>(&mut self, store: &Store<B>, out: &mut Actions) {
         self.tell_starts(store);
         self.note_durable(store);

@@ -72,6 +72,7 @@ impl Source {
     }
 
     /// There may be something to send of a partition.
+    #[inline]
     pub fn enqueue(&mut self, number: u64) {
         if let Some(slot) = self.slots.get_mut(&number)
             && !slot.is_queued
@@ -113,6 +114,7 @@ impl Source {
     }
 
     /// Watermark or log start of a partition have moved.
+    #[inline]
     pub fn note_mark(&mut self, number: u64) {
         if let Some(slot) = self.slots.get_mut(&number)
             && !std::mem::replace(&mut slot.is_marked, true)
@@ -140,6 +142,7 @@ impl Source {
 
     /// The next partition to send of, while the window allows more: one that waits for a file whenever none is read, and those in
     /// memory meanwhile.
+    #[inline]
     pub fn next(&mut self, window_bytes: u64) -> Option<u64> {
         if !self.has_room(window_bytes) {
             return None;

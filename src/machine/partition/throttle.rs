@@ -31,6 +31,7 @@ pub(super) struct Side {
 }
 
 impl Side {
+    #[inline]
     fn covers(&self, ix: PartitionIx) -> bool {
         self.share.rate.is_some() && self.listed.contains(&ix)
     }
@@ -114,6 +115,7 @@ impl Replication {
     }
 
     /// How records of a led partition count that are sent to a follower.
+    #[inline]
     pub(super) fn leader_traffic(&self, ix: PartitionIx, follower: i32) -> Traffic {
         if !self.throttle.leader.covers(ix) {
             Traffic::Unthrottled

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 impl Metadata {
     /// Whether the controller assigns this broker's replicas to directories.
+    #[inline]
     pub fn has_assignments(&self) -> bool {
         self.identity.directories.len() > 1 || !self.image.directories(self.identity.node_id).is_empty()
     }

@@ -218,6 +218,7 @@ impl<B: CommitBuffer> Logs<B> {
         self.store.delete(partition.ix);
     }
 
+    #[inline]
     pub fn on_store_event(&mut self, now: Time, partition: &mut Partition, event: Event) {
         if let Event::Truncated(ix) = event {
             // Before replication appends again.

@@ -191,6 +191,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// A commit is written.
+    #[inline]
     pub fn on_commit(&mut self, now: Time, volume: VolumeIx, commit: u64) {
         self.logs.store.volume_mut(volume).commit_written(commit);
         self.on_wal_progress(now, volume);
@@ -336,6 +337,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
+    #[inline]
     pub fn next_deadline(&self) -> Option<u64> {
         let earliest_timeout_ms = self.schedule.last_tick_ms + TIMEOUT_RESOLUTION_MS;
         let deadlines = [

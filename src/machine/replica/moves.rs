@@ -295,6 +295,7 @@ impl Moves {
     }
 
     /// The highest debt of the moves from or to a volume.
+    #[inline]
     pub fn debt(&self, volume: VolumeIx) -> Debt {
         let moves = self.running.iter().filter(|running| [running.source, running.target].contains(&volume));
         moves.map(|running| running.shortfall.debt()).max().unwrap_or_default()

@@ -26,6 +26,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// A leader has sent records.
+    #[inline]
     pub fn on_leader_records(&mut self, now: Time, leader: Leader, head: Head, records: &[u8]) {
         let Logs { store, replication, actions, .. } = &mut self.logs;
         replication.take_records(leader, head, records, (store, now.wall_ms), actions);
@@ -35,6 +36,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// A leader has sent a message.
+    #[inline]
     pub fn on_leader_message(&mut self, leader: Leader, message: &Tell) {
         let Logs { store, replication, actions, .. } = &mut self.logs;
         if let Tell::Parted { slot, .. } | Tell::OutOfRange { slot, .. } = message

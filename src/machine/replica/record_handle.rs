@@ -19,6 +19,7 @@ pub enum RecordHandle {
 impl RecordHandle {
     /// The bytes. Only the kernel may read those of a mapping.
     #[must_use]
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             RecordHandle::Tail(slice) => slice.as_bytes(),

@@ -129,6 +129,7 @@ impl ResumedReads {
 
     /// What to plan for a partition of the request.
     #[must_use]
+    #[inline]
     pub fn adjust(&self, mut fetch: PartitionFetch) -> PartitionFetch {
         if let Some(position) = self.positions.get(&fetch.index) {
             // The first plan has checked the consumer's last epoch, which does not apply to a later offset.
@@ -138,6 +139,7 @@ impl ResumedReads {
     }
 
     /// Takes the finished reads of all partitions. Returns whether they are the response. If not, plan again.
+    #[inline]
     pub fn complete(&mut self, reads: &mut [PartitionRead]) -> bool {
         let mut is_complete = true;
         for read in reads.iter_mut() {

@@ -229,6 +229,7 @@ impl PartitionTable {
 
     /// The topic with this id.
     #[must_use]
+    #[inline]
     pub fn topic(&self, id: Uuid) -> Option<&Rc<TopicView>> {
         self.by_id.get(&id)
     }
@@ -245,6 +246,7 @@ impl PartitionTable {
 
     /// An open partition. `None` once it is closed.
     #[must_use]
+    #[inline]
     pub fn get(&self, ix: PartitionIx) -> Option<&Partition> {
         self.open.get(&ix)
     }

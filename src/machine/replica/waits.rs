@@ -126,6 +126,7 @@ impl<H: Host> Waits<H> {
         self.partitions.get(&ix).map_or(0, |waits| waits.lists[until as usize].len())
     }
 
+    #[inline]
     pub fn insert(&mut self, ix: PartitionIx, until: Until, entry: Entry<H>) {
         assert!(until != Until::Durable || entry.deadline_ms.is_none(), "the local write has no timeout");
         let list = &mut self.of(ix).lists[until as usize];
@@ -138,6 +139,7 @@ impl<H: Host> Waits<H> {
     }
 
     /// Takes the first entry, if its offset is at most `reached`.
+    #[inline]
     pub fn pop_reached(&mut self, ix: PartitionIx, until: Until, reached: i64) -> Option<Waiter<H>> {
         let waits = self.partitions.get_mut(&ix)?;
         let entry = waits.lists[until as usize].pop_front_if(|first| first.offset <= reached)?;
@@ -205,6 +207,7 @@ impl<H: Host> Waits<H> {
         Some(list.remove(first + at)?.waiter)
     }
 
+    #[inline]
     pub fn add_poll(&mut self, ix: PartitionIx, high_watermark: i64, token: H::WaitToken) {
         let waits = self.of(ix);
         if waits.polls.is_empty() {
@@ -237,6 +240,7 @@ impl<H: Host> Waits<H> {
     }
 
     /// Takes the first waiter of a volume, if its frame is durable.
+    #[inline]
     pub fn pop_wal(&mut self, volume: VolumeIx, store: &Store<H::Buffer>) -> Option<WalWaiter<H>> {
         let first = self.wal.partition_point(|(frame, _)| frame.volume < volume);
         self.wal.get(first).filter(|(frame, _)| frame.is_durable(store))?;

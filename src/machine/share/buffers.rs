@@ -57,6 +57,7 @@ impl Buffers {
         }
     }
 
+    #[inline]
     pub fn expire(&mut self, now_ms: u64) {
         while let Some(&(_, id)) = self.deadlines.first().filter(|(deadline_ms, _)| *deadline_ms <= now_ms) {
             self.remove(id);

@@ -416,6 +416,7 @@ impl<H: Host> ShareManager<H> {
         dropped.map(ShareEffect::ReleaseBuffer).or_else(|| self.common.waits.effects.pop_front())
     }
 
+    #[inline]
     pub(crate) fn tick(&mut self, now: Time) {
         let now_ms = now.ms();
         self.common.waits.expire(now_ms);

@@ -76,6 +76,7 @@ impl<T> Waits<T> {
     }
 
     /// The regular ticks are frequent enough for these deadlines.
+    #[inline]
     pub fn expire(&mut self, now_ms: u64) {
         while let Some((&id, _)) = self.polls.first_key_value().filter(|(_, (due_ms, _))| *due_ms <= now_ms) {
             self.wake(id);

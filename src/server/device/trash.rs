@@ -116,6 +116,7 @@ impl Trash {
     }
 
     /// Repeats an operation that finds the disk full, for as long as the trash has space to give.
+    #[inline]
     pub(super) fn with_space<T>(&self, mut operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             // Another thread may free the last file after the operation has failed.

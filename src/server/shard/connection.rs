@@ -78,6 +78,7 @@ pub struct Share {
 }
 
 impl Drop for Share {
+    #[inline]
     fn drop(&mut self) {
         if let Some(conn) = self.conn.upgrade() {
             conn.shared_bytes.set(conn.shared_bytes.get() - self.bytes);
@@ -305,6 +306,7 @@ impl Conn {
     }
 
     /// Wakes the request whose response is next, if it waits in [`turn`](Self::turn).
+    #[inline]
     fn wake_next_turn(&self) {
         let next = self.machine.borrow().next();
         let mut turns = self.turns.borrow_mut();

@@ -84,6 +84,7 @@ pub(super) fn tick(shard: &Rc<Shard>) {
     shard.storage.volumes().for_each(|volume| storage_io::format::raise_when_wanted(shard, volume));
 }
 
+#[inline]
 fn any_wal(shard: &Shard, test: impl Fn(&WalWriter<Commit>) -> bool) -> bool {
     let store = shard.store();
     store.volumes().any(|volume| test(store.volume(volume).wal()))

@@ -72,6 +72,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
     }
 }
 
+#[inline]
 fn publish_debts(shard: &Shard) {
     let replicas = shard.replicas();
     let (compaction, copy) = (replicas.cleaner().debt(), replicas.replication().copy_debt());

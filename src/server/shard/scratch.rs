@@ -49,6 +49,7 @@ impl Scratch {
     }
 
     /// Calls `read` with a buffer, and returns the bytes that it has filled. Slices of them can be lent.
+    #[inline]
     pub fn fill<E>(&self, read: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<Ref<'_, [u8]>, E> {
         let count = read(&mut self.borrow_mut())?;
         Ok(Ref::map(self.buffers.borrow(), |buffers| &buffers[self.current.get()][..count]))

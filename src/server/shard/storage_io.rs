@@ -56,6 +56,7 @@ impl CommitBuffer for DmaCommit {
 
 impl DmaCommit {
     /// Returns the buffer and its unused bytes. If those exceed `slack_max`, the commit is copied to a buffer of its size.
+    #[inline]
     fn shrink(self, slack_max: usize) -> (DmaBuffer, usize) {
         let slack = self.capacity - self.buffer.len();
         if slack <= slack_max {
@@ -274,6 +275,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
 }
 
 /// Publishes whether each directory is full, slow or stalled. `since_ms` is the time since the last call.
+#[inline]
 pub(super) fn check_disk(shard: &Shard, now_ms: u64, since_ms: u64) {
     let mut is_slow = false;
     for volume in shard.storage.volumes() {

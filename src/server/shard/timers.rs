@@ -54,6 +54,7 @@ impl Timers {
         self.deadlines.borrow().next_deadline()
     }
 
+    #[inline]
     pub fn fire(&self, now_ms: u64) {
         let due = self.deadlines.borrow_mut().due(now_ms, is_dropped);
         due.iter().filter_map(Weak::upgrade).for_each(|signal| signal.set());

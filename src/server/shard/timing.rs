@@ -199,6 +199,7 @@ impl Timing {
     }
 
     /// A commit was submitted.
+    #[inline]
     pub fn commit_begins(&self, volume: VolumeIx, last_lsn: Lsn) {
         self.wals[volume.index()].commits.borrow_mut().begins(last_lsn, self.read_clock());
     }
@@ -218,6 +219,7 @@ impl Timing {
     }
 
     /// Records from a leader were appended, up to the frame `lsn`.
+    #[inline]
     pub fn followed(&self, volume: VolumeIx, lsn: Lsn, taken_ns: u64, bytes: usize) {
         let appended = Appended { lsn, taken_ns, appended_ns: self.handled(bytes) };
         self.wals[volume.index()].followed.borrow_mut().push_back(appended);

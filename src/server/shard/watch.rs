@@ -51,6 +51,7 @@ pub(super) fn unwatch(shard: &Shard, keys: &[PartitionKey], from: usize, number:
     keys.iter().for_each(|key| replicas.cancel_polls(key, is_of_fetch));
 }
 
+#[inline]
 pub(super) fn wake(shard: &Shard, watcher: Watcher) {
     match watcher {
         Watcher::Here(signal) => signal.upgrade().iter().for_each(|signal| signal.set()),

@@ -105,6 +105,7 @@ impl Transport {
     }
 
     /// As [`read`](Self::read). Also returns how long the last byte had waited in the socket, in ns.
+    #[inline]
     pub(crate) fn read_timed(&self, buffer: &mut [u8]) -> Result<(usize, u64), IoError> {
         let mut waited_ns = 0;
         let count = self.read_with(buffer, |raw| {
@@ -191,6 +192,7 @@ impl Transport {
 struct Writer<'a>(&'a Transport);
 
 impl Write for Writer<'_> {
+    #[inline]
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self.0.tls.borrow_mut().as_mut() {
             None => self.0.socket().write_vectored(slices),

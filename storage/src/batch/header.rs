@@ -275,6 +275,7 @@ impl BatchInfo {
     }
 
     /// How the records are compressed.
+    #[inline]
     pub fn compression(&self) -> Codec {
         Codec::from_id(self.attributes.codec_id()).expect("peek refused unknown codecs")
     }

@@ -191,6 +191,7 @@ fn target(info: &BatchInfo, rules: &Rules) -> Codec {
 ///
 /// # Errors
 /// What Kafka would answer; see the head of this file for the differences.
+#[inline]
 pub fn check<'a>(records: &'a [u8], rules: &Rules, now_ms: i64) -> Result<Checked<'a>, Refusal> {
     check_within(records, rules, now_ms, rules.decompressed_max_bytes)
 }

@@ -260,6 +260,7 @@ impl PartitionLog {
         lsn
     }
 
+    #[inline]
     fn must_roll(&self, info: &BatchInfo, wall_ms: i64) -> bool {
         if self.active.bytes == 0 {
             return false;
@@ -356,6 +357,7 @@ impl PartitionLog {
     }
 
     /// The commit of an append that ends at `end` and at byte `position` of `segment` is durable.
+    #[inline]
     pub fn made_durable(&mut self, segment: i64, position: u64, end: i64, max_timestamp: i64) {
         if !mutant::on(Mutant::AcknowledgeAtAppend) {
             assert!(end >= self.durable_end, "durability moves forward");

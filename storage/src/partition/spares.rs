@@ -40,6 +40,7 @@ pub(crate) struct Spares {
 }
 
 /// The place of a size among all sizes.
+#[inline]
 fn size_at(capacity: usize) -> usize {
     assert!(capacity.is_power_of_two() && (CHUNK_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&capacity));
     (capacity / CHUNK_BYTES_MIN).ilog2() as usize

@@ -216,6 +216,7 @@ impl Tail {
 
     /// Whole batches from the one that holds `offset`, up to `limit` and at least one, in at most `max_bytes`
     /// unless the first is larger. `None` where `offset` is no longer in memory.
+    #[inline]
     pub fn read(&self, offset: i64, limit: i64, max_bytes: usize) -> Option<TailRead> {
         let first = self.batches.partition_point(|b| b.end_offset <= offset);
         let start = self.batches.get(first).filter(|b| b.base_offset <= offset)?;

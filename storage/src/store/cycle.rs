@@ -204,6 +204,7 @@ impl Cycle {
         }
     }
 
+    #[inline]
     pub fn is_active(&self) -> bool {
         self.phase != Phase::Idle
     }
@@ -224,6 +225,7 @@ impl Cycle {
     }
 
     /// When the next checkpoint is due. `is_large` is true if enough has been written for one.
+    #[inline]
     pub fn due_ms(&self, is_large: bool) -> u64 {
         let wait_ms_max = if is_large {
             RETRY_FULL_AFTER_MS
@@ -279,6 +281,7 @@ impl Cycle {
     }
 
     /// Advances the checkpoint as far as it can go, starting jobs.
+    #[inline]
     pub fn plan<B: CommitBuffer>(
         &mut self,
         logs: &mut Logs,

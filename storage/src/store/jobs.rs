@@ -145,6 +145,7 @@ impl Jobs {
         self.retry_ms.is_some()
     }
 
+    #[inline]
     pub fn tick(&mut self, now_ms: u64) {
         self.retry_ms = self.retry_ms.filter(|retry_ms| now_ms < *retry_ms);
     }

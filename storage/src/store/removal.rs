@@ -122,6 +122,7 @@ impl Removals {
     }
 
     /// Deleted partitions inherit `wal_debt`, because they hold WAL frames until their files are gone.
+    #[inline]
     pub fn debt(&self, wal_debt: Debt) -> Debt {
         let (from, to) = DEBT_SEGMENTS;
         let under_way = match &self.current {

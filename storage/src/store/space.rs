@@ -104,6 +104,7 @@ impl Space {
     }
 
     /// The size of the WAL at which a checkpoint is due.
+    #[inline]
     pub fn checkpoint_due_bytes(&self, dirty_partitions: usize) -> u64 {
         let for_partitions = dirty_partitions as u64 * WAL_BYTES_PER_PARTITION;
         for_partitions.min(self.current.wal.max_bytes / 2).max(self.current.checkpoint_bytes)

@@ -68,6 +68,7 @@ impl<'a, B: CommitBuffer> VolumeRef<'a, B> {
     ///
     /// This is true only while a write is in progress: ask again when a job is done.
     #[must_use]
+    #[inline]
     pub fn segments_lag(&self) -> bool {
         self.volume.jobs.is_writing() && self.volume.memory_debt(self.shard) == Debt::FULL
     }

@@ -196,6 +196,7 @@ impl Files {
     }
 
     /// The place just given is taken by a commit of `disk_len` bytes, whose last frame is `last_lsn`.
+    #[inline]
     pub fn taken(&mut self, file: u32, disk_len: u64, last_lsn: Lsn) {
         self.position += disk_len;
         let bytes = disk_len.min(AVERAGED_BYTES);
@@ -342,6 +343,7 @@ impl Files {
     }
 
     /// Bytes that all files take on the disk.
+    #[inline]
     pub fn total_bytes(&self) -> u64 {
         self.files.iter().map(|f| f.bytes).sum()
     }

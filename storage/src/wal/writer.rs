@@ -255,6 +255,7 @@ impl<B: CommitBuffer> WalWriter<B> {
     }
 
     /// Appends a frame and returns its LSN. `direct_bytes` is the size of a direct batch, and 0 for other frames.
+    #[inline]
     pub(crate) fn append_frame(&mut self, key: &PartitionKey, frame: &Frame<'_>, direct_bytes: u64) -> Lsn {
         let len = frame.encoded_len();
         assert!(len <= FRAME_BYTES_MAX, "frames are bounded by the largest batch");
@@ -328,6 +329,7 @@ impl<B: CommitBuffer> WalWriter<B> {
     }
 
     /// The disk has commit `commit`. Returns the durable LSN if it moved.
+    #[inline]
     pub fn written(&mut self, commit: u64) -> Option<Lsn> {
         let flight = self.in_flight.iter_mut().find(|f| f.commit == commit).expect("a commit in flight");
         assert!(!flight.done, "a commit completes once");
@@ -356,6 +358,7 @@ impl<B: CommitBuffer> WalWriter<B> {
     /// A file to prepare, or its next part, where there is none ready ahead of the current one. `use_id` is a
     /// fresh random number. `beyond_limit`: room is needed even beyond what the files may take, because only by writing
     /// on can any be freed.
+    #[inline]
     pub fn wants_file(&mut self, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
         // A file may become full, or its last commit complete, after the checkpoint that covers it.
         self.free_covered();
@@ -382,6 +385,7 @@ impl<B: CommitBuffer> WalWriter<B> {
 
     /// A file that holds nothing any more and is not needed: `wal.max.bytes` is passed without it, or it is too small
     /// to be used again. It is to be removed; [`file_removed`](Self::file_removed) says that it is.
+    #[inline]
     pub fn surplus_file(&mut self) -> Option<u32> {
         self.files.surplus()
     }

@@ -120,6 +120,7 @@ impl Archive {
         self.adoptions.tick(cx);
     }
 
+    #[inline]
     pub fn next_deadline(&self) -> Option<u64> {
         [self.uploads.next_deadline(), self.reads.next_deadline()].into_iter().flatten().min()
     }

@@ -171,6 +171,7 @@ impl Cleaner {
     }
 
     /// Scans have no deadline: the regular ticks are frequent enough.
+    #[inline]
     pub(super) fn next_deadline(&self) -> Option<u64> {
         match &self.running {
             Some(running) => running.next_deadline(),

@@ -93,12 +93,14 @@ impl FetchBudget {
     }
 
     /// The most bytes of a partition's read, unless it is the first batch of the response.
+    #[inline]
     pub(super) fn max_bytes(self, params: &FetchParams) -> usize {
         usize::try_from(params.max_bytes).unwrap_or(0).min(self.bytes)
     }
 
     /// What is left after a partition's read.
     #[must_use]
+    #[inline]
     pub fn after(self, read: &PartitionRead) -> FetchBudget {
         FetchBudget {
             bytes: self.bytes.saturating_sub(read.bytes),
@@ -255,6 +257,7 @@ impl PartitionRead {
 
     /// Whether a long poll with these results responds now.
     #[must_use]
+    #[inline]
     pub fn satisfies(reads: &[PartitionRead], min_bytes: usize) -> bool {
         let is_urgent = |read: &PartitionRead| {
             read.has_more

@@ -30,6 +30,7 @@ impl ArchiveProposals {
     /// The next decided change. The shard's image already shows the decision.
     ///
     /// An error does not prove that the change had no effect: an earlier attempt may have succeeded.
+    #[inline]
     pub fn next_result(&mut self) -> Option<(ArchiveChange, Result<(), ErrorCode>)> {
         self.results.pop_front()
     }

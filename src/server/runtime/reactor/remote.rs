@@ -52,6 +52,7 @@ impl RemoteWakes {
     }
 
     /// Announces that the driver is awake, and wakes the tasks.
+    #[inline]
     pub(super) fn end_sleep(&self) {
         self.is_asleep.store(false, Ordering::Relaxed);
         while let Some(relay) = self.woken.pop() {

@@ -245,6 +245,7 @@ impl Ring {
     }
 
     /// Collects the completions, and appends the wakers of their tasks to `wakers`.
+    #[inline]
     pub(super) fn collect(&mut self, wakers: &mut Vec<Waker>) {
         let Some(uring) = &mut self.uring else { return };
         let mut is_eventfd_read = false;

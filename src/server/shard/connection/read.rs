@@ -106,6 +106,7 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
 
 /// Dispatches the frames in the scratch buffer, and copies the rest out of it: into the buffer of an incomplete frame if
 /// there is memory for that frame now.
+#[inline]
 fn dispatch_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>, received: &[u8]) -> Result<Partial, (Bytes, Stop)> {
     let (done, stop) = dispatch_frames(shard, conn, received, None, None);
     if done > 0 {

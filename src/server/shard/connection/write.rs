@@ -115,6 +115,7 @@ async fn wait_for_response(conn: &Conn) -> bool {
 }
 
 /// Appends the responses that are ready, in request order.
+#[inline]
 fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
     shard.timing.read_clock();
     while pieces.len() < WRITE_SLICES_MAX {
@@ -142,6 +143,7 @@ fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
 }
 
 /// Writes once, starting `skip` bytes into the first piece. Sets `must_yield` if it leaves bytes out for the sake of commits.
+#[inline]
 fn write(
     shard: &Shard,
     conn: &Conn,
@@ -185,6 +187,7 @@ fn release_sent_memory(conn: &Conn, pieces: &mut VecDeque<Piece>) {
 }
 
 /// Removes the pieces that `sent` bytes cover, and returns how much of the next piece they cover.
+#[inline]
 fn remove_sent(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>, mut sent: usize) -> usize {
     let mut whole = 0;
     for Piece { part, traced, .. } in &mut *pieces {

@@ -226,6 +226,7 @@ impl Fetch {
 
     /// The shard of the first partition whose records did not fit is read first next time. Otherwise idle partitions, which
     /// stay at the front, would keep their shards ahead of it for ever.
+    #[inline]
     pub(super) fn remember_starved_shard(&self, shards: &[ShardParts], reads: &[PartitionRead]) {
         let parts = shards.iter().flat_map(|(owner, parts)| parts.iter().map(|part| (part.index, *owner)));
         let first = parts.filter(|(index, _)| reads[*index].bytes == 0 && reads[*index].has_more).min();

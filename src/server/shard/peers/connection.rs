@@ -110,6 +110,7 @@ struct FrameReader {
 impl FrameReader {
     /// Reads what is available, and passes on the message of each frame that this completes. Returns whether the socket is
     /// probably empty now.
+    #[inline]
     fn read(
         &mut self,
         transport: &Transport,

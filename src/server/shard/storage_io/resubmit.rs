@@ -19,6 +19,7 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// The disk failed.
+#[inline]
 pub(super) fn is_written(result: Result<usize, FileError>, len: usize) -> io::Result<bool> {
     match result {
         Ok(written) => Ok(written == len),

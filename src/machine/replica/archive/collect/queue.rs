@@ -33,6 +33,7 @@ impl<K: Copy + Ord, T> JobQueue<K, T> {
     }
 
     /// The next key that may start a job.
+    #[inline]
     pub fn pop(&mut self) -> Option<K> {
         if self.running.len() >= RUNNING_MAX {
             return None;

@@ -48,6 +48,7 @@ enum Phase {
 const INSPECT: Phase = Phase::Inspect { found_garbage: false };
 
 impl Tombstones {
+    #[inline]
     pub fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
         let archives = cx.metadata.image.archives();
         let (_, count) = archives.counts();

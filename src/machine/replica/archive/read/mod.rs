@@ -334,6 +334,7 @@ impl Reads {
         }
     }
 
+    #[inline]
     pub fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
         let now_ms = cx.now.ms();
         while let Some((_, position)) = self.ending.pop_front_if(|(ends_ms, _)| *ends_ms <= now_ms) {

@@ -170,6 +170,7 @@ impl Uploads {
         }
     }
 
+    #[inline]
     pub(super) fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
         self.exchange_markers(cx);
         if self.leaders.is_empty() && self.backlogs.is_empty() {
