@@ -151,7 +151,8 @@ impl<R: Read> Lines<R> {
                 continue;
             }
             cr_ends_line &= !self.has_lf;
-            let length = rest.iter().position(|&byte| byte == b'\n' || (byte == b'\r' && cr_ends_line));
+            let length =
+                if cr_ends_line { memchr::memchr2(b'\n', b'\r', rest) } else { memchr::memchr(b'\n', rest) };
             let (part, end) = rest.split_at(length.unwrap_or(rest.len()));
             line.extend_from_slice(part);
             if line.len() > LINE_BYTES_MAX {

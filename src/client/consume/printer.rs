@@ -92,7 +92,9 @@ impl Printer {
         self.line.clear();
         match (&self.style, &self.decoder) {
             (Style::Json, None) => {
-                writeln!(self.line, "{}", record_json::to_json(at, record)).expect("a vector grows")
+                serde_json::to_writer(&mut self.line, &record_json::to_json(at, record))
+                    .expect("a vector grows");
+                self.line.push(b'\n');
             }
             (Style::Json, Some(decoder)) => {
                 writeln!(self.line, "{}", record_json::to_decoded_line(at, record, decoder))
