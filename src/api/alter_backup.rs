@@ -1,4 +1,4 @@
-//! AlterBackup (20008): holds and releases commits, reports a finished backup, and restores SCRAM credentials.
+//! AlterBackup (20008): holds and releases commits, reports a finished backup, restores SCRAM credentials, and takes over archives.
 
 use super::balance::json_messages;
 use crate::Api;
@@ -58,6 +58,7 @@ fn audit_items(request: &AlterBackupRequest, visit: &mut dyn FnMut(Value)) {
     match &request.0 {
         Alter::Hold { .. } => visit(json!({"operation": "hold"})),
         Alter::Release { .. } => {}
+        Alter::TakeOver => visit(json!({"operation": "take-over"})),
         Alter::Report => visit(json!({"operation": "report"})),
         Alter::Credentials(changes) => {
             for change in changes {

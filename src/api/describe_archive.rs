@@ -7,6 +7,7 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
+use ringlog_machine::archive::owner::Claim;
 use ringlog_machine::archive::pointer::Pointer;
 use ringlog_machine::archive::status::{LeaderStatus, Summary};
 use ringlog_machine::error::ErrorCode;
@@ -35,6 +36,7 @@ pub struct Described {
     pub is_in_use: bool,
     /// The cluster's tombstones.
     pub deleted_archives: usize,
+    pub claim: Claim,
     pub store: Option<StoreInfo>,
     /// Why this broker cannot use the store.
     pub store_error: Option<String>,

@@ -1,5 +1,7 @@
 //! `ringlog remote`.
 
+mod take_over;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
@@ -31,6 +33,8 @@ pub(super) struct RemoteArgs {
 enum Command {
     /// Check that the store has all archived records of a tiered topic
     Verify(VerifyArgs),
+    /// Make this cluster the owner of its archives, after a quorum recovery or a start from a snapshot
+    TakeOver(take_over::TakeOverArgs),
 }
 
 #[derive(Args, Debug)]
@@ -49,7 +53,14 @@ struct VerifyArgs {
     connect: ConnectArgs,
 }
 
-pub(super) fn run(RemoteArgs { command: Command::Verify(args) }: &RemoteArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &RemoteArgs) -> Result<(), Failure> {
+    match &args.command {
+        Command::Verify(args) => run_verify(args),
+        Command::TakeOver(args) => take_over::run(args),
+    }
+}
+
+fn run_verify(args: &VerifyArgs) -> Result<(), Failure> {
     let archives = verify(args)?;
     let printed =
         if args.connect.json { print_json(&to_json(args, &archives)) } else { print(args, &archives) };

@@ -1,7 +1,7 @@
 //! `ringlog user`: SCRAM credentials. The password is salted and hashed here, and never sent.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
+use ringlog_client::output::confirm;
 use ringlog_client::output::{Table, print_escaped, print_json, warn};
 use ringlog_client::settings;
 use ringlog_client::{ConnectArgs, secret};
@@ -168,15 +169,10 @@ fn confirm_lockout(
          restart: see docs/operating/runbooks.md#the-admin-password-is-lost",
         super_users.join(", ")
     ));
-    if has_consent || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
-        return Ok(());
+    if !has_consent && confirm("delete anyway?") == Some(false) {
+        return Err(Failure::failed("no user was deleted; answer `y`, or use --yes"));
     }
-    warn("delete anyway? [y/N]");
-    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::failed("no user was deleted; answer `y`, or use --yes")),
-    }
+    Ok(())
 }
 
 /// The names in the first broker's `super.users`.

@@ -113,6 +113,15 @@ pub fn progress(total: Option<u64>, template: &str) -> ProgressBar {
     ProgressBar::with_draw_target(total, target).with_style(style.progress_chars("=> "))
 }
 
+/// Asks for consent on a terminal. `None` without one.
+pub fn confirm(question: impl std::fmt::Display) -> Option<bool> {
+    (io::stdin().is_terminal() && io::stderr().is_terminal()).then(|| {
+        warn(format_args!("{question} [y/N]"));
+        let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+        matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,8 @@ use ringlog_tests::tls::Ca;
 /// The special timestamps of ListOffsets.
 const END: i64 = -1;
 const LOCAL_START: i64 = -4;
-const SETTINGS: [&str; 4] = [
+const SETTINGS: [&str; 5] = [
+    "ringlog.remote.delete.delay.ms=0",
     "remote.log.storage.system.enable=true",
     "ringlog.remote.upload.interval.ms=200",
     "log.retention.check.interval.ms=100",

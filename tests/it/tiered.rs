@@ -60,14 +60,16 @@ impl Remote {
         cluster(brokers, &self.settings(), more)
     }
 
-    /// The paths of all objects, in order.
+    /// The paths of all objects but the claims, in order.
     fn objects(&self) -> Vec<PathBuf> {
         let (mut objects, mut directories) = (Vec::new(), vec![self.path()]);
         while let Some(directory) = directories.pop() {
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
                 match entry.file_type() {
                     Ok(kind) if kind.is_file() => objects.push(entry.path()),
-                    _ if entry.file_name() != ".uploads" => directories.push(entry.path()),
+                    _ if ![".uploads", "owners"].iter().any(|name| entry.file_name() == *name) => {
+                        directories.push(entry.path())
+                    }
                     _ => {}
                 }
             }
@@ -96,6 +98,7 @@ pub(crate) fn settings(url: &str) -> Vec<String> {
         "remote.log.storage.system.enable=true".into(),
         format!("ringlog.remote.url={url}"),
         "ringlog.remote.upload.interval.ms=100".into(),
+        "ringlog.remote.delete.delay.ms=0".into(),
         // Local retention must not depend on how full the host's disk is.
         "ringlog.balance.disk.max.percent=100".into(),
         "log.retention.check.interval.ms=100".into(),

@@ -167,8 +167,8 @@ impl Report<'_> {
             ),
             (
                 is_planned && !self.recovery.after.archives().is_empty(),
-                "tiered partitions take over their archives, and are offline until the store responds. If another \
-                 cluster still uses that store, set ringlog.remote.url to a copy of it.",
+                "tiered partitions adopt their archives, and are offline until the store responds. From metadata level 13, \
+                 uploads and deletions wait for `ringlog remote take-over`. Below it, use a copy of a shared store.",
             ),
             (is_planned && single > 0, min_isr.as_str()),
             (

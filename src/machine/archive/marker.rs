@@ -5,13 +5,15 @@
 //! and proposes another broker's, so nothing is ever uploaded to a store that only one of them sees.
 
 use super::names::{self, Prefix, valid};
-use super::{Remote, get, invalid};
+use super::{Remote, invalid, read};
 use crate::objects::{Manifest, ManifestRef, ObjectId, ObjectName};
 use crate::objects::{StoreError, StoreErrorKind, StoreReply, StoreRequest};
 use uuid::Uuid;
 
 const CONTENTS: &[u8] =
     b"This object identifies the tiered storage of a Ringlog cluster. Do not delete it.\n";
+const OUTDATED: &str =
+    "unless another broker has become leader, the data directories or the store may be an old copy";
 /// Foreign names may come before the first object of a later version.
 const LATER_NAMES_MAX: usize = 100;
 
@@ -48,34 +50,31 @@ pub fn check(remote: &mut Remote<'_>, id: Uuid) -> Result<(), StoreError> {
     }
 }
 
-/// Loads the manifest of a pointer. Fails if the store shows that the pointer is outdated: the manifest is missing, or an
-/// object was written for a later version.
+/// Fails if an object was written for a later version than a pointer's.
+pub(crate) fn check_version(remote: &mut Remote<'_>, prefix: Prefix, version: u64) -> Result<(), StoreError> {
+    let after = Some(ObjectId { version, random: u64::MAX }.name());
+    let list = StoreRequest::List { directory: ObjectId::directory(), after, limit: LATER_NAMES_MAX };
+    if let StoreReply::Listed(page) = remote(prefix.request(list))?
+        && let Some(later) = page.iter().find(|listed| names::parse(&listed.name).is_some())
+    {
+        return Err(invalid(format!("{} is newer than this broker's metadata ({OUTDATED})", later.name)));
+    }
+    Ok(())
+}
+
+/// Loads the manifest of a pointer that [is current](check_version). Fails with `NotFound` if that is missing or damaged.
 pub(crate) fn load_current(
     remote: &mut Remote<'_>,
     prefix: Prefix,
     version: u64,
     manifest: Option<ManifestRef>,
 ) -> Result<Option<Manifest>, StoreError> {
-    let stale = |id: ObjectId, state: &str| {
-        invalid(format!(
-            "{} {state} (unless another broker has become leader, the data directories may be an old copy, or a \
-             clone of the cluster uses the store)",
-            prefix.name(id)
-        ))
-    };
-    let after = Some(ObjectId { version, random: u64::MAX }.name());
-    let list = StoreRequest::List { directory: ObjectId::directory(), after, limit: LATER_NAMES_MAX };
-    if let StoreReply::Listed(page) = remote(prefix.request(list))?
-        && let Some((_, later)) = page.iter().find_map(|listed| names::parse(&listed.name))
-    {
-        return Err(stale(later, "is newer than this broker's metadata"));
-    }
+    check_version(remote, prefix, version)?;
     let Some(reference) = manifest else { return Ok(None) };
-    let bytes = get(remote, prefix.request(reference.get())).map_err(|error| match error.kind {
-        StoreErrorKind::NotFound => stale(reference.id, "is missing, but is the current manifest"),
-        _ => error,
-    })?;
-    Manifest::decode(&reference, &bytes)
-        .map(Some)
-        .map_err(|error| invalid(format!("cannot read the manifest {}: {error}", prefix.name(reference.id))))
+    match read(remote, &prefix.request(reference.get()), |bytes| Manifest::decode(&reference, bytes)) {
+        Err(StoreError { kind: kind @ StoreErrorKind::NotFound, message }) => {
+            Err(StoreError::new(kind, format!("the current manifest is missing: {message} ({OUTDATED})")))
+        }
+        result => result.map(Some),
+    }
 }

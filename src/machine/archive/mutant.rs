@@ -15,6 +15,10 @@ pub enum Mutant {
     DropsUnarchived,
     /// Local retention deletes from a log that does not match the archive.
     DropsUnmatched,
+    /// Records count as archived without a check of the store.
+    TrustsThePointer,
+    /// A cluster uploads and deletes although another copy of it owns the archives.
+    IgnoresTheOwner,
     /// Size retention counts the bytes that are in both tiers twice.
     CountsBothTiers,
     /// A failed read of the store returns OFFSET_OUT_OF_RANGE.

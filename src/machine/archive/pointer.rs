@@ -3,6 +3,7 @@
 //! The controller gives a topic a new *archive id* whenever tiering is enabled. Each partition's leader then creates a
 //! [`Pointer`]. Deleting the topic or disabling tiering replaces all its pointers by one [`Tombstone`].
 
+use super::owner::Claim;
 use crate::objects::ManifestRef;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
@@ -95,6 +96,8 @@ pub enum ArchiveChange {
     SetEmptySince { archive: Uuid, time_ms: Option<i64> },
     /// Removes the tombstone with this archive id.
     DropTombstone(Uuid),
+    /// Replaces the claim if it is still `from`, or is refused with INVALID_UPDATE_VERSION. Needs level 13.
+    SetClaim { from: Claim, to: Claim },
 }
 
 /// A leader's change to its partition's pointer.
@@ -114,6 +117,9 @@ pub enum PointerChange {
     },
     /// Replaces the pointer by what the store has, if it is unconfirmed.
     Adopt(Pointer),
+    /// Replaces this version by what another copy of the cluster has archived, and raises the leader epoch above that copy's.
+    /// Needs level 13.
+    CatchUp { version: u64, found: Pointer, leader_epoch: i32 },
 }
 
 impl ArchiveChange {

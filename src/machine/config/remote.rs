@@ -59,6 +59,9 @@ settings! {
         "How long records wait for an upload, unless 32 MiB have accumulated or local retention is due.")
         .unit(Milliseconds).at_least(1).since_level(12)
         => upload_interval_ms: u64,
+    dynamic("ringlog.remote.delete.delay.ms", Long, "3600000",
+        "How long objects stay in the store after they have expired or their topic was deleted.")
+        .unit(Milliseconds).at_least(0).since_level(13) => delete_delay_ms: u64,
     dynamic("log.local.retention.bytes", Long, "-2", "Default of a topic's local.retention.bytes.")
         .unit(Bytes).at_least(-2),
     dynamic("log.local.retention.ms", Long, "-2", "Default of a topic's local.retention.ms.")

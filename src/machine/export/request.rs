@@ -107,6 +107,8 @@ pub enum Alter {
     /// To any broker: creates the credentials of users that have none. Existing users keep their passwords, so a restore
     /// cannot lock itself out. Returns [`Response::Done`]. See [`Request::credentials`].
     Credentials(Vec<CredentialChange>),
+    /// To any broker: renews a lost [claim](crate::archive::owner) to the archives. Returns [`Response::Done`].
+    TakeOver,
 }
 
 /// Identifies one uninterrupted period in which a coordinator decides no commit.

@@ -5,6 +5,7 @@
 use super::cow::CowMap;
 use super::image::Image;
 use super::record::{ArchiveRecord, Record};
+use crate::archive::owner::Claim;
 use crate::archive::pointer::{Pointer, Tombstone};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub struct Archives {
     /// By archive id.
     tombstones: Arc<CowMap<Uuid, Tombstone>>,
     marker: Option<Uuid>,
+    claim: Claim,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +64,11 @@ impl Archives {
     /// The id of the store's marker object.
     pub fn marker(&self) -> Option<Uuid> {
         self.marker
+    }
+
+    /// The claim to the archives.
+    pub fn claim(&self) -> Claim {
+        self.claim
     }
 
     /// The numbers of tiered topics and of tombstones.
@@ -120,15 +127,20 @@ impl Archives {
             }
             ArchiveRecord::TombstoneDropped { archive } => {
                 Arc::make_mut(&mut self.tombstones).remove(&archive);
-                self.marker = self.marker.filter(|_| !self.is_empty());
+                if self.is_empty() {
+                    // A broker may propose the same marker again, so the generation goes on.
+                    self.marker = None;
+                }
             }
             ArchiveRecord::Marker { id } => self.marker = Some(id),
+            ArchiveRecord::Claim(claim) => self.claim = claim,
         }
     }
 
     /// The records that restore them from a snapshot.
     pub(super) fn snapshot(&self, records: &mut Vec<Record>) {
         records.extend(self.marker.map(|id| ArchiveRecord::Marker { id }.into()));
+        records.extend((self.claim != Claim::default()).then(|| ArchiveRecord::Claim(self.claim).into()));
         records.extend(self.tombstones().map(|tombstone| ArchiveRecord::Tombstone(*tombstone).into()));
         for (&topic, archive) in self.topics.iter() {
             records.push(ArchiveRecord::Enabled { topic, archive: archive.id }.into());

@@ -13,9 +13,11 @@
 
 use super::balancing::{factor_record, mode_record};
 use super::directories::choice::assign_new_replicas;
+use super::features::LEVEL_13;
 use super::image::Image;
 use super::record::{ArchiveRecord, Broker, BrokerState, Partition, Record, Topic};
 use super::replaced::ReplacedDirectories;
+use crate::archive::owner::{Claim, ClaimState};
 use crate::archive::pointer::Pointer;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +59,11 @@ pub(crate) fn for_survivors(
         outcomes.insert(key, survival);
     }
     assign_new_replicas(old, &mut records);
+    if old.metadata_level() >= LEVEL_13 && !old.archives().is_empty() {
+        // This may be a rehearsal beside the running cluster.
+        records
+            .push(ArchiveRecord::Claim(Claim { state: ClaimState::Lost, ..old.archives().claim() }).into());
+    }
     records.iter().for_each(|record| image.apply_record(record));
     old.topics().filter_map(|topic| regrowth(old, topic, survivors)).for_each(|it| image.apply_record(&it));
     // A decommission must not drain one of the few brokers that are left.

@@ -134,3 +134,9 @@ pub(super) fn open(bytes: &[u8], magic: [u8; 4], id: ObjectId) -> Result<(Source
     ensure(get_id(&mut body)? == id, "it has the contents of another object")?;
     Ok((Source::decode(&mut body)?, body))
 }
+
+/// The size of the frame that ends with `tail`, according to its unverified trailer.
+pub(super) fn frame_bytes(tail: &[u8]) -> Result<usize, FormatError> {
+    let trailer = tail.last_chunk::<TRAILER_BYTES>().ok_or(FormatError::Damaged("it is truncated"))?;
+    Ok((&trailer[..]).get_u32() as usize + TRAILER_BYTES)
+}

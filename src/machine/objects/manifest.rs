@@ -165,15 +165,21 @@ impl Manifest {
         Ok(Manifest { source, archive, copy: reference.copy, entries })
     }
 
-    /// Decodes what a listing of an archive has found. `None` for a page or an object.
-    pub fn decode_listed(id: ObjectId, bytes: &[u8]) -> Result<Option<(ManifestRef, Manifest)>, FormatError> {
-        if format::has_magic(bytes, super::object::MAGIC) {
-            return Ok(None);
-        }
+    /// Decodes a root or a page without a reference to it.
+    pub(super) fn describe(id: ObjectId, bytes: &[u8]) -> Result<(ManifestRef, Manifest), FormatError> {
         let (source, entries, archive) = decode(id, bytes)?;
         let Range { start, end } = summarize(id, bytes.len(), &entries).offsets;
         let reference = ManifestRef { id, bytes: bytes.len() as u64, copy: 0, start, end };
-        Ok(archive.is_some().then_some((reference, Manifest { source, archive, copy: 0, entries })))
+        Ok((reference, Manifest { source, archive, copy: 0, entries }))
+    }
+
+    /// A new copy with objects of an earlier one, which must be adjacent.
+    pub(crate) fn rebuilt(source: Source, copy: u64, entries: Vec<Entry>) -> Manifest {
+        assert!(
+            entries.is_sorted_by(|one, next| one.offsets.end == next.offsets.start),
+            "a manifest has no gaps"
+        );
+        Manifest { source, archive: None, copy, entries }
     }
 
     /// Removes the entries of the root that end at or below `start`.
@@ -299,6 +305,13 @@ impl Walk {
     /// Starts a walk. Loading fails unless the manifest covers all of `offsets`.
     pub fn new(manifest: ManifestRef, offsets: Range<i64>) -> Walk {
         Walk { root: (!offsets.is_empty()).then_some(manifest), offsets, pending: Vec::new() }
+    }
+
+    /// Walks a list of objects instead of a manifest.
+    pub fn over(objects: &[Entry], offsets: Range<i64>) -> Walk {
+        let overlaps =
+            |entry: &&Entry| entry.offsets.start < offsets.end && offsets.start < entry.offsets.end;
+        Walk { root: None, pending: objects.iter().rev().filter(overlaps).cloned().collect(), offsets }
     }
 
     /// Returns the next step.

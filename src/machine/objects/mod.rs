@@ -5,6 +5,7 @@
 //! `docs/internals/backup-format.md` has the bytes.
 
 mod format;
+mod listed;
 mod manifest;
 mod memory;
 mod name;
@@ -14,6 +15,7 @@ mod request;
 mod tests;
 
 pub use format::{FORMAT_VERSION, FormatError, Source};
+pub use listed::{Contents, TAIL_BYTES, chain};
 pub use manifest::{ArchiveInfo, Entry, Manifest, ManifestRef, PAGE_ENTRIES, Step, Walk};
 pub use memory::MemoryStore;
 pub use name::{IdSource, ObjectId, ObjectName};

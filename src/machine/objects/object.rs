@@ -77,7 +77,14 @@ pub struct Footer {
 impl Footer {
     /// Decodes the result of reading [`Entry::footer`], and checks it against the entry.
     pub fn decode(entry: &Entry, bytes: &[u8]) -> Result<Footer, FormatError> {
-        let (source, mut input) = format::open(bytes, MAGIC, entry.id)?;
+        let (found, footer) = Footer::describe(entry.id, bytes)?;
+        let is_same = found.record_bytes == entry.record_bytes && found.offsets == entry.offsets;
+        ensure(is_same, "it differs from its manifest").map(|()| footer)
+    }
+
+    /// Decodes a footer, and derives its object's entry from it.
+    pub(super) fn describe(id: ObjectId, bytes: &[u8]) -> Result<(Entry, Footer), FormatError> {
+        let (source, mut input) = format::open(bytes, MAGIC, id)?;
         let start = input.try_get_i64()?;
         let (mut position, mut end) = (0, start);
         let blocks = format::get_list(&mut input, |input| {
@@ -93,11 +100,18 @@ impl Footer {
             })
         })?;
         ensure(input.is_empty(), "its footer is too long")?;
-        ensure(
-            position == entry.record_bytes && (start..end) == entry.offsets,
-            "it differs from its manifest",
-        )?;
-        Ok(Footer { source, blocks, aborted })
+        let last =
+            blocks.last().filter(|_| start >= 0).ok_or(FormatError::Damaged("it has invalid offsets"))?;
+        let entry = Entry {
+            id,
+            height: 0,
+            offsets: start..end,
+            stored_bytes: position.saturating_add(bytes.len() as u64),
+            record_bytes: position,
+            last_epoch: last.last_epoch,
+            max_timestamp: blocks.iter().map(|block| block.max_timestamp).fold(-1, i64::max),
+        };
+        Ok((entry, Footer { source, blocks, aborted }))
     }
 
     fn encode(&self, id: ObjectId, start: i64) -> Vec<u8> {

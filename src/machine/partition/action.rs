@@ -129,6 +129,8 @@ pub enum Action {
     StartedOver(PartitionIx),
     /// Send a seed to a follower.
     Seed(u64, Box<SeedResponse>),
+    /// Check that the store has a replica's archived records.
+    CheckArchive(PartitionIx),
 }
 
 /// Actions in the order in which they are to be carried out.

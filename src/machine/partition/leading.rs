@@ -145,6 +145,22 @@ impl Replication {
         true
     }
 
+    fn check_fetch<B: CommitBuffer>(
+        &self,
+        ix: PartitionIx,
+        fetch: &FetchFrom,
+        store: &Store<B>,
+    ) -> Result<(), Rejection> {
+        let log = Log::of(store, ix);
+        match seed::check_fetch(self.replicas[&ix].archive, log, fetch) {
+            Err(Rejection::Seed(archive)) => {
+                let starts_with_segment = store.segment_start(ix, log.start) == log.start;
+                seed::check_seed(archive, self.presences.get(&ix).copied(), (log, starts_with_segment), fetch)
+            }
+            result => result,
+        }
+    }
+
     /// Begins to send, if the follower's log is a part of this one.
     fn begin<B: CommitBuffer>(
         &mut self,
@@ -169,8 +185,12 @@ impl Replication {
             return Err(refused);
         }
         let Source { node, broker_epoch, .. } = self.sources[&number];
-        match seed::check_fetch(self.replicas[&ix].archive, Log::of(store, ix), fetch) {
+        match self.check_fetch(ix, fetch, store) {
             Ok(()) => {}
+            Err(Rejection::Unchecked) => {
+                out.push(Action::CheckArchive(ix));
+                return Err(refused);
+            }
             Err(Rejection::Tell(response)) => return Err(response),
             Err(Rejection::Seed(archive)) => {
                 // The follower drops its log, so the end that it has reported no longer counts.

@@ -91,9 +91,9 @@ pub use quota::Quotas;
 pub(crate) use quota::{Share, Traffic};
 pub use repair::is_whole_at;
 pub use replication::{LOOK_MS, Replication, Settings};
-pub(crate) use seed::Archived;
 #[doc(hidden)]
 pub use seed::SeedResponse;
+pub(crate) use seed::{Archived, Presence};
 #[doc(hidden)]
 pub use throttle_settings::ThrottleRates;
 pub(crate) use throttle_settings::ThrottledPartitions;

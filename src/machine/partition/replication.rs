@@ -10,7 +10,7 @@ use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
 use super::position::WalPosition;
 use super::repair::Lost;
-use super::seed::Archived;
+use super::seed::{Archived, Presence};
 use super::source::Source;
 use super::throttle::Throttle;
 use crate::metadata::IsrChange;
@@ -132,6 +132,8 @@ pub struct Replication {
     pub(super) later: BTreeSet<PartitionIx>,
     /// Partitions of which records cannot be read.
     pub(super) lost: BTreeMap<PartitionIx, Lost>,
+    /// The results of [`Action::CheckArchive`]. The caller removes them before they are stale.
+    pub(crate) presences: BTreeMap<PartitionIx, Presence>,
     /// Watermarks that went with no records are told with this flush.
     pub(super) are_marks_due: bool,
     pub(super) intake: Intake,
@@ -161,6 +163,7 @@ impl Replication {
             moved: Vec::new(),
             later: BTreeSet::new(),
             lost: BTreeMap::new(),
+            presences: BTreeMap::new(),
             are_marks_due: false,
             intake: Intake::new(settings.catch_up_bytes_per_s),
             throttle: Throttle::default(),

@@ -1,7 +1,7 @@
 //! Replication of a tiered partition, whose replicas keep different parts of the archived records.
 //!
 //! The leader's local start does not bound the history, so followers never learn it. A follower that cannot continue from
-//! the leader's local log gets a [`Seed`] instead, and copies only what is not archived. No replica reads the store.
+//! the leader's local log gets a [`Seed`] instead, and copies only what the leader has not found in the store.
 
 use super::message::{FetchFrom, Tell};
 use super::parting::{self, Log};
@@ -27,11 +27,23 @@ pub(crate) struct Archived {
     pub last_epoch: i32,
 }
 
+/// What a recent check of the store has shown about a replica's archived records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    Confirmed,
+    /// The store has responded, and lacks some.
+    Missing,
+    /// The store does not respond, or belongs to another copy of the cluster.
+    Unknown,
+}
+
 /// How a leader responds to a fetch that it does not simply accept.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Rejection {
     Seed(Archived),
     Tell(Tell),
+    /// The response depends on the [`Presence`].
+    Unchecked,
 }
 
 impl Archived {
@@ -82,6 +94,40 @@ pub(super) fn replicated_start(archive: Option<Archived>, log: Log<'_>, sent: i6
             archive.log_start.max(sent).min(log.start)
         }
         _ => log.start,
+    }
+}
+
+/// Decides on a follower that needs a seed. It skips the leader's local records only if the store has them.
+pub(super) fn check_seed(
+    archive: Archived,
+    presence: Option<Presence>,
+    (log, starts_with_segment): (Log<'_>, bool),
+    fetch: &FetchFrom,
+) -> Result<(), Rejection> {
+    let discards_records = fetch.last_epoch >= 0 && fetch.offset > archive.log_start;
+    match presence {
+        None => Err(Rejection::Unchecked),
+        // The leader has deleted them, so they may be the only copy.
+        Some(Presence::Missing) if discards_records => {
+            Err(Rejection::Tell(Tell::Refused { slot: fetch.slot }))
+        }
+        Some(presence) if presence == Presence::Confirmed || log.start == archive.end => {
+            Err(Rejection::Seed(archive))
+        }
+        Some(_) => {
+            let untiered = check_fetch(None, log, fetch);
+            let continues = untiered.is_ok() && fetch.durable_end >= 0;
+            // Only a seed has the earlier producers, but it cannot start inside a batch. The log has forgotten the epoch
+            // before its start, and its first one serves as well.
+            match log
+                .epochs
+                .epoch_at(log.start)
+                .filter(|_| !continues && starts_with_segment && log.start > archive.log_start)
+            {
+                Some(last_epoch) => Err(Rejection::Seed(Archived { end: log.start, last_epoch, ..archive })),
+                None => untiered,
+            }
+        }
     }
 }
 

@@ -45,6 +45,7 @@ impl Broker {
     }
 
     fn set_archive(&mut self, archive: Option<Archived>) {
+        self.replication.presences.insert(self.ix, super::Presence::Confirmed);
         self.replication.set_archive(self.ix, archive, &self.store, &mut self.out);
     }
 

@@ -140,7 +140,8 @@ fn start(
         ..registration(1)
     }));
     assert!(matches!(reply, Reply::Registered(Ok(_))), "{reply:?}");
-    let (map, static_settings) = (Arc::new(ShardMap::new(&cluster.image, 1, 1, [])), Settings::new());
+    let map = Arc::new(ShardMap::new(&cluster.image, 1, 1, []));
+    let static_settings = Settings::from([("ringlog.remote.delete.delay.ms".into(), "0".into())]);
     let config = cluster.image.resolve_broker_config(1, &static_settings);
     let identity = ShardIdentity {
         node_id: 1,

@@ -7,7 +7,7 @@ use super::{Map, Partition, PartitionTable, Time, Until};
 use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
-use crate::partition::{Action, Actions, Archived, Leadership, Log, Replication, Role, Settings};
+use crate::partition::{Action, Actions, Archived, Leadership, Log, Presence, Replication, Role, Settings};
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;
@@ -105,15 +105,20 @@ impl<B: CommitBuffer> Logs<B> {
     }
 
     /// Restarts an elected replica's log at the archive end if it is shorter or divergent, and then returns that offset.
+    /// A log stays while the store lacks its records.
     pub fn restart_if_overruled(&mut self, partition: &Partition) -> Option<i64> {
-        let (ix, end) = (partition.ix, self.archive(partition)?.end);
-        (self.is_overruled(partition) && !self.store.is_truncating(ix) && !self.store.is_paused(ix)).then(
-            || {
-                self.replication.on_restart(ix, end, &mut self.actions);
-                self.store.restart_at(ix, end);
-                end
-            },
-        )
+        let (ix, Archived { log_start, end, .. }) = (partition.ix, self.archive(partition)?);
+        if !self.is_overruled(partition) || self.store.is_truncating(ix) || self.store.is_paused(ix) {
+            return None;
+        }
+        let has_records = self.store.start_offset(ix).max(log_start) < self.store.end_offset(ix);
+        if has_records && matches!(self.replication.presences.get(&ix), None | Some(Presence::Missing)) {
+            self.actions.push(Action::CheckArchive(ix));
+            return None;
+        }
+        self.replication.on_restart(ix, end, &mut self.actions);
+        self.store.restart_at(ix, end);
+        Some(end)
     }
 
     /// Deletes a leader's records below the pointer's log start. Returns whether there were any.

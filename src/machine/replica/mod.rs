@@ -166,7 +166,7 @@ impl<H: Host> ReplicaManager<H> {
                 return Some(Effect::Job(id, job));
             }
             while let Some((change, result)) = self.proposals.archive.next_result() {
-                self.with_archive(now, |archive, cx| archive.uploads.on_proposal(cx, change, result));
+                self.with_archive(now, |archive, cx| archive.on_proposal(cx, change, result));
             }
             let had_events = self.process_store_events(now);
             self.logs.flush();
@@ -231,11 +231,32 @@ impl<H: Host> ReplicaManager<H> {
         input: impl FnOnce(&mut Archive, &mut archive::Context<'_, H>) -> T,
     ) -> T {
         let ReplicaManager { host, metadata, table, logs, proposals, out, archive, cleaner, .. } = self;
-        let (options, leases, woken) = (archive.options, &cleaner.leases, Vec::new());
-        let mut cx =
-            archive::Context { now, host, options, metadata, table, leases, logs, proposals, out, woken };
+        let (options, leases, is_owner) = (archive.options, &cleaner.leases, archive.ownership.is_held(now));
+        let (woken, released, damaged) = Default::default();
+        let mut cx = archive::Context {
+            now,
+            host,
+            options,
+            metadata,
+            table,
+            leases,
+            logs,
+            proposals,
+            out,
+            is_owner,
+            woken,
+            released,
+            damaged,
+        };
         let result = input(archive, &mut cx);
-        cx.woken.into_iter().for_each(|ix| self.wake_readers(ix));
+        let archive::Context { woken, released, .. } = cx;
+        woken.into_iter().for_each(|ix| self.wake_readers(ix));
+        for ix in released {
+            if self.table.get(ix).is_some_and(|partition| !partition.is_leader) {
+                self.update_role(now, ix);
+                self.out.push(Effect::Reschedule);
+            }
+        }
         result
     }
 

@@ -3,6 +3,8 @@
 use super::archive::{ArchiveSearch, SearchStep};
 use super::{Host, Partition, ReplicaManager, Time};
 use crate::error::ErrorCode;
+use ringlog_storage::store::PartitionIx;
+use std::task::Poll;
 
 /// The special timestamps of ListOffsets.
 const LATEST: i64 = -1;
@@ -86,6 +88,21 @@ impl<H: Host> ReplicaManager<H> {
     /// The store has failed, or this broker no longer leads the partition.
     pub fn search_archive(&mut self, now: Time, search: &mut ArchiveSearch) -> Result<SearchStep, ErrorCode> {
         self.with_archive(now, |archive, cx| search.step(&mut archive.reads, cx))
+    }
+
+    /// The exact [`epoch_end`](Self::epoch_end) of an archived epoch. `None` if the epoch is not archived, or the store fails.
+    /// While it is pending, the partition's long polls are woken when it should be called again.
+    pub fn archived_epoch_end(&mut self, now: Time, ix: PartitionIx, epoch: i32) -> Poll<Option<(i32, i64)>> {
+        let local = self
+            .table
+            .leader(ix)
+            .ok()
+            .filter(|it| epoch < it.leader_epoch)
+            .and_then(|it| self.epoch_end(it, epoch));
+        if local.is_none_or(|(_, end)| end > self.logs.store.start_offset(ix)) {
+            return Poll::Ready(None);
+        }
+        self.with_archive(now, |archive, cx| archive.epochs.find(cx, ix, epoch))
     }
 
     /// The last epoch up to `epoch` that has records, and its end offset. An archived epoch ends at the local start, which

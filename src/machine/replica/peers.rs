@@ -191,6 +191,10 @@ impl<H: Host> ReplicaManager<H> {
                 }
                 Action::PurgeOffset(to, message) => PeerEffect::SendPurgeOffset(to, message),
                 Action::Seed(to, response) => PeerEffect::SendSeed(to, response),
+                Action::CheckArchive(ix) => {
+                    self.with_archive(now, |archive, cx| archive.confirmations.check_replica(cx, ix));
+                    continue;
+                }
                 Action::StartedOver(ix) => {
                     if let Some(found) = self.table.get(ix) {
                         let (topic, partition) = (found.topic.clone(), found.key.partition);

@@ -71,6 +71,9 @@ impl<H: Host> ReplicaManager<H> {
         for key in Archives::changed(&before, image) {
             self.update_archive(now, &before, &key);
         }
+        if before.archives().claim() != image.archives().claim() {
+            self.with_archive(now, |archive, cx| archive.ownership.tick(cx));
+        }
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
         }
@@ -250,7 +253,9 @@ impl<H: Host> ReplicaManager<H> {
         let record = image.partition(key.topic, key.partition).expect("an open partition is in the image");
         let pointer = image.archives().pointer(&key);
         let role = match self.metadata.role(&key, record) {
-            Role::Leader { .. } if pointer.is_some_and(|pointer| pointer.is_unconfirmed) => Role::Idle,
+            Role::Leader { .. } if pointer.is_some_and(|it| self.archive.holds_back(now, &image, ix, it)) => {
+                Role::Idle
+            }
             role => role,
         };
         let is_sole_replica = record.replicas == [self.metadata.identity.node_id];

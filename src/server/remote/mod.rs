@@ -21,6 +21,7 @@ use crate::objects::{Access, Location, Pace, S3Options, Store};
 use crate::runtime::oneshot;
 use health::Health;
 use ringlog_machine::archive::marker;
+use ringlog_machine::archive::owner::NOT_THE_OWNER;
 use ringlog_machine::config::RemoteConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::objects::{StoreError, StoreErrorKind, StoreReply, StoreRequest};
@@ -46,6 +47,7 @@ pub(crate) struct Remote {
     /// Wakes the jobs that wait for the first check.
     checked: Condvar,
     checker: Pool,
+    claimers: Pool,
     uploaders: Pool,
     readers: Pool,
     deleters: Pool,
@@ -67,7 +69,7 @@ struct State {
     opened: Option<Result<Opened, StoreError>>,
     /// The marker that the last check looked for.
     wanted_marker: Option<Uuid>,
-    /// An outage leaves it as it is, so that a full disk can still drop archived segments.
+    /// An outage leaves it as it is.
     found_marker: Option<Uuid>,
     health: Health,
 }
@@ -91,6 +93,7 @@ impl Remote {
             state: Mutex::default(),
             checked: Condvar::new(),
             checker: Pool::limited("remote-check", 1),
+            claimers: Pool::limited("remote-claim", config.reader_threads),
             uploaders: Pool::limited("remote-upload", config.copier_threads),
             readers: Pool::limited("remote-read", config.reader_threads),
             deleters: Pool::limited("remote-delete", config.expiration_threads),
@@ -121,9 +124,15 @@ impl Remote {
     ) -> oneshot::Receiver<ArchiveOutput> {
         let (pool, access) = match *job {
             ArchiveJob::Upload(_) => (&self.uploaders, Access::Write),
-            ArchiveJob::Read(_) | ArchiveJob::Adopt(_) => (&self.readers, Access::Read),
+            ArchiveJob::Read(_) | ArchiveJob::Adopt(_) | ArchiveJob::Epoch(_) => {
+                (&self.readers, Access::Read)
+            }
+            // A renewal must not wait behind other jobs.
+            ArchiveJob::Claim(..) => (&self.claimers, Access::Read),
             // Deletions make room in a full store.
-            ArchiveJob::Retention(_) | ArchiveJob::Collect(_) => (&self.deleters, Access::Read),
+            ArchiveJob::Retention(_) | ArchiveJob::Collect(_) | ArchiveJob::Confirm(_) => {
+                (&self.deleters, Access::Read)
+            }
         };
         self.run(pool, move |remote| {
             // One store for the whole job: the one in which it has seen the marker.
@@ -265,7 +274,10 @@ fn probe(store: &Store, marker: Option<Uuid>) -> Result<(), StoreError> {
 /// Why this broker cannot use the store, if it has one or the cluster needs one.
 pub(crate) fn store_error(remote: Option<&Remote>, image: &Image) -> Option<String> {
     match remote {
-        Some(remote) => remote.error().map(|error| error.message),
+        Some(remote) => {
+            let is_lost = image.archives().claim().is_lost();
+            remote.error().map(|error| error.message).or_else(|| is_lost.then(|| NOT_THE_OWNER.into()))
+        }
         None => (!image.archives().is_empty()).then(|| NO_STORE.into()),
     }
 }

@@ -18,6 +18,10 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::reader;
 use ringlog_storage::store::{PartitionIx, SearchError};
 use std::rc::Rc;
+use std::task::Poll;
+
+/// After this wait for the store, OffsetForLeaderEpoch responds from the local log.
+const EPOCH_LOOKUP_MS_MAX: u64 = 5_000;
 
 /// Returns the results in the order of the queries.
 pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
@@ -78,9 +82,11 @@ async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
             if needs_confirmation {
                 confirm_leadership(shard).await?;
             }
+            let archived = archived_epoch_end(shard, key, epoch).await;
             let replicas = shard.replicas();
             let partition = replicas.table().find_leader(key, leader_epoch)?;
-            let (epoch, end_offset) = replicas.epoch_end(partition, epoch).unwrap_or((-1, -1));
+            let (epoch, end_offset) =
+                archived.or_else(|| replicas.epoch_end(partition, epoch)).unwrap_or((-1, -1));
             Ok(Told::EpochEnd { epoch, end_offset })
         }
         // Followers answer these too.
@@ -196,12 +202,7 @@ async fn search_archive(
             SearchStep::Found(found) => return Ok(Some(found)),
             SearchStep::Local => return Ok(None),
             SearchStep::Wait if monotonic_ms() >= deadline_ms => return Err(ErrorCode::REQUEST_TIMED_OUT),
-            SearchStep::Wait => {
-                let signal = Rc::new(Signal::default());
-                watch::watch(shard, key, i64::MAX, false, Watcher::Here(Rc::downgrade(&signal)));
-                shard.timers.set_at(deadline_ms, &signal);
-                signal.wait().await;
-            }
+            SearchStep::Wait => await_store(shard, key, deadline_ms).await,
             SearchStep::Block(block) => {
                 let _permit = shard.file_reads.search_permit().await;
                 let found = decompress::search_block(shard, &block).await.map_err(|error| {
@@ -212,6 +213,27 @@ async fn search_archive(
             }
         }
     }
+}
+
+async fn archived_epoch_end(shard: &Rc<Shard>, key: &PartitionKey, epoch: i32) -> Option<(i32, i64)> {
+    let deadline_ms = monotonic_ms() + EPOCH_LOOKUP_MS_MAX;
+    while monotonic_ms() < deadline_ms {
+        let ix = shard.replicas().table().find(key).ok()?.ix;
+        let lookup = shard.input().replicas.archived_epoch_end(shard.timing.read_time(), ix, epoch);
+        match lookup {
+            Poll::Ready(found) => return found,
+            Poll::Pending => await_store(shard, key, deadline_ms).await,
+        }
+    }
+    None
+}
+
+/// Waits until a job wakes the partition's readers.
+async fn await_store(shard: &Rc<Shard>, key: &PartitionKey, deadline_ms: u64) {
+    let signal = Rc::new(Signal::default());
+    watch::watch(shard, key, i64::MAX, false, Watcher::Here(Rc::downgrade(&signal)));
+    shard.timers.set_at(deadline_ms, &signal);
+    signal.wait().await;
 }
 
 #[cfg(test)]

@@ -8,10 +8,12 @@ use crate::backup::archives::{Check, Checked, Inventory, is_missing};
 use crate::backup::catalog::{Partition, StoreQueue, Topic};
 use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Time};
 use ringlog_machine::archive::names::{self, Prefix};
-use ringlog_machine::archive::newest::ROOT_BYTES_MAX;
+
 use ringlog_machine::import::request::{ImportedTopic, Kind, Source};
 use ringlog_machine::limits::PARTITIONS_PER_TOPIC_MAX;
-use ringlog_machine::objects::{self, ArchiveInfo, FormatError, Manifest, ManifestRef, ObjectId};
+use ringlog_machine::objects::{
+    self, ArchiveInfo, Contents, FormatError, Manifest, ManifestRef, ObjectId, TAIL_BYTES,
+};
 use ringlog_storage::batch::MAX_BASE_OFFSET;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -134,7 +136,7 @@ impl Salvage {
         for (prefix, sizes) in &self.inventory.sizes {
             let search = self.searches.entry(*prefix).or_default();
             search.highest_version = sizes.keys().next_back().map_or(0, |id| id.version);
-            search.candidates.extend(sizes.iter().filter(|it| *it.1 <= ROOT_BYTES_MAX).map(|it| *it.0));
+            search.candidates.extend(sizes.iter().filter(|it| *it.1 <= TAIL_BYTES).map(|it| *it.0));
         }
         self.phase = Phase::Searching(StoreQueue::default());
         Ok(())
@@ -260,7 +262,8 @@ fn on_candidate(
 }
 
 fn decode_root(prefix: Prefix, id: ObjectId, bytes: &[u8]) -> Result<Option<Root>, FormatError> {
-    let Some((manifest, Manifest { source, archive: Some(info), .. })) = Manifest::decode_listed(id, bytes)?
+    let Contents::Root(manifest, Manifest { source, .. }, info) =
+        Contents::decode(id, bytes.len() as u64, bytes)?
     else {
         return Ok(None);
     };

@@ -354,6 +354,15 @@ pub fn peek(bytes: &[u8]) -> Result<BatchInfo, HeaderError> {
     header.info()
 }
 
+/// The whole batches at the start of `bytes`. Their checksums are not verified.
+#[doc(hidden)]
+pub fn split(mut bytes: &[u8]) -> impl Iterator<Item = (BatchInfo, &[u8])> {
+    std::iter::from_fn(move || {
+        let info = peek(bytes).ok()?;
+        Some((info, bytes.split_off(..info.size)?))
+    })
+}
+
 /// Whether the CRC-32C of a whole batch fits its bytes. `batch` must end where the batch ends.
 #[inline]
 pub fn crc_is_right(batch: &[u8]) -> bool {

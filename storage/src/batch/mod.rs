@@ -37,7 +37,7 @@ pub use header::{
     TimestampType, crc_is_right, peek,
 };
 #[doc(hidden)]
-pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET};
+pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET, split};
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
 #[doc(hidden)]
 pub use retain::filler;

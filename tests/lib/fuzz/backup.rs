@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringlog_machine::archive::cache::Extent;
 use ringlog_machine::archive::names::{self, Prefix};
 use ringlog_machine::objects::{
-    ArchiveInfo, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectName,
+    ArchiveInfo, Contents, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectName,
     ObjectWriter, Source, Step, StoreRequest, Walk, check_batches, read_object,
 };
 use ringlog_storage::batch::filler;
@@ -126,7 +126,8 @@ fn run_footer(bytes: &[u8]) -> bool {
 /// A walk returns objects without gaps, and an accepted manifest can be written again.
 fn run_root(bytes: &[u8]) -> bool {
     let (reference, _, files) = sample_manifest();
-    if let Ok(Some((listed, manifest))) = Manifest::decode_listed(reference.id, bytes) {
+    if let Ok(Contents::Root(listed, manifest, _)) = Contents::decode(reference.id, bytes.len() as u64, bytes)
+    {
         assert_eq!(Manifest::decode(&listed, bytes), Ok(manifest));
     }
     let Ok(mut manifest) = Manifest::decode(&reference, bytes) else { return false };

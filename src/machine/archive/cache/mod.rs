@@ -40,6 +40,8 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub prefix: Prefix,
+    /// A repair replaces objects, and gives the manifest another [`copy`](crate::objects::ManifestRef::copy).
+    pub copy: u64,
     pub kind: Kind,
     /// The first offset that the item covers.
     pub offset: i64,

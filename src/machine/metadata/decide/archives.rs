@@ -7,8 +7,8 @@ use super::Context;
 use crate::archive::pointer::{ArchiveChange, Pointer, PointerChange, Tombstone};
 use crate::config::{REMOTE_STORAGE, Settings, TopicConfig, is_tiered, split_list};
 use crate::error::ErrorCode;
-use crate::metadata::features::LEVEL_12;
-use crate::metadata::{ApiError, ArchiveRecord, Archives, Image, Record, is_internal};
+use crate::metadata::features::{LEVEL_12, LEVEL_13};
+use crate::metadata::{ApiError, ArchiveRecord, Archives, Image, Partition, Record, is_internal};
 use ringlog_storage::PartitionKey;
 
 /// Decides each change on the result of those before it.
@@ -25,6 +25,7 @@ pub(super) fn alter(
         if let Some(record) = decide_change(image, &archives, change)? {
             archives.apply(&record);
             records.push(record.into());
+            records.extend(raised_epoch(image, change));
         }
         Ok(())
     });
@@ -37,6 +38,14 @@ fn decide_change(
     change: &ArchiveChange,
 ) -> Result<Option<ArchiveRecord>, ErrorCode> {
     Ok(match *change {
+        ArchiveChange::SetClaim { .. }
+        | ArchiveChange::Pointer { change: PointerChange::CatchUp { .. }, .. }
+            if image.metadata_level() < LEVEL_13 =>
+        {
+            return Err(ErrorCode::UNSUPPORTED_VERSION);
+        }
+        ArchiveChange::SetClaim { from, to } if archives.claim() == from => Some(ArchiveRecord::Claim(to)),
+        ArchiveChange::SetClaim { .. } => return Err(ErrorCode::INVALID_UPDATE_VERSION),
         ArchiveChange::Pointer { topic, partition, archive, leader_epoch, change } => {
             let record = image.partition(topic, partition).filter(|_| archives.id(topic) == Some(archive));
             if record.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.leader_epoch != leader_epoch {
@@ -67,12 +76,33 @@ fn decide_change(
     })
 }
 
+/// The epochs of a log never decrease, so a leader that continues another copy's archive needs a higher one than that.
+fn raised_epoch(image: &Image, change: &ArchiveChange) -> Option<Record> {
+    let ArchiveChange::Pointer {
+        topic,
+        partition: index,
+        change: PointerChange::CatchUp { leader_epoch, .. },
+        ..
+    } = *change
+    else {
+        return None;
+    };
+    let mut partition = Partition::clone(image.partition(topic, index)?);
+    partition.leader_epoch = partition.leader_epoch.max(leader_epoch).saturating_add(1);
+    partition.partition_epoch += 1;
+    Some(Record::Partition { topic, index, partition })
+}
+
 fn next_pointer(mut pointer: Pointer, change: PointerChange) -> Result<Pointer, ErrorCode> {
     match change {
         PointerChange::Adopt(found) if pointer.is_unconfirmed => {
             pointer = Pointer { archive: pointer.archive, is_unconfirmed: false, ..found };
         }
         PointerChange::Create { .. } | PointerChange::Adopt(_) => {}
+        PointerChange::CatchUp { version, found, .. } if version == pointer.version => {
+            pointer = Pointer { archive: pointer.archive, ..found }
+        }
+        PointerChange::CatchUp { .. } => return Err(ErrorCode::INVALID_UPDATE_VERSION),
         PointerChange::Commit { manifest, .. } if pointer.manifest == Some(manifest) => {}
         PointerChange::Commit { manifest, .. } if manifest.id.version != pointer.version => {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);

@@ -7,11 +7,13 @@
 //! 23 tombstone  archive id | topic id | partitions | version | optional empty since ms
 //! 24 dropped    archive id
 //! 25 marker     id
+//! 26 claim      generation and id, 16 bytes | state
 //!
 //! manifest      version | random | bytes | copy | start | end
 //! ```
 
 use super::{Record, index};
+use crate::archive::owner::{Claim, ClaimState};
 use crate::archive::pointer::{Pointer, Tombstone};
 use crate::metadata::codec::{DecodeError, Reader, Writer};
 use crate::objects::{ManifestRef, ObjectId};
@@ -23,7 +25,8 @@ pub(super) const ENABLED: u8 = 21;
 const POINTER: u8 = 22;
 const TOMBSTONE: u8 = 23;
 const TOMBSTONE_DROPPED: u8 = 24;
-pub(super) const MARKER: u8 = 25;
+const MARKER: u8 = 25;
+pub(super) const CLAIM: u8 = 26;
 
 /// A change to the archives.
 #[doc(hidden)]
@@ -39,6 +42,8 @@ pub enum ArchiveRecord {
     TombstoneDropped { archive: Uuid },
     /// Sets the id of the store's marker object.
     Marker { id: Uuid },
+    /// Sets the claim to the archives.
+    Claim(Claim),
 }
 
 impl From<ArchiveRecord> for Record {
@@ -73,6 +78,10 @@ impl ArchiveRecord {
             }
             ArchiveRecord::TombstoneDropped { archive } => start(TOMBSTONE_DROPPED, archive),
             ArchiveRecord::Marker { id } => start(MARKER, id),
+            ArchiveRecord::Claim(Claim { generation, id, state }) => {
+                start(CLAIM, Uuid::from_u64_pair(generation, id));
+                w.u8(state as u8);
+            }
         }
     }
 
@@ -92,7 +101,16 @@ impl ArchiveRecord {
                 empty_since_ms: r.option(Reader::signed)?,
             }),
             TOMBSTONE_DROPPED => ArchiveRecord::TombstoneDropped { archive: id },
-            _ => ArchiveRecord::Marker { id },
+            MARKER => ArchiveRecord::Marker { id },
+            _ => {
+                let (generation, id) = id.as_u64_pair();
+                let state = match r.u8()? {
+                    0 => ClaimState::Held,
+                    1 => ClaimState::Pending,
+                    _ => ClaimState::Lost,
+                };
+                ArchiveRecord::Claim(Claim { generation, id, state })
+            }
         })
     }
 
@@ -112,6 +130,7 @@ impl ArchiveRecord {
                 json!({ "kind": "archive_tombstone_dropped", "archive_id": archive })
             }
             ArchiveRecord::Marker { id } => json!({ "kind": "archive_marker", "marker_id": id }),
+            ArchiveRecord::Claim(claim) => json!({ "kind": "archive_claim", "claim": claim }),
         }
     }
 }

@@ -234,7 +234,7 @@ const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
-const KIND_MAX: u8 = archive::MARKER;
+const KIND_MAX: u8 = archive::CLAIM;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -383,7 +383,7 @@ impl Record {
                 Record::GroupSetting { group: r.text()?, name: r.text()?, value: r.option(Reader::text)? }
             }
             transfer::IMPORT..=transfer::BACKUP_FINISHED => Record::Transfer(TransferRecord::read(r, kind)?),
-            archive::ENABLED..=archive::MARKER => Record::Archive(ArchiveRecord::read(r, kind)?),
+            archive::ENABLED..=archive::CLAIM => Record::Archive(ArchiveRecord::read(r, kind)?),
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;

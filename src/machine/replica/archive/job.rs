@@ -1,12 +1,14 @@
 //! The I/O of tiered storage. A job blocks, runs off the shard, and is one attempt.
 
-use super::adopt::AdoptJob;
+use super::adopt::{AdoptJob, Found};
 use super::collect::{CollectJob, CollectOutput};
+use super::confirm::{ConfirmJob, Confirmed};
+use super::epochs::EpochJob;
 use super::read::{ReadJob, ReadOutput};
 use super::retention::{RetentionJob, RetentionOutput};
 use super::upload::{UploadJob, UploadOutput};
 use crate::archive::Remote;
-use crate::archive::pointer::Pointer;
+use crate::archive::owner::{Claim, ClaimState};
 use crate::objects::StoreError;
 use bytes::Bytes;
 use ringlog_storage::read_plan::ColdRead;
@@ -14,6 +16,7 @@ use ringlog_storage::store::TailRead;
 use ringlog_storage::transactions::AbortedLookup;
 use std::io;
 use std::ops::Range;
+use uuid::Uuid;
 
 /// The local logs, as an upload reads them. It holds the returned buffers until their object is stored.
 pub trait LogReader {
@@ -39,8 +42,14 @@ pub enum ArchiveJob {
     Collect(CollectJob),
     /// Reads for a client.
     Read(ReadJob),
-    /// Finds the newest manifest after a quorum recovery.
+    /// Finds what the store has beyond a pointer.
     Adopt(AdoptJob),
+    /// Checks that the store has some offsets.
+    Confirm(ConfirmJob),
+    /// Finds the end of a leader epoch.
+    Epoch(EpochJob),
+    /// Checks a claim to the store with this marker.
+    Claim(Uuid, Claim),
 }
 
 /// The result of an [`ArchiveJob`].
@@ -51,7 +60,10 @@ pub(super) enum Output {
     Retention(RetentionOutput),
     Collect(CollectOutput),
     Read(ReadOutput),
-    Adopt(Result<Pointer, StoreError>),
+    Adopt(Result<Found, StoreError>),
+    Confirm(Confirmed),
+    Epoch(Result<(i32, i64), StoreError>),
+    Claim(Result<(Claim, ClaimState), StoreError>),
 }
 
 impl ArchiveJob {
@@ -62,7 +74,12 @@ impl ArchiveJob {
             ArchiveJob::Retention(job) => Output::Retention(job.run(remote)),
             ArchiveJob::Collect(job) => Output::Collect(job.run(remote)),
             ArchiveJob::Read(job) => Output::Read(job.run(remote)),
-            ArchiveJob::Adopt(job) => Output::Adopt(job.run(remote)),
+            ArchiveJob::Adopt(job) => Output::Adopt(job.run(remote, logs)),
+            ArchiveJob::Confirm(job) => Output::Confirm(job.run(remote)),
+            ArchiveJob::Epoch(job) => Output::Epoch(job.run(remote)),
+            ArchiveJob::Claim(marker, claim) => {
+                Output::Claim(claim.check(remote, marker).map(|state| (claim, state)))
+            }
         })
     }
 }

@@ -23,6 +23,7 @@ pub(super) async fn describe(
     let mut described = Box::new(Described {
         is_in_use: !archives.is_empty() || image.brokers().any(|broker| broker.has_remote_store()),
         deleted_archives: archives.counts().1,
+        claim: archives.claim(),
         store: remote.map(|remote| StoreInfo {
             url: remote.url().to_owned(),
             // A user name or a query may contain a secret.

@@ -9,6 +9,7 @@ use ringlog_api::access::Authorized;
 use ringlog_api::alter_backup::{AlterBackupRequest, AlterBackupResponse};
 use ringlog_api::export::{ExportRequest, ExportResponse};
 use ringlog_api::export_metadata::{ExportMetadataRequest, ExportMetadataResponse};
+use ringlog_machine::archive::pointer::ArchiveChange;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export::wire::{Altered, ExportHead, PartitionHead};
 use ringlog_machine::export::{self, Action, Alter, Export, Metadata, Position};
@@ -38,6 +39,7 @@ pub(super) async fn alter(call: &Call, request: Authorized<AlterBackupRequest>) 
     AlterBackupResponse(match request.into_inner().0 {
         Alter::Hold { id, coordinators } => hold(shard, &coordinators, Input::Hold(id)).await,
         Alter::Release { id, coordinators } => hold(shard, &coordinators, Input::Release(id)).await,
+        Alter::TakeOver => Box::pin(take_over(shard)).await,
         Alter::Report => Box::pin(report(shard)).await,
         Alter::Credentials(changes) => Box::pin(restore_credentials(shard, changes)).await,
     })
@@ -110,6 +112,17 @@ async fn report(shard: &Shard) -> Altered {
         Reply::BackupReported(result) => result.map(|()| Vec::new()),
         _ => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
     }
+}
+
+async fn take_over(shard: &Shard) -> Altered {
+    let from = shard.image().archives().claim();
+    if from.is_lost() {
+        let to = from.taking_over(shard.timing.read_time().wall_ms, uuid::Uuid::new_v4().as_u64_pair().0);
+        // Only a concurrent take-over refuses it.
+        let command = Command::AlterArchives(vec![ArchiveChange::SetClaim { from, to }]);
+        controller::propose(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)?;
+    }
+    Ok(Vec::new())
 }
 
 async fn restore_credentials(shard: &Shard, changes: Vec<CredentialChange>) -> Altered {

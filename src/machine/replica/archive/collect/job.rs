@@ -4,7 +4,7 @@ use super::tree::Tree;
 use crate::archive::mutant::{self, Mutant};
 use crate::archive::names::{self, Prefix};
 use crate::archive::pointer::{Pointer, Tombstone};
-use crate::archive::{Remote, invalid, marker};
+use crate::archive::{Remote, delete, invalid, marker, starts};
 use crate::objects::{ObjectId, ObjectName, StoreError, StoreReply, StoreRequest};
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -18,15 +18,18 @@ pub struct CollectJob {
 }
 
 pub(super) enum Target {
-    Partition(Live),
+    Partition(Box<Live>),
     Deleted { tombstone: Tombstone, deletes: bool },
 }
 
-/// A partition's archive. The pointer may be outdated.
+/// A partition's archive. Both pointers may be outdated.
 #[derive(Clone, Copy)]
 pub(super) struct Live {
     pub prefix: Prefix,
+    /// A pointer that is older than the delay of deletions.
     pub pointer: Pointer,
+    /// A repair may have brought back objects that `pointer` lacks.
+    pub current: Pointer,
     /// Whether the listing ends with the version of the first referenced object.
     pub only_expired: bool,
     /// Whether a later version in the store is an error.
@@ -46,13 +49,13 @@ pub(super) struct Progress {
     pub found_garbage: bool,
 }
 
-/// The names that Ringlog wrote, and where the listing continues.
-type Page = (Vec<(Prefix, ObjectId)>, Option<ObjectName>);
+/// The objects and the log starts that Ringlog wrote, and where the listing continues.
+type Page = (Vec<(Prefix, ObjectId)>, Vec<ObjectName>, Option<ObjectName>);
 
 impl CollectJob {
     pub(in crate::replica::archive) fn run(self, remote: &mut Remote<'_>) -> CollectOutput {
         let result = marker::check(remote, self.marker).and_then(|()| match self.target {
-            Target::Partition(live) => self.collect(remote, &live),
+            Target::Partition(ref live) => self.collect(remote, live),
             Target::Deleted { tombstone, deletes } => self.empty(remote, &tombstone, deletes),
         });
         CollectOutput { is_deleted_archive: matches!(self.target, Target::Deleted { .. }), result }
@@ -62,19 +65,31 @@ impl CollectJob {
         let request = StoreRequest::List { directory, after: self.after.clone(), limit: self.limit };
         let StoreReply::Listed(page) = remote(request)? else { unreachable!("a listing returns names") };
         let after = page.last().filter(|_| page.len() >= self.limit).map(|last| last.name.clone());
-        Ok((page.iter().filter_map(|listed| names::parse(&listed.name)).collect(), after))
+        let objects = page.iter().filter_map(|listed| names::parse(&listed.name)).collect();
+        Ok((
+            objects,
+            page.into_iter().map(|it| it.name).filter(|name| starts::parse(name).is_some()).collect(),
+            after,
+        ))
     }
 
     fn collect(&self, remote: &mut Remote<'_>, live: &Live) -> Result<Progress, StoreError> {
-        let Live { prefix, pointer, .. } = *live;
+        let Live { prefix, pointer, current, .. } = *live;
         if live.expects_latest {
-            marker::load_current(remote, prefix, pointer.version, pointer.manifest)?;
+            marker::load_current(remote, prefix, current.version, current.manifest)?;
         }
         let directory = ObjectName::new(&prefix.to_string()).expect("a prefix is a valid name");
-        let (listed, after) = self.list(remote, directory)?;
+        let (listed, _, after) = self.list(remote, directory)?;
         let mut garbage: BTreeSet<ObjectId> = listed.iter().map(|(_, id)| *id).collect();
         let end_version = live.remove_referenced(remote, &mut garbage)?;
         garbage.retain(|id| id.version < end_version);
+        if current != pointer {
+            Live { pointer: current, only_expired: false, ..*live }
+                .remove_referenced(remote, &mut garbage)?;
+        }
+        if !garbage.is_empty() && pointer.log_start > 0 {
+            starts::record(remote, prefix, pointer.log_start)?;
+        }
         delete(remote, garbage.iter().map(|id| prefix.name(*id)).collect())?;
         let after = after.filter(|_| listed.iter().all(|(_, id)| id.version < end_version));
         Ok(Progress { after, found_garbage: !garbage.is_empty() })
@@ -86,7 +101,7 @@ impl CollectJob {
         tombstone: &Tombstone,
         deletes: bool,
     ) -> Result<Progress, StoreError> {
-        let (listed, after) = self.list(remote, names::directory(tombstone.archive))?;
+        let (listed, mut garbage, after) = self.list(remote, names::directory(tombstone.archive))?;
         if let Some((prefix, id)) = listed.iter().find(|(_, id)| id.version > tombstone.version) {
             return Err(invalid(format!(
                 "{} is newer than this broker's metadata (the data directories may be an old copy, or a clone \
@@ -94,10 +109,12 @@ impl CollectJob {
                 prefix.name(*id)
             )));
         }
+        garbage.extend(listed.iter().map(|(prefix, id)| prefix.name(*id)));
+        let found_garbage = !garbage.is_empty();
         if deletes {
-            delete(remote, listed.iter().map(|(prefix, id)| prefix.name(*id)).collect())?;
+            delete(remote, garbage)?;
         }
-        Ok(Progress { after, found_garbage: !listed.is_empty() })
+        Ok(Progress { after, found_garbage })
     }
 }
 
@@ -133,8 +150,4 @@ impl Live {
         }
         Ok(end_version)
     }
-}
-
-fn delete(remote: &mut Remote<'_>, names: Vec<ObjectName>) -> Result<(), StoreError> {
-    if names.is_empty() { Ok(()) } else { remote(StoreRequest::Delete { names }).map(drop) }
 }

@@ -1,4 +1,4 @@
-//! Deletes what a leader's pointer does not reference.
+//! Deletes what a leader's pointer has not referenced for `ringlog.remote.delete.delay.ms`.
 //!
 //! Garbage is found by listing, so a crash or an election loses no work. Names sort by version, which lets most passes
 //! list only one end of the archive. A failed pass continues at the next retention check.
@@ -17,7 +17,7 @@ pub use job::{CollectJob, CollectOutput};
 use super::{ArchiveJob, Context};
 use crate::archive::names::Prefix;
 use crate::archive::pointer::Pointer;
-use crate::objects::{ObjectId, ObjectName};
+use crate::objects::{ObjectId, ObjectName, StoreErrorKind};
 use crate::replica::{Host, Partition};
 use job::{Live, Target};
 use queue::JobQueue;
@@ -39,6 +39,10 @@ struct State {
     collected: Horizon,
     /// What they should cover.
     wanted: Horizon,
+    /// The pointer that `wanted` is from.
+    aged: Pointer,
+    /// The next such pointer, and when it was current.
+    aging: Option<(Pointer, u64)>,
     /// A pass between two of its jobs.
     pass: Option<Pass>,
 }
@@ -94,15 +98,24 @@ impl Collector {
         if self.led.get(&ix).is_none_or(|state| state.prefix != prefix) {
             // The previous leader may have left expired objects. Its other garbage can wait for the daily pass.
             let collected = Horizon { log_start: 0, version: pointer.version, day: day(cx, prefix) };
-            self.led.insert(ix, State { prefix, collected, wanted: collected, pass: None });
+            self.led.insert(
+                ix,
+                State { prefix, collected, wanted: collected, aged: pointer, aging: None, pass: None },
+            );
         }
     }
 
     /// A retention check has reached a partition. One pass covers all commits since the last check.
     pub fn on_check<H: Host>(&mut self, cx: &Context<'_, H>, ix: PartitionIx) {
         let (Some(state), Some((_, pointer))) = (self.led.get_mut(&ix), led_pointer(cx, ix)) else { return };
-        state.wanted =
-            Horizon { log_start: pointer.log_start, version: pointer.version, day: day(cx, state.prefix) };
+        let (aged, since_ms) = *state.aging.get_or_insert((pointer, cx.now.ms()));
+        if cx.metadata.image.archives().claim().is_lost() && !cx.is_owner {
+            state.aging = None;
+        } else if cx.now.ms() >= since_ms.saturating_add(cx.metadata.config.remote.delete_delay_ms) {
+            (state.aged, state.aging) = (aged, None);
+            state.wanted =
+                Horizon { log_start: aged.log_start, version: aged.version, day: day(cx, state.prefix) };
+        }
         if pointer.version > 0 && state.wanted != state.collected {
             self.jobs.push(ix);
         }
@@ -120,7 +133,8 @@ impl Collector {
 
     fn start_jobs<H: Host>(&mut self, cx: &mut Context<'_, H>) {
         while let Some(ix) = self.jobs.pop() {
-            if let Some(state) = self.led.get_mut(&ix)
+            if cx.is_owner
+                && let Some(state) = self.led.get_mut(&ix)
                 && let Some((_, pointer)) = led_pointer(cx, ix)
                 && let Some(marker) = cx.metadata.image.archives().marker()
                 && let Some(pass) = state.pass.take().or_else(|| state.next_pass())
@@ -128,10 +142,15 @@ impl Collector {
                 assert_eq!(pass.prefix.archive, pointer.archive, "a pass ends with its archive");
                 // A commit shows that an upload has found this cluster current. Further ones would overtake the job.
                 let expects_latest = pointer.version == state.collected.version;
-                let live =
-                    Live { prefix: pass.prefix, pointer, only_expired: pass.only_expired, expects_latest };
+                let live = Live {
+                    prefix: pass.prefix,
+                    pointer: state.aged,
+                    current: pointer,
+                    only_expired: pass.only_expired,
+                    expects_latest,
+                };
                 let (after, limit) = (pass.after.clone(), cx.options.list_page);
-                let job = CollectJob { marker, after, limit, target: Target::Partition(live) };
+                let job = CollectJob { marker, after, limit, target: Target::Partition(Box::new(live)) };
                 self.jobs.start(
                     cx.start(ArchiveJob::Collect(job)),
                     ix,
@@ -153,6 +172,7 @@ impl Collector {
             Ok(progress) => state.pass = Some(Pass { after: progress.after, ..pass }),
             Err(_) if pointer.version != pass.version => state.pass = Some(pass),
             Err(error) => {
+                cx.damaged.extend((error.kind == StoreErrorKind::NotFound).then_some(ix));
                 if error.is_retriable() {
                     state.pass = Some(pass);
                 } else {

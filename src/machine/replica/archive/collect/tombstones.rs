@@ -32,6 +32,8 @@ struct State {
     phase: Phase,
     after: Option<ObjectName>,
     has_deleted: bool,
+    /// Since when this shard has known the tombstone, and the cluster has owned the archives.
+    since_ms: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,9 +78,15 @@ impl Tombstones {
             else {
                 continue;
             };
-            let new = State { tombstone, phase: INSPECT, after: None, has_deleted: false };
+            let new =
+                State { tombstone, phase: INSPECT, after: None, has_deleted: false, since_ms: cx.now.ms() };
             let state = known.filter(|state| state.tombstone == tombstone).unwrap_or(new);
-            if state.phase == Phase::Proposed {
+            let due_ms = state.since_ms.saturating_add(cx.metadata.config.remote.delete_delay_ms);
+            if archives.claim().is_lost() && !cx.is_owner {
+                continue;
+            }
+            let must_wait = archives.marker().is_some() && (!cx.is_owner || cx.now.ms() < due_ms);
+            if state.phase == Phase::Proposed || must_wait {
                 self.states.insert(archive, state);
             } else if let Some(marker) = archives.marker() {
                 let target = Target::Deleted { tombstone, deletes: state.phase == Phase::Delete };

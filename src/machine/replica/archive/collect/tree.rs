@@ -1,8 +1,8 @@
 //! Walks a manifest inside a job. Unlike [`Walk`](crate::objects::Walk), it lets the caller skip a page by its summary.
 
 use crate::archive::names::Prefix;
-use crate::archive::{Remote, get, invalid};
-use crate::objects::{Entry, FormatError, Manifest, ManifestRef, ObjectId, StoreError};
+use crate::archive::{Remote, read};
+use crate::objects::{Entry, Manifest, ManifestRef, StoreError};
 
 /// Yields entries in offset order.
 pub(in crate::replica::archive) struct Tree {
@@ -13,8 +13,7 @@ pub(in crate::replica::archive) struct Tree {
 
 impl Tree {
     pub fn load(remote: &mut Remote<'_>, prefix: Prefix, root: ManifestRef) -> Result<Tree, StoreError> {
-        let bytes = get(remote, prefix.request(root.get()))?;
-        let manifest = Manifest::decode(&root, &bytes).map_err(|error| corrupt(prefix, root.id, &error))?;
+        let manifest = read(remote, &prefix.request(root.get()), |bytes| Manifest::decode(&root, bytes))?;
         Ok(Tree { prefix, pending: manifest.entries().iter().rev().cloned().collect() })
     }
 
@@ -24,8 +23,7 @@ impl Tree {
 
     /// Continues with the entries of the page that was just popped.
     pub fn descend(&mut self, remote: &mut Remote<'_>, page: &Entry) -> Result<(), StoreError> {
-        let bytes = get(remote, self.prefix.request(page.get()))?;
-        let entries = page.decode_page(&bytes).map_err(|error| corrupt(self.prefix, page.id, &error))?;
+        let entries = read(remote, &self.prefix.request(page.get()), |bytes| page.decode_page(bytes))?;
         self.pending.extend(entries.into_iter().rev());
         Ok(())
     }
@@ -34,8 +32,4 @@ impl Tree {
     pub fn remaining_bytes(&self) -> u64 {
         self.pending.iter().map(|entry| entry.record_bytes).sum()
     }
-}
-
-fn corrupt(prefix: Prefix, id: ObjectId, error: &FormatError) -> StoreError {
-    invalid(format!("cannot read the manifest {}: {error}", prefix.name(id)))
 }

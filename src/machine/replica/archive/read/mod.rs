@@ -93,6 +93,10 @@ fn led_archive<H: Host>(cx: &Context<'_, H>, ix: PartitionIx) -> Option<(Prefix,
     Some((Prefix { archive: pointer.archive, partition: key.partition }, pointer))
 }
 
+fn copy_of(pointer: &Pointer) -> u64 {
+    pointer.manifest.map_or(0, |manifest| manifest.copy)
+}
+
 fn threads<H: Host>(cx: &Context<'_, H>) -> usize {
     cx.metadata.config.remote.reader_threads
 }
@@ -179,7 +183,7 @@ impl Reads {
                 return Ok(None);
             }
             self.refused.remove(&ix);
-            stream = Some(Stream::new(prefix, position));
+            stream = Some(Stream::new(prefix, copy_of(&pointer), position));
         }
         let expires_ms = cx.now.ms() + STREAM_IDLE_MS;
         if let Some(mut stream) = stream {
@@ -232,7 +236,8 @@ impl Reads {
         {
             let evicted = self.cache.start(&key);
             let (ix, load) = self.cache.slot(&key).load.clone();
-            let archive = led_archive(cx, ix).filter(|(prefix, _)| *prefix == key.prefix);
+            let archive =
+                led_archive(cx, ix).filter(|(prefix, it)| (*prefix, copy_of(it)) == (key.prefix, key.copy));
             let Some(manifest) =
                 archive.and_then(|(_, pointer)| pointer.manifest).filter(|it| key.offset < it.end)
             else {
@@ -278,9 +283,13 @@ impl Reads {
         self.totals.bytes += downloaded_bytes;
         self.cache.finish(key, result.as_ref().ok().cloned());
         let reads_manifest = matches!(key.kind, Kind::Objects | Kind::Probe(_));
-        match (result, led_archive(cx, ix).filter(|(prefix, _)| *prefix == key.prefix)) {
+        match (
+            result,
+            led_archive(cx, ix).filter(|(prefix, it)| (*prefix, copy_of(it)) == (key.prefix, key.copy)),
+        ) {
             (Ok(_), Some((_, pointer))) => self.on_loaded(cx, (ix, &pointer), key),
             (Err(error), Some((_, pointer))) if !reads_manifest || pointer.manifest == Some(manifest) => {
+                cx.damaged.extend((reads_manifest && !error.is_retriable()).then_some(ix));
                 self.on_failed(cx, ix, key, &error.message);
             }
             // A commit has made the manifest garbage.
@@ -325,8 +334,9 @@ impl Reads {
     pub fn on_partition<H: Host>(&mut self, cx: &mut Context<'_, H>, ix: PartitionIx) {
         let streams = self.streams.range(first_position(ix)..).take_while(|(at, _)| at.ix == ix);
         let ended = streams.filter(|(at, stream)| {
-            led_archive(cx, ix)
-                .is_none_or(|(prefix, pointer)| prefix != stream.prefix || at.offset < pointer.log_start)
+            led_archive(cx, ix).is_none_or(|(prefix, pointer)| {
+                (prefix, copy_of(&pointer)) != (stream.prefix, stream.copy) || at.offset < pointer.log_start
+            })
         });
         for position in ended.map(|(at, _)| *at).collect::<Vec<_>>() {
             self.close(cx, &position);

@@ -50,6 +50,7 @@ pub(super) struct Bounds {
 
 pub(super) struct Stream {
     pub prefix: Prefix,
+    pub copy: u64,
     pub position: Position,
     pub pins: Vec<Key>,
     /// The item that the next read lacks.
@@ -66,11 +67,12 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    pub fn new(prefix: Prefix, position: Position) -> Stream {
+    pub fn new(prefix: Prefix, copy: u64, position: Position) -> Stream {
         let (pins, awaited, head, block, failure) = Default::default();
         let planned = (position.offset, 0);
         Stream {
             prefix,
+            copy,
             position,
             pins,
             awaited,
@@ -184,12 +186,17 @@ impl Stream {
         bounds: Bounds,
     ) -> Key {
         let blocks = &footer.blocks[footer.blocks.partition_point(|block| block.offsets.end <= offset)..];
-        let (prefix, start) = (self.prefix, blocks[0].bytes.start);
+        let (prefix, copy, start) = (self.prefix, self.copy, blocks[0].bytes.start);
         self.pin(cache, Kind::Records, blocks[0].offsets.start, |cache| {
             let extends = |block: &&Block| {
                 block.bytes.start - start < (bounds.window_bytes / bounds.threads) as u64
                     && block.offsets.start < bounds.end
-                    && !cache.contains(&Key { prefix, kind: Kind::Records, offset: block.offsets.start })
+                    && !cache.contains(&Key {
+                        prefix,
+                        copy,
+                        kind: Kind::Records,
+                        offset: block.offsets.start,
+                    })
             };
             let last = blocks.iter().take(EXTENT_BLOCKS_MAX).skip(1).take_while(extends).count();
             let load = Load::Records(object.id, blocks[..=last].to_vec());
@@ -205,7 +212,7 @@ impl Stream {
         offset: i64,
         new: impl FnOnce(&Cache) -> (i64, usize, Load),
     ) -> Key {
-        let at = Key { prefix: self.prefix, kind, offset };
+        let at = Key { prefix: self.prefix, copy: self.copy, kind, offset };
         let key = cache.find(at).unwrap_or_else(|| {
             let (end, bytes, load) = new(cache);
             cache.insert(at, end, bytes, (self.position.ix, load));

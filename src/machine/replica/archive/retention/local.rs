@@ -17,14 +17,24 @@ pub(super) fn full_volumes<H: Host>(cx: &Context<'_, H>) -> Vec<VolumeIx> {
     cx.logs.store.volumes().filter(is_full).collect()
 }
 
-pub(super) fn apply<H: Host>(cx: &mut Context<'_, H>, partition: &Partition, full_volumes: &[VolumeIx]) {
+/// Deletes expired segments below `confirmed_end`. Returns the local start that retention wants beyond that.
+pub(super) fn apply<H: Host>(
+    cx: &mut Context<'_, H>,
+    partition: &Partition,
+    full_volumes: &[VolumeIx],
+    confirmed_end: i64,
+) -> Option<i64> {
     let (ix, config) = (partition.ix, &partition.config);
-    let Some(archived) = cx.logs.archive(partition) else { return };
+    let archived = cx.logs.archive(partition)?;
     // Invariant D.
     let is_match = cx.logs.matches_archive(partition) || mutant::on(Mutant::DropsUnmatched);
-    let end = if mutant::on(Mutant::DropsUnarchived) { i64::MAX } else { archived.end };
-    if !is_match || config.remote_copy_disabled || cx.logs.store.is_paused(ix) {
-        return;
+    let (end, confirmed_end) = if mutant::on(Mutant::DropsUnarchived) {
+        (i64::MAX, i64::MAX)
+    } else {
+        (archived.end, confirmed_end.max(archived.log_start))
+    };
+    if !cx.is_owner || !is_match || config.remote_copy_disabled || cx.logs.store.is_paused(ix) {
+        return None;
     }
     let limit = end.min(cx.logs.offset(partition, Until::HighWatermark));
     let before = expired_before(cx.now, config.local_retention_ms);
@@ -57,8 +67,10 @@ pub(super) fn apply<H: Host>(cx: &mut Context<'_, H>, partition: &Partition, ful
         cx.logs.store.roll(ix);
         cx.out.push(Effect::Reschedule);
     }
-    if let Some(start) = start.filter(|start| *start > cx.logs.store.start_offset(ix)) {
+    let confirmed = retained_from(&segments, before, bytes, limit.min(confirmed_end));
+    if let Some(start) = confirmed.filter(|start| *start > cx.logs.store.start_offset(ix)) {
         cx.logs.advance_start(partition, start, cause);
         cx.out.push(Effect::Reschedule);
     }
+    start.filter(|start| *start > cx.logs.store.start_offset(ix))
 }

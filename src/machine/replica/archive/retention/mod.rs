@@ -12,13 +12,14 @@ pub use job::{RetentionJob, RetentionOutput};
 
 use super::collect::queue::JobQueue;
 use super::collect::{Collector, led_pointer};
+use super::confirm::Confirmations;
 use super::{ArchiveJob, Context};
 use crate::archive::mutant::{self, Mutant};
 use crate::archive::names::Prefix;
 use crate::archive::pointer::{ArchiveChange, Pointer, PointerChange};
 use crate::config::TopicConfig;
 use crate::metadata::Image;
-use crate::objects::Entry;
+use crate::objects::{Entry, StoreErrorKind};
 use crate::replica::proposals::Proposals;
 use crate::replica::retention::{expired_before, retained_from};
 use crate::replica::{Effect, Host, LogEvent, Partition, SECOND_MS, Until};
@@ -141,7 +142,12 @@ impl Retention {
         self.led.insert(ix, led);
     }
 
-    pub fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>, collector: &mut Collector) {
+    pub fn tick<H: Host>(
+        &mut self,
+        cx: &mut Context<'_, H>,
+        collector: &mut Collector,
+        confirmations: &mut Confirmations,
+    ) {
         if self.tiered.is_empty() {
             return;
         }
@@ -154,7 +160,7 @@ impl Retention {
                 self.unchecked.extend(&self.tiered);
             }
         }
-        let keeps_segments = self.unchecked.is_empty() || cx.metadata.lacks_marker(cx.host);
+
         for _ in 0..PARTITIONS_PER_TICK_MAX {
             let Some(ix) = self.unchecked.pop() else { break };
             let Some(partition) = cx.table.get(ix) else { continue };
@@ -162,11 +168,18 @@ impl Retention {
                 self.check_leader(cx, ix);
                 collector.on_check(cx, ix);
             }
-            if !keeps_segments {
-                local::apply(cx, partition, &self.full_volumes);
+            if let Some(start) = local::apply(cx, partition, &self.full_volumes, 0) {
+                confirmations.check_segments(ix, start);
             }
         }
         self.start_jobs(cx);
+    }
+
+    /// The store has a partition's local records below `end`.
+    pub fn on_confirmed<H: Host>(&self, cx: &mut Context<'_, H>, ix: PartitionIx, end: i64) {
+        if let Some(partition) = cx.table.get(ix) {
+            local::apply(cx, partition, &self.full_volumes, end);
+        }
     }
 
     fn check_leader<H: Host>(&mut self, cx: &mut Context<'_, H>, ix: PartitionIx) {
@@ -224,6 +237,7 @@ impl Retention {
                 led.expire(cx, partition, retained.log_start, Some((basis.pointer.version, retained.bytes)));
             }
             Err(error) if pointer == basis.pointer => {
+                cx.damaged.extend((error.kind == StoreErrorKind::NotFound).then_some(ix));
                 if self.jobs.should_warn(cx.now.ms(), &error) {
                     cx.warn(partition, format!("cannot apply retention: {error}"));
                 }

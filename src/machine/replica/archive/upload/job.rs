@@ -2,11 +2,13 @@
 
 use crate::archive::mutant::{self, Mutant};
 use crate::archive::names::Prefix;
-use crate::archive::newest::Newest;
+use crate::replica::archive::inspect::Later;
+use crate::replica::archive::rebuild::{Rebuild, with_age};
+
 use crate::archive::pointer::Pointer;
-use crate::archive::{Remote, marker};
+use crate::archive::{Remote, marker, starts};
 use crate::objects::{Entry, IdSource, Manifest, ManifestRef, ObjectId, ObjectWriter, Source};
-use crate::objects::{StoreError, StoreRequest};
+use crate::objects::{StoreError, StoreErrorKind, StoreRequest};
 use crate::replica::archive::LogReader;
 use bytes::Bytes;
 use ringlog_storage::background::Debt;
@@ -39,6 +41,8 @@ pub(super) enum Work {
         prefix: Prefix,
         pointer: Pointer,
     },
+    /// Takes the place of `Probe` in a repair.
+    Rebuild(Uuid, Rebuild),
     /// Verifies batches and adds them to an object.
     Read(ObjectWriter, Batches),
     Put(Put),
@@ -72,6 +76,7 @@ pub(super) struct Put {
 pub(in crate::replica::archive) enum UploadOutput {
     Marker(Result<Option<Uuid>, StoreError>),
     Probed(Result<Option<Manifest>, Failure>),
+    Rebuilt(Result<Option<Vec<Entry>>, Failure>),
     /// After a failure, the writer has the batches before it.
     Read(ObjectWriter, Result<(), Failure>),
     Put(Result<Entry, Failure>),
@@ -84,7 +89,19 @@ pub(in crate::replica::archive) enum Failure {
     Store(StoreError),
     /// The local log has a corrupt batch.
     Corrupt(String),
+    /// The archive lacks its manifest.
+    Damaged(String),
     Partition(String),
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Failure {
+        match error.kind {
+            StoreErrorKind::Unavailable => Failure::Store(error),
+            StoreErrorKind::NotFound => Failure::Damaged(error.message),
+            _ => Failure::Partition(error.message),
+        }
+    }
 }
 
 impl UploadJob {
@@ -100,6 +117,7 @@ impl UploadJob {
             Work::Probe { marker, prefix, pointer } => {
                 UploadOutput::Probed(probe(remote, marker, prefix, &pointer))
             }
+            Work::Rebuild(marker, search) => UploadOutput::Rebuilt(rebuild(remote, marker, &search)),
             Work::Read(mut writer, batches) => {
                 let result = read(logs, &mut writer, &batches);
                 UploadOutput::Read(writer, result)
@@ -108,7 +126,10 @@ impl UploadJob {
             Work::WriteManifest { prefix, mut manifest, mut ids, version, page_entries } => {
                 let (reference, puts) =
                     manifest.write_paged(&mut ids, version, page_entries).expect("the round has an object");
-                let result = puts.into_iter().try_for_each(|put| remote(prefix.request(put)).map(drop));
+                let mut result = puts.into_iter().try_for_each(|put| remote(prefix.request(put)).map(drop));
+                if let (Ok(()), 0, Some(info)) = (&result, version, manifest.archive) {
+                    result = starts::record(remote, prefix, info.log_start);
+                }
                 UploadOutput::Manifest(result.map(|()| reference).map_err(Failure::Store))
             }
             Work::Discard(writer) => {
@@ -131,14 +152,17 @@ fn probe(
             return Err(error);
         }
         // An empty archive needs no manifest. If another copy of the cluster has collected it, a later one exists.
-        let newest = Newest::list(remote, prefix)?;
-        let is_outdated =
-            newest.version > Some(pointer.version) || newest.root_after(remote, pointer.version)?.is_some();
+        let later = Later::read(remote, prefix, pointer.version)?;
+        let is_outdated = later.version > Some(pointer.version) || later.root.is_some();
         if is_outdated { Err(error) } else { Ok(None) }
     });
-    loaded.map_err(|error| {
-        if error.is_retriable() { Failure::Store(error) } else { Failure::Partition(error.message) }
-    })
+    Ok(loaded?)
+}
+
+fn rebuild(remote: &mut Remote<'_>, id: Uuid, search: &Rebuild) -> Result<Option<Vec<Entry>>, Failure> {
+    marker::check(remote, id).map_err(Failure::Store)?;
+    marker::check_version(remote, search.prefix, search.pointer.version)?;
+    Ok(search.run(remote)?)
 }
 
 fn read(logs: &mut dyn LogReader, writer: &mut ObjectWriter, batches: &Batches) -> Result<(), Failure> {
@@ -180,15 +204,11 @@ impl Put {
         if mutant::on(Mutant::OmitsLaterAborts) {
             aborted.retain(|range| range.marker_offset < self.writer.end_offset());
         }
-        let (mut entry, payload) =
-            self.writer.finish(self.id, &self.source, &aborted).expect("it has a batch");
-        if entry.max_timestamp < 0 {
-            // Retention by time needs an age.
-            entry.max_timestamp = self.wall_ms;
-        }
+        let (entry, payload) = self.writer.finish(self.id, &self.source, &aborted).expect("it has a batch");
+
         match remote(StoreRequest::Put { name: self.prefix.name(self.id), payload }) {
             Err(error) if !mutant::on(Mutant::CommitsFailedPut) => Err(Failure::Store(error)),
-            _ => Ok(entry),
+            _ => Ok(with_age(entry, self.wall_ms)),
         }
     }
 }

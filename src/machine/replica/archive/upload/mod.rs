@@ -14,19 +14,22 @@ pub use job::UploadJob;
 pub(super) use job::UploadOutput;
 
 use super::{ArchiveJob, Context};
+use crate::archive::owner::NOT_THE_OWNER;
 use crate::archive::pointer::{ArchiveChange, PointerChange};
 use crate::error::ErrorCode;
+use crate::levels::LEVEL_13;
 use crate::objects::{IdSource, StoreError};
 use crate::peer::backoff::Backoff;
-use crate::replica::{Effect, Host, Time, Until};
+use crate::replica::{Effect, Host, Partition, Time, Until};
 use backlog::Lag;
 use job::{Failure, Work};
 use ringlog_storage::background::Debt;
 use ringlog_storage::store::PartitionIx;
 use round::{Phase, Round};
-use siphasher::sip::SipHasher13;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{Hash, Hasher};
+use std::ops::Range;
+
 use std::ops::Bound::{Excluded, Unbounded};
 use uuid::Uuid;
 
@@ -92,6 +95,37 @@ struct Leader {
     /// When a round last committed all that was stable. Open transactions keep the lag high, and must not cause many rounds.
     completed_ms: u64,
     failures: Failures,
+    needs_repair: bool,
+    /// A repair that cannot succeed must not keep new records from being uploaded.
+    repairs: Failures,
+}
+
+impl Leader {
+    /// `uploaded` is set if the repair was committed.
+    fn end_repair<H: Host>(
+        &mut self,
+        cx: &mut Context<'_, H>,
+        partition: &Partition,
+        uploaded: Option<Range<i64>>,
+        error: Option<String>,
+    ) {
+        self.needs_repair = error.is_some();
+        if let Some(offsets) = uploaded {
+            cx.warn(
+                partition,
+                format!(
+                    "repaired the archive with a new manifest and {} offsets from the local log",
+                    offsets.end - offsets.start
+                ),
+            );
+            (self.failures, self.repairs) = Default::default();
+            return;
+        }
+        if let Some(error) = error.as_ref().filter(|_| self.repairs.error != error) {
+            cx.warn(partition, format!("cannot repair the archive: {error}"));
+        }
+        self.repairs.add(cx, error);
+    }
 }
 
 /// What a partition has to upload.
@@ -100,6 +134,7 @@ struct Due {
     bytes: u64,
     /// Whether the time is up, and not merely an object full.
     takes_all: bool,
+    is_repair: bool,
 }
 
 /// The uploads of one shard.
@@ -132,11 +167,17 @@ pub struct Uploads {
 impl Uploads {
     /// `None` unless the partition is tiered and this broker leads it.
     pub fn status(&self, ix: PartitionIx, now: Time) -> Option<UploadStatus> {
-        let Leader { lag, failures, .. } = self.leaders.get(&ix)?;
-        Some(lag.since_ms.map_or_else(UploadStatus::default, |since_ms| UploadStatus {
-            lag_ms: now.ms().saturating_sub(since_ms),
-            error: failures.error.as_ref().or(self.store.error.as_ref()).cloned(),
-        }))
+        let Leader { lag, failures, repairs, .. } = self.leaders.get(&ix)?;
+        let error = failures.error.as_ref().or(self.store.error.as_ref()).filter(|_| lag.since_ms.is_some());
+        let lag_ms = lag.since_ms.map_or(0, |since_ms| now.ms().saturating_sub(since_ms));
+        Some(UploadStatus { lag_ms, error: repairs.error.as_ref().or(error).cloned() })
+    }
+
+    /// Makes a leader's next round a repair. Without claims, a missing manifest could also mean that a clone has replaced it.
+    pub(super) fn request_repair<H: Host>(&mut self, cx: &Context<'_, H>, ix: PartitionIx) {
+        if let Some(leader) = self.leaders.get_mut(&ix) {
+            leader.needs_repair = cx.metadata.image.metadata_level() >= LEVEL_13;
+        }
     }
 
     /// The counters.
@@ -303,6 +344,15 @@ impl Uploads {
             cx.logs.offset(partition, Until::HighWatermark)
         };
         leader.lag.update(now_ms, end..wanted);
+        if !cx.is_owner {
+            if cx.metadata.image.archives().claim().is_lost() {
+                leader.failures.error.get_or_insert_with(|| NOT_THE_OWNER.into());
+            }
+            return None;
+        }
+        if leader.needs_repair && now_ms >= leader.repairs.retry_at_ms {
+            return Some(Due { limit: end, bytes: 0, takes_all: true, is_repair: true });
+        }
         let waited_ms = now_ms.saturating_sub(leader.lag.since_ms?.max(leader.completed_ms));
         let limit = backlog::stable_end(cx, partition);
         if limit <= end || now_ms < leader.failures.retry_at_ms {
@@ -314,6 +364,7 @@ impl Uploads {
             limit,
             bytes,
             takes_all,
+            is_repair: false,
         })
     }
 
@@ -351,8 +402,11 @@ impl Uploads {
             let pointer = *cx.metadata.image.archives().pointer(&partition.key).expect("it is due");
             let leader = self.leaders.get_mut(&ix).expect("it is due");
             leader.lag.on_round(cx.now.ms(), cx.logs.offset(partition, Until::HighWatermark));
-            let round = Round::new(cx, partition, pointer, due.limit, due.takes_all, self.id_source(cx));
-            let probe = Work::Probe { marker, prefix: round.prefix(), pointer };
+            let mut round = Round::new(cx, partition, pointer, due.limit, due.takes_all, self.id_source(cx));
+            let probe = match due.is_repair {
+                true => Work::Rebuild(marker, round.repair(cx, partition)),
+                false => Work::Probe { marker, prefix: round.prefix(), pointer },
+            };
             self.rounds.insert(ix, round);
             self.start_job(cx, ix, probe, 0);
         }
@@ -420,10 +474,18 @@ impl Uploads {
                 self.store.add(cx, Some(error.message));
                 return self.enqueue(cx, ix);
             }
+            Some(Failure::Damaged(message)) => {
+                self.request_repair(cx, ix);
+                Some(message)
+            }
             Some(Failure::Corrupt(message) | Failure::Partition(message)) => Some(message),
             None => None,
         };
         let (Some(leader), Some(partition)) = (self.leaders.get_mut(&ix), cx.table.get(ix)) else { return };
+        if round.is_repair {
+            leader.end_repair(cx, partition, is_committed.then(|| round.offsets()), error);
+            return self.enqueue(cx, ix);
+        }
         if is_committed && round.is_gap {
             let gap = round.offsets();
             self.totals.gap_offsets += gap.end.abs_diff(gap.start);
@@ -454,9 +516,7 @@ impl Uploads {
     /// Ids that no other round, shard or process issues.
     fn id_source<H: Host>(&mut self, cx: &Context<'_, H>) -> IdSource {
         self.id_sources += 1;
-        let (identity, mut hasher) = (&cx.metadata.identity, SipHasher13::new());
-        (identity.incarnation, identity.shard, self.id_sources).hash(&mut hasher);
-        IdSource::new(hasher.finish())
+        cx.id_source(self.id_sources)
     }
 }
 

@@ -3,13 +3,16 @@
 //! Objects are read one after another, because each starts where the last has ended, and are written in parallel. After a
 //! failure the round commits the objects before the failed one (invariant C). It never deletes: a write or a commit that
 //! seems to have failed may have taken effect.
+//!
+//! A *repair* is a round that keeps the intact start of an archive, uploads the rest again, and commits all or nothing.
 
-use super::backlog::{estimate_bytes, object_bytes};
+use super::backlog::{estimate_bytes, object_bytes, stable_end};
 use super::job::{Batches, Failure, Put, UploadOutput, Work};
 use crate::archive::names::Prefix;
 use crate::archive::pointer::{ArchiveChange, Pointer, PointerChange};
 use crate::objects::{ArchiveInfo, Entry, IdSource, Manifest, ManifestRef, ObjectWriter, Source};
 use crate::replica::archive::Context;
+use crate::replica::archive::rebuild::Rebuild;
 use crate::replica::{Effect, Host, Partition};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
@@ -48,6 +51,9 @@ pub(super) struct Round {
     takes_all: bool,
     /// Whether the log lacks the round's offsets.
     pub is_gap: bool,
+    pub is_repair: bool,
+    /// The offset of its first object.
+    start: i64,
     ids: IdSource,
     manifest: Manifest,
     /// The segment that is being read.
@@ -81,6 +87,8 @@ impl Round {
             remaining: base.end..if is_gap { local_start } else { limit },
             takes_all,
             is_gap,
+            is_repair: false,
+            start: base.end,
             ids,
             manifest: Manifest::new(source),
             segment: None,
@@ -90,24 +98,33 @@ impl Round {
         }
     }
 
+    /// Makes a new round a repair, and returns its search.
+    pub fn repair<H: Host>(&mut self, cx: &Context<'_, H>, partition: &Partition) -> Rebuild {
+        let end = self.base.end;
+        (self.is_repair, self.is_gap, self.remaining) = (true, false, end..end);
+        let is_usable = cx.logs.matches_archive(partition) && stable_end(cx, partition) >= end;
+        let local_start = if is_usable { cx.logs.store.start_offset(partition.ix) } else { end };
+        Rebuild { prefix: self.prefix(), pointer: self.base, local_start, wall_ms: cx.now.wall_ms }
+    }
+
     pub fn prefix(&self) -> Prefix {
         Prefix { archive: self.base.archive, partition: self.key.partition }
     }
 
     /// The offsets that it commits, once its objects are written.
     pub fn offsets(&self) -> Range<i64> {
-        self.base.end..self.stored.last().map_or(self.base.end, |last| last.offsets.end)
+        self.start..self.stored.last().map_or(self.start, |last| last.offsets.end)
     }
 
     /// Whether it commits all that was stable at its start.
     pub fn is_complete(&self) -> bool {
-        !self.is_gap && self.offsets().end == self.remaining.end
+        !self.is_gap && !self.is_repair && self.offsets().end == self.remaining.end
     }
 
-    /// The partition and its pointer, unless the controller would refuse the commit.
+    /// The partition and its pointer, unless the commit would be refused or the cluster is not the owner.
     pub fn current<'a, H: Host>(&self, cx: &Context<'a, H>) -> Option<(&'a Partition, &'a Pointer)> {
         let partition = cx.table.find_leader(&self.key, self.leader_epoch).ok()?;
-        let pointer = cx.metadata.image.archives().pointer(&self.key)?;
+        let pointer = cx.metadata.image.archives().pointer(&self.key).filter(|_| cx.is_owner)?;
         ((pointer.archive, pointer.version) == (self.base.archive, self.base.version))
             .then_some((partition, pointer))
     }
@@ -115,12 +132,17 @@ impl Round {
     /// The memory for the next object, or `None` if the round starts no more. With `yields` it starts only its first.
     pub fn next_object_bytes<H: Host>(&self, cx: &Context<'_, H>, yields: bool) -> Option<usize> {
         let (partition, _) = self.current(cx)?;
-        if self.remaining.is_empty() || self.failure.is_some() || partition.config.remote_copy_disabled {
+        if self.remaining.is_empty()
+            || self.failure.is_some()
+            || (partition.config.remote_copy_disabled && !self.is_repair)
+        {
             return None;
         }
         let full = object_bytes(&cx.options) as u64;
         let is_worthwhile = self.takes_all || estimate_bytes(cx, partition, self.remaining.clone()) >= full;
-        (self.started == 0 || (self.started < OBJECTS_PER_ROUND_MAX && is_worthwhile && !yields))
+        (self.started == 0
+            || self.is_repair
+            || (self.started < OBJECTS_PER_ROUND_MAX && is_worthwhile && !yields))
             .then(|| cx.logs.store.bytes_from(partition.ix, self.remaining.start).min(full) as usize)
     }
 
@@ -141,6 +163,13 @@ impl Round {
                 }
                 self.phase = Phase::Ready;
             }
+            UploadOutput::Rebuilt(Ok(Some(objects))) => {
+                self.start = objects.last().map_or(self.base.log_start, |last| last.offsets.end);
+                self.manifest =
+                    Manifest::rebuilt(self.manifest.source.clone(), self.ids.issue(0).random, objects);
+                (self.remaining.start, self.phase) = (self.start, Phase::Ready);
+            }
+            UploadOutput::Rebuilt(Ok(None)) => self.phase = Phase::Abandoned,
             UploadOutput::Read(writer, result) => return Some(self.on_read(cx, writer, result)),
             // A replica that still has the records of a gap must not seem to diverge from its fillers.
             UploadOutput::Put(Ok(entry)) if self.is_gap => {
@@ -149,7 +178,9 @@ impl Round {
             UploadOutput::Put(Ok(entry)) => self.stored.push(entry),
             UploadOutput::Put(Err(failure)) => _ = self.failure.get_or_insert(failure),
             UploadOutput::Manifest(Ok(manifest)) => self.commit(cx, manifest),
-            UploadOutput::Probed(Err(failure)) | UploadOutput::Manifest(Err(failure)) => {
+            UploadOutput::Probed(Err(failure))
+            | UploadOutput::Rebuilt(Err(failure))
+            | UploadOutput::Manifest(Err(failure)) => {
                 self.failure.get_or_insert(failure);
                 self.phase = Phase::Abandoned;
             }
@@ -242,13 +273,18 @@ impl Round {
     pub fn close<H: Host>(&mut self, cx: &Context<'_, H>, ids: IdSource) -> Option<Work> {
         self.phase = Phase::Abandoned;
         self.stored.sort_unstable_by_key(|entry| entry.offsets.start);
-        let mut end = self.base.end;
+        let mut end = self.start;
         let adjacent = self
             .stored
             .iter()
             .take_while(|entry| std::mem::replace(&mut end, entry.offsets.end) == entry.offsets.start);
         self.stored.truncate(adjacent.count());
-        let (_, pointer) = self.current(cx).filter(|_| !self.stored.is_empty())?;
+        let (_, pointer) = self.current(cx)?;
+        let is_whole = self.offsets().end == pointer.end && !pointer.is_empty();
+        let has_result = if self.is_repair { is_whole } else { !self.stored.is_empty() };
+        if !has_result {
+            return None;
+        }
 
         let mut manifest = self.manifest.clone();
         manifest.trim(pointer.log_start);
@@ -268,7 +304,12 @@ impl Round {
         self.phase = Phase::Abandoned;
         let Some((_, pointer)) = self.current(cx) else { return };
         let live = self.stored.iter().filter(|entry| entry.offsets.end > pointer.log_start);
-        let bytes = pointer.bytes + live.map(|entry| entry.record_bytes).sum::<u64>();
+        let kept = if self.is_repair {
+            self.manifest.entries().iter().map(|it| it.record_bytes).sum()
+        } else {
+            pointer.bytes
+        };
+        let bytes = kept + live.map(|entry| entry.record_bytes).sum::<u64>();
         let last_epoch = self.stored.last().map_or(-1, |last| last.last_epoch);
         let entries = self.manifest.entries().iter().chain(&self.stored);
         let max_timestamp = entries.map(|entry| entry.max_timestamp).fold(-1, i64::max);

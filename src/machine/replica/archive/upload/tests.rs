@@ -5,6 +5,7 @@ use crate::archive::marker;
 use crate::archive::names::{self, Prefix};
 use crate::import::request::{Action, Append, Change, ImportPartition, Kind, Source};
 use crate::metadata::{Command, ConfigResource, Reply};
+use crate::objects::Contents;
 use crate::objects::{Footer, Manifest, ObjectId, Step, StoreRequest, Walk, check_batches, read_object};
 use crate::partition::fixture::batch;
 use crate::replica::fixture::{A, B, Broker, Reach, tiered_topic};
@@ -120,9 +121,12 @@ fn objects_are_written_in_parallel_within_the_budget_and_a_listing_finds_the_roo
     assert_eq!(archived(&mut broker, key, 21).len(), 11);
     assert_eq!(broker.manager.uploads().reserved_bytes, 0);
 
-    let roots = (broker.remote.store.objects.iter())
-        .filter_map(|(name, bytes)| Manifest::decode_listed(names::parse(name)?.1, bytes).unwrap())
-        .map(|(root, manifest)| (root.start, root.end, manifest.archive.unwrap().partitions));
+    let roots = (broker.remote.store.objects.iter()).filter_map(|(name, bytes)| {
+        match Contents::decode(names::parse(name)?.1, bytes.len() as u64, bytes).unwrap() {
+            Contents::Root(root, _, info) => Some((root.start, root.end, info.partitions)),
+            _ => None,
+        }
+    });
     assert_eq!(roots.collect::<Vec<_>>(), [(0, 21, 2)]);
 }
 

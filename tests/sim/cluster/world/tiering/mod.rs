@@ -118,7 +118,8 @@ impl World {
             list_page: rng.pick(&[7, 1_000]),
         };
         let rates = &["1000000", "9223372036854775807"];
-        let settings: [(&str, &[&str]); 6] = [
+        let settings: [(&str, &[&str]); 7] = [
+            ("ringlog.remote.delete.delay.ms", &["0", "300"]),
             ("remote.log.storage.system.enable", &["true"]),
             ("ringlog.remote.url", &["file:///simulated"]),
             ("ringlog.remote.upload.interval.ms", &["50", "400"]),

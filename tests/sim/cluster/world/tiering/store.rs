@@ -5,6 +5,7 @@ use crate::cluster::world::{Event, World};
 use crate::rng::Rng;
 use bytes::Bytes;
 use ringlog_machine::archive::names::{self, Prefix};
+use ringlog_machine::archive::{owner, starts};
 use ringlog_machine::objects::{
     MemoryStore, ObjectId, ObjectName, StoreError, StoreErrorKind, StoreReply, StoreRequest,
 };
@@ -142,6 +143,9 @@ impl World {
 
     /// Invariant A. [`Store::referenced`] checks it for later commits.
     fn on_object_deleted(&mut self, name: &ObjectName) {
+        if owner::parse(name).is_some() || starts::parse(name).is_some() {
+            return;
+        }
         let own = names::parse(name).filter(|_| !self.tiering.store.foreign.contains(name));
         let (prefix, id) = own.unwrap_or_else(|| panic!("a foreign name is deleted: {name}"));
         let is_referenced = self.tiering.archives.get(&prefix).is_some_and(|it| it.referenced.contains(&id));

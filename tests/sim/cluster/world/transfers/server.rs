@@ -199,7 +199,9 @@ impl World {
                     Alter::Report => {
                         return self.propose_part(id, part, Command::ReportBackup { time_ms: now.wall_ms });
                     }
-                    Alter::Credentials(_) => unreachable!("these clusters have no users"),
+                    Alter::Credentials(_) | Alter::TakeOver => {
+                        unreachable!("these clusters have no users or archives")
+                    }
                 };
                 let token = self.begin(id, Pending::Transfer(part));
                 self.shard_mut(id).machine.handle_transaction_request(now, part.key.partition, token, input);
