@@ -2,8 +2,8 @@
 
 use super::ColdRecords;
 use super::ahead::Role;
-use super::segment::{Segment, in_place};
-use crate::batch::{BatchInfo, HEADER_BYTES, peek};
+use super::segment::{BAD_CHECKSUM, Segment, in_place};
+use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Shared, block_ceil, block_floor};
 use crate::index::Place;
@@ -150,6 +150,11 @@ impl Reading {
         match result {
             Ok(()) if to < end => self.sealed = Some(Sealed { at: to, ..sealed }),
             Ok(()) => {
+                let Place { position: end, offset: end_offset } = segment.verify(
+                    start,
+                    Place { position: end, offset: end_offset },
+                    sealed.copy.as_deref(),
+                )?;
                 let records = match sealed.copy {
                     Some(copy) => ColdRecords::Read(Arc::new(copy), 0..(end - start) as usize),
                     None => ColdRecords::Mapped(Arc::clone(shared), start as usize..end as usize),
@@ -307,10 +312,17 @@ impl Cut {
         if end > bytes.len() {
             return Ok(Cut::Needs { start, offset, bytes: first.size });
         }
+        if !crc_is_right(&bytes[start..end]) {
+            return Err((start, BAD_CHECKSUM.into()));
+        }
         // What is no batch is an error for the read that begins there.
         while let Ok(Some(next)) = header(end, end_offset) {
             let past = end + next.size;
-            if next.last_offset() >= asked.end || past > bytes.len() || past - start > max_bytes {
+            if next.last_offset() >= asked.end
+                || past > bytes.len()
+                || past - start > max_bytes
+                || !crc_is_right(&bytes[end..past])
+            {
                 break;
             }
             (end, end_offset) = (past, next.last_offset() + 1);
@@ -379,5 +391,14 @@ mod tests {
         assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20).unwrap_err().0, size);
         let before = Cut::Batches { start: 0, end: size, end_offset: 2 };
         assert_eq!(cut(&all, 0, 9, 1 << 20), before, "what lies before it is read");
+    }
+
+    #[test]
+    fn a_read_ends_before_a_batch_with_a_flipped_bit() {
+        let (mut all, size) = batches(0, 3);
+        all[2 * size - 5] ^= 8;
+        assert_eq!(cut(&all, 0, 9, 1 << 20), Cut::Batches { start: 0, end: size, end_offset: 2 });
+        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20), Err((size, BAD_CHECKSUM.into())));
+        assert_eq!(cut(&all, 4, 9, 1 << 20), Cut::Batches { start: 2 * size, end: 3 * size, end_offset: 6 });
     }
 }
