@@ -90,15 +90,23 @@ pub(super) struct AppendRequest<H: Host> {
     received_ns: u64,
     /// Whether the request names a transactional id, for which the client is authorized.
     has_transactional_id: bool,
+    /// Whether each transaction has a new producer epoch (KIP-890), and so starts with sequence 0.
+    bumps_epoch: bool,
 }
 
 impl<H: Host> AppendRequest<H> {
-    pub fn in_transaction(now: Time, token: H::AppendToken, options: AppendOptions) -> AppendRequest<H> {
+    pub fn in_transaction(
+        now: Time,
+        token: H::AppendToken,
+        options: AppendOptions,
+        bumps_epoch: bool,
+    ) -> AppendRequest<H> {
         AppendRequest {
             origin: Origin::Client(token),
             options,
             received_ns: now.monotonic_ns,
             has_transactional_id: true,
+            bumps_epoch,
         }
     }
 
@@ -165,8 +173,13 @@ impl<H: Host> ReplicaManager<H> {
                 return self.out.push(Effect::Appended(token, Err(error.into())));
             }
         };
-        let request =
-            AppendRequest { origin, options, received_ns: now.monotonic_ns, has_transactional_id: false };
+        let request = AppendRequest {
+            origin,
+            options,
+            received_ns: now.monotonic_ns,
+            has_transactional_id: false,
+            bumps_epoch: false,
+        };
         self.enqueue(now, ix, request, records);
     }
 
@@ -336,7 +349,7 @@ impl<H: Host> ReplicaManager<H> {
             let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
             Logged { ack, end_offset: last_offset + 1, bytes: info.size }
         };
-        match self.check_sequence(now, partition, info) {
+        match self.check_sequence(now, partition, info, request.bumps_epoch) {
             Verdict::Append => {}
             // A duplicate waits like its original, which may still be in flight.
             Verdict::Duplicate { base_offset, last_offset, timestamp } => {
@@ -443,7 +456,13 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Checks the sequence numbers of an idempotent producer. A log accepts any first batch of a producer that it does
     /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](Self::expect_retry)).
-    fn check_sequence(&self, now: Time, partition: &Partition, info: &BatchInfo) -> Verdict {
+    fn check_sequence(
+        &self,
+        now: Time,
+        partition: &Partition,
+        info: &BatchInfo,
+        bumps_epoch: bool,
+    ) -> Verdict {
         if !info.has_producer_id() || info.base_sequence < 0 {
             return Verdict::Append;
         }
@@ -454,6 +473,12 @@ impl<H: Host> ReplicaManager<H> {
             return result;
         }
         let (found, producer) = (info.base_sequence, (info.producer_id, info.producer_epoch));
+        if bumps_epoch
+            && found > 0
+            && self.logs.store.transactions(partition.ix).open_of(info.producer_id).is_none()
+        {
+            return Verdict::Refused(SequenceError::OutOfOrder { found, expected: 0 });
+        }
         // The rejected request may have named the topic either way.
         let names = [&*partition.topic, &partition.key.topic.to_string()];
         let expected = self.host.with_awaited(|awaited| {

@@ -91,7 +91,12 @@ impl<H: Host> ReplicaManager<H> {
         let Some((ix, info)) = ix.zip(info) else {
             return self.append(now, key, records, Origin::Client(token), options);
         };
-        let request = AppendRequest::in_transaction(now, token, AppendOptions { acks: Acks::All, ..options });
+        let request = AppendRequest::in_transaction(
+            now,
+            token,
+            AppendOptions { acks: Acks::All, ..options },
+            transaction.adds,
+        );
         let (producer, is_duplicate) =
             (Producer::of(&info), matches!(self.logs.store.judge(ix, &info), Verdict::Duplicate { .. }));
         if is_duplicate || self.may_write(ix, producer) {
