@@ -12,6 +12,7 @@ use super::live::{CopyId, Item, Listing, Reads, Target, counting};
 use crate::transfer::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
 use ringlog_machine::archive::names::{self, Prefix};
 use ringlog_machine::archive::pointer::Pointer;
+use ringlog_machine::archive::starts;
 use ringlog_machine::objects::{ManifestRef, ObjectId, ObjectName, StoreErrorKind};
 
 /// One partition's archive, and what a check has found.
@@ -77,6 +78,8 @@ pub(crate) struct Inventory {
     listing: Option<Listing>,
     /// The sizes of the objects.
     pub sizes: BTreeMap<Prefix, BTreeMap<ObjectId, u64>>,
+    /// The highest recorded log starts.
+    pub starts: BTreeMap<Prefix, i64>,
 }
 
 impl Inventory {
@@ -95,6 +98,7 @@ impl Inventory {
     pub fn reply(&mut self, id: CallId, result: CallResult) -> Result<(), Failure> {
         let Some(listing) = &mut self.listing else { return Ok(()) };
         for listed in listing.page(id, result)? {
+            self.starts.extend(starts::parse(&listed.name));
             if let Some((prefix, object)) = names::parse(&listed.name) {
                 self.sizes.entry(prefix).or_default().insert(object, listed.bytes);
             }

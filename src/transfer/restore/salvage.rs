@@ -1,7 +1,7 @@
 //! Finds the topics in the archives of a cluster whose metadata are lost.
 //!
 //! Only Raft knew which manifest was committed. Any will do, because a manifest is written after its objects, and these
-//! hold only stable records. Only Raft knew the log start, too, so missing objects at the start count as expired.
+//! hold only stable records. A missing object counts as expired only below a log start that the store records.
 
 use super::Options;
 use crate::backup::archives::{Check, Checked, Inventory, is_missing};
@@ -60,13 +60,17 @@ struct Search {
     /// All of one version. Several leaders may have competed for it.
     roots: Vec<Root>,
     is_damaged: bool,
+    /// The recorded log start. The first is written after the first manifest.
+    log_start: Option<i64>,
 }
 
 impl Search {
     /// An object of a version shows that the manifest of the previous version was committed.
     fn has_lost_manifest(&self) -> bool {
         let next_version = self.roots.first().map_or(0, |root| root.manifest.id.version.saturating_add(1));
-        next_version < self.highest_version || (next_version == self.highest_version && self.is_damaged)
+        (self.roots.is_empty() && self.log_start.is_some())
+            || next_version < self.highest_version
+            || (next_version == self.highest_version && self.is_damaged)
     }
 }
 
@@ -138,6 +142,9 @@ impl Salvage {
             search.highest_version = sizes.keys().next_back().map_or(0, |id| id.version);
             search.candidates.extend(sizes.iter().filter(|it| *it.1 <= TAIL_BYTES).map(|it| *it.0));
         }
+        for (prefix, start) in &self.inventory.starts {
+            self.searches.entry(*prefix).or_default().log_start = Some(*start);
+        }
         self.phase = Phase::Searching(StoreQueue::default());
         Ok(())
     }
@@ -154,9 +161,11 @@ impl Salvage {
         }
         for (Prefix { archive, .. }, search) in &self.searches {
             if search.has_lost_manifest() && named.insert(*archive) {
-                calls.warn(format!(
-                    "archive {archive} has no readable manifest, so its topic is not restored"
-                ));
+                let cause = format!("archive {archive} has no readable manifest");
+                if options.selection.is_all() && !options.allow_partial {
+                    return Err(Failure::new(cause, "--allow-partial or --topic restores the other topics"));
+                }
+                calls.warn(format!("{cause}, so its topic is not restored"));
             }
         }
         let unmatched = options.selection.unmatched(by_name.keys().copied());
@@ -187,7 +196,8 @@ impl Salvage {
                 ..Topic::default()
             });
             manifests.extend(roots.iter().map(|(prefix, Root { manifest, info, .. })| {
-                let start = info.log_start.clamp(manifest.start, manifest.end);
+                let recorded = self.searches[prefix].log_start.unwrap_or(0);
+                let start = info.log_start.max(recorded).clamp(manifest.start, manifest.end);
                 Checked::new(*prefix, newest.source.topic_id, *manifest, start)
             }));
         }
@@ -274,14 +284,12 @@ fn decode_root(prefix: Prefix, id: ObjectId, bytes: &[u8]) -> Result<Option<Root
     Ok(Some(Root { manifest, source, info }))
 }
 
-/// The longest range without damage, and the first damage that retention does not explain. A copy cannot skip a hole,
+/// The longest range without damage, and the first damage. A copy cannot skip a hole,
 /// which may have held an abort marker.
 fn readable(checked: &Checked) -> (Partition, Option<String>) {
-    let (mut from, mut ranges, mut problem) = (checked.start, Vec::new(), None);
+    let (mut from, mut ranges) = (checked.start, Vec::new());
+    let problem = checked.damage.first().map(|damage| damage.message.clone());
     for damage in &checked.damage {
-        if damage.offsets.start > from || !damage.is_missing || damage.id == checked.manifest.id {
-            problem.get_or_insert_with(|| damage.message.clone());
-        }
         ranges.push((from, damage.offsets.start));
         from = damage.offsets.end;
     }

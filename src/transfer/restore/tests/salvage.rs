@@ -3,6 +3,7 @@
 use super::*;
 use bytes::Bytes;
 use ringlog_machine::archive::names::Prefix;
+use ringlog_machine::archive::starts;
 use ringlog_machine::objects::{
     ArchiveInfo, IdSource, Manifest, ObjectName, ObjectWriter, Source, StoreRequest,
 };
@@ -75,16 +76,24 @@ fn unfinished_and_half_collected_uploads_are_passed_over() {
 }
 
 #[test]
-fn missing_objects_are_retention_only_at_the_start() {
+fn missing_objects_are_retention_only_below_a_recorded_start() {
     let mut world = World::default();
     Leader::new(1, 7).upload(&mut world, 0, 0..5);
     delete(&mut world, 0);
+    assert_fails(&mut world, &options(false), "is missing (--allow-partial restores 8 offsets from 2)");
+    let record_start = |world: &mut World, offset| {
+        world.store.objects.insert(starts::name(Leader::new(1, 7).prefix, offset), Bytes::new())
+    };
+    record_start(&mut world, 2);
     assert_eq!(restored(&mut world, &options(false)), 2..10);
     delete(&mut world, 3);
     assert_fails(&mut world, &options(false), "is missing (--allow-partial restores 4 offsets from 2)");
     assert_eq!(restored(&mut world, &options(true)), 2..6);
     (0..5).for_each(|object| delete(&mut world, object));
+    record_start(&mut world, 10);
     assert_eq!(restored(&mut world, &options(false)), 10..10);
+    world.store.objects.retain(|name, _| starts::parse(name).is_some());
+    assert_fails(&mut world, &options(false), "has no readable manifest");
 }
 
 #[test]
