@@ -63,6 +63,9 @@ pub struct Partition {
     pub leader_epoch: i32,
     /// The leader epoch of the last batch.
     pub last_epoch: i32,
+    /// The checksum of the last batch. Release 0.3.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_crc: Option<u32>,
     /// Tombstones may be missing only below this offset.
     pub purge_offset: i64,
     /// Records may be missing because records below this offset replaced them. It exceeds `end` in an unfinished copy.

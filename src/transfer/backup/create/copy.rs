@@ -2,7 +2,7 @@
 
 use crate::backup::catalog::Partition;
 use crate::backup::mutant::{self, Mutant};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use ringlog_machine::export::{Leader, LogState, Position};
 use ringlog_machine::objects::Entry;
 use ringlog_machine::partition::purge::{Change, reconcile};
@@ -33,15 +33,18 @@ pub(super) struct PartitionCopy {
     /// Records were deleted from the log before any backup copied them.
     pub has_missed_records: bool,
     pub overlap: Overlap,
+    /// The overlap differed after a cut, so the next survey starts over.
+    pub has_diverged: bool,
 }
 
-/// A leader does not know the epochs of its archive. Where the epoch changes there, the copy's last batch is read again.
+/// The copy's last batch is read again before each pass extends it: a source that runs from a snapshot repeats its
+/// epochs. It is also read where the epoch changes in an archive, whose epochs the leader does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Overlap {
     #[default]
     Unchecked,
     Due,
-    /// The archive has the batch that ends at this offset.
+    /// The source has the batch that ends at this offset.
     Matches(i64),
 }
 
@@ -85,6 +88,11 @@ impl PartitionCopy {
         let end = self.stored.end;
         self.follow(&log);
         if self.generation == 0 && log.compacted_end > 0 && self.stored.bytes / 2 > log.bytes {
+            self.start_over(&log);
+        }
+        let is_due = self.has_checksum() && log.high_watermark > self.stored.end;
+        self.overlap = if is_due { Overlap::Due } else { Overlap::Unchecked };
+        if std::mem::take(&mut self.has_diverged) {
             self.start_over(&log);
         }
         self.target = log;
@@ -133,26 +141,33 @@ impl PartitionCopy {
         if self.stored.end != requested {
             return Ok(Bytes::new());
         }
-        if let Ok(first) = batch::peek(records)
+        let mut records = records.clone();
+        while let Ok(first) = batch::peek(&records)
             && !self.is_continued_by(&first, log, is_cut)?
         {
-            return Ok(Bytes::new());
+            if self.overlap != Overlap::Matches(requested) {
+                return Ok(Bytes::new());
+            }
+            if first.last_offset() < requested {
+                records.advance(first.size.min(records.len()));
+            }
         }
         let limit = if is_cut { self.target.high_watermark } else { log.high_watermark };
-        let (mut size, mut end, mut last_epoch) = (0, requested, self.stored.last_epoch);
+        let (mut size, mut end, mut last) = (0, requested, None);
         while size < records.len() && end < limit {
             let info = batch::peek(&records[size..]).map_err(|_| "a batch has an invalid header")?;
             if info.size > records.len() - size || !info.contains(end) {
                 return Err("a batch is missing or truncated");
             }
-            (size, end, last_epoch) =
-                (size + info.size, info.last_offset().saturating_add(1), info.leader_epoch);
+            (size, end, last) = (size + info.size, info.last_offset().saturating_add(1), Some(info));
         }
-        if size > 0 {
+        if let Some(last) = last {
             if is_cut && end > limit && !mutant::on(Mutant::IgnoresCompactionPastCut) {
                 return Err(COMPACTION_PASSED_CUT);
             }
-            (self.stored.end, self.stored.last_epoch) = (end, last_epoch);
+            (self.stored.end, self.stored.last_epoch, self.stored.last_crc) =
+                (end, last.leader_epoch, Some(last.crc));
+            self.overlap = Overlap::Matches(requested);
             self.stored.bytes = self.stored.bytes.saturating_add(size as u64);
             self.stored.compacted_end = self.stored.compacted_end.max(log.compacted_end);
             self.target.remaining_bytes = self.target.remaining_bytes.saturating_sub(size as u64);
@@ -164,14 +179,27 @@ impl PartitionCopy {
     fn is_continued_by(&mut self, first: &BatchInfo, log: &LogState, is_cut: bool) -> Result<bool, Reason> {
         let (end, is_same_epoch) = (self.stored.end, first.leader_epoch == self.stored.last_epoch);
         let ends_in_archive = !self.is_empty() && log.log_start < end && end <= log.local_start;
+        let may_be_compacted = first.base_offset < log.compacted_end.max(self.stored.compacted_end);
+        let is_same_batch =
+            !self.has_checksum() || may_be_compacted || self.stored.last_crc == Some(first.crc);
         match self.overlap {
-            Overlap::Due if is_same_epoch => self.overlap = Overlap::Matches(end),
-            Overlap::Due if is_cut => return Err(TRUNCATED),
+            Overlap::Due if is_same_batch && (is_same_epoch || !ends_in_archive) => {
+                self.overlap = Overlap::Matches(end)
+            }
+            Overlap::Due if is_cut => {
+                self.has_diverged = true;
+                return Err(TRUNCATED);
+            }
             Overlap::Due => self.start_over(log),
+            Overlap::Unchecked if self.has_checksum() && log.log_start < end => self.overlap = Overlap::Due,
             known if is_same_epoch || !ends_in_archive || known == Overlap::Matches(end) => return Ok(true),
             _ => self.overlap = Overlap::Due,
         }
         Ok(false)
+    }
+
+    fn has_checksum(&self) -> bool {
+        self.stored.last_crc.is_some() && !mutant::on(Mutant::IgnoresDivergence)
     }
 
     /// Applies a follower's rules.
@@ -180,6 +208,9 @@ impl PartitionCopy {
             self.stored.last_epoch = -1;
         } else if log.is_diverged {
             return Err(TRUNCATED);
+        }
+        if log.log_start == self.stored.end {
+            self.overlap = Overlap::Matches(log.log_start);
         }
         if log.log_start > self.stored.end {
             return Err("records were deleted before they were copied");

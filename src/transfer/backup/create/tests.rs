@@ -23,6 +23,8 @@ struct World {
     metadata: Metadata,
     log: LogState,
     hold: u64,
+    /// The byte that all values consist of.
+    fill: u8,
     /// The requests of the last run.
     trace: Vec<&'static str>,
     /// The most record bytes that were read but not yet stored.
@@ -46,6 +48,7 @@ impl World {
             metadata: Metadata { cluster_id: "c".to_owned(), topics, ..Metadata::default() },
             log: LogState::default(),
             hold: 0,
+            fill: 0,
             trace: Vec::new(),
             peak_bytes: 0,
         };
@@ -82,7 +85,7 @@ impl World {
             };
             let batches = (position.offset..log.high_watermark).take(count as usize).flat_map(|offset| {
                 let mut batch = BatchBuilder::new(Codec::None);
-                batch.push(0, None, Some(&[0; 1_000]), &[]);
+                batch.push(0, None, Some(&[self.fill; 1_000]), &[]);
                 batch.build(offset, position.leader_epoch)
             });
             Ok(Exported { log, records: batches.collect() })
@@ -241,7 +244,9 @@ fn records_that_are_deleted_after_the_cut_stay_in_its_point() {
 
 #[test]
 fn a_copy_starts_over_only_if_the_log_does_not_continue_it() {
-    let events: [(Event, u64); 7] = [
+    let events: [(Event, u64); 8] = [
+        // The source was rolled back to a snapshot, and written again in the same epoch.
+        (|world| world.fill = 1, 15),
         (|world| world.log.purge_offset = 10, 5),
         (|world| world.log.purge_offset = 11, 15),
         (|world| world.leader().epoch += 1, 5),
