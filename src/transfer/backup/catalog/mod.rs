@@ -53,6 +53,9 @@ pub struct PointInfo {
     pub time_ms: i64,
     /// Whether every transaction is whole or absent.
     pub is_atomic: bool,
+    /// Whether a selected topic was being restored or migrated, and is missing or incomplete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_imports: bool,
     /// The number of its topics, without internal ones.
     pub topics: u32,
     /// The number of their partitions.

@@ -75,6 +75,7 @@ fn commits_stay_small_while_points_come_and_go() {
     for id in 1..150 {
         let root = ObjectId { version: id - 1, random: 0 };
         catalog.points.push(PointInfo {
+            has_imports: false,
             id,
             time_ms: 0,
             is_atomic: true,

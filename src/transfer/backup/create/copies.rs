@@ -30,6 +30,8 @@ pub(super) struct Copies {
     pub is_partial: bool,
     /// No coordinator of this cluster decides the transactions of an importing topic.
     pub has_imports: bool,
+    /// A selected topic is left out because it is importing.
+    pub has_skipped: bool,
 }
 
 impl Copies {

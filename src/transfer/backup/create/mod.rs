@@ -141,7 +141,7 @@ impl Create {
         self.state = match outcome {
             Ok(created) => {
                 // The alert for an old backup must fire while partitions are missing.
-                let is_complete = created.stale_partitions.is_empty() && !round.has_skipped;
+                let is_complete = created.stale_partitions.is_empty() && !round.has_skipped();
                 self.created.push_back(created);
                 self.has_created = true;
                 if is_complete {

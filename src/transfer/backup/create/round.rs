@@ -73,8 +73,7 @@ pub(super) struct Round {
     /// The time of the last commit, and `uploaded_bytes` then.
     last_commit: (u64, u64),
     pub commits: u32,
-    /// A selected topic is left out because it is importing.
-    pub has_skipped: bool,
+
     /// Each is reported once, although attempts repeat.
     warnings: BTreeSet<String>,
 }
@@ -95,7 +94,7 @@ impl Round {
             uploaded_bytes: 0,
             last_commit: (now.ms(), 0),
             commits: 0,
-            has_skipped: false,
+
             warnings: BTreeSet::new(),
             options,
         }
@@ -103,6 +102,10 @@ impl Round {
 
     pub fn catalog(&self) -> &Catalog {
         &self.base.catalog
+    }
+
+    pub fn has_skipped(&self) -> bool {
+        self.copies.has_skipped
     }
 
     pub fn next_deadline(&self) -> Option<u64> {
@@ -320,8 +323,10 @@ impl Round {
             names.next().ok_or_else(|| Failure::new(&cause, "see `ringlog topic list`"))?;
             warn(cause);
         }
-        self.has_skipped = !allow_partial && metadata.topics.iter().any(|topic| topic.is_importing);
-        if self.has_skipped && metadata.topics.iter().all(|it| it.is_importing || is_internal(&it.name)) {
+        self.copies.has_skipped = !allow_partial && metadata.topics.iter().any(|topic| topic.is_importing);
+        if self.copies.has_skipped
+            && metadata.topics.iter().all(|it| it.is_importing || is_internal(&it.name))
+        {
             let fix = "use --allow-partial for a restore point that is not atomic";
             return Err(Failure::new("all selected topics are being migrated or restored", fix));
         }

@@ -49,8 +49,7 @@ impl Save {
         let (root, puts) = point.write(&mut base.parts, &mut IdSource::new(calls.random()), catalog.version);
         catalog.progress = Some(root);
         if let Some(time_ms) = self.point_ms {
-            let is_atomic = !copies.is_partial && !copies.has_imports;
-            catalog.points.push(summarize(&point, catalog.version + 1, time_ms, is_atomic, root));
+            catalog.points.push(summarize(&point, catalog.version + 1, time_ms, copies, root));
         }
         self.uploaded_bytes += self.commit.insert(CommitCatalog::new(catalog, puts, calls)).bytes();
     }
@@ -115,12 +114,13 @@ pub(super) fn abort_for(result: &CallResult) -> fn(crate::transfer::Failure) -> 
     }
 }
 
-fn summarize(point: &Point, id: u64, time_ms: i64, is_atomic: bool, root: ObjectId) -> PointInfo {
+fn summarize(point: &Point, id: u64, time_ms: i64, copies: &Copies, root: ObjectId) -> PointInfo {
     let topics = point.topics.iter().filter(|topic| !is_internal(&topic.name));
     PointInfo {
         id,
         time_ms,
-        is_atomic,
+        is_atomic: !copies.is_partial && !copies.has_imports,
+        has_imports: copies.has_imports || copies.has_skipped,
         topics: topics.clone().count() as u32,
         partitions: topics.map(|topic| topic.partitions.len() as u32).sum(),
         bytes: point.partitions().fold(0, |sum, (_, _, partition)| sum.saturating_add(partition.bytes)),

@@ -320,3 +320,20 @@ fn a_full_backup_needs_nothing_of_a_damaged_one() {
     world.options.is_full = true;
     assert_eq!(world.back_up(), 10);
 }
+
+#[test]
+fn the_points_from_before_an_import_outlast_it() {
+    let mut world = World::new(5);
+    let other = TopicMetadata { name: "u".to_owned(), id: Uuid::max(), ..world.metadata.topics[1].clone() };
+    world.metadata.topics.push(other);
+    world.back_up();
+    world.options.keep_ms = Some(0);
+    for (is_importing, topics) in [(true, &[2, 1][..]), (true, &[2, 1]), (false, &[2])] {
+        world.metadata.topics[0].is_importing = is_importing;
+        world.back_up();
+        assert_eq!(
+            Vec::from_iter(world.host.catalog().unwrap().points.iter().map(|point| point.topics)),
+            topics
+        );
+    }
+}

@@ -57,6 +57,7 @@ impl Backup {
         };
         let (root, files) = point.write(&mut Parts::default(), &mut self.ids, version);
         catalog.points.push(PointInfo {
+            has_imports: false,
             id,
             time_ms: id as i64,
             is_atomic: true,

@@ -83,6 +83,7 @@ impl World {
         let (root, puts) = point.write(&mut Parts::default(), &mut IdSource::new(id << 40), id - 1);
         let time_ms = id as i64 * 100;
         self.catalog.points.push(PointInfo {
+            has_imports: false,
             id,
             time_ms,
             is_atomic: true,
