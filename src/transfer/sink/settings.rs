@@ -13,7 +13,13 @@ const RETENTION: [&str; 6] = [
     "retention.ms",
 ];
 /// Clients rely on these, so an inherited value is copied unless it is the default.
-const CLIENT_VISIBLE: [&str; 3] = ["compression.type", "max.message.bytes", "message.timestamp.type"];
+const CLIENT_VISIBLE: [&str; 5] = [
+    "compression.type",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+];
 /// These name the source's brokers.
 const BROKER_SPECIFIC: [&str; 2] =
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
@@ -128,14 +134,19 @@ mod tests {
             replication_factor: 3,
             settings: &settings("retention.bytes=5 leader.replication.throttled.replicas=0:1 vendor.x=1"),
             inherited: &settings(
-                "retention.ms=604800000 retention.bytes=-1 segment.ms=9 compression.type=producer max.message.bytes=7",
+                "retention.ms=604800000 retention.bytes=-1 segment.ms=9 compression.type=producer max.message.bytes=7 message.timestamp.after.max.ms=8",
             ),
         };
         let adapt = |brokers| source.adapt(Destination { brokers, can_tier: false });
         let (topic, warnings) = adapt(2);
         let copied: Settings =
             topic.settings.into_iter().map(|(name, value)| (name, value.unwrap())).collect();
-        assert_eq!(copied, settings("retention.bytes=5 retention.ms=604800000 max.message.bytes=7"));
+        assert_eq!(
+            copied,
+            settings(
+                "retention.bytes=5 retention.ms=604800000 max.message.bytes=7 message.timestamp.after.max.ms=8"
+            )
+        );
         assert_eq!((topic.replication_factor, adapt(5).0.replication_factor), (2, 3));
         assert!(warnings[0].contains("vendor.x=1") && warnings[1].contains("2 instead of 3"), "{warnings:?}");
     }
