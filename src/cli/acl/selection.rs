@@ -1,7 +1,6 @@
 //! The options that name ACLs: which ACLs they stand for, and which existing ones they select.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use clap::Args;
 
@@ -9,6 +8,7 @@ use super::entry::Entry;
 use crate::user::user_name;
 use ringlog_client::failure::Failure;
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::security::authorizer::is_valid_range;
 
 #[derive(Args, Debug)]
 pub(super) struct Selection {
@@ -44,7 +44,7 @@ pub(super) struct Selection {
     /// The ACLs deny, which overrides those that allow
     #[arg(long)]
     deny: bool,
-    /// IP address of the client; repeatable [default: any]
+    /// IP address or CIDR range of the client; repeatable [default: any]
     #[arg(long = "host", value_name = "IP", value_parser = host)]
     hosts: Vec<String>,
 }
@@ -56,9 +56,11 @@ fn operation(text: &str) -> Result<Operation, String> {
 
 /// Brokers compare addresses, so a host name would never match.
 pub fn host(text: &str) -> Result<String, String> {
-    match text == "*" || text.parse::<IpAddr>().is_ok() {
+    match text == "*" || is_valid_range(text) {
         true => Ok(text.to_owned()),
-        false => Err(format!("`{text}` is not an IP address; host names and ranges are not supported")),
+        false => Err(format!(
+            "`{text}` is not an IP address or a range like 10.0.0.0/8; host names are not supported"
+        )),
     }
 }
 
@@ -222,5 +224,13 @@ mod tests {
                 assert!(!selection(other).selects(&entry, true), "{stored}: {other}");
             }
         }
+    }
+
+    #[test]
+    fn a_host_is_an_address_or_a_range() {
+        assert_eq!(
+            ["10.0.0.0/8", "::1", "10.0.0.0/33", "db"].map(|text| host(text).is_ok()),
+            [true, true, false, false]
+        );
     }
 }
