@@ -26,7 +26,9 @@ pub fn fill(
     let mut problems = Vec::new();
     for entry in std::mem::take(entries).iter() {
         let value = match providers.expand(&entry.value) {
-            Ok(expanded) if expanded.has_placeholder => Err(PLACEHOLDER.to_owned()),
+            Ok(expanded) if expanded.has_placeholder && !refers_to_groups(&entry.name, &expanded.value) => {
+                Err(PLACEHOLDER.to_owned())
+            }
             Ok(expanded) if expanded.value.is_empty() && NEVER_EMPTY.contains(&entry.name.as_str()) => {
                 Err("the value is empty: set it, or remove the key to use the default".to_owned())
             }
@@ -43,4 +45,27 @@ pub fn fill(
         }
     }
     problems
+}
+
+/// Whether each `${name}` of a principal mapping rule is one of its named groups.
+fn refers_to_groups(setting: &str, value: &str) -> bool {
+    let is_group =
+        |rest: &str| rest.split_once('}').is_some_and(|(name, _)| value.contains(&format!("(?<{name}>")));
+    setting.ends_with("ssl.principal.mapping.rules") && value.split("${").skip(1).all(is_group)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::source::Origin;
+
+    #[test]
+    fn a_named_group_is_no_placeholder() {
+        for (name, problems) in [("user", 0), ("other", 1)] {
+            let mut entries = Entries::default();
+            let rule = format!("RULE:^CN=(?<user>.*)$/${{{name}}}/");
+            entries.extend([Entry::new("ssl.principal.mapping.rules", &rule, Origin::CommandLine)]);
+            assert_eq!(fill(&mut entries, Vec::new(), drop).len(), problems);
+        }
+    }
 }
