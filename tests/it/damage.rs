@@ -1,7 +1,8 @@
-//! A segment's file that lost its end: only its partition suffers.
+//! Segment files that are truncated or corrupt.
 
 use ringlog_tests::broker::{Broker, Start, folder};
-use ringlog_tests::requests::record;
+use ringlog_tests::files::flip;
+use ringlog_tests::requests::{batches, record};
 use std::path::{Path, PathBuf};
 
 const STORAGE_ERROR: i16 = 56;
@@ -51,4 +52,27 @@ fn a_last_block_that_cannot_be_read_takes_its_partition_offline_at_every_start()
     assert_eq!(broker.client().produce("t", 0, record(b"after")), (0, 2));
     assert_eq!(broker.client().read_all("t", 0, 1).len(), 2);
     broker.stop();
+}
+
+#[test]
+fn a_batch_with_a_flipped_bit_is_not_served() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 2, &[("segment.bytes", "1048576")]);
+    // Only the first partition's segment is sealed.
+    for (partition, batches) in [(0, 15), (1, 5)] {
+        for offset in 0..batches {
+            assert_eq!(client.produce("t", partition, record(&[7; 100_000])), (0, offset));
+        }
+    }
+    broker.stop();
+    ["0", "1"].iter().for_each(|partition| flip(&first_segment(data.path(), partition), 350_000));
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    for partition in [0, 1] {
+        assert_eq!(batches(client.fetch("t", partition, 0).records.unwrap()).len(), 3);
+        assert_eq!(client.fetch("t", partition, 3).error_code, STORAGE_ERROR);
+        assert_eq!(client.read_all("t", partition, 4)[0].base, 4);
+    }
 }

@@ -21,7 +21,7 @@ fn end(broker: Broker, life: usize) {
 }
 
 /// The leader epoch that Metadata tells.
-fn leader_epoch(client: &mut Client) -> i32 {
+pub(crate) fn leader_epoch(client: &mut Client) -> i32 {
     let asked = MetadataRequestTopic::default().with_name(Some(topic("t")));
     let response = client.call(&MetadataRequest::default().with_topics(Some(vec![asked])), 12);
     let partition = &response.topics[0].partitions[0];
@@ -66,7 +66,7 @@ fn every_start_leads_in_a_new_epoch_and_fences_the_old_one() {
 }
 
 /// The epoch that OffsetForLeaderEpoch finds for this one, and where it ends.
-fn epoch_end(client: &mut Client, epoch: i32) -> (i32, i64) {
+pub(crate) fn epoch_end(client: &mut Client, epoch: i32) -> (i32, i64) {
     let asked = OffsetForLeaderPartition::default().with_current_leader_epoch(-1).with_leader_epoch(epoch);
     let named = OffsetForLeaderTopic::default().with_topic(topic("t")).with_partitions(vec![asked]);
     let response = client.call(&OffsetForLeaderEpochRequest::default().with_topics(vec![named]), 4);

@@ -1,5 +1,6 @@
 //! Tiered storage.
 
+mod copies;
 mod deletion;
 mod features;
 mod manual;

@@ -16,7 +16,7 @@ use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::ports::free_address;
 use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
-use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, PRODUCE, fetch, record, topic};
+use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, PRODUCE, fetch, produced, record, topic};
 use ringlog_tests::small_disk::{self, SmallDisk, with_small_disk, with_small_disks};
 use ringlog_tests::tls::Ca;
 use serde_json::json;
@@ -451,4 +451,15 @@ fn an_operator_aborts_in_one_partition_only_by_force_while_a_coordinator_has_the
     assert_eq!(cli(&broker, &format!("{abort} --force --json")).json()["first_offset"], 0);
     assert_eq!(consume(&broker, "read_committed"), ["a"]);
     assert!(cli(&broker, &abort).failed().contains("no open transaction"));
+}
+
+#[test]
+fn a_new_producer_starts_with_sequence_0() {
+    let data = folder();
+    let (_broker, mut client) = start(data.path());
+    client.create_topic("t", 1, &[]);
+    let producer = Producer::init(&mut client, "id");
+    let errors = [1, 0, 1]
+        .map(|sequence| client.retry(&producer.produce_at(0, "v", sequence), 12, |it| produced(it)[0].0).0);
+    assert_eq!(errors, [ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode::NONE, ErrorCode::NONE]);
 }

@@ -33,6 +33,7 @@ fn a_survivor_with_old_metadata_serves_all_archived_records() {
     cluster.start_again(&[survivor]);
     let mut client = cluster.client(survivor);
     append(&mut client, "t", 0, 3..4);
+    super::features::run(cluster.broker(survivor), "remote take-over");
     wait_local_start(&mut client, "t", 0, 4);
     check(cluster.broker(survivor), "t", 0, 0..4);
     assert!(report.out.contains("tiered partitions"), "{}", report.out);

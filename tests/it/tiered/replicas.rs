@@ -32,7 +32,7 @@ fn wait_leader(cluster: &Cluster, id: i32, isr: usize) {
 }
 
 #[test]
-fn a_replica_is_seeded_during_an_outage_and_recognizes_a_retry_of_an_archived_batch() {
+fn a_seeded_replica_recognizes_a_retry_of_an_archived_batch() {
     let remote = Remote::new();
     let mut cluster = remote.cluster(3, &[]);
     create(&mut cluster.client(1), "t", 1, 1, &SETTINGS);
@@ -44,8 +44,6 @@ fn a_replica_is_seeded_during_an_outage_and_recognizes_a_retry_of_an_archived_ba
     append(&mut client, "t", 0, 1..3);
     wait_archived(&mut client, "t", 0, 3);
 
-    remote.unmount();
-    append(&mut client, "t", 0, 3..4);
     reassign(&mut client, "t", &[second]);
     wait_leader(&cluster, second, 1);
     cluster.take(second).kill();
@@ -54,8 +52,23 @@ fn a_replica_is_seeded_during_an_outage_and_recognizes_a_retry_of_an_archived_ba
     let mut client = cluster.client(second);
     assert_eq!(offset(&mut client, "t", 0, LOCAL_START), Some(3));
     assert_eq!(client.produce("t", 0, retried), (0, 0));
-    remote.mount();
-    check(cluster.broker(second), "t", 0, 0..4);
+    check(cluster.broker(second), "t", 0, 0..3);
+}
+
+#[test]
+fn a_move_copies_the_records_that_the_store_has_lost() {
+    let remote = Remote::new();
+    let cluster = remote.cluster(3, &[]);
+    create(&mut cluster.client(1), "t", 1, 1, &SETTINGS);
+    let first = leader(&cluster, "t", 0);
+    let (second, mut client) = (first % 3 + 1, cluster.client(first));
+    append(&mut client, "t", 0, 0..3);
+    wait_archived(&mut client, "t", 0, 3);
+    remote.unmount();
+    reassign(&mut client, "t", &[second]);
+    wait_leader(&cluster, second, 1);
+    assert_eq!(offset(&mut cluster.client(second), "t", 0, LOCAL_START), Some(0));
+    check(cluster.broker(second), "t", 0, 0..3);
 }
 
 /// Creates the topic with two replicas, and returns its leader and its follower.

@@ -136,8 +136,13 @@ impl Producer {
     }
 
     pub fn produce(&self, partition: i32, value: &str) -> ProduceRequest {
-        let mut batch =
-            BatchBuilder::new(Codec::None).producer(self.id.0, self.epoch, 0).transactional(true, false);
+        self.produce_at(partition, value, 0)
+    }
+
+    pub fn produce_at(&self, partition: i32, value: &str, sequence: i32) -> ProduceRequest {
+        let mut batch = BatchBuilder::new(Codec::None)
+            .producer(self.id.0, self.epoch, sequence)
+            .transactional(true, false);
         batch.push(wall_ms(), None, Some(value.as_bytes()), &[]);
         produce(-1, &[("t", partition, batch.build(0, -1).into())])
             .with_transactional_id(Some(self.name.clone()))

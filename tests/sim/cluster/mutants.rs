@@ -325,9 +325,17 @@ mod tiering {
 
     directed! { tiering_histories:
         the_cluster_restarts_during_an_outage {
-            drops_unarchived: archive DropsUnarchived, "deletes unarchived records";
             failed_read_is_out_of_range: archive FailedReadIsOutOfRange, "resets a consumer";
             mark_has_local_start: seed MarkHasLocalStart, "a local start as the log start";
+        }
+        the_store_is_unmounted {
+            drops_unarchived: archive DropsUnarchived, "deletes unarchived records";
+        }
+        the_store_loses_files {
+            trusts_the_pointer: archive TrustsThePointer, "the archive has a gap";
+        }
+        another_copy_takes_over {
+            ignores_the_owner: archive IgnoresTheOwner, "the store of another owner is changed";
         }
         a_follower_falls_behind_the_archive {
             drops_unmatched: archive DropsUnmatched, "deletes from a log that does not match";

@@ -108,15 +108,14 @@ fn of_several_uncommitted_manifests_the_last_is_adopted() {
 
 #[test]
 fn a_partition_is_offline_until_its_archive_is_readable_or_given_up() {
-    for cause in ["is down", "marker", "is missing", "cannot read"] {
+    for cause in ["is down", "marker", "is missing"] {
         let (mut lab, old) = outdated(2);
-        let (intact, root) = (lab.broker.remote.store.clone(), root(&lab));
+        let intact = lab.broker.remote.store.clone();
         let marker = marker::name(old.archives().marker().unwrap());
         match cause {
             "is down" => lab.set_down(true),
             "marker" => drop(lab.broker.remote.store.objects.remove(&marker)),
-            "is missing" => drop(lab.broker.remote.store.objects.remove(&root)),
-            _ => lab.put(&root),
+            _ => lab.broker.remote.store.objects.retain(|name, _| *name == marker),
         }
         recover(&mut lab, &old);
         lab.broker.produce(lab.key, &batch(0));
@@ -131,6 +130,18 @@ fn a_partition_is_offline_until_its_archive_is_readable_or_given_up() {
             lab.broker.run_for(1_100);
             assert_continues(&mut lab, 0, 7);
         }
+    }
+}
+
+#[test]
+fn a_lost_or_damaged_manifest_is_derived_from_the_objects() {
+    for is_lost in [true, false] {
+        let (mut lab, old) = outdated(2);
+        let root = root(&lab);
+        lab.put(&root);
+        lab.broker.remote.store.objects.retain(|name, _| !is_lost || *name != root);
+        recover(&mut lab, &old);
+        assert_continues(&mut lab, 0, 7);
     }
 }
 

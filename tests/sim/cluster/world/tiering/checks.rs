@@ -195,6 +195,13 @@ impl World {
         }
     }
 
+    /// The store has all that the pointers reference.
+    pub(super) fn check_store_is_complete(&self) {
+        for (prefix, archive) in &self.tiering.archives {
+            archive.referenced.iter().for_each(|id| drop(self.tiering.store.referenced(&prefix.name(*id))));
+        }
+    }
+
     /// Invariant D.
     pub(in crate::cluster::world) fn check_local_start(
         &mut self,

@@ -8,8 +8,9 @@ use crate::cluster::world::{Promise, World};
 use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
+use ringlog_machine::archive::pointer::ArchiveChange;
 use ringlog_machine::metadata::{Command, Reassign};
-use ringlog_machine::objects::MemoryStore;
+use ringlog_machine::objects::{MemoryStore, ObjectName};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
@@ -67,6 +68,8 @@ tests!(
     both_tiers_hold_the_same_records,
     the_cluster_restarts_during_an_outage,
     the_store_is_unmounted,
+    the_store_loses_files,
+    another_copy_takes_over,
     a_leader_starts_above_a_new_archive,
     timestamps_are_in_the_future
 );
@@ -136,14 +139,13 @@ pub fn unclean_elections(world: &mut World, key: PartitionKey) {
     }
 }
 
-/// `D` joins during an outage, copies no archived record, and becomes the only replica.
+/// `D` joins, copies no archived record, and becomes the only replica.
 pub fn a_seeded_leader_gets_a_retry(world: &mut World, key: PartitionKey) {
     let (builder, timestamp) = (|| BatchBuilder::new(Codec::None).producer(7, 0, 0), world.time(A).wall_ms);
     world.keep_locally(&key, UNLIMITED);
     world.write_record(key, builder(), timestamp);
     world.await_tiered(&key);
     let end = world.led(&key).end();
-    world.tiering.faults.down_until_us = u64::MAX;
     world.move_replicas(&key, &[D]);
     assert_eq!(world.led(&key).start(), end, "a new replica copies archived records");
     world.lose_power(D, 10_000);
@@ -183,11 +185,13 @@ pub fn both_tiers_hold_the_same_records(world: &mut World, key: PartitionKey) {
 
 pub fn the_cluster_restarts_during_an_outage(world: &mut World, key: PartitionKey) {
     world.await_tiered(&key);
+    // Otherwise the power loss could undo the deletion of local segments, which would then serve the readers.
+    world.write_batches(&key, 1);
     world.tiering.faults.down_until_us = u64::MAX;
     [A, B, C, D].into_iter().for_each(|at| world.lose_power(at, 10_000));
     world.until_well();
     world.write_batches(&key, 10);
-    // The power loss can undo the deletion of local segments, which would then serve the readers.
+
     assert!(world.until(NOTICED_US, |world| world.led(&key).start() > 1), "archived segments stay local");
     world.delete_at_leader(&key, 1);
     (0..10).for_each(|_| world.start_random_reader(key));
@@ -229,4 +233,49 @@ pub fn a_leader_starts_above_a_new_archive(world: &mut World, key: PartitionKey)
 pub fn timestamps_are_in_the_future(world: &mut World, key: PartitionKey) {
     world.write_record(key, BatchBuilder::new(Codec::None), world.time(A).wall_ms + 600_000);
     world.await_tiered(&key);
+}
+
+/// The store is rolled back, loses the archive, or loses any one file, while the replicas still have the records.
+pub fn the_store_loses_files(world: &mut World, key: PartitionKey) {
+    world.disable_tiering(&key);
+    world.keep_locally(&key, UNLIMITED);
+    world.write_batches(&key, 5);
+    world.check_archives_converge();
+    let old = world.tiering.store.memory.clone();
+    world.write_batches(&key, 10);
+    world.check_archives_converge();
+    let store = &mut world.tiering.store;
+    let files = Vec::from_iter(store.objects().map(|(prefix, id)| prefix.name(id)));
+    match world.rng.below(3) {
+        0 => store.memory = old,
+        1 => store.memory.objects.retain(|name, _| !files.contains(name)),
+        _ => drop(store.memory.objects.remove(&files[world.rng.index(files.len())])),
+    }
+    world.keep_locally(&key, SHORT);
+    world.await_tiered(&key);
+    world.check_store_is_complete();
+}
+
+/// A clone's claim appears in the store. The cluster changes nothing there until it takes over.
+pub fn another_copy_takes_over(world: &mut World, key: PartitionKey) {
+    world.check_archives_converge();
+    let (marker, claim) =
+        (world.image.archives().marker().expect("it has uploaded"), world.image.archives().claim());
+    let rival = ObjectName::new(&format!("owners/{marker}/{:020}-{:016x}", claim.generation + 9, 0))
+        .expect("the name is valid");
+    world.tiering.store.memory.objects.insert(rival, "\n".into());
+    assert!(
+        world.until(NOTICED_US, |world| world.image.archives().claim().is_lost()),
+        "the rival is not noticed"
+    );
+    world.pause(500);
+    let before = world.tiering.store.memory.objects.clone();
+    world.write_batches(&key, 5);
+    world.delete_at_leader(&key, 3);
+    world.pause(3_000);
+    assert!(world.tiering.store.memory.objects == before, "the store of another owner is changed");
+    let from = world.image.archives().claim();
+    let to = from.taking_over(world.time(A).wall_ms, 1);
+    world.command(Command::AlterArchives(vec![ArchiveChange::SetClaim { from, to }]));
+    world.await_commands();
 }
