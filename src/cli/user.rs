@@ -1,7 +1,7 @@
 //! `ringlog user`: SCRAM credentials. The password is salted and hashed here, and never sent.
 
 use std::collections::BTreeMap;
-
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};

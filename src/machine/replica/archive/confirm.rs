@@ -184,7 +184,7 @@ impl Confirmations {
     }
 }
 
-/// The check of the local records below `end`, or of all.
+/// The check of the local records below `end`. Without that it starts at the log start: a follower may have older records.
 fn plan<H: Host>(cx: &Context<'_, H>, ix: PartitionIx, end: Option<i64>) -> Option<ConfirmJob> {
     let (key, archives) = (cx.table.get(ix)?.key, cx.metadata.image.archives());
     let (pointer, store) = (archives.pointer(&key).filter(|pointer| !pointer.is_empty())?, &cx.logs.store);
@@ -192,6 +192,7 @@ fn plan<H: Host>(cx: &Context<'_, H>, ix: PartitionIx, end: Option<i64>) -> Opti
         marker: archives.marker(),
         prefix: Prefix { archive: pointer.archive, partition: key.partition },
         manifest: pointer.manifest?,
-        offsets: store.start_offset(ix).max(pointer.log_start)..end.unwrap_or(store.end_offset(ix)),
+        offsets: end.map_or(0, |_| store.start_offset(ix)).max(pointer.log_start)
+            ..end.unwrap_or(store.end_offset(ix)),
     })
 }

@@ -71,7 +71,7 @@ impl AdoptJob {
         };
         if archived.is_none() || archived != local.and_then(|bytes| batch::peek(&bytes).ok()) {
             return Err(invalid(format!(
-                "another copy of the cluster has archived other records at offset {offset}, and both are kept (see \
+                "another copy of the cluster has archived other records at offset {offset} (before a take-over, see \
                  docs/operating/tiered-storage.md#clones-and-snapshots)"
             )));
         }
@@ -128,7 +128,9 @@ impl Find {
         if let Some(root) = pointer.manifest {
             let manifest =
                 optional(read(remote, &prefix.request(root.get()), |bytes| Manifest::decode(&root, bytes)))?;
-            is_lost = manifest.is_none();
+            is_lost = manifest.is_none() && !pointer.is_empty();
+            let local_start =
+                if self.local.end >= pointer.end { self.local.start.min(pointer.end) } else { pointer.end };
             entries = match manifest {
                 Some(manifest) => manifest
                     .entries()
@@ -136,9 +138,14 @@ impl Find {
                     .filter(|it| it.offsets.end > pointer.log_start)
                     .cloned()
                     .collect(),
-                None => Rebuild { prefix, pointer, local_start: pointer.end, wall_ms }
-                    .run(remote)?
-                    .unwrap_or_default(),
+                None => Rebuild { prefix, pointer, local_start, wall_ms }.run(remote)?.unwrap_or_default(),
+            };
+        }
+        // The leader repairs the rest from its log.
+        if is_lost && entries.last().is_none_or(|last| last.offsets.end < pointer.end) {
+            return match later.version {
+                None => Ok(()),
+                Some(_) => Err(invalid(format!("{prefix} is missing objects below its newest ones"))),
             };
         }
         let mut objects = later.objects;

@@ -4,7 +4,7 @@
 //! | the metadata | the replica waits | if its log differs from the archive |
 //! |---|---|---|
 //! | are from a quorum recovery | until the archive is readable | the archive wins |
-//! | have lost their claim, or are a single broker's at its start | while the store responds | both are kept, and uploads stop |
+//! | have lost their claim, or are a single broker's at its start | while the store responds | both are kept until a take-over |
 //! | any other at a start | for the check of the claim | |
 
 mod job;
@@ -29,7 +29,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::BTreeSet;
 
-/// The longest wait for the store. After a lost claim it counts from the last result.
+/// The longest wait for the store. It counts from the last result.
 const WAIT_MS_MAX: u64 = 3_000;
 
 #[derive(Default)]
@@ -143,7 +143,7 @@ impl Adoptions {
 
     pub fn on_job<H: Host>(&mut self, cx: &mut Context<'_, H>, id: u64, result: Result<Found, StoreError>) {
         let (ix, basis) = self.jobs.finish(id);
-        if result.is_ok() && cx.metadata.image.archives().claim().is_lost() {
+        if result.is_ok() {
             self.held_until_ms = cx.now.ms() + WAIT_MS_MAX;
         }
         if let Some((partition, prefix, before)) =

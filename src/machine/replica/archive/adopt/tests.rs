@@ -146,14 +146,17 @@ fn a_lost_or_damaged_manifest_is_derived_from_the_objects() {
 }
 
 #[test]
-fn a_deleted_archive_is_uploaded_again_from_the_local_log() {
+fn a_deleted_archive_is_served_from_the_local_log() {
     let mut lab = Lab::new(3);
     let old = lab.broker.cluster.image.clone();
     lab.set(&DISABLE);
     lab.check();
     assert!(lab.stored().is_empty());
     recover(&mut lab, &old);
-    assert_continues(&mut lab, 0, 3);
+    lab.set(&[("local.retention.bytes", "0")]);
+    lab.append(0);
+    lab.check();
+    assert_eq!(lab.starts(), (0, 0));
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl CollectJob {
             Live { pointer: current, only_expired: false, ..*live }
                 .remove_referenced(remote, &mut garbage)?;
         }
-        if !garbage.is_empty() && pointer.log_start > 0 {
+        if (live.only_expired || !garbage.is_empty()) && pointer.log_start > 0 {
             starts::record(remote, prefix, pointer.log_start)?;
         }
         delete(remote, garbage.iter().map(|id| prefix.name(*id)).collect())?;
