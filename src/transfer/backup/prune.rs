@@ -140,11 +140,9 @@ impl Prune {
     fn expire(&mut self, now: Time, mut catalog: Catalog, calls: &mut Calls) {
         let oldest_ms = self.keep_ms.map_or(i64::MIN, |keep_ms| now.wall_ms.saturating_sub_unsigned(keep_ms));
         let (count, newest) = (catalog.points.len(), catalog.points.last().copied());
-        // Only the points from before an import have its topics whole.
+        // Any earlier point may be the last that has an importing topic whole.
         let is_importing = newest.is_some_and(|point| point.has_imports);
-        catalog.points.retain(|point| {
-            point.time_ms >= oldest_ms || Some(*point) == newest || (is_importing && !point.has_imports)
-        });
+        catalog.points.retain(|point| point.time_ms >= oldest_ms || Some(*point) == newest || is_importing);
         if catalog.points.iter().rev().skip(1).any(|point| point.time_ms < oldest_ms) {
             calls.warn(
                 "keeping expired restore points while a topic is being restored or migrated".to_owned(),

@@ -328,7 +328,7 @@ fn the_points_from_before_an_import_outlast_it() {
     world.metadata.topics.push(other);
     world.back_up();
     world.options.keep_ms = Some(0);
-    for (is_importing, topics) in [(true, &[2, 1][..]), (true, &[2, 1]), (false, &[2])] {
+    for (is_importing, topics) in [(true, &[2, 1][..]), (true, &[2, 1, 1]), (false, &[2])] {
         world.metadata.topics[0].is_importing = is_importing;
         world.back_up();
         assert_eq!(
