@@ -234,8 +234,13 @@ fn listener_configs(
     configs.collect()
 }
 
+/// Whether a setting is a URL with a user name or a password. The URL may be invalid.
+fn has_credentials(name: &str, value: &str) -> bool {
+    (name.ends_with(".url") || name.ends_with(".endpoint")) && value.contains('@')
+}
+
 fn synonym(name: StrBytes, value: &str, source: Source) -> DescribeConfigsSynonym {
-    let value = (!is_sensitive(&name)).then(|| text(value));
+    let value = (!is_sensitive(&name) && !has_credentials(&name, value)).then(|| text(value));
     DescribeConfigsSynonym::default().with_name(name).with_value(value).with_source(source as i8)
 }
 
@@ -243,7 +248,8 @@ fn config(version: i16, request: &DescribeConfigsRequest, entry: Entry<'_>) -> D
     let synonym =
         |of: &describe::Synonym<'_>| synonym(StrBytes::from_static_str(of.name), of.value, of.source);
     let synonyms = if request.include_synonyms { entry.synonyms.as_slice() } else { &[] };
-    let is_sensitive = is_sensitive(entry.name);
+    let is_sensitive = is_sensitive(entry.name)
+        || entry.value.as_ref().is_some_and(|value| has_credentials(entry.name, value));
     let result = DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(entry.name))
         .with_value(entry.value.filter(|_| !is_sensitive).map(StrBytes::from_string))

@@ -71,3 +71,12 @@ fn doctor_checks_the_store_of_a_configuration_file_and_writes_nothing() {
     }
     assert_eq!(std::fs::read_dir(remote.path()).unwrap().count(), 0);
 }
+
+#[test]
+fn a_password_in_an_endpoint_is_not_shown() {
+    let data = folder();
+    let broker =
+        Start::new(data.path()).set("ringlog.remote.endpoint", "http://user:hidden@127.0.0.1:1").ready();
+    let shown = broker.cli(&["cluster", "config", "get", "--json"]).done().out;
+    assert!(shown.contains("ringlog.remote.endpoint") && !shown.contains("hidden@"), "{shown}");
+}
