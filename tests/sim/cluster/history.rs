@@ -89,6 +89,11 @@ impl History {
         all.map(|(batch, _)| *batch).collect()
     }
 
+    /// Unlike [`deleted_below`](Self::deleted_below), an unclean election does not lower it.
+    pub fn deletable_below(&self, key: &PartitionKey) -> i64 {
+        self.deletable.get(key).copied().unwrap_or(0)
+    }
+
     /// A leader has deleted the records below this offset. Its successor may still have them.
     pub fn deleted_below(&self, key: &PartitionKey) -> i64 {
         self.starts.get(key).copied().unwrap_or(0)
@@ -128,7 +133,7 @@ impl History {
     }
 
     pub fn moves_start(&mut self, key: PartitionKey, start: i64) {
-        let deletable = self.deletable.get(&key).copied().unwrap_or(0);
+        let deletable = self.deletable_below(&key);
         assert!(start <= deletable, "{key}: a leader deletes below {start}, but may only below {deletable}");
         let known = self.starts.entry(key).or_default();
         *known = start.max(*known);

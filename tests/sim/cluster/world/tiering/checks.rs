@@ -212,7 +212,9 @@ impl World {
         let replica = self.nodes[id.at].replica(&key).expect("it was just observed");
         let Some(pointer) = self.image.archives().pointer(&key) else { return };
         let start = replica.start();
-        if start <= was.start.max(self.history.deleted_below(&key)) {
+        // A recovered log may have its start from an archive that was deleted since.
+        let earlier = if was.end == 0 { self.history.deletable_below(&key) } else { was.start };
+        if start <= earlier.max(self.history.deleted_below(&key)) {
             return;
         }
         assert!(start <= pointer.end, "{key}: {id:?} deletes unarchived records below {start}: {pointer:?}");
