@@ -145,22 +145,6 @@ impl Replication {
         true
     }
 
-    fn check_fetch<B: CommitBuffer>(
-        &self,
-        ix: PartitionIx,
-        fetch: &FetchFrom,
-        store: &Store<B>,
-    ) -> Result<(), Rejection> {
-        let log = Log::of(store, ix);
-        match seed::check_fetch(self.replicas[&ix].archive, log, fetch) {
-            Err(Rejection::Seed(archive)) => {
-                let starts_with_segment = store.segment_start(ix, log.start) == log.start;
-                seed::check_seed(archive, self.presences.get(&ix).copied(), (log, starts_with_segment), fetch)
-            }
-            result => result,
-        }
-    }
-
     /// Begins to send, if the follower's log is a part of this one.
     fn begin<B: CommitBuffer>(
         &mut self,
@@ -178,14 +162,11 @@ impl Replication {
         let epoch = leads.epoch();
         let is_it = epoch == fetch.leader_epoch || mutant::on(Mutant::AnyEpochFollows);
         // Who becomes a replica may hear of that first. What it told by then would count for nothing, and is not told again.
-        if !is_it || !leads.has_replica(self.sources[&number].node) {
-            return Err(refused);
-        }
-        if !self.is_newest(number, ix, slot) {
+        if !is_it || !leads.has_replica(self.sources[&number].node) || !self.is_newest(number, ix, slot) {
             return Err(refused);
         }
         let Source { node, broker_epoch, .. } = self.sources[&number];
-        match self.check_fetch(ix, fetch, store) {
+        match seed::check(self.replicas[&ix].archive, self.presences.get(&ix).copied(), store, ix, fetch) {
             Ok(()) => {}
             Err(Rejection::Unchecked) => {
                 out.push(Action::CheckArchive(ix));
@@ -195,28 +176,14 @@ impl Replication {
             Err(Rejection::Seed(archive)) => {
                 // The follower drops its log, so the end that it has reported no longer counts.
                 self.led(ix).expect("it is led").leads.note_follower(now_ms, node, broker_epoch, -1);
-                out.push(Action::Seed(
-                    number,
-                    Box::new(SeedResponse { slot, seed: archive.seed(store.producers(ix)) }),
-                ));
+                let seed = archive.seed(store.producers(ix));
+                out.push(Action::Seed(number, Box::new(SeedResponse { slot, seed })));
                 return Ok(());
             }
         }
-        let told = Mark { high_watermark: -1, log_start: -1 };
-        let new = Slot {
-            ix,
-            epoch,
-            next: offset,
-            told,
-            is_queued: false,
-            is_marked: false,
-            is_reading: false,
-            is_at_end: offset == store.end_offset(ix),
-        };
+
         let source = self.sources.get_mut(&number).expect("looked at by the caller");
-        source.slots.insert(slot, new);
-        source.enqueue(slot);
-        source.note_mark(slot);
+        source.open_slot(fetch, ix, epoch, store.end_offset(ix));
         self.ready.insert(number);
         if let offset @ 1.. = store.compaction_state(ix).purge_offset {
             out.push(Action::PurgeOffset(number, PurgeOffset { slot, offset }));

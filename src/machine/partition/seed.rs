@@ -8,6 +8,8 @@ use super::parting::{self, Log};
 use super::seed_mutant::{self as mutant, Mutant};
 use ringlog_storage::producer::Producers;
 use ringlog_storage::seed::Seed;
+use ringlog_storage::store::{PartitionIx, Store};
+use ringlog_storage::wal::writer::CommitBuffer;
 
 /// A leader's response to a fetch: the follower restarts its log with the seed, and fetches again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,8 +99,25 @@ pub(super) fn replicated_start(archive: Option<Archived>, log: Log<'_>, sent: i6
     }
 }
 
+/// Decides whether a follower continues, truncates or gets a seed.
+pub(super) fn check<B: CommitBuffer>(
+    archive: Option<Archived>,
+    presence: Option<Presence>,
+    store: &Store<B>,
+    ix: PartitionIx,
+    fetch: &FetchFrom,
+) -> Result<(), Rejection> {
+    let log = Log::of(store, ix);
+    match check_fetch(archive, log, fetch) {
+        Err(Rejection::Seed(archive)) => {
+            check_seed(archive, presence, (log, store.segment_start(ix, log.start) == log.start), fetch)
+        }
+        result => result,
+    }
+}
+
 /// Decides on a follower that needs a seed. It skips the leader's local records only if the store has them.
-pub(super) fn check_seed(
+fn check_seed(
     archive: Archived,
     presence: Option<Presence>,
     (log, starts_with_segment): (Log<'_>, bool),

@@ -1,5 +1,6 @@
 //! A follower's connection, at the leader: what was sent on it, and what is to be.
 
+use super::message::FetchFrom;
 use super::message::Mark;
 use super::quota::Traffic;
 use ringlog_storage::store::PartitionIx;
@@ -54,6 +55,32 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Starts to send a partition whose log ends at `end`.
+    pub fn open_slot(
+        &mut self,
+        &FetchFrom { slot, offset, .. }: &FetchFrom,
+        ix: PartitionIx,
+        epoch: i32,
+        end: i64,
+    ) {
+        let told = Mark { high_watermark: -1, log_start: -1 };
+        self.slots.insert(
+            slot,
+            Slot {
+                ix,
+                epoch,
+                next: offset,
+                told,
+                is_queued: false,
+                is_marked: false,
+                is_reading: false,
+                is_at_end: offset == end,
+            },
+        );
+        self.enqueue(slot);
+        self.note_mark(slot);
+    }
+
     pub fn new(node: i32, broker_epoch: i64) -> Source {
         Source {
             node,

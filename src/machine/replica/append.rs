@@ -7,6 +7,7 @@
 //! A batch is copied once, from the request frame into the log. Only a queued batch keeps a handle to its frame.
 
 use super::queue::{Queued, Validity};
+use super::sequences::Sequences;
 use super::waits::{PendingAck, Waiter};
 use super::{
     Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation, import,
@@ -21,7 +22,7 @@ use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};
-use ringlog_storage::producer::{SequenceError, Verdict};
+use ringlog_storage::producer::Verdict;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 
 /// With this many bytes on their way to the disk, producers of `ringlog.durability=async` topics wait for the disk too.
@@ -349,7 +350,7 @@ impl<H: Host> ReplicaManager<H> {
             let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
             Logged { ack, end_offset: last_offset + 1, bytes: info.size }
         };
-        match self.check_sequence(now, partition, info, request.bumps_epoch) {
+        match self.sequences().check(now, partition, info, request.bumps_epoch) {
             Verdict::Append => {}
             // A duplicate waits like its original, which may still be in flight.
             Verdict::Duplicate { base_offset, last_offset, timestamp } => {
@@ -454,48 +455,9 @@ impl<H: Host> ReplicaManager<H> {
         Ok(())
     }
 
-    /// Checks the sequence numbers of an idempotent producer. A log accepts any first batch of a producer that it does
-    /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](Self::expect_retry)).
-    fn check_sequence(
-        &self,
-        now: Time,
-        partition: &Partition,
-        info: &BatchInfo,
-        bumps_epoch: bool,
-    ) -> Verdict {
-        if !info.has_producer_id() || info.base_sequence < 0 {
-            return Verdict::Append;
-        }
-        let result = self.logs.store.judge(partition.ix, info);
-        let depends_on_order =
-            matches!(result, Verdict::Append | Verdict::Refused(SequenceError::OutOfOrder { .. }));
-        if !depends_on_order || self.knows_sequence(now, partition.ix, info.producer_id) {
-            return result;
-        }
-        let (found, producer) = (info.base_sequence, (info.producer_id, info.producer_epoch));
-        if bumps_epoch
-            && found > 0
-            && self.logs.store.transactions(partition.ix).open_of(info.producer_id).is_none()
-        {
-            return Verdict::Refused(SequenceError::OutOfOrder { found, expected: 0 });
-        }
-        // The rejected request may have named the topic either way.
-        let names = [&*partition.topic, &partition.key.topic.to_string()];
-        let expected = self.host.with_awaited(|awaited| {
-            names
-                .iter()
-                .find_map(|name| awaited.before(now.ms(), (name, partition.key.partition, producer), found))
-        });
-        expected.map_or(Verdict::Append, |expected| {
-            Verdict::Refused(SequenceError::OutOfOrder { found, expected })
-        })
-    }
-
-    /// Whether a log knows a producer's last sequence number. A copy of a compacted log may have an earlier one.
-    fn knows_sequence(&self, now: Time, ix: PartitionIx, producer_id: i64) -> bool {
-        let expired_ms = now.wall_ms.saturating_sub_unsigned(self.metadata.config.producer_id_expiration_ms);
-        let producers = self.logs.store.producers(ix);
-        producers.knows(producer_id) && !producers.may_be_stale(producer_id, expired_ms)
+    fn sequences(&self) -> Sequences<'_, H> {
+        let expiration_ms = self.metadata.config.producer_id_expiration_ms;
+        Sequences { host: &self.host, store: &self.logs.store, expiration_ms }
     }
 
     /// Records that a batch was rejected with a retriable error, so that its producer's later batches do not overtake it.
@@ -519,7 +481,7 @@ impl<H: Host> ReplicaManager<H> {
     ) {
         let partition = self.table.get(ix).expect("a deleted partition has no requests");
         // A log that knows the producer enforces the order itself, and would never clear the expectation.
-        if batch::peek(records).is_ok_and(|info| !self.knows_sequence(now, ix, info.producer_id)) {
+        if batch::peek(records).is_ok_and(|info| !self.sequences().is_known(now, ix, info.producer_id)) {
             self.expect_retry(now, &partition.topic, partition.key.partition, records);
         }
         self.out.respond(ix, request.origin, Err(error));

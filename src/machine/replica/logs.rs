@@ -121,6 +121,15 @@ impl<B: CommitBuffer> Logs<B> {
         Some(end)
     }
 
+    /// See [`ReplicaManager::epoch_end`](super::ReplicaManager::epoch_end).
+    pub fn epoch_end(&self, partition: &Partition, epoch: i32) -> Option<(i32, i64)> {
+        let (epochs, end) = (self.store.epochs(partition.ix), self.store.end_offset(partition.ix));
+        epochs.end_offset_for(epoch, end).or_else(|| {
+            let latest = epochs.latest().map_or(epoch, |latest| latest.epoch);
+            (0..=partition.leader_epoch).contains(&epoch).then_some((latest, end))
+        })
+    }
+
     /// Deletes a leader's records below the pointer's log start. Returns whether there were any.
     pub fn apply_log_start(&mut self, partition: &Partition) -> bool {
         let Some(archive) = self.archive(partition).filter(|_| partition.is_leader) else { return false };

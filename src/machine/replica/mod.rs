@@ -10,7 +10,7 @@
 //! | `logs` | the store and replication; the only place that treats a single replica specially |
 //! | `roles` | applies an image: opens and closes partitions, and changes leaders |
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
-//! | `append`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
+//! | `append`, `sequences`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
 //! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
 //! | `fetch`, `record_handle`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
 //! | `import` | appends the batches of a migration or a restore at their original offsets |
@@ -50,6 +50,7 @@ mod resume;
 mod retention;
 mod roles;
 mod schedule;
+mod sequences;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,11 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
 use super::archive::{ArchiveSearch, SearchStep};
+use super::logs::Logs;
 use super::{Host, Partition, ReplicaManager, Time};
 use crate::error::ErrorCode;
 use ringlog_storage::store::PartitionIx;
+use ringlog_storage::wal::writer::CommitBuffer;
 use std::task::Poll;
 
 /// The special timestamps of ListOffsets.
@@ -55,25 +57,10 @@ impl<H: Host> ReplicaManager<H> {
     ) -> Result<OffsetLookup, ErrorCode> {
         let limit =
             if read_committed { self.last_stable_offset(partition) } else { self.high_watermark(partition) };
-        let (store, archive) = (&self.logs.store, self.logs.archive(partition));
-        let found = |offset, leader_epoch| Ok(OffsetLookup::Found { offset, leader_epoch });
-        let with_epoch = |offset| {
-            // The epoch of an archived offset is only in the store, and these lookups must work during an outage.
-            let unknown = if offset < store.start_offset(partition.ix) { -1 } else { partition.leader_epoch };
-            found(offset, store.epochs(partition.ix).epoch_at(offset).unwrap_or(unknown))
-        };
+        if let Some(found) = tier_offset(&self.logs, partition, timestamp) {
+            return Ok(found);
+        }
         match timestamp {
-            EARLIEST => with_epoch(self.logs.log_start(partition)),
-            EARLIEST_LOCAL => {
-                with_epoch(store.start_offset(partition.ix).max(self.logs.log_start(partition)))
-            }
-            LATEST_TIERED => match archive {
-                Some(archive) if archive.log_start < archive.end => {
-                    found(archive.end - 1, archive.last_epoch)
-                }
-                _ => found(-1, -1),
-            },
-            EARLIEST_PENDING_UPLOAD => archive.map_or(found(-1, -1), |archive| with_epoch(archive.end)),
             _ if !self.logs.is_high_watermark_current(partition) => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
             LATEST => Ok(OffsetLookup::Found { offset: limit, leader_epoch: partition.leader_epoch }),
             MAX_TIMESTAMP => Ok(OffsetLookup::Search { target: TimestampTarget::MaxTimestamp, limit }),
@@ -93,15 +80,6 @@ impl<H: Host> ReplicaManager<H> {
     /// The exact [`epoch_end`](Self::epoch_end) of an archived epoch. `None` if the epoch is not archived, or the store fails.
     /// While it is pending, the partition's long polls are woken when it should be called again.
     pub fn archived_epoch_end(&mut self, now: Time, ix: PartitionIx, epoch: i32) -> Poll<Option<(i32, i64)>> {
-        let local = self
-            .table
-            .leader(ix)
-            .ok()
-            .filter(|it| epoch < it.leader_epoch)
-            .and_then(|it| self.epoch_end(it, epoch));
-        if local.is_none_or(|(_, end)| end > self.logs.store.start_offset(ix)) {
-            return Poll::Ready(None);
-        }
         self.with_archive(now, |archive, cx| archive.epochs.find(cx, ix, epoch))
     }
 
@@ -111,10 +89,31 @@ impl<H: Host> ReplicaManager<H> {
     /// The log of a single replica omits epochs without records. Clients have seen them in metadata, so such an epoch ends
     /// at the log end: any other response would make the client assume a truncation.
     pub fn epoch_end(&self, partition: &Partition, epoch: i32) -> Option<(i32, i64)> {
-        let (epochs, end) = (self.logs.store.epochs(partition.ix), self.logs.store.end_offset(partition.ix));
-        epochs.end_offset_for(epoch, end).or_else(|| {
-            let latest = epochs.latest().map_or(epoch, |latest| latest.epoch);
-            (0..=partition.leader_epoch).contains(&epoch).then_some((latest, end))
-        })
+        self.logs.epoch_end(partition, epoch)
+    }
+}
+
+/// Looks up the start or the end of a tier. `None` for other timestamps.
+fn tier_offset<B: CommitBuffer>(
+    logs: &Logs<B>,
+    partition: &Partition,
+    timestamp: i64,
+) -> Option<OffsetLookup> {
+    let (store, archive) = (&logs.store, logs.archive(partition));
+    let found = |offset, leader_epoch| Some(OffsetLookup::Found { offset, leader_epoch });
+    let with_epoch = |offset| {
+        // The epoch of an archived offset is only in the store, and these lookups must work during an outage.
+        let unknown = if offset < store.start_offset(partition.ix) { -1 } else { partition.leader_epoch };
+        found(offset, store.epochs(partition.ix).epoch_at(offset).unwrap_or(unknown))
+    };
+    match timestamp {
+        EARLIEST => with_epoch(logs.log_start(partition)),
+        EARLIEST_LOCAL => with_epoch(store.start_offset(partition.ix).max(logs.log_start(partition))),
+        LATEST_TIERED => match archive {
+            Some(archive) if archive.log_start < archive.end => found(archive.end - 1, archive.last_epoch),
+            _ => found(-1, -1),
+        },
+        EARLIEST_PENDING_UPLOAD => archive.map_or(found(-1, -1), |archive| with_epoch(archive.end)),
+        _ => None,
     }
 }

@@ -97,7 +97,9 @@ impl EpochLookups {
 /// `None` unless this broker leads, and the archive has the offsets below its log.
 fn plan<H: Host>(cx: &Context<'_, H>, ix: PartitionIx, epoch: i32) -> Option<EpochJob> {
     let (partition, pointer) = led_pointer(cx, ix)?;
-    let is_needed = (pointer.log_start + 1..=pointer.end).contains(&cx.logs.store.start_offset(ix));
+    let start = cx.logs.store.start_offset(ix);
+    let is_forgotten = epoch < partition.leader_epoch && cx.logs.epoch_end(partition, epoch)?.1 <= start;
+    let is_needed = is_forgotten && (pointer.log_start + 1..=pointer.end).contains(&start);
     let prefix = Prefix { archive: pointer.archive, partition: partition.key.partition };
     Some(EpochJob {
         prefix,

@@ -22,7 +22,7 @@ pub struct AdoptJob {
 pub(super) enum Work {
     Find(Box<Find>),
     /// Checks that the local log and the archive have the same batch at an offset.
-    Compare(Found, i64, ReadPlan),
+    Compare(Box<Found>, i64, ReadPlan),
 }
 
 /// Finds what has become of an archive since its pointer.
@@ -56,7 +56,7 @@ impl AdoptJob {
     ) -> Result<Found, StoreError> {
         let (found, offset, plan) = match self.work {
             Work::Find(find) => return find.run(remote, self.prefix),
-            Work::Compare(found, offset, plan) => (found, offset, plan),
+            Work::Compare(found, offset, plan) => (*found, offset, plan),
         };
         let local = match plan {
             ReadPlan::Tail(tail) => Some(logs.copy(&tail)),

@@ -175,7 +175,8 @@ impl Adoptions {
         let (ix, store) = (partition.ix, &cx.logs.store);
         let last = store.end_offset(ix).min(found.pointer.end) - 1;
         if !found.is_compared && last >= before.end.max(store.start_offset(ix)) {
-            let work = Work::Compare(found, last, store.plan_read(ix, last, store.end_offset(ix), 1));
+            let work =
+                Work::Compare(Box::new(found), last, store.plan_read(ix, last, store.end_offset(ix), 1));
             let id = cx.start(ArchiveJob::Adopt(AdoptJob { prefix, work }));
             return self.jobs.start(id, ix, (before, partition.leader_epoch));
         }

@@ -5,8 +5,8 @@ use crate::archive::marker;
 use crate::archive::names::{self, Prefix};
 use crate::import::request::{Action, Append, Change, ImportPartition, Kind, Source};
 use crate::metadata::{Command, ConfigResource, Reply};
-use crate::objects::Contents;
-use crate::objects::{Footer, Manifest, ObjectId, Step, StoreRequest, Walk, check_batches, read_object};
+
+use crate::objects::{Contents, Footer, ObjectId, Step, StoreRequest, Walk, check_batches, read_object};
 use crate::partition::fixture::batch;
 use crate::replica::fixture::{A, B, Broker, Reach, tiered_topic};
 use ringlog_storage::PartitionKey;
