@@ -70,8 +70,8 @@ mod direct {
         unchecked: DirectBatchesUnchecked, "reading", from 50;
         beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 567;
         background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 256;
-        before_the_block_image: DirectBeforeImage, "other bytes at offset", from 606;
-        after_a_truncation: DirectAfterTruncation, "other bytes at offset", from 345;
+        before_the_block_image: DirectBeforeImage, "its checksum does not match", from 606;
+        after_a_truncation: DirectAfterTruncation, "its checksum does not match", from 587;
         into_an_unsynced_file: DirectIntoUnsyncedFile, ", asked for Facts", from 633;
         beyond_the_allocation: DirectBeyondAllocation, "a direct write needs no space", from 75;
         replay_pads_early: ReplayPadsEarly, "reading", from 5;

@@ -2,8 +2,8 @@
 
 use super::ColdRecords;
 use super::ahead::Role;
-use super::segment::{BAD_CHECKSUM, Segment, in_place};
-use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
+use super::segment::{Segment, behind, in_place};
+use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek, split};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Shared, block_ceil, block_floor};
 use crate::index::Place;
@@ -11,6 +11,8 @@ use crate::read_plan::{ColdRead, OPEN_READ_BYTES_MIN};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+
+const BAD_CHECKSUM: &str = "its checksum does not match";
 
 /// A read of whole batches, and how far it has come. [`Segments::read_on`](super::Segments::read_on) goes on with it.
 pub struct Reading {
@@ -41,9 +43,30 @@ struct Sealed {
     copy: Option<Buffer>,
     start: u64,
     end: u64,
-    end_offset: i64,
+    /// The end of the verified batches.
+    intact: Place,
     /// They are resident or copied up to here.
     at: u64,
+}
+
+impl Sealed {
+    /// Verifies the batches that a piece has completed. A mapping is read right after it was made resident, so that a bad
+    /// sector gives an error instead of SIGBUS.
+    fn verify(&mut self, shared: &Shared) {
+        let Sealed { start, at, intact: Place { position, .. }, .. } = *self;
+        let bytes = match &self.copy {
+            Some(copy) => &copy[(position - start) as usize..(at - start) as usize],
+            None => &(**shared).as_ref()[position as usize..at as usize],
+        };
+        for (info, batch) in split(bytes) {
+            if !(self.intact.position == start || info.continues(self.intact.offset)) || !crc_is_right(batch)
+            {
+                self.end = at;
+                return;
+            }
+            self.intact = behind(self.intact.position, &info);
+        }
+    }
 }
 
 impl Reading {
@@ -138,23 +161,23 @@ impl Reading {
                 let (start, end, end_offset) =
                     segment.range(&self.read, self.offset, self.limit, most, self.skips_empty)?;
                 let copy = self.is_copied.then(|| segment.buffers.get((end - start) as usize));
-                Sealed { copy, start, end, end_offset, at: start }
+                Sealed { copy, start, end, intact: Place { offset: end_offset, position: start }, at: start }
             }
         };
-        let Sealed { start, end, end_offset, at, .. } = sealed;
+        let Sealed { start, end, at, .. } = sealed;
         let to = end.min(at.saturating_add(piece_bytes as u64));
         let result = match &mut sealed.copy {
             Some(copy) => read_exact(segment, at, &mut copy[(at - start) as usize..(to - start) as usize]),
             None => segment.file.make_resident(shared, at, to),
         };
-        match result {
-            Ok(()) if to < end => self.sealed = Some(Sealed { at: to, ..sealed }),
+        sealed.at = to;
+        match result.map(|()| sealed.verify(shared)) {
+            Ok(()) if to < sealed.end => self.sealed = Some(sealed),
+            Ok(()) if start < end && sealed.intact.position == start => {
+                return Err(segment.no_batch(start, &BAD_CHECKSUM));
+            }
             Ok(()) => {
-                let Place { position: end, offset: end_offset } = segment.verify(
-                    start,
-                    Place { position: end, offset: end_offset },
-                    sealed.copy.as_deref(),
-                )?;
+                let Place { position: end, offset: end_offset } = sealed.intact;
                 let records = match sealed.copy {
                     Some(copy) => ColdRecords::Read(Arc::new(copy), 0..(end - start) as usize),
                     None => ColdRecords::Mapped(Arc::clone(shared), start as usize..end as usize),

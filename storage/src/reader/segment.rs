@@ -1,7 +1,7 @@
 //! One open segment file and its index: which of its bytes are the batches that a read is for.
 
 use super::reading::{Reading, Window};
-use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek, split};
+use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Disk, File, Open, Shared, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
@@ -17,8 +17,6 @@ const SCAN_BYTES: u64 = 128 << 10;
 /// The same of a sealed one, which is read through the page cache. Between two entries of its index many small
 /// batches may lie: a read for each would cost more.
 const CACHED_SCAN_BYTES: u64 = 16 << 10;
-
-pub(super) const BAD_CHECKSUM: &str = "its checksum does not match";
 
 /// An open segment file with its index.
 pub(super) struct Segment {
@@ -202,44 +200,6 @@ impl Segment {
             end = past;
         }
         Ok((start, end.position, end.offset))
-    }
-
-    /// Verifies the batches of a [range](Self::range), and returns the end of the intact ones. A corrupt batch fails only
-    /// the read that begins with it.
-    ///
-    /// Without a `copy` of the range it reads the file: a truncation or a bad sector under a mapping would raise SIGBUS.
-    pub fn verify(&self, start: u64, end: Place, copy: Option<&[u8]>) -> io::Result<Place> {
-        let (mut intact, mut window) = (Place { position: start, ..end }, SCAN_BYTES as usize);
-        while intact.position < end.position {
-            let (at, left) = (intact.position, (end.position - intact.position) as usize);
-            let mut buffer;
-            let bytes = match copy {
-                Some(copy) => &copy[(at - start) as usize..][..left],
-                None => {
-                    let wanted = window.min(left);
-                    buffer = self.buffers.get(wanted);
-                    let read =
-                        self.file.read_at(at, &mut buffer[..wanted]).map_err(|e| self.unreadable(at, &e))?;
-                    &buffer[..read]
-                }
-            };
-            for (info, batch) in split(bytes) {
-                if !(intact.position == start || info.continues(intact.offset)) || !crc_is_right(batch) {
-                    break;
-                }
-                intact = behind(intact.position, &info);
-            }
-            match peek(&bytes[(intact.position - at) as usize..]) {
-                // The next window holds whole batches of this size, so that little is read twice.
-                Ok(next) if next.size <= left && (intact.position > at || next.size > window) => {
-                    window = (SCAN_BYTES as usize).next_multiple_of(next.size) + HEADER_BYTES
-                }
-                _ if intact.position > at => {}
-                _ if at > start => break,
-                _ => return Err(self.no_batch(at, &BAD_CHECKSUM)),
-            }
-        }
-        Ok(intact)
     }
 
     /// Position and header of the batch that holds `offset`.
