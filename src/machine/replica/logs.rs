@@ -122,6 +122,9 @@ impl<B: CommitBuffer> Logs<B> {
     }
 
     /// See [`ReplicaManager::epoch_end`](super::ReplicaManager::epoch_end).
+    ///
+    /// The log of a single replica omits epochs without records. Clients have seen them in metadata, so such an epoch ends
+    /// at the log end: any other response would make the client assume a truncation.
     pub fn epoch_end(&self, partition: &Partition, epoch: i32) -> Option<(i32, i64)> {
         let (epochs, end) = (self.store.epochs(partition.ix), self.store.end_offset(partition.ix));
         epochs.end_offset_for(epoch, end).or_else(|| {
@@ -282,9 +285,10 @@ mod tests {
     use ringlog_storage::PartitionKey;
     use uuid::Uuid;
 
-    /// A single replica with three records of epoch 0.
+    /// A single replica with three records of epoch 0. Its store is down.
     fn broker() -> (Broker, PartitionKey) {
         let mut broker = Broker::new();
+        broker.remote.fails = Some(Box::new(|_| true));
         let key = broker.create("t", &[1]);
         (0..3).for_each(|_| broker.produce(key, &batch(0, 10)));
         (broker, key)
@@ -329,5 +333,15 @@ mod tests {
             broker.run_until(|broker| broker.copies(key) == [B]);
             assert_eq!(broker.offsets(key), offsets);
         }
+    }
+
+    #[test]
+    fn a_short_log_stays_while_the_store_lacks_its_records() {
+        let (mut broker, key) = broker();
+        broker.remote.fails = None;
+        commit(&mut broker, key, Archived { log_start: 0, end: 5, last_epoch: 0 });
+        broker.restart(&[A, B]);
+        broker.run_for(15_000);
+        assert_eq!(broker.offsets(key), 0..3);
     }
 }

@@ -233,7 +233,6 @@ impl<H: Host> ReplicaManager<H> {
     ) -> T {
         let ReplicaManager { host, metadata, table, logs, proposals, out, archive, cleaner, .. } = self;
         let (options, leases, is_owner) = (archive.options, &cleaner.leases, archive.ownership.is_held(now));
-        let (woken, released, damaged) = Default::default();
         let mut cx = archive::Context {
             now,
             host,
@@ -245,9 +244,9 @@ impl<H: Host> ReplicaManager<H> {
             proposals,
             out,
             is_owner,
-            woken,
-            released,
-            damaged,
+            woken: Vec::new(),
+            released: Vec::new(),
+            damaged: Vec::new(),
         };
         let result = input(archive, &mut cx);
         let archive::Context { woken, released, .. } = cx;

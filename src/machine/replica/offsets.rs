@@ -85,9 +85,6 @@ impl<H: Host> ReplicaManager<H> {
 
     /// The last epoch up to `epoch` that has records, and its end offset. An archived epoch ends at the local start, which
     /// can miss an old truncation, but never invents one.
-    ///
-    /// The log of a single replica omits epochs without records. Clients have seen them in metadata, so such an epoch ends
-    /// at the log end: any other response would make the client assume a truncation.
     pub fn epoch_end(&self, partition: &Partition, epoch: i32) -> Option<(i32, i64)> {
         self.logs.epoch_end(partition, epoch)
     }

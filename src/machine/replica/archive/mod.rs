@@ -178,6 +178,7 @@ impl Archive {
 
     pub fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
         self.ownership.tick(cx);
+        cx.is_owner = self.ownership.is_held(cx.now);
         self.uploads.tick(cx);
         self.retention.tick(cx, &mut self.collector, &mut self.confirmations);
         self.confirmations.tick(cx);

@@ -65,7 +65,11 @@ fn the_last_pointer_is_found_again_with_or_without_the_log() {
             lab.broker.drives = [MemoryDisk::empty(), MemoryDisk::empty()];
         }
         recover(&mut lab, &old);
-        assert_eq!(Pointer { manifest: last.manifest, ..lab.pointer() }, last);
+        assert!(
+            lab.pointer().bytes >= last.bytes,
+            "the size includes expired objects until retention has run"
+        );
+        assert_eq!(Pointer { manifest: last.manifest, bytes: last.bytes, ..lab.pointer() }, last);
         assert_continues(&mut lab, log_start, 7);
     }
 }

@@ -78,6 +78,10 @@ impl Lab {
         self.broker.remote.fails = Some(Box::new(move |_: &StoreRequest| is_down));
     }
 
+    pub fn refuse_writes(&mut self) {
+        self.broker.remote.fails = Some(Box::new(|request| matches!(request, StoreRequest::Put { .. })));
+    }
+
     /// Runs the jobs that were held.
     pub fn release(&mut self) {
         let held = self.broker.remote.held.take().expect("jobs are held");

@@ -98,6 +98,9 @@ fn local_retention_ignores_future_timestamps_and_stops_at_the_archive_end() {
     assert_eq!(lab.starts(), (0, 0));
     lab.broker.now.wall_ms += MINUTE_MS;
     lab.check();
+    assert_eq!(lab.starts(), (0, 0), "the store cannot be checked");
+    lab.refuse_writes();
+    lab.check();
     assert_eq!(lab.starts(), (0, 6));
 }
 
@@ -117,7 +120,7 @@ fn a_slow_producer_does_not_keep_the_active_segment_on_the_disk() {
 #[test]
 fn a_full_disk_drops_archived_segments_unless_copying_is_disabled() {
     let mut lab = Lab::new(4);
-    lab.set_down(true);
+    lab.refuse_writes();
     lab.append(0);
     let manager = &lab.broker.manager;
     manager.host.full.set(Some(manager.store().volume_of(lab.broker.ix(lab.key))));

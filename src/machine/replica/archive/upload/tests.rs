@@ -3,6 +3,7 @@
 use super::*;
 use crate::archive::marker;
 use crate::archive::names::{self, Prefix};
+use crate::archive::starts;
 use crate::import::request::{Action, Append, Change, ImportPartition, Kind, Source};
 use crate::metadata::{Command, ConfigResource, Reply};
 
@@ -67,7 +68,12 @@ fn await_error(broker: &mut Broker, key: PartitionKey, text: &str) {
 }
 
 fn puts(broker: &Broker) -> usize {
-    broker.remote.requests.iter().filter(|request| matches!(request, StoreRequest::Put { .. })).count()
+    broker
+        .remote
+        .requests
+        .iter()
+        .filter(|request| matches!(request, StoreRequest::Put { name, .. } if starts::parse(name).is_none()))
+        .count()
 }
 
 /// Runs jobs until only writes of objects are left, and returns those.
