@@ -90,7 +90,10 @@ impl World {
 
     /// Runs a step of a pass. Now and then the power fails at one of its disk operations, or right after it.
     pub(super) fn clean(&mut self, id: ShardId, mut pass: Box<Pass>, budget: Budget) {
-        let loses_power = !self.is_calm && self.promise != Promise::Memory && self.rng.below(1_000) == 0;
+        let loses_power = !self.is_calm
+            && self.promise != Promise::Memory
+            && self.rng.below(1_000) == 0
+            && self.faults != [super::Fault::Mend];
         let disk = self.shard(id).volumes[pass.volume().index()].disk.clone();
         disk.crash_in(loses_power.then(|| 1 + self.rng.below(6)));
         pass.run(&disk, budget);
