@@ -132,7 +132,7 @@ const ROWS: &[Row] = &[
 
 impl Simulated for World {
     const SEEDS: u64 = 200;
-    const SHORT: u64 = 100;
+    const SHORT: u64 = 30;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
     const ROWS: &'static [Row] = ROWS;

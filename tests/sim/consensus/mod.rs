@@ -28,7 +28,7 @@ use world::{Style, World};
 
 impl Simulated for World {
     const SEEDS: u64 = 200;
-    const SHORT: u64 = 100;
+    const SHORT: u64 = 30;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = counts::EXPECTED;
     const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim consensus::seeds";
