@@ -11,7 +11,7 @@ use super::purge::PurgeOffset;
 use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
 use super::seed::{self, Rejection, SeedResponse};
-use super::source::{Slot, Source};
+use super::source::Source;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::store::{PartitionIx, Store};
