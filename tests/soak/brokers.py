@@ -37,6 +37,7 @@ SETTINGS = {
     "ringlog.memory.total.bytes": 512 * MIB,
     "ringlog.memory.bytes": 16 * MIB,
     "ringlog.remote.cache.bytes": 16 * MIB,
+    "ringlog.remote.delete.delay.ms": 10_000,
     "log.cleaner.dedupe.buffer.size": 2 * MIB,
     "log.cleaner.backoff.ms": 2000,
     "log.retention.check.interval.ms": 5000,
