@@ -137,8 +137,8 @@ mod tests {
         let lab = lab(data.path());
         let mut client = lab.client();
         for (name, records, _) in TOPICS {
-            // Other damage the consumer finds.
-            let error = if matches!(name, "epoch" | "value") { 0 } else { STORAGE_ERROR };
+            // The checksum does not cover the epoch.
+            let error = if name == "epoch" { 0 } else { STORAGE_ERROR };
             let offsets = [records, 2 * records, 3 * records - 1];
             let errors = offsets.map(|offset| client.fetch(name, 0, offset).error_code);
             assert_eq!(errors, [0, error, error], "{name}");
