@@ -17,7 +17,7 @@ pub use disk::MemoryDisk;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::job::{Files, run};
-use ringlog_storage::recovery::{Plan, recover};
+use ringlog_storage::recovery::{Plan, Recovered, recover};
 use std::cell::{Cell, RefCell};
 pub use tiered::tiered_topic;
 use uuid::Uuid;
@@ -94,6 +94,19 @@ pub struct Broker {
     pub drives: [MemoryDisk; 2],
 }
 
+pub fn recovered(disk: MemoryDisk, random: u64) -> Recovered {
+    let mut plan = Plan {
+        shards: 1,
+        shard_of: &|_| 0,
+        knows: &|_| true,
+        expects_data: false,
+        random: &mut || random,
+        first_file_bytes: 1 << 20,
+        wall_ms: 0,
+    };
+    recover(&disk, &mut plan).expect("recovery")
+}
+
 /// Recovers the directories, and registers a new process with them.
 fn start(
     cluster: &mut Cluster,
@@ -105,16 +118,7 @@ fn start(
     let (mut disks, mut states, mut directories) = (Vec::new(), Vec::new(), Vec::new());
     for &id in online {
         let disk = drives[usize::from(id == B)];
-        let mut plan = Plan {
-            shards: 1,
-            shard_of: &|_| 0,
-            knows: &|_| true,
-            expects_data: false,
-            random: &mut || start,
-            first_file_bytes: 1 << 20,
-            wall_ms: 0,
-        };
-        states.push(recover(&disk, &mut plan).expect("recovery").shards.remove(0));
+        states.push(recovered(disk, start).shards.remove(0));
         disks.push((disk, Files::new(8)));
         directories.push(DirectoryReport {
             id,

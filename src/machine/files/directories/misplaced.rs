@@ -43,9 +43,9 @@ pub fn report_misplaced<'a>(
     if let Some(offline) = reports.iter_mut().find(|report| !logs.contains_key(&report.id)) {
         let keys =
             image.partitions().map(|(topic, partition, _)| PartitionKey { topic: topic.id, partition });
-        let absent = keys.filter(|key| {
-            is_unconfirmed(key) && assigned(key).is_some() && logs.values().all(|found| !found.contains(key))
-        });
+        // Also if the assigned directory is offline: it may have been dropped since this image.
+        let absent =
+            keys.filter(|key| is_unconfirmed(key) && logs.values().all(|found| !found.contains(key)));
         offline.misplaced = absent.map(|key| (key.topic, key.partition)).collect();
     }
 }

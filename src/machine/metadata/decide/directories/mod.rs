@@ -69,13 +69,13 @@ impl<'a> Draft<'a> {
         self.extend(records);
     }
 
-    /// Assigns the replicas of dropped directories to online ones, if there are any, unless an offline one may have their log.
+    /// Assigns the replicas of dropped directories to online ones, if there are any, unless another may have their log.
     fn vacate_dropped(&mut self, node: i32) {
         let image = &*self.image;
         let dropped = image.directories(node).iter().filter(|it| it.state == DirectoryState::Dropped);
         let (mut records, mut unplaced) = (Vec::new(), Vec::new());
         for key in dropped.flat_map(|it| replicas_in(image, node, it.id)) {
-            match possible_offline_holder(image, node, &key) {
+            match possible_holder(image, node, &key) {
                 Some(directory) => records.push(DirectoryRecord::assignment(key, directory).of(node)),
                 None => unplaced.push((key, image.shard_key(&key))),
             }
@@ -94,15 +94,15 @@ fn replicas_in(image: &Image, node: i32, directory: Uuid) -> Vec<PartitionKey> {
         .collect()
 }
 
-/// An offline directory that may have the log of a dropped replica. The metadata of a quorum recovery can be older than a
+/// A directory that may have the log of a dropped replica. The metadata of a quorum recovery can be older than a
 /// move, and the moved log would be deleted as a leftover if the replica opened elsewhere.
-fn possible_offline_holder(image: &Image, node: i32, key: &PartitionKey) -> Option<Uuid> {
+fn possible_holder(image: &Image, node: i32, key: &PartitionKey) -> Option<Uuid> {
     image.partition(key.topic, key.partition).filter(|it| it.leader_epoch >= EPOCH_GAP)?;
     let table = image.directories.of(node)?;
     let in_use = || table.directories.iter().filter(|it| it.state != DirectoryState::Dropped);
     // A registration has found a copy in the preferred directory.
     let preferred = in_use().find(|it| table.preferences.get(key) == Some(&it.id));
-    preferred.or_else(|| in_use().find(|it| !it.is_online())).filter(|it| !it.is_online()).map(|it| it.id)
+    preferred.or_else(|| in_use().find(|it| !it.is_online())).map(|it| it.id)
 }
 
 fn invalid(message: String) -> Result<(), ApiError> {

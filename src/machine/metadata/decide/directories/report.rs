@@ -46,6 +46,7 @@ pub(in crate::metadata::decide) fn register<'a>(
                 let key = PartitionKey { topic, partition };
                 // The copy may be incomplete, so it replaces an offline log only if that directory is dropped.
                 let record = match draft.image.is_replica_offline(node, &key) {
+                    true if report.state != DirectoryState::Online => continue,
                     true => DirectoryRecord::Preference { key, directory: report.id },
                     false => DirectoryRecord::assignment(key, report.id),
                 };

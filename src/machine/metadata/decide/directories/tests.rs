@@ -191,6 +191,12 @@ fn an_offline_replica_cannot_join_the_isr() {
     let (mut cluster, topic) = cluster_with(&[1, 2]);
     for (online, isr) in [(&[1][..], vec![2]), (&[0, 1], vec![2, 1])] {
         cluster.restart(1, online);
+        if is_full {
+            let epoch = cluster.epoch(1);
+            cluster
+                .alter(DirectoryChange::SetFull { node: 1, epoch, directory: dir(1, 2), is_full })
+                .unwrap();
+        }
         cluster.run(&cluster.expand_isr(key(topic), 1).unwrap());
         assert_eq!(cluster.led(topic).1, isr);
     }
@@ -329,7 +335,7 @@ fn after_a_quorum_recovery_a_dropped_replica_waits_for_other_offline_directories
 
 #[test]
 fn a_dropped_replica_goes_to_the_directory_that_had_its_log() {
-    for online in [&[2, 3][..], &[3]] {
+    for (online, is_full) in [(&[2, 3][..], false), (&[2, 3], true), (&[3], false)] {
         let mut cluster = Cluster::with_directories(1, &[0, 1, 2, 3]);
         let topic = cluster.on("t", &[1]);
         skip_epochs(&mut cluster, topic);
@@ -340,6 +346,32 @@ fn a_dropped_replica_goes_to_the_directory_that_had_its_log() {
         cluster.alter(drop_of(1, 0, true)).unwrap();
         assert_eq!(cluster.image.directory_of(1, &key(topic)), Some(dir(1, 2)));
     }
+}
+
+#[test]
+fn a_replica_that_was_dropped_while_its_broker_was_down_does_not_open_empty() {
+    let mut cluster = Cluster::with_directories(1, &[0, 1, 2, 3]);
+    let topic = cluster.on("t", &[1]);
+    skip_epochs(&mut cluster, topic);
+    cluster.restart(1, &[3]);
+    cluster.fence(1);
+    let local_image = cluster.image.clone();
+    cluster.alter(drop_of(1, 0, true)).unwrap();
+
+    let mut process = cluster.next_process(1, &[0, 1, 2, 3]);
+    for offline in [0, 2] {
+        process.directories[offline].state = DirectoryState::Missing;
+    }
+    let empty = crate::replica::fixture::recovered(crate::replica::fixture::MemoryDisk::empty(), 1);
+    let online = [1, 3].map(|number| (dir(1, number), &empty));
+    crate::files::directories::report_misplaced(
+        &mut process.directories,
+        online.into_iter(),
+        &local_image,
+        1,
+    );
+    cluster.register(process).unwrap();
+    assert_eq!(cluster.image.directory_of(1, &key(topic)), Some(dir(1, 2)));
 }
 
 #[test]
