@@ -109,6 +109,8 @@ pub mod remove_raft_voter;
 #[doc(hidden)]
 pub mod sasl;
 #[doc(hidden)]
+pub mod scrub;
+#[doc(hidden)]
 pub mod search_records;
 #[doc(hidden)]
 pub mod share_acknowledge;

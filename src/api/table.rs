@@ -17,11 +17,12 @@ use crate::exchange::{self, Messages, Steps};
 use crate::export::ExportRequest;
 use crate::export_metadata::ExportMetadataRequest;
 use crate::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
+use crate::scrub::ScrubRequest;
 use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
-use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12};
+use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13};
 use ringlog_machine::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
@@ -394,6 +395,8 @@ apis! {
         versions(0, 0).since_level(LEVEL_11).exclusive(), "request latencies by stage, and background work";
     20_011 DescribeArchive(DescribeArchiveRequest) => archive::describe,
         versions(0, 0).since_level(LEVEL_12).exclusive(), "the object store and the archives of tiered topics";
+    20_012 Scrub(ScrubRequest) => directories::scrub,
+        versions(0, 0).since_level(LEVEL_13).exclusive(), "verify the stored records of a broker";
 }
 
 /// The slot of the API with this key, if it is served.

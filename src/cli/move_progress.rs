@@ -1,6 +1,6 @@
 //! Waiting for the balancer, with a progress bar. Interrupting the wait does not stop the work.
 
-use indicatif::{DecimalBytes, HumanDuration};
+use indicatif::{DecimalBytes, HumanDuration, ProgressBar, ProgressFinish};
 use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, progress, warn};
@@ -28,40 +28,58 @@ pub(super) fn wait_with(
     mut is_done: impl FnMut(&Status) -> Result<bool, Failure>,
     mut measure: impl FnMut(&mut Client, &Status) -> (u64, String),
 ) -> Result<Status, Failure> {
-    let (stop, bar) = (Stop::install()?, progress(Some(1), "{elapsed} [{bar:30}] {msg}"));
-    let (mut blocked, mut total_bytes, mut next_message_ms) =
-        (Vec::new(), 1, monotonic_ms() + MESSAGE_INTERVAL_MS);
-    let result = loop {
-        let status = match client.retry(Client::balance_status) {
-            Ok(status) => status,
-            Err(error) => break Err(Failure::failed(format!("{error}; the work continues in the cluster"))),
-        };
+    let (mut wait, mut blocked) = (Wait::new(command)?, Vec::new());
+    loop {
+        let status = client
+            .retry(Client::balance_status)
+            .map_err(|error| Failure::failed(format!("{error}; the work continues in the cluster")))?;
         if !status.is_planning && status.blocked != blocked {
             blocked.clone_from(&status.blocked);
-            bar.suspend(|| blocked.iter().for_each(warn));
+            wait.bar.suspend(|| blocked.iter().for_each(warn));
         }
-        match is_done(&status) {
-            Ok(false) if stop.asked() => {
-                break Err(Failure::failed(format!(
-                    "interrupted; the work continues: see `ringlog {command}`"
-                )));
-            }
-            Ok(false) => {}
-            result => break result.map(|_| status),
+        if is_done(&status)? {
+            return Ok(status);
         }
-        let (left, message) = measure(client, &status);
-        total_bytes = left.max(total_bytes);
-        bar.set_length(total_bytes);
-        bar.set_position(total_bytes - left);
-        bar.set_message(message.clone());
-        if bar.is_hidden() && monotonic_ms() >= next_message_ms {
-            next_message_ms += MESSAGE_INTERVAL_MS;
+        let (bytes_left, message) = measure(client, &status);
+        wait.pause(bytes_left, message)?;
+    }
+}
+
+/// Shows the progress of work in the cluster between two polls.
+pub(super) struct Wait<'a> {
+    command: &'a str,
+    stop: Stop,
+    bar: ProgressBar,
+    total_bytes: u64,
+    next_message_ms: u64,
+}
+
+impl Wait<'_> {
+    /// `command` shows the work after an interruption.
+    pub fn new(command: &str) -> Result<Wait<'_>, Failure> {
+        let (stop, bar) = (Stop::install()?, progress(Some(1), "{elapsed} [{bar:30}] {msg}"));
+        let bar = bar.with_finish(ProgressFinish::AndClear);
+        Ok(Wait { command, stop, bar, total_bytes: 1, next_message_ms: monotonic_ms() + MESSAGE_INTERVAL_MS })
+    }
+
+    pub fn pause(&mut self, bytes_left: u64, message: String) -> Result<(), Failure> {
+        if self.stop.asked() {
+            return Err(Failure::failed(format!(
+                "interrupted; the work continues: see `ringlog {}`",
+                self.command
+            )));
+        }
+        self.total_bytes = bytes_left.max(self.total_bytes);
+        self.bar.set_length(self.total_bytes);
+        self.bar.set_position(self.total_bytes - bytes_left);
+        self.bar.set_message(message.clone());
+        if self.bar.is_hidden() && monotonic_ms() >= self.next_message_ms {
+            self.next_message_ms += MESSAGE_INTERVAL_MS;
             warn(message);
         }
         std::thread::sleep(POLL_INTERVAL);
-    };
-    bar.finish_and_clear();
-    result
+        Ok(())
+    }
 }
 
 fn bytes_left(status: &Status) -> u64 {

@@ -5,6 +5,7 @@ use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep
 use super::error::ErrorCode;
 use super::membership::{GroupCoordinator, GroupReply, GroupRequest};
 use super::metadata::{Delta, Image};
+use super::replica::scrub::Scrubber;
 use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
 use super::share::{ShareEffect, ShareManager};
 use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
@@ -34,6 +35,8 @@ pub enum ShardEffect<H: Host> {
 pub struct ShardMachine<H: Host> {
     /// The partitions. Appends, reads and I/O results go to it directly.
     pub replicas: ReplicaManager<H>,
+    /// The host runs its jobs by its own contract.
+    pub scrubber: Scrubber,
     groups: Groups<H>,
     transactions: Transactions<H>,
     shares: ShareManager<H>,
@@ -45,6 +48,7 @@ impl<H: Host> ShardMachine<H> {
         ShardMachine {
             shares: ShareManager::new(replicas.address().shard),
             replicas,
+            scrubber: Scrubber::default(),
             groups: CoordinatorRuntime::new(snapshots),
             transactions: CoordinatorRuntime::new(snapshots),
         }

@@ -19,11 +19,13 @@ pub enum Class {
     Search,
     /// Reads for tiered storage.
     Upload,
+    /// Periodic verification of stored records.
+    Scrub,
 }
 
 impl Class {
     /// In the order of their discriminants.
-    pub const ALL: [Class; 8] = [
+    pub const ALL: [Class; 9] = [
         Class::Flush,
         Class::Read,
         Class::Copy,
@@ -32,6 +34,7 @@ impl Class {
         Class::Deletion,
         Class::Search,
         Class::Upload,
+        Class::Scrub,
     ];
 
     /// The name in metrics and reports.
@@ -46,12 +49,13 @@ impl Class {
             Class::Deletion => "deletion",
             Class::Search => "search",
             Class::Upload => "upload",
+            Class::Scrub => "scrub",
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClassSet(u8);
+pub struct ClassSet(u16);
 
 impl ClassSet {
     pub fn iter(self) -> impl Iterator<Item = Class> {

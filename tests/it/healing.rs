@@ -90,7 +90,47 @@ fn records_that_a_search_by_time_cannot_read_are_copied_again() {
     });
 }
 
-/// The leader sends what is in its file. Only who copies it looks at all of it.
+#[test]
+fn a_requested_scrub_starts_the_repair() {
+    let mut is_done = false;
+    are_copied_again(
+        |segment| flip(segment, DAMAGED_AT as u64),
+        |cluster, leader, _| {
+            if std::mem::replace(&mut is_done, true) {
+                return;
+            }
+            let scrub = |node: i32| {
+                run(&["disk", "scrub", &node.to_string(), "--bootstrap", &cluster.broker(node).address])
+            };
+            let (intact, damaged) = (scrub(leader % 3 + 1).done(), scrub(leader));
+            assert!(intact.out.contains(", 0 damaged replicas"), "{}", intact.out);
+            assert!(damaged.code == 1 && damaged.out.contains("it will be copied"), "{}", damaged.out);
+            assert_eq!(cluster.broker(leader).metric("ringlog_scrub_failures_total"), 1.0);
+        },
+    );
+}
+
+#[test]
+fn the_periodic_scrub_starts_the_repair() {
+    are_copied_again(
+        |segment| flip(segment, DAMAGED_AT as u64),
+        |cluster, leader, _| {
+            let broker = cluster.broker(leader);
+            run(&[
+                "cluster",
+                "config",
+                "set",
+                "ringlog.scrub.interval.ms=1000",
+                "--bootstrap",
+                &broker.address,
+            ])
+            .done();
+            eventually("the progress is stored", || broker.data.join("scrub").exists());
+        },
+    );
+}
+
+/// A new follower is the only reader.
 #[test]
 fn a_record_with_a_flipped_bit_is_copied_again() {
     const ZEROS: usize = 500;
@@ -115,7 +155,6 @@ fn a_record_with_a_flipped_bit_is_copied_again() {
     });
 }
 
-/// A file is read by the headers of its batches: only who loads groups looks at all of it.
 #[test]
 fn groups_go_on_where_their_coordinator_finds_a_flipped_bit() {
     const OFFSETS: &str = "__consumer_offsets";

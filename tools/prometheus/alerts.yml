@@ -332,6 +332,24 @@ groups:
           summary: The audit log of broker {{ $labels.instance }} has lost {{ $value | humanize }} lines.
           runbook: docs/operating/audit.md#dropped-lines
 
+      - alert: RinglogReplicaCorrupt
+        expr: ringlog_corrupt_replicas > 0 or increase(ringlog_scrub_failures_total[1h]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Broker {{ $labels.instance }} has found corrupt or unreadable records.
+          runbook: docs/operating/disks.md#scrub
+
+      - alert: RinglogScrubBehind
+        expr: ringlog_scrub_lag_seconds > 2 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The scrub of broker {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.
+          runbook: docs/operating/disks.md#scrub
+
       # 26 hours allow for a daily backup. A cluster that was never backed up does not fire.
       - alert: RinglogBackupOld
         expr: time() - max by (job) (ringlog_backup_last_success_timestamp_seconds > 0) > 26 * 3600

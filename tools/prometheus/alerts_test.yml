@@ -23,6 +23,9 @@ tests:
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 3x40}
+      - {series: 'ringlog_corrupt_replicas{job="ringlog", instance="a"}', values: 0x40}
+      - {series: 'ringlog_scrub_failures_total{job="ringlog", instance="a"}', values: 1x40}
+      - {series: 'ringlog_scrub_lag_seconds{job="ringlog", instance="a"}', values: 600x40}
       - {series: 'ringlog_remote_store_failing{job="ringlog", instance="a"}', values: 0x5 1x5 0x30}
       - {series: 'ringlog_remote_upload_lag_seconds{job="ringlog", instance="a"}', values: 600x40}
       - {series: 'ringlog_compaction_uncleanable_partitions{job="ringlog", instance="a"}', values: 0x5 1x5 0x30}
@@ -83,6 +86,8 @@ tests:
       - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 0+1x30}
+      - {series: 'ringlog_corrupt_replicas{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_scrub_lag_seconds{job="ringlog", instance="a"}', values: 200000x30}
       - {series: 'process_open_fds{job="ringlog", instance="a"}', values: 75x30}
       - {series: 'ringlog_transaction_max_age_seconds{job="ringlog", instance="a"}', values: 0+60x30}
       - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
@@ -141,6 +146,8 @@ tests:
           - {labels: '{alertname="RinglogTransactionStuck"}', value: 1}
           - {labels: '{alertname="RinglogCertificateExpiring"}', value: 1}
           - {labels: '{alertname="RinglogAuditLinesDropped"}', value: 1}
+          - {labels: '{alertname="RinglogReplicaCorrupt"}', value: 1}
+          - {labels: '{alertname="RinglogScrubBehind"}', value: 1}
     alert_rule_test:
       - alertname: RinglogConsumerLag
         eval_time: 25m

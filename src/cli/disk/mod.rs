@@ -1,6 +1,7 @@
-//! `ringlog disk`: lists, drains, drops and retries the data directories of brokers.
+//! `ringlog disk`: lists, scrubs, drains, drops and retries the data directories of brokers.
 
 mod list;
+mod scrub;
 
 pub(super) use list::{list_document, space_document};
 
@@ -53,6 +54,15 @@ enum DiskCommand {
     },
     /// Use a failed directory again at its broker's next start
     Retry(DirectoryArgs),
+    /// Read and verify all local records now; corrupt replicas are copied again from other brokers
+    Scrub {
+        /// Only the replicas of this broker
+        #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
+        node: Option<i32>,
+        /// Return once the work has started
+        #[arg(long)]
+        no_wait: bool,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -68,6 +78,7 @@ struct DirectoryArgs {
 pub(super) fn run(DiskArgs { connect, command }: &DiskArgs) -> Result<(), Failure> {
     let (args, action, verb) = match *command {
         DiskCommand::List { node } => return list::run(connect, node),
+        DiskCommand::Scrub { node, no_wait } => return scrub::run(connect, node, no_wait),
         DiskCommand::Drain { ref directory, cancel: false, .. } => {
             (directory, DirectoryAction::Drain, "draining")
         }

@@ -241,6 +241,10 @@ settings! {
          summed up under the label value (other).")
         .at_least(0)
         => metrics_cardinality_max: usize,
+    new("ringlog.scrub.interval.ms", Long, "604800000",
+        "Each replica's records are read and verified once in this period. With 0, only `ringlog disk scrub` does that.")
+        .unit(Milliseconds).at_least(0).dynamic().since_level(13)
+        => scrub_interval_ms: u64,
     // Replication.
     new("replica.lag.time.max.ms", Long, "",
         "A follower that has not caught up for this long is removed from the ISR; defaults to 1 s, or 10 s with the dev \

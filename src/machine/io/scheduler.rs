@@ -33,10 +33,12 @@ const SLICE_NS_MAX: u64 = 20_000_000;
 pub const PATIENCE_SLICES: u64 = 16;
 /// Full debt doubles a class's limit this many times.
 pub const DEBT_DOUBLINGS: f64 = 6.0;
-/// Searches and uploads get this fraction of a slice. They always have a read waiting, so every commit would meet a whole one.
+/// Searches, uploads and scrubs get this fraction of a slice. They always have a read waiting, so every commit would meet a whole one.
 const SCAN_PART: u64 = 4;
 /// Compaction's reads get this fraction of the time. While it only collects keys, it would otherwise keep a core busy.
 const COMPACTION_PART: u64 = 2;
+/// Scrubs get this fraction of the time, the smallest of all classes.
+const SCRUB_PART: f64 = 32.0;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -232,7 +234,11 @@ impl<T> Scheduler<T> {
 
     fn limit_ns(&self, class: Class) -> u64 {
         let limit_ns = self.limit_with(self.load.debts[class as usize]);
-        if matches!(class, Class::Search | Class::Upload) { limit_ns / SCAN_PART } else { limit_ns }
+        if matches!(class, Class::Search | Class::Upload | Class::Scrub) {
+            limit_ns / SCAN_PART
+        } else {
+            limit_ns
+        }
     }
 
     fn limit_with(&self, debt: Debt) -> u64 {
@@ -247,6 +253,7 @@ impl<T> Scheduler<T> {
                     (COMPACTION_PART * self.slice_ns()) as f64 / self.limit_ns(Class::Compaction) as f64;
                 (part > 1.0).then_some(part)
             }
+            (Class::Scrub, _) => Some(SCRUB_PART),
             (class, _) => client_part(class).map(|part| part as f64),
         }
     }

@@ -246,7 +246,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// A partition cannot be read from `offset` on. If it has other replicas, this broker copies it from them again.
     pub fn on_corrupt_records(&mut self, ix: PartitionIx, offset: i64) {
-        self.logs.replication.note_lost(ix, offset, &mut self.logs.actions);
+        self.logs.on_corrupt(ix, offset);
         self.out.push(Effect::Reschedule);
     }
 

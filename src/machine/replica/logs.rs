@@ -35,6 +35,8 @@ pub(super) struct Logs<B: CommitBuffer> {
     pub index: Catalog,
     /// The pointers of the current image.
     archives: Map<PartitionIx, Archived>,
+    /// Where a read has last found a log corrupt. An entry outlives the damage: see [`Logs::is_corrupt`].
+    pub corrupt: Map<PartitionIx, i64>,
 }
 
 impl<B: CommitBuffer> Logs<B> {
@@ -45,6 +47,7 @@ impl<B: CommitBuffer> Logs<B> {
             actions: Actions::new(),
             index: Catalog::default(),
             archives: Map::default(),
+            corrupt: Map::default(),
         }
     }
 
@@ -228,10 +231,25 @@ impl<B: CommitBuffer> Logs<B> {
         lsn
     }
 
+    pub fn on_corrupt(&mut self, ix: PartitionIx, offset: i64) {
+        self.corrupt.insert(ix, offset);
+        self.replication.note_lost(ix, offset, &mut self.actions);
+    }
+
+    /// Whether the log is known to have damage that neither a repair nor retention has removed.
+    pub fn is_corrupt(&self, partition: &Partition) -> bool {
+        let ix = partition.ix;
+        if partition.is_replicated {
+            return self.replication.is_corrupt(ix);
+        }
+        self.corrupt.get(&ix).is_some_and(|offset| *offset >= self.store.start_offset(ix))
+    }
+
     pub fn delete(&mut self, partition: &Partition) {
         self.replication.close(partition.ix, &mut self.actions);
         self.index.close(&partition.key);
         self.archives.remove(&partition.ix);
+        self.corrupt.remove(&partition.ix);
         self.store.delete(partition.ix);
     }
 

@@ -18,6 +18,7 @@
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
 //! | `archive`, `rate` | tiered storage; the rate limit that it and the cleaner use |
+//! | `scrub` | verifies the stored records periodically |
 //! | `key_index` | what a search may index, and which index files are dropped |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
@@ -50,6 +51,7 @@ mod resume;
 mod retention;
 mod roles;
 mod schedule;
+pub mod scrub;
 mod sequences;
 mod table;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::telemetry::directories::{self, DirectorySample, Usage};
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
 use crate::telemetry::transactions::TransactionSeries;
-use crate::telemetry::{compaction, errors, groups};
+use crate::telemetry::{compaction, errors, groups, scrub};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -133,6 +133,7 @@ impl Collector for Sampler {
         compaction::encode(&mut encoder, &cleaners, wall_ms())?;
         let archives: Vec<_> = samples.iter().map(|sample| &sample.archive).collect();
         archive::encode(&mut encoder, &archives, &store_sample(&self.node, &image))?;
+        scrub::encode(&mut encoder, &samples.iter().map(|sample| sample.scrub).collect::<Vec<_>>())?;
         directories::encode(&mut encoder, &directory_samples(&self.node, &image))?;
         self.encode_disk(&mut encoder)
     }

@@ -108,7 +108,7 @@ fn volume_of(shard: &Shard, key: &PartitionKey) -> Option<VolumeIx> {
     shard.replicas().table().find(key).ok().map(|partition| shard.store().volume_of(partition.ix))
 }
 
-async fn on_thread<T: Send + 'static>(
+pub(super) async fn on_thread<T: Send + 'static>(
     shard: &Shard,
     volume: VolumeIx,
     lane: Lane,

@@ -1,10 +1,11 @@
 //! The shard's periodic work, and its shutdown.
 
 use super::timing::{self, Doing};
-use super::{Shard, cleaner, clients, disk_share, effects, key_index, storage_io};
+use super::{Shard, cleaner, clients, disk_share, effects, key_index, scrub, storage_io};
 use crate::clock::monotonic_ms;
 use crate::runtime::busy_timer::BusyTimer;
-use crate::runtime::timer;
+use crate::runtime::signal::Signal;
+use crate::runtime::{task, timer};
 use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
 use futures_lite::FutureExt;
 use ringlog_machine::budget::Class;
@@ -29,6 +30,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
     let (mut idle_ticks, mut next_second_ms, mut last_tick_ms) = (0, 0, monotonic_ms());
     let busy_timer = BusyTimer::new();
     let mut index_tasks = key_index::Tasks::default();
+    let scrub_due = Rc::new(Signal::default());
+    task::spawn(scrub::run(Rc::clone(&shard), Rc::clone(&scrub_due)));
     loop {
         let began_ns = shard.timing.read_clock();
         let now_ms = shard.timing.now_ms();
@@ -45,6 +48,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             clients::check_timeouts(&shard, now_ms);
             cleaner::release_key_map(&shard);
             index_tasks.start_due(&shard, now_ms);
+            scrub_due.set();
             publish_gauges(&shard);
             publish_lags(&shard, now_ms);
             shard.timing.publish();

@@ -16,6 +16,7 @@ use crate::telemetry::topics::TopicUsage;
 use crate::telemetry::transactions::TransactionSample;
 use ringlog_machine::group::{CommittedOffset, NO_TOPIC_ID};
 use ringlog_machine::metadata::Image;
+use ringlog_machine::replica::scrub::ScrubStats;
 use ringlog_machine::replica::{CompactionStatus, TopicView};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
@@ -41,6 +42,7 @@ pub(crate) struct ShardSample {
     pub(crate) errors: ErrorCounts,
     pub(crate) compaction: CompactionSample,
     pub(crate) archive: ArchiveSample,
+    pub(crate) scrub: ScrubStats,
 }
 
 impl ShardSample {
@@ -65,6 +67,7 @@ impl ShardSample {
             commits: Vec::new(),
             groups,
             archive: ArchiveSample { uploads, reads, summary },
+            scrub: shard.driver.machine().scrubber.stats(shard.timing.read_time(), &shard.replicas()),
             errors: shard.requests.errors.clone(),
             compaction: CompactionSample {
                 totals: shard.replicas().cleaner().totals(),

@@ -31,6 +31,7 @@ pub mod report;
 pub mod requests;
 #[doc(hidden)]
 pub mod sample;
+pub(crate) mod scrub;
 pub(crate) mod security;
 pub mod stderr;
 #[doc(hidden)]

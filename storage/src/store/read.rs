@@ -150,6 +150,20 @@ impl<B: CommitBuffer> Store<B> {
         }
     }
 
+    /// Plans a read from a file, even if the records are in memory too. Returns it with the end offset of the whole batches
+    /// that the file has. `None` if the batch at `offset` is not written yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn plan_file_read(&self, ix: PartitionIx, offset: i64) -> Option<(ColdRead, i64)> {
+        let log = self.log(ix);
+        let read = (log.state.start..log.end()).contains(&offset).then(|| self.segment_at(ix, offset))?;
+        let is_partial =
+            log.rolled.iter().chain([&log.active]).any(|s| s.base == read.base && s.written < s.bytes);
+        let end =
+            log.tail.first_offset().filter(|_| is_partial).map_or(read.end, |first| first.min(read.end));
+        (offset < end).then_some((read, end))
+    }
+
     /// Whether a planned read is still to be trusted: the log was not cut since. What was read otherwise may be of
     /// records that are no more, or no records at all, and an error may mean no damage.
     #[doc(hidden)]

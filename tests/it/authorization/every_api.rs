@@ -385,6 +385,7 @@ impl Probe<'_> {
             20_004 => r#"{"Stop":[]}"#,
             20_006 => r#"{"action":"Cut","partitions":[]}"#,
             20_008 => r#""Report""#,
+            20_012 => r#"{"start":true}"#,
             20_009 => &serde_json::json!({
                 "topic": self.secret_id, "partition": 0, "offsets": {"start": 0, "end": 1},
                 "last_epoch": -1, "read_committed": false, "conditions": {},

@@ -73,6 +73,7 @@ fn a_user_with_enough_acls_backs_up_and_restores_over_tls() {
 
     let grants = ["--cluster --operation Alter", "--topic * --operation Read"];
     run_with_grants(&source, &format!("backup create {url}"), &grants);
+    done(source.run("SASL_SSL", &format!("disk scrub {ALICE}")));
     let grants = [
         "--cluster --operation Alter --operation AlterConfigs",
         "--topic * --operation Write --operation Read",

@@ -240,7 +240,7 @@ fn random_job(class: Class, rng: &mut Rng) -> Request {
     use Operation::{Free, Metadata, Read, Write};
     let operation = rng.pick(match class {
         Class::Flush | Class::Preallocation => &[Write, Write, Write, Metadata],
-        Class::Read | Class::Search | Class::Upload => &[Read; 4],
+        Class::Read | Class::Search | Class::Upload | Class::Scrub => &[Read; 4],
         Class::Copy | Class::Compaction => &[Read, Read, Write, Write],
         Class::Deletion => &[Free, Free, Free, Metadata],
     });

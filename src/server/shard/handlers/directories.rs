@@ -5,15 +5,18 @@ use super::{Call, MISMATCH};
 use crate::clock::monotonic_ms;
 use crate::host;
 use crate::runtime::blocking::blocking;
-use crate::shard::{PROPOSAL_MS, Shard, queries};
+use crate::runtime::join::all;
+use crate::shard::{PROPOSAL_MS, Shard, queries, scrub};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::alter_replica_log_dirs;
 use ringlog_api::describe_log_dirs::{self, LogDir, OnDisk, Replica};
 use ringlog_api::partitions::About;
+use ringlog_api::scrub::{ScrubRequest, ScrubResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::directories::DirectoryState;
 use ringlog_machine::metadata::{Command, Reply};
+use ringlog_machine::replica::scrub::Report;
 use ringlog_net::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
@@ -93,4 +96,12 @@ pub(super) async fn alter_replica_log_dirs(
         }
     }
     alter_replica_log_dirs::respond(outline, results)
+}
+
+pub(super) async fn scrub(call: &Call, request: Authorized<ScrubRequest>) -> ScrubResponse {
+    let (shard, starts) = (&call.shard, request.start);
+    let calls =
+        (0..shard.shared.shards).map(|id| shard.compute(id, move |owner| scrub::report(owner, starts)));
+    let reports = all(calls.collect()).await;
+    ScrubResponse(Ok(reports.into_iter().try_fold(Report::default(), |sum, report| Some(sum.merge(report?)))))
 }

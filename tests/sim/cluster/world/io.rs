@@ -80,6 +80,9 @@ impl World {
                     }
                 }
                 shard.machine.tick(now);
+                if shard.scrub(now) {
+                    self.counts.note("reads of the scrub");
+                }
             }
             ShardEvent::Call(call) => shard.machine.on_call(now, *call),
             ShardEvent::GroupJob(result) => {

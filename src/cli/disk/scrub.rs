@@ -1,0 +1,107 @@
+//! `ringlog disk scrub`. It succeeds only if every replica of the selected brokers was read and is intact.
+
+use super::check_registered;
+use crate::move_progress::Wait;
+use indicatif::DecimalBytes;
+use ringlog_api::scrub::ScrubRequest;
+use ringlog_client::ConnectArgs;
+use ringlog_client::client::{Client, caps};
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{counted, print_escaped, print_json};
+use ringlog_machine::replica::scrub::{Finding, Report};
+use serde::Serialize;
+use serde_json::json;
+
+#[derive(Default, Serialize)]
+struct Scrub {
+    node: i32,
+    #[serde(flatten)]
+    report: Report,
+    /// Why some of the broker's replicas were not read.
+    error: Option<String>,
+}
+
+impl Scrub {
+    fn update(&mut self, client: &mut Client, start: bool) {
+        let response = client.retry(|client| client.call_node(self.node, &ScrubRequest { start }, caps::ANY));
+        match response.map(|response| response.0) {
+            Ok(Ok(Some(report))) => self.report = report,
+            // The broker has restarted.
+            Ok(Ok(None)) => self.update(client, true),
+            Ok(Err(error)) => self.error = Some(error.message),
+            Err(error) => self.error = Some(error.to_string()),
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        self.error.is_none() && self.report.pending_replicas > 0
+    }
+
+    fn print(&self) -> Result<(), Failure> {
+        let Scrub { node, report, error } = self;
+        for Finding { topic, partition, offset, error, repairing } in &report.findings {
+            let next = if *repairing {
+                "it will be copied from another replica"
+            } else {
+                "stop the broker and run `ringlog check`"
+            };
+            print_escaped(&format!(
+                "broker {node}: {topic}-{partition} is unreadable at offset {offset} ({error}); {next}"
+            ))?;
+        }
+        let outcome = match error {
+            Some(error) => format!("incomplete: {error}"),
+            None if self.is_running() => format!("scrubbing {}", DecimalBytes(report.pending_bytes)),
+            None => format!(
+                "verified {}, {}",
+                DecimalBytes(report.verified_bytes),
+                counted(report.failed_replicas, "damaged replica")
+            ),
+        };
+        print_escaped(&format!("broker {node}: {outcome}"))
+    }
+}
+
+pub(super) fn run(connect: &ConnectArgs, node: Option<i32>, no_wait: bool) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let status = client.retry(Client::balance_status)?;
+    node.map_or(Ok(()), |node| check_registered(&status, node))?;
+    let mut scrubs = Vec::new();
+    for broker in status.brokers.iter().filter(|broker| node.is_none_or(|node| node == broker.node)) {
+        let mut scrub = Scrub { node: broker.node, ..Scrub::default() };
+        if broker.is_fenced {
+            scrub.error = Some("the broker is down".to_owned());
+        } else {
+            scrub.update(&mut client, true);
+        }
+        scrubs.push(scrub);
+    }
+
+    let mut wait = Wait::new("disk scrub")?;
+    while !no_wait && scrubs.iter().any(Scrub::is_running) {
+        let running = || scrubs.iter().filter(|it| it.is_running()).map(|it| &it.report);
+        let (replicas, bytes): (u64, u64) =
+            (running().map(|it| it.pending_replicas).sum(), running().map(|it| it.pending_bytes).sum());
+        wait.pause(bytes, format!("{} and {} left", counted(replicas, "replica"), DecimalBytes(bytes)))?;
+        scrubs.iter_mut().filter(|it| it.is_running()).for_each(|it| it.update(&mut client, false));
+    }
+    drop(wait);
+
+    for directory in status.directories.iter().filter(|it| !it.is_online() && it.replicas > 0) {
+        if let Some(scrub) = scrubs.iter_mut().find(|it| it.node == directory.node) {
+            scrub.error.get_or_insert(format!("{} is offline", directory.path));
+        }
+    }
+    if connect.json {
+        print_json(&json!({ "brokers": scrubs }))?;
+    } else {
+        scrubs.iter().try_for_each(Scrub::print)?;
+    }
+    match scrubs.iter().filter(|it| it.error.is_some() || it.report.failed_replicas > 0).count() {
+        0 => Ok(()),
+        count => Err(Failure::failed(format!(
+            "the scrub found damage or was incomplete on {}",
+            counted(count, "broker")
+        ))),
+    }
+}
