@@ -262,6 +262,11 @@ impl<B: CommitBuffer> Logs<B> {
         if partition.is_replicated {
             self.replication.note_event(event, (&mut self.store, now.wall_ms), &mut self.actions);
         }
+        if let Event::BlockLoaded(ix) = event
+            && let Some(offset) = self.store.move_status(ix).and_then(|it| it.corrupt_offset)
+        {
+            self.on_corrupt(ix, offset);
+        }
         if let Event::Durable(ix) = event {
             partition.unsynced.durable(self.store.durable_offset(ix), self.store.end_offset(ix));
         }

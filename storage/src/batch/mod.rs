@@ -30,6 +30,7 @@ mod records;
 mod retain;
 mod stream;
 mod validate;
+mod verifier;
 
 pub use build::BatchBuilder;
 pub use header::{
@@ -47,3 +48,4 @@ pub use stream::{RecordStream, StreamError};
 #[doc(hidden)]
 pub use validate::check_within;
 pub use validate::{Checked, Compression, Refusal, RefusalKind, Rules, check, needs_decompression, stored};
+pub(crate) use verifier::Verifier;

@@ -1,6 +1,7 @@
 //! The jobs that copy a log to another volume. Each touches one disk.
 
 use super::{FOLDER_TRIES, remove_if_there};
+use crate::batch::Verifier;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::AlignedBuffer;
 use crate::disk::mutant::{self, Mutant};
@@ -37,7 +38,7 @@ pub(crate) enum MoveWork {
 /// A part of a file.
 pub(crate) enum Part {
     /// Bytes of a segment, from a block boundary on. The last part is synced.
-    Records { range: Range<u64>, is_last: bool },
+    Records { range: Range<u64>, is_last: bool, verifier: Box<Verifier> },
     /// A whole index. It can be rebuilt, so it may be missing or unreadable, and is not synced.
     Index,
     /// A whole producer snapshot. A segment without earlier producers has none.
@@ -47,7 +48,7 @@ pub(crate) enum Part {
 }
 
 enum Contents {
-    Blocks(AlignedBuffer),
+    Blocks(AlignedBuffer, Box<Verifier>),
     File(Vec<u8>),
     Nothing,
 }
@@ -68,6 +69,14 @@ impl Transfer {
         self.contents.get()?.as_ref().err()
     }
 
+    /// The state of the verification after the records that were read.
+    pub fn verifier(&self) -> Option<&Verifier> {
+        match self.contents.get()?.as_ref().ok()?.first()? {
+            Contents::Blocks(_, verifier) => Some(verifier),
+            _ => None,
+        }
+    }
+
     fn read(&self, disk: &dyn Disk) -> io::Result<()> {
         let parts =
             self.parts.iter().map(|(path, part)| read_part(disk, path, part).map_err(|error| (path, error)));
@@ -85,9 +94,9 @@ impl Transfer {
             unreachable!("a transfer is read before it is written")
         };
         for ((path, part), contents) in self.parts.iter().zip(contents) {
-            if let Part::Records { range, is_last } = part {
+            if let Part::Records { range, is_last, .. } = part {
                 let file = disk.open(path, Open::Direct)?;
-                if let Contents::Blocks(blocks) = contents {
+                if let Contents::Blocks(blocks, _) = contents {
                     file.write_at(range.start, blocks)?;
                 }
                 if *is_last {
@@ -149,7 +158,7 @@ fn create_directory(disk: &dyn Disk, dir: &str) -> io::Result<()> {
 }
 
 fn read_part(disk: &dyn Disk, path: &str, part: &Part) -> io::Result<Contents> {
-    let Part::Records { range, .. } = part else {
+    let Part::Records { range, is_last, verifier } = part else {
         return match (read_file(disk, path), part) {
             (Err(error), Part::Index) if is_damage(&error) => Ok(Contents::Nothing),
             (Err(error), Part::Snapshot) if error.kind() == io::ErrorKind::NotFound => Ok(Contents::Nothing),
@@ -167,5 +176,9 @@ fn read_part(disk: &dyn Disk, path: &str, part: &Part) -> io::Result<Contents> {
     }
     // The last block may still hold truncated records.
     blocks[len as usize..].fill(0);
-    Ok(Contents::Blocks(blocks))
+    let mut verifier = verifier.clone();
+    verifier
+        .update(&blocks[..len as usize], *is_last)
+        .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))?;
+    Ok(Contents::Blocks(blocks, verifier))
 }

@@ -56,6 +56,8 @@ pub struct MoveStatus {
     pub total_bytes: u64,
     /// The offset that the copy has reached. Within a segment it is an estimate.
     pub copied_offset: i64,
+    /// If damage has failed the move: the first offset of its segment.
+    pub corrupt_offset: Option<i64>,
 }
 
 #[derive(Default)]

@@ -4,6 +4,7 @@
 //! into the active segment, and no roll is needed.
 
 use crate::PartitionKey;
+use crate::batch::Verifier;
 use crate::disk::{block_ceil, block_floor};
 use crate::job::moving::Part;
 use crate::layout::{self, SegmentId};
@@ -53,12 +54,14 @@ impl Piece {
         }
     }
 
-    pub fn parts(&self, key: &PartitionKey) -> Vec<(String, Part)> {
+    pub fn parts(&self, key: &PartitionKey, copier: &Copier) -> Vec<(String, Part)> {
         let (id, range, is_last) = match self {
             Piece::Aborted(file) => return vec![(file.path(key), Part::Aborted)],
             Piece::Segment { id, range, reaches } => (id, range.clone(), matches!(reaches, Reach::End(_))),
         };
-        let mut parts = vec![(id.log_file(key), Part::Records { range, is_last })];
+        let earlier = copier.verifier.clone().filter(|_| range.start > 0);
+        let verifier = Box::new(earlier.unwrap_or_else(|| Verifier::new(id.base)));
+        let mut parts = vec![(id.log_file(key), Part::Records { range, is_last, verifier })];
         if is_last {
             parts.push((id.index_file(key), Part::Index));
             parts.extend((id.revision == 0).then(|| (layout::snapshot_file(key, id.base), Part::Snapshot)));
@@ -77,6 +80,8 @@ pub(super) struct Copier {
     /// The base offset of the segment that is being copied, and the copied bytes of it.
     base: i64,
     position: u64,
+    /// It has seen those bytes.
+    verifier: Option<Verifier>,
     /// The last piece took all that was written.
     has_reached_end: bool,
 }
@@ -134,7 +139,7 @@ impl Copier {
     }
 
     /// The write of a piece begins.
-    pub fn advance(&mut self, piece: &Piece) {
+    pub fn advance(&mut self, piece: &Piece, verifier: Option<&Verifier>) {
         match *piece {
             Piece::Aborted(file) => self.aborted.push_back(file),
             Piece::Segment { id, ref range, reaches } => {
@@ -142,6 +147,7 @@ impl Copier {
                 if range.start == 0 {
                     self.segments.push_back(id);
                 }
+                self.verifier = verifier.cloned();
                 self.has_reached_end = reaches == Reach::Written;
                 (self.base, self.position) =
                     if let Reach::End(end) = reaches { (end, 0) } else { (id.base, range.end) };

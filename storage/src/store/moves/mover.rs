@@ -34,6 +34,8 @@ pub(super) struct Mover {
     pub target: VolumeIx,
     phase: MovePhase,
     pub budget: u64,
+    /// The first offset of the segment whose damage has failed the move.
+    corrupt_offset: Option<i64>,
     setup: Setup,
     copier: Copier,
     job: Option<(JobId, Task)>,
@@ -47,6 +49,7 @@ impl Mover {
             target,
             phase: MovePhase::Copying,
             budget: u64::MAX,
+            corrupt_offset: None,
             setup: Setup::None,
             copier: Copier::default(),
             job: None,
@@ -68,6 +71,7 @@ impl Mover {
             phase: self.phase.clone(),
             copied_bytes,
             total_bytes: log.bytes(),
+            corrupt_offset: self.corrupt_offset,
             copied_offset,
         }
     }
@@ -96,6 +100,7 @@ impl Mover {
     pub fn restart(&mut self, shard: &mut ShardState) {
         assert!(!shard.logs[self.ix].directory.is_paused, "a paused log does not change");
         self.copier.restart(&self.key);
+        self.corrupt_offset = None;
         if let Some((_, task @ Task::Read(..))) = &mut self.job {
             *task = Task::Other;
         }
@@ -188,7 +193,7 @@ impl Mover {
         let Some(piece) = self.copier.next_piece(log, budget, is_final) else { return false };
         if budget > 0 {
             self.budget = self.budget.saturating_sub(piece.record_bytes());
-            let transfer = Transfer::new(piece.parts(&self.key));
+            let transfer = Transfer::new(piece.parts(&self.key, &self.copier));
             let work = MoveWork::Read(Arc::clone(&transfer));
             self.start(&mut volumes[log.directory.volume.index()], work, Task::Read(piece, transfer));
         }
@@ -209,9 +214,12 @@ impl Mover {
             Some(Task::Complete) => self.set_phase(shard, MovePhase::Ready),
             Some(Task::Read(piece, transfer)) if !piece.is_expired(&shard.logs[self.ix]) => {
                 if let Some(error) = transfer.error() {
+                    if let Piece::Segment { id, .. } = piece {
+                        self.corrupt_offset = Some(id.base.max(shard.logs[self.ix].state.start));
+                    }
                     return self.fail(shard, volumes, error);
                 }
-                self.copier.advance(&piece);
+                self.copier.advance(&piece, transfer.verifier());
                 self.start(&mut volumes[self.target.index()], MoveWork::Write(transfer), Task::Other);
             }
             _ => {}
