@@ -154,7 +154,7 @@ impl<H: Host> ShardMachine<H> {
     /// An [`Effect::Call`] of any shard has arrived.
     pub fn on_call(&mut self, now: Time, call: Call) {
         self.route_events(now);
-        let ShardMachine { replicas, groups, transactions: runtime, shares } = self;
+        let ShardMachine { replicas, groups, transactions: runtime, shares, .. } = self;
         match call {
             Call::Share(call) => match call.to_coordinator().map(|route| route.coordinator) {
                 Some(coordinator) => groups.on_call(now, replicas, coordinator, Call::Share(call)),

@@ -104,7 +104,11 @@ fn a_requested_scrub_starts_the_repair() {
             };
             let (intact, damaged) = (scrub(leader % 3 + 1).done(), scrub(leader));
             assert!(intact.out.contains(", 0 damaged replicas"), "{}", intact.out);
-            assert!(damaged.code == 1 && damaged.out.contains("it will be copied"), "{}", damaged.out);
+            assert!(
+                damaged.status == Some(1) && damaged.out.contains("it will be copied"),
+                "{}",
+                damaged.out
+            );
             assert_eq!(cluster.broker(leader).metric("ringlog_scrub_failures_total"), 1.0);
         },
     );
@@ -116,15 +120,7 @@ fn the_periodic_scrub_starts_the_repair() {
         |segment| flip(segment, DAMAGED_AT as u64),
         |cluster, leader, _| {
             let broker = cluster.broker(leader);
-            run(&[
-                "cluster",
-                "config",
-                "set",
-                "ringlog.scrub.interval.ms=1000",
-                "--bootstrap",
-                &broker.address,
-            ])
-            .done();
+            _ = broker.cli(&["cluster", "config", "set", "ringlog.scrub.interval.ms=1000"]).done();
             eventually("the progress is stored", || broker.data.join("scrub").exists());
         },
     );

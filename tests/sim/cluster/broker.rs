@@ -12,6 +12,7 @@ use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
+use ringlog_machine::replica::scrub::ScrubJob;
 use ringlog_machine::replica::{
     CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead, Time,
 };
@@ -170,6 +171,7 @@ pub struct Shard {
     /// The segments in which corruption was injected.
     pub corrupt: BTreeMap<PartitionKey, ColdRead>,
     originals: Rc<RefCell<Originals>>,
+    scrub_job: Option<ScrubJob>,
 }
 
 /// What the checkers remember of a replica, to notice when it changes.
@@ -199,6 +201,7 @@ impl Shard {
             requests: BTreeMap::new(),
             observed: BTreeMap::new(),
             corrupt: BTreeMap::new(),
+            scrub_job: None,
             originals,
         }
     }
@@ -206,6 +209,23 @@ impl Shard {
     /// The volume that a file read goes to.
     pub fn volume_for(&self, read: &ColdRead) -> &Volume {
         &self.volumes[read.location.volume().index()]
+    }
+
+    /// Runs the job of the previous call, so that the log can change in between. The disk is intact, so a finding is a bug.
+    /// Returns whether there was a job.
+    pub fn scrub(&mut self, now: Time) -> bool {
+        let ShardMachine { scrubber, replicas, .. } = &mut self.machine;
+        let Some(job) = self.scrub_job.take() else {
+            if now.ms().is_multiple_of(16) {
+                scrubber.request(now, replicas);
+                self.scrub_job = scrubber.next_job(now, replicas);
+            }
+            return false;
+        };
+        let Volume { segments, disk, .. } = &self.volumes[job.volume().index()];
+        let finding = scrubber.on_job(replicas, job.run(segments, disk));
+        assert!(finding.is_none(), "the scrub reports an intact replica: {finding:?}");
+        true
     }
 
     /// Completes a consumer's read from a file.

@@ -191,12 +191,6 @@ fn an_offline_replica_cannot_join_the_isr() {
     let (mut cluster, topic) = cluster_with(&[1, 2]);
     for (online, isr) in [(&[1][..], vec![2]), (&[0, 1], vec![2, 1])] {
         cluster.restart(1, online);
-        if is_full {
-            let epoch = cluster.epoch(1);
-            cluster
-                .alter(DirectoryChange::SetFull { node: 1, epoch, directory: dir(1, 2), is_full })
-                .unwrap();
-        }
         cluster.run(&cluster.expand_isr(key(topic), 1).unwrap());
         assert_eq!(cluster.led(topic).1, isr);
     }
@@ -343,6 +337,10 @@ fn a_dropped_replica_goes_to_the_directory_that_had_its_log() {
         process.directories[0].misplaced = vec![(topic, 0)];
         cluster.register(process).unwrap();
         cluster.restart(1, online);
+        if is_full {
+            let epoch = cluster.epoch(1);
+            cluster.alter(Change::SetFull { node: 1, epoch, directory: dir(1, 2), is_full }).unwrap();
+        }
         cluster.alter(drop_of(1, 0, true)).unwrap();
         assert_eq!(cluster.image.directory_of(1, &key(topic)), Some(dir(1, 2)));
     }
@@ -360,7 +358,7 @@ fn a_replica_that_was_dropped_while_its_broker_was_down_does_not_open_empty() {
 
     let mut process = cluster.next_process(1, &[0, 1, 2, 3]);
     for offline in [0, 2] {
-        process.directories[offline].state = DirectoryState::Missing;
+        process.directories[offline].state = State::Missing;
     }
     let empty = crate::replica::fixture::recovered(crate::replica::fixture::MemoryDisk::empty(), 1);
     let online = [1, 3].map(|number| (dir(1, number), &empty));
