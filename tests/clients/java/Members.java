@@ -11,6 +11,7 @@ import java.util.Properties;
 import java.util.Scanner;
 import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
@@ -99,30 +100,38 @@ public final class Members extends Thread implements ConsumerRebalanceListener {
         try (var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(topic));
             while (!isClosing) {
-                var accepted = new HashMap<String, Integer>();
-                for (var record : consumer.poll(POLL)) {
-                    int count = record.deliveryCount().orElseThrow();
-                    String delivery = record.value() + " " + count;
-                    // A later poll returns a renewed record again.
-                    if (!renewed.contains(delivery)) report("delivered " + delivery);
-                    var type = switch (record.value().split("-")[0]) {
-                        case "reject" -> AcknowledgeType.REJECT;
-                        case "release" -> AcknowledgeType.RELEASE;
-                        case "retry" -> count == 1 ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
-                        case "renew" -> renewed.add(delivery) ? AcknowledgeType.RENEW : AcknowledgeType.ACCEPT;
-                        default -> AcknowledgeType.ACCEPT;
-                    };
-                    consumer.acknowledge(record, type);
-                    if (type == AcknowledgeType.ACCEPT) accepted.put(record.value(), record.partition());
-                }
-                consumer.commitSync().forEach((partition, error) -> {
-                    error.ifPresent(cause -> report("error " + cause));
-                    accepted.forEach((value, index) -> {
-                        if (error.isEmpty() && index == partition.partition()) report("accepted " + value);
-                    });
-                });
+                // One commit per partition. If a commit goes to several brokers and the last response has no renewal,
+                // the client of Kafka 4.4.0 misses the renewals in the others, and never returns a record again.
+                var records = consumer.poll(POLL);
+                records.partitions().forEach(partition -> acknowledge(consumer, records.records(partition), renewed));
             }
         }
+    }
+
+    private void acknowledge(
+            KafkaShareConsumer<String, String> consumer, List<ConsumerRecord<String, String>> records, HashSet<String> renewed) {
+        var accepted = new HashMap<String, Integer>();
+        for (var record : records) {
+            int count = record.deliveryCount().orElseThrow();
+            String delivery = record.value() + " " + count;
+            // A later poll returns a renewed record again.
+            if (!renewed.contains(delivery)) report("delivered " + delivery);
+            var type = switch (record.value().split("-")[0]) {
+                case "reject" -> AcknowledgeType.REJECT;
+                case "release" -> AcknowledgeType.RELEASE;
+                case "retry" -> count == 1 ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
+                case "renew" -> renewed.add(delivery) ? AcknowledgeType.RENEW : AcknowledgeType.ACCEPT;
+                default -> AcknowledgeType.ACCEPT;
+            };
+            consumer.acknowledge(record, type);
+            if (type == AcknowledgeType.ACCEPT) accepted.put(record.value(), record.partition());
+        }
+        consumer.commitSync().forEach((partition, error) -> {
+            error.ifPresent(cause -> report("error " + cause));
+            accepted.forEach((value, index) -> {
+                if (error.isEmpty() && index == partition.partition()) report("accepted " + value);
+            });
+        });
     }
 
     @Override
