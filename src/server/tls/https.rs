@@ -92,3 +92,12 @@ impl Transport for TlsTransport {
         true
     }
 }
+
+/// The TLS of an object store's client. It trusts the certificates in `extra`, and with `uses_system` the system's CAs.
+pub(crate) fn store_config(extra: Option<&PemSource>, uses_system: bool) -> Result<ClientConfig, String> {
+    let mut listed = extra.map(super::store::read_trusted).transpose()?.unwrap_or_default();
+    if uses_system {
+        listed.extend(rustls_native_certs::load_native_certs().certs);
+    }
+    Ok(super::client::builder(Trust::new(None, &listed)?, true).with_no_client_auth())
+}

@@ -28,6 +28,7 @@ pub(crate) mod testing;
 mod trust;
 
 pub use client::client_config;
+pub(crate) use https::store_config;
 pub use https::{http_agent, http_agent_with};
 pub use peer::{PeerTls, node_uri};
 pub use reload::{ReloadEvent, Reloader};

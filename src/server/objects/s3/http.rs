@@ -1,15 +1,19 @@
-//! Wraps the library's HTTP client, which cannot send `Content-MD5` and hides the status and code of errors.
+//! The HTTP client of `object_store`. Its own has other rules for certificates, cannot send `Content-MD5`, and hides the
+//! status and code of errors.
+
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-    ReqwestConnector,
 };
-use object_store::{ClientOptions, HeaderValue};
+use object_store::{ClientConfigKey, ClientOptions, HeaderValue};
 
 use super::errors::Refusal;
-use super::paced::PacedClient;
+use super::paced::PacedBody;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request extension with the value of `Content-MD5`.
 #[derive(Clone)]
@@ -20,22 +24,23 @@ pub(super) struct ContentMd5(pub(super) HeaderValue);
 pub(super) struct OtherBody(pub(super) Bytes);
 
 #[derive(Debug)]
-pub(super) struct Connector(pub(super) PacedClient);
+pub(super) struct Connector(pub(super) rustls::ClientConfig);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Service {
-            client: ReqwestConnector::default().connect(options)?,
-            paced: self.0.clone(),
-        }))
+        let allows_http =
+            options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|it| it == "true");
+        let builder =
+            reqwest::Client::builder().user_agent("ringlog").http1_only().connect_timeout(CONNECT_TIMEOUT);
+        let client = builder.https_only(!allows_http).tls_backend_preconfigured(self.0.clone()).build();
+        let client =
+            client.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
+        Ok(HttpClient::new(Service(client)))
     }
 }
 
 #[derive(Debug)]
-struct Service {
-    client: HttpClient,
-    paced: PacedClient,
-}
+struct Service(reqwest::Client);
 
 #[async_trait]
 impl HttpService for Service {
@@ -46,9 +51,9 @@ impl HttpService for Service {
         if let Some(OtherBody(body)) = request.extensions_mut().remove() {
             *request.body_mut() = body.into();
         }
-        let response = match request.extensions_mut().remove() {
-            Some(body) => self.paced.send(request, body).await?,
-            None => self.client.execute(request).await?,
+        let response = match request.extensions_mut().remove::<PacedBody>() {
+            Some(body) => body.send(&self.0, request).await?,
+            None => HttpService::call(&self.0, request).await?,
         };
         if response.status().is_success() {
             return Ok(response);

@@ -1,15 +1,16 @@
 //! How an S3 store is reached.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use hyper::Uri;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::{Certificate, ClientOptions, RetryConfig};
+use object_store::{ClientOptions, RetryConfig};
+use ringlog_machine::config::security::PemSource;
 
 use super::Credentials;
 use super::http::Connector;
-use super::paced::PacedClient;
-use crate::text;
+
+use crate::tls;
 
 /// Where a request names its bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,16 +51,10 @@ impl S3Options {
             .with_virtual_hosted_style_request(is_virtual)
             .with_unsigned_payload(true)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
-        let mut paced = PacedClient::default();
-        let mut http = ClientOptions::new().with_timeout_disabled();
+        let mut is_plaintext = false;
         if let Some(endpoint) = &self.endpoint {
             let endpoint = endpoint_url(endpoint, is_virtual.then_some(bucket))?;
-            if endpoint.starts_with("http:") {
-                paced.is_plaintext = true;
-                http = http
-                    .with_allow_http(true)
-                    .with_no_system_certificates(self.credentials != Credentials::Role);
-            }
+            is_plaintext = endpoint.starts_with("http:");
             builder = builder.with_endpoint(endpoint);
         }
         if let Some(region) = &self.region {
@@ -68,16 +63,18 @@ impl S3Options {
             }
             builder = builder.with_region(region);
         }
-        if let Some(path) = &self.ca_file {
-            let (pem, certificates) =
-                read_certificates(path).map_err(|cause| format!("cannot use {}: {cause}", path.display()))?;
-            http = certificates.into_iter().fold(http, ClientOptions::with_root_certificate);
-            paced.ca_pem = pem;
-        }
+        let source = |path| PemSource::File {
+            setting: "the store's CA file".into(),
+            path,
+            passwords: Default::default(),
+        };
+        let uses_system = !is_plaintext || self.credentials == Credentials::Role;
+        let tls = tls::store_config(self.ca_file.clone().map(source).as_ref(), uses_system)?;
+        let http = ClientOptions::new().with_allow_http(is_plaintext);
         if checksum == Checksum::Crc64 {
             builder = builder.with_checksum_algorithm(object_store::aws::Checksum::CRC64NVME);
         }
-        let builder = builder.with_client_options(http).with_http_connector(Connector(paced));
+        let builder = builder.with_client_options(http).with_http_connector(Connector(tls));
         builder.build().map_err(|error| super::errors::root_cause(&error))
     }
 }
@@ -91,13 +88,6 @@ fn endpoint_url(endpoint: &str, subdomain: Option<&str>) -> Result<String, Strin
         return Ok(url);
     }
     Err("the endpoint is invalid (use https://HOST[:PORT], without a user or a query)".into())
-}
-
-fn read_certificates(path: &Path) -> Result<(String, Vec<Certificate>), String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let pem = text::decode(&bytes).unwrap_or_default();
-    let certificates = Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|it| !it.is_empty());
-    Ok((pem, certificates.ok_or("it has no certificate in PEM format")?))
 }
 
 #[cfg(test)]

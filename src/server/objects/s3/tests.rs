@@ -25,8 +25,8 @@ fn write_key(file: &NamedTempFile, id: &str) {
     std::fs::write(file, format!("aws_access_key_id={id}\naws_secret_access_key=dummy")).unwrap();
 }
 
-fn respond(listener: &TcpListener, (status, code): (u16, &str)) -> String {
-    let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
+fn respond(stream: impl Read + Write, (status, code): (u16, &str)) -> String {
+    let (mut stream, mut request) = (BufReader::new(stream), String::new());
     while stream.read_line(&mut request).unwrap() > 2 {}
     let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request).unwrap();
@@ -46,7 +46,9 @@ fn open(access: Access, responses: &[(u16, &'static str)]) -> Script {
     write_key(&credentials, "first");
     let options = options(&format!("http://{}", listener.local_addr().unwrap()), credentials.path());
     let responses = [&[OK], responses].concat();
-    let server = std::thread::spawn(move || responses.into_iter().map(|it| respond(&listener, it)).collect());
+    let server = std::thread::spawn(move || {
+        responses.into_iter().map(|it| respond(listener.accept().unwrap().0, it)).collect()
+    });
     Script {
         store: Store::open(&Location::parse("s3://b/p").unwrap(), &options, access),
         credentials,
@@ -112,4 +114,28 @@ fn a_rotated_key_is_used_and_a_half_written_file_is_not() {
     }
     let requests = script.server.join().unwrap();
     assert!(requests[1].contains("Credential=first/") && requests[2].contains("Credential=second/"));
+}
+
+#[test]
+fn a_self_signed_server_certificate_can_be_trusted() {
+    // `openssl req -x509` marks its certificates as CAs.
+    let (key, mut params) =
+        (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::new(["127.0.0.1".into()]).unwrap());
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let certificate = params.self_signed(&key).unwrap();
+    let config = rustls::ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key.into());
+    let connection = rustls::ServerConnection::new(config.unwrap().into()).unwrap();
+    let (listener, [credentials, trusted]) =
+        (TcpListener::bind("127.0.0.1:0").unwrap(), [(); 2].map(|()| NamedTempFile::new().unwrap()));
+    write_key(&credentials, "first");
+    std::fs::write(&trusted, certificate.pem()).unwrap();
+    let mut options = options(&format!("https://{}", listener.local_addr().unwrap()), credentials.path());
+    options.ca_file = Some(trusted.path().into());
+    let server = std::thread::spawn(move || {
+        respond(rustls::StreamOwned::new(connection, listener.accept().unwrap().0), OK)
+    });
+    Store::open(&Location::parse("s3://b/p").unwrap(), &options, Access::Read).unwrap();
+    assert!(server.join().unwrap().contains("list-type=2"));
 }
