@@ -24,10 +24,13 @@ pub(super) struct Refusal {
 
 impl Refusal {
     pub(super) fn parse(status: u16, region: Option<&str>, body: &str) -> Refusal {
-        let element = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0);
         let bounded =
             |text: Option<&str>| text.filter(|it| it.len() <= CODE_BYTES_MAX).unwrap_or("").to_owned();
-        Refusal { status, code: bounded(element("<Code>")), region: bounded(region.or(element("<Region>"))) }
+        Refusal {
+            status,
+            code: bounded(element(body, "<Code>")),
+            region: bounded(region.or(element(body, "<Region>"))),
+        }
     }
 
     /// The response that caused an error.
@@ -69,6 +72,11 @@ impl fmt::Display for Refusal {
 }
 
 impl Error for Refusal {}
+
+/// The text after the first opening `tag`, unless it is empty.
+pub(super) fn element<'a>(xml: &'a str, tag: &str) -> Option<&'a str> {
+    Some(xml.split_once(tag)?.1.split_once('<')?.0).filter(|text| !text.is_empty())
+}
 
 fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(Some(error as &(dyn Error + 'static)), |&cause| cause.source())

@@ -11,6 +11,7 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions, HeaderValue};
 
 use super::errors::Refusal;
+use super::listing;
 use super::paced::PacedBody;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,16 +52,23 @@ impl HttpService for Service {
         if let Some(OtherBody(body)) = request.extensions_mut().remove() {
             *request.body_mut() = body.into();
         }
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
         let response = match request.extensions_mut().remove::<PacedBody>() {
             Some(body) => body.send(&self.0, request).await?,
             None => HttpService::call(&self.0, request).await?,
         };
-        if response.status().is_success() {
+        if response.status().is_success() && !is_listing {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
         let region = head.headers.get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
         let body = body.bytes().await?;
+        if head.status.is_success() {
+            let checked = listing::checked(&String::from_utf8_lossy(&body));
+            let body = checked
+                .map_err(|cause| HttpError::new(HttpErrorKind::Decode, std::io::Error::other(cause)))?;
+            return Ok(HttpResponse::from_parts(head, body.into()));
+        }
         let refusal = Refusal::parse(head.status.as_u16(), region, &String::from_utf8_lossy(&body));
         Err(HttpError::new(HttpErrorKind::Unknown, refusal))
     }

@@ -5,6 +5,7 @@
 mod credentials;
 mod errors;
 mod http;
+mod listing;
 mod options;
 mod paced;
 #[cfg(test)]
@@ -248,6 +249,6 @@ impl Backend for S3 {
 
 /// Parses `text` as an error response, a URL and a credentials file, for fuzzing. Returns whether it is one of the last two.
 pub fn parse_s3_text(text: &str) -> bool {
-    std::hint::black_box(Refusal::parse(400, None, text));
+    std::hint::black_box((Refusal::parse(400, None, text), listing::checked(text).is_ok()));
     super::Location::parse(text).is_ok() | credentials::parse_file(text, None).is_ok()
 }

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::thread::JoinHandle;
 
 use ringlog_machine::objects::StoreErrorKind::{AlreadyExists, Denied, Full, Invalid, NotFound, Unavailable};
+use ringlog_machine::objects::{StoreReply, StoreRequest};
 use tempfile::NamedTempFile;
 
 use super::*;
@@ -31,6 +32,7 @@ fn respond(stream: impl Read + Write, (status, code): (u16, &str)) -> String {
     let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request).unwrap();
     let body = match status {
+        200 if !code.is_empty() => code.to_owned(),
         200 => "<ListBucketResult></ListBucketResult>".to_owned(),
         _ => format!("<Error><Code>{code}</Code><Region>eu-west-1</Region><Token-0>secret</Token-0></Error>"),
     };
@@ -138,4 +140,26 @@ fn a_self_signed_server_certificate_can_be_trusted() {
     });
     Store::open(&Location::parse("s3://b/p").unwrap(), &options, Access::Read).unwrap();
     assert!(server.join().unwrap().contains("list-type=2"));
+}
+
+#[test]
+fn a_listing_skips_foreign_keys_and_is_never_silently_incomplete() {
+    let entry = |key| {
+        format!(
+            "<Contents><Key>{key}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    };
+    let entries = ["p/d//README", "p/d/&#x9;", "p/d/../a", "p/d/a", "p/d/b/"].map(entry).concat();
+    let incomplete = [
+        "<Error><Code>InternalError</Code></Error>",
+        "<html></html>",
+        "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+    ];
+    let list = |body| {
+        let request = StoreRequest::List { directory: ObjectName::new("d").unwrap(), after: None, limit: 9 };
+        open(Access::Read, &[(200, body)]).store.unwrap().execute(&request)
+    };
+    let listed = list(&*format!("<ListBucketResult>{entries}</ListBucketResult>").leak());
+    assert!(matches!(&listed, Ok(StoreReply::Listed(found)) if found.len() == 1), "{listed:?}");
+    assert_eq!(incomplete.map(|body| list(body).unwrap_err().kind), [Unavailable; 3]);
 }
