@@ -7,10 +7,12 @@ use clap::Args;
 
 use ringlog_api::describe_archive::StoreInfo;
 use ringlog_client::failure::Failure;
+use ringlog_client::output::warn;
 use ringlog_server::objects::{Access, Addressing, Checksum, Credentials, Location, S3Options, Store};
 
 /// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
-const RETRY_PAUSES_MS: [u64; 2] = [100, 900];
+const RETRY_PAUSES_MS: [u64; 5] = [100, 900, 2_000, 3_000, 4_000];
+const SILENT_MS_MAX: u64 = 1_000;
 const HEADING: &str = "S3";
 
 // `open` parses the values that may hold a secret, because clap would quote them in its errors.
@@ -68,9 +70,19 @@ impl S3Args {
         let (location, options) = (Location::parse(url).map_err(Failure::usage)?, self.s3_options()?);
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
-            match (Store::open(&location, &options, access), pauses.next()) {
+            let opened = Store::open(&location, &options, access).and_then(|store| {
+                // Before a backup uploads what it could never commit.
+                if access == Access::Create {
+                    store.check_conditional_writes()?;
+                }
+                Ok(store)
+            });
+            match (opened, pauses.next()) {
                 (Err(error), Some(ms)) if error.is_retriable() => {
-                    std::thread::sleep(Duration::from_millis(ms))
+                    if ms > SILENT_MS_MAX {
+                        warn(format!("{}; retrying", error.message));
+                    }
+                    std::thread::sleep(Duration::from_millis(ms));
                 }
                 (result, _) => return result.map_err(|error| Failure::failed(error.message)),
             }

@@ -77,7 +77,7 @@ pub(super) fn run(args: &PruneArgs) -> Result<(), Failure> {
     } else {
         // Opening for writing would leave files at a mistyped URL.
         transfer::run(&mut List::default(), open(Access::Read)?)?;
-        transfer::run(&mut Prune::new(keep_ms), open(Access::Write)?)?
+        transfer::run(&mut Prune::new(keep_ms), open(Access::Prune)?)?
     };
     if args.json {
         return print_json(&json!({

@@ -31,7 +31,9 @@ pub(crate) type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
 pub enum Access {
     /// Only read. Opening writes nothing.
     Read,
-    /// Also write and delete.
+    /// Also write and delete. Opening writes nothing, because the store may be full.
+    Prune,
+    /// The same, and opening tests a write.
     Write,
     /// The same, and a missing directory is created.
     Create,
@@ -49,6 +51,9 @@ trait Backend: Send + Sync {
         limit: usize,
     ) -> Result<Vec<Listed>, StoreError>;
     fn delete(&self, names: &[ObjectName]) -> Result<(), StoreError>;
+    fn check_conditional_writes(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 /// An open store, which threads can share.
@@ -72,6 +77,11 @@ impl Store {
     /// The same store, with a pace for large puts.
     pub(crate) fn paced(self, pace: Pace) -> Store {
         Store { pace: Some(pace), ..self }
+    }
+
+    /// Runs the check that otherwise precedes the first `PutIfAbsent`.
+    pub fn check_conditional_writes(&self) -> Result<(), StoreError> {
+        self.backend.check_conditional_writes()
     }
 
     /// The URL, for messages.

@@ -12,6 +12,7 @@ mod paced;
 mod tests;
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -50,6 +51,7 @@ pub(super) struct S3 {
     /// Empty, or ends with a slash.
     prefix: String,
     checksum: Checksum,
+    has_conditional_writes: AtomicBool,
 }
 
 impl S3 {
@@ -59,7 +61,8 @@ impl S3 {
         options: &S3Options,
         access: Access,
     ) -> Result<S3, StoreError> {
-        let checksum = options.checksum.unwrap_or(Checksum::Crc64);
+        let checksum =
+            options.checksum.unwrap_or(if access == Access::Prune { Checksum::Md5 } else { Checksum::Crc64 });
         let client = options.client(bucket, checksum).map_err(invalid)?;
         let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
         let runtime = (runtime::Builder::new_multi_thread()
@@ -68,16 +71,22 @@ impl S3 {
             .enable_all()
             .build())
         .map_err(|error| invalid(format!("cannot start the threads of the S3 client: {error}")))?;
-        let mut store =
-            S3 { client, runtime, bucket: bucket.to_owned(), prefix: prefix.to_owned(), checksum };
+        let mut store = S3 {
+            client,
+            runtime,
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            checksum,
+            has_conditional_writes: false.into(),
+        };
         let probe = ObjectName::new(PROBE).expect("the name is valid");
         store.check_access()?;
-        if access != Access::Read {
+        if matches!(access, Access::Write | Access::Create) {
             if options.checksum.is_none() && !store.verifies_checksum(&probe)? {
                 store.checksum = Checksum::Md5;
                 store.client = options.client(bucket, store.checksum).map_err(invalid)?;
             }
-            store.check_condition(&probe)?;
+            store.put(&probe, &vec![b'1'].into(), None)?;
         }
         Ok(store)
     }
@@ -110,7 +119,7 @@ impl S3 {
 
     /// On a server that ignores the condition, two writers would overwrite each other's commits.
     fn check_condition(&self, probe: &ObjectName) -> Result<(), StoreError> {
-        let put = || self.put_if_absent(probe, &vec![b'1'].into());
+        let put = || self.upload(probe, &vec![b'1'].into(), PutMode::Create.into());
         match put().and_then(|()| put()) {
             Err(error) if error.kind == StoreErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
@@ -185,7 +194,16 @@ impl Backend for S3 {
     }
 
     fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
+        self.check_conditional_writes()?;
         self.upload(name, payload, PutMode::Create.into())
+    }
+
+    fn check_conditional_writes(&self) -> Result<(), StoreError> {
+        if !self.has_conditional_writes.load(Ordering::Relaxed) {
+            self.check_condition(&ObjectName::new(PROBE).expect("the name is valid"))?;
+            self.has_conditional_writes.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn get(&self, name: &ObjectName, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {

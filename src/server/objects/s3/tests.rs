@@ -59,12 +59,12 @@ fn open(access: Access, responses: &[(u16, &'static str)]) -> Script {
 }
 
 #[test]
-fn a_server_that_ignores_the_condition_is_refused() {
-    assert!(
-        open(Access::Write, &[OK; 4])
-            .store
-            .is_err_and(|error| error.message.contains("ignores If-None-Match"))
-    );
+fn a_server_that_ignores_the_condition_gets_only_unconditional_writes() {
+    let store = open(Access::Write, &[OK; 6]).store.unwrap();
+    store.execute(&put("a", b"x")).unwrap();
+    let conditional =
+        StoreRequest::PutIfAbsent { name: ObjectName::new("b").unwrap(), payload: vec![0].into() };
+    assert!(store.execute(&conditional).is_err_and(|error| error.message.contains("ignores If-None-Match")));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn uploads_carry_the_checksum_that_the_server_verifies() {
     for (probe, header) in
         [(&[OK, (400, "BadDigest")][..], CRC), (&[OK, OK], MD5), (&[(400, "InvalidRequest")], MD5)]
     {
-        let script = open(Access::Write, &[probe, &[EXISTS, OK]].concat());
+        let script = open(Access::Write, &[probe, &[OK, OK]].concat());
         script.store.unwrap().execute(&put("a", b"123456789")).unwrap();
         let requests = script.server.join().unwrap();
         assert_eq!(requests[2].ends_with('0'), probe.len() == 2, "the second probe is corrupted");
