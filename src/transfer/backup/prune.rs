@@ -2,14 +2,17 @@
 //!
 //! An object is garbage only if a commit above the object's version does not reference it. No later commit can introduce
 //! such an object, so pruning needs no lock, and is safe with a catalog of any age. After a failed read it deletes nothing.
+//!
+//! A full store may refuse the commit. Then the objects that only the expired points need are deleted first. No later
+//! point needs them either, because a backup continues the newest one.
 
 use std::collections::BTreeSet;
 
 use super::catalog::{Catalog, CommitCatalog, LoadCatalog, Outcome, StoreQueue};
 use super::live::{Listing, Scan, counting, existing};
 use super::mutant::{self, Mutant};
-use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Progress, Time};
-use ringlog_machine::objects::{ObjectId, StoreRequest};
+use crate::transfer::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use ringlog_machine::objects::{ObjectId, StoreErrorKind, StoreRequest};
 
 /// How often pruning starts again because of other writers.
 const RESTARTS_MAX: u32 = 32;
@@ -37,6 +40,9 @@ pub struct Prune {
     /// The commit that was scanned last.
     version: u64,
     restarts: u32,
+    /// Whether the store has refused a commit for lack of space, and whether the current sweep is making room for it.
+    was_full: bool,
+    is_making_room: bool,
     pruned: Pruned,
 }
 
@@ -90,6 +96,14 @@ impl Prune {
                 }
                 self.expire(now, catalog, calls);
             }
+            Phase::Committing(commit, _) if commit.owns(id) && is_full(&result) && !self.was_full => {
+                calls.warn(
+                    "the store is full, so the expired points are deleted before they are unlisted"
+                        .to_owned(),
+                );
+                (self.was_full, self.is_making_room) = (true, true);
+                self.restart(None, calls)?;
+            }
             Phase::Committing(commit, expired) => match commit.reply(id, result, calls).transpose()? {
                 Some(Outcome::Committed(catalog)) => {
                     self.pruned.points_removed += *expired;
@@ -132,6 +146,9 @@ impl Prune {
             && sweep.deletes.is_empty()
             && !sweep.listing.advance(calls)
         {
+            if std::mem::take(&mut self.is_making_room) {
+                return self.restart(None, calls);
+            }
             self.phase = Phase::Ended(Some(Ok(self.pruned)));
         }
         Ok(())
@@ -153,7 +170,7 @@ impl Prune {
             self.pruned.points_removed = expired;
         }
         // A commit makes a running backup repeat its uncommitted uploads, so there is none without need.
-        if self.is_dry_run || expired == 0 {
+        if self.is_dry_run || self.is_making_room || expired == 0 {
             self.scan(&catalog, calls);
         } else {
             self.phase = Phase::Committing(CommitCatalog::new(catalog, Vec::new(), calls), expired);
@@ -176,6 +193,10 @@ impl Prune {
         self.phase = Phase::Loading(LoadCatalog::new(calls), failure);
         Ok(())
     }
+}
+
+fn is_full(result: &CallResult) -> bool {
+    matches!(result, Err(CallError::Store(error)) if error.kind == StoreErrorKind::Full)
 }
 
 impl Sweep {

@@ -146,3 +146,19 @@ fn an_empty_store_is_not_a_valid_backup() {
     assert!(backup.run(Verify::new(false)).unwrap_err().0.contains("no backup"));
     assert!(backup.run(Prune::new(Some(0))).unwrap_err().0.contains("no backup"));
 }
+
+#[test]
+fn a_full_store_can_be_pruned() {
+    let mut backup = Backup::new(&POINTS);
+    let capacity = backup.store.objects.len();
+    let pruned = backup.run_with(Prune::new(Some(0)), &mut |backup, _, request| match request {
+        StoreRequest::Put { .. } | StoreRequest::PutIfAbsent { .. }
+            if backup.store.objects.len() >= capacity =>
+        {
+            Err(StoreError::new(StoreErrorKind::Full, "full"))
+        }
+        _ => backup.store.execute(request),
+    });
+    assert_eq!((pruned.unwrap().points_removed, backup.stored()), (2, (22..35).collect()));
+    assert_intact(&mut backup);
+}
