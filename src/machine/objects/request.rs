@@ -114,6 +114,8 @@ pub enum StoreErrorKind {
     Denied,
     /// The disk is full, or a quota is exhausted.
     Full,
+    /// The object exists, in a storage class that cannot be read directly.
+    Frozen,
     /// The URL or an option is wrong, or the store lacks a required feature.
     Invalid,
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use object_store::client::{HttpError, HttpErrorKind};
 use ringlog_machine::objects::StoreError;
 use ringlog_machine::objects::StoreErrorKind::{
-    self, AlreadyExists, Denied, Full, Invalid, NotFound, Unavailable,
+    self, AlreadyExists, Denied, Frozen, Full, Invalid, NotFound, Unavailable,
 };
 
 const CODE_BYTES_MAX: usize = 64;
@@ -49,7 +49,7 @@ impl Refusal {
             }
             (_, "RequestTimeTooSkewed") => (Denied, "correct this host's clock"),
             (_, "ExpiredToken") => (Denied, "renew the credentials"),
-            (_, "InvalidObjectState") => (Invalid, "restore the object from its archival storage class"),
+            (_, "InvalidObjectState") => (Frozen, "restore the object from its archival storage class"),
             (status, code) if status == 507 || code.ends_with("QuotaExceeded") => {
                 (Full, "the store is full: free some space and run the command again")
             }

@@ -68,6 +68,11 @@ impl LoadCatalog {
             }
             Ok(_) => self.catalog.version = probed,
             Err(CallError::Store(error))
+                if error.kind == StoreErrorKind::Frozen && probed > self.catalog.version =>
+            {
+                self.catalog.version = probed
+            }
+            Err(CallError::Store(error))
                 if error.kind == StoreErrorKind::NotFound && probed > self.catalog.version =>
             {
                 self.absent = Some(probed);

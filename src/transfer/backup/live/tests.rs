@@ -162,3 +162,18 @@ fn a_full_store_can_be_pruned() {
     assert_eq!((pruned.unwrap().points_removed, backup.stored()), (2, (22..35).collect()));
     assert_intact(&mut backup);
 }
+
+#[test]
+fn old_commits_may_be_in_an_archival_storage_class() {
+    let old = [1, 2].map(crate::backup::catalog::commit_name);
+    let listed =
+        Backup::new(&POINTS).run_with(crate::backup::list::List::default(), &mut |backup, _, request| {
+            match request {
+                StoreRequest::Get { name, .. } if old.contains(name) => {
+                    Err(StoreError::new(StoreErrorKind::Frozen, "InvalidObjectState"))
+                }
+                _ => backup.store.execute(request),
+            }
+        });
+    assert_eq!(listed.unwrap().version, 3);
+}
