@@ -26,10 +26,10 @@ pub(crate) struct StoreArgs {
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct S3Args {
-    /// The S3 server, unless it is Amazon's
-    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true, help_heading = HEADING)]
+    /// The S3 server, unless it is Amazon's (default: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL)
+    #[arg(long, value_name = "URL",  help_heading = HEADING)]
     endpoint: Option<String>,
-    /// The bucket's region (default: AWS_DEFAULT_REGION, or us-east-1)
+    /// The bucket's region (default: AWS_DEFAULT_REGION, the profile's region, or us-east-1)
     #[arg(long, env = "AWS_REGION", help_heading = HEADING)]
     region: Option<String>,
     /// `env` for AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, `file:PATH` for a credentials file, or `role` for the
@@ -58,8 +58,11 @@ impl S3Args {
     /// Fills the missing flags with a broker's settings.
     pub(crate) fn or_as_in(self, broker: &StoreInfo) -> S3Args {
         let StoreInfo { endpoint, region, addressing, .. } = broker.clone();
+        let is_set = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]
+            .iter()
+            .any(|name| std::env::var(name).is_ok_and(|value| !value.trim().is_empty()));
         S3Args {
-            endpoint: self.endpoint.or(endpoint),
+            endpoint: self.endpoint.or(endpoint.filter(|_| !is_set)),
             region: self.region.or(region),
             addressing: self.addressing.or(Some(addressing).filter(|it| it != "auto")),
             ..self
@@ -90,10 +93,9 @@ impl S3Args {
     }
 
     fn s3_options(&self) -> Result<S3Options, Failure> {
-        let region = self.region.clone().or_else(|| std::env::var("AWS_DEFAULT_REGION").ok());
         Ok(S3Options {
             endpoint: self.endpoint.clone(),
-            region: region.filter(|region| !region.is_empty()),
+            region: self.region.clone().filter(|region| !region.is_empty()),
             credentials: Credentials::parse(&self.credentials).map_err(Failure::usage)?,
             ca_file: self.store_ca_file.clone(),
             addressing: self

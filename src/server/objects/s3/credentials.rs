@@ -31,7 +31,7 @@ const ROLE_OPTIONS: &[(&str, Key)] = &[
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
 ];
 
-type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Where the credentials come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl Credentials {
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
@@ -113,16 +113,32 @@ fn access_key(value_of: Lookup) -> Result<AwsCredential, String> {
 }
 
 fn read(path: &Path) -> Result<AwsCredential, String> {
+    parse_file(&read_text(path)?, variable("AWS_PROFILE").as_deref())
+}
+
+/// The region of a profile in a credentials or config file.
+pub(super) fn region_in(path: &Path, profile: Option<&str>) -> Option<String> {
+    let mut values = parse_profile(&read_text(path).ok()?, profile).ok()?;
+    ["REGION", "AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().find_map(|name| values.remove(name))
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|it| it.to_string())?;
-    parse_file(&text::decode(&bytes).map_err(|error| error.to_string())?, variable("AWS_PROFILE").as_deref())
+    text::decode(&bytes).map_err(|error| error.to_string())
 }
 
 /// Parses AWS's shared credentials file, or a file of environment variables. Errors quote no line.
 pub(super) fn parse_file(text: &str, profile: Option<&str>) -> Result<AwsCredential, String> {
-    let mut profiles: BTreeMap<&str, BTreeMap<String, &str>> = BTreeMap::new();
+    let values = parse_profile(text, profile)?;
+    access_key(&|name| values.get(name).cloned())
+}
+
+/// The values of a profile, by their names in upper case.
+fn parse_profile(text: &str, profile: Option<&str>) -> Result<BTreeMap<String, String>, String> {
+    let mut profiles: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     let mut section = "";
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
@@ -133,7 +149,7 @@ pub(super) fn parse_file(text: &str, profile: Option<&str>) -> Result<AwsCredent
             profiles
                 .entry(section)
                 .or_default()
-                .insert(name.trim().to_ascii_uppercase(), unquote(value.trim()));
+                .insert(name.trim().to_ascii_uppercase(), unquote(value.trim()).to_owned());
         }
     }
     let wanted = profile.unwrap_or("default");
@@ -142,7 +158,7 @@ pub(super) fn parse_file(text: &str, profile: Option<&str>) -> Result<AwsCredent
     if values.is_none() && !profiles.is_empty() {
         return Err(format!("there is no profile [{wanted}] (select one with AWS_PROFILE)"));
     }
-    access_key(&|name| values?.get(name).map(|value| (*value).to_owned()))
+    Ok(values.cloned().unwrap_or_default())
 }
 
 /// Removes quotes and a trailing comment.

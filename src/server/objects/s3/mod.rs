@@ -61,6 +61,7 @@ impl S3 {
         options: &S3Options,
         access: Access,
     ) -> Result<S3, StoreError> {
+        let options = options.clone().or_from(&credentials::variable);
         let checksum =
             options.checksum.unwrap_or(if access == Access::Prune { Checksum::Md5 } else { Checksum::Crc64 });
         let client = options.client(bucket, checksum).map_err(invalid)?;

@@ -7,7 +7,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::{ClientOptions, RetryConfig};
 use ringlog_machine::config::security::PemSource;
 
-use super::Credentials;
+use super::credentials::{Credentials, Lookup, region_in};
 use super::http::Connector;
 
 use crate::tls;
@@ -41,6 +41,40 @@ pub struct S3Options {
 }
 
 impl S3Options {
+    /// Fills the missing options as AWS's own tools do: from variables, and then from the profile.
+    pub(super) fn or_from(mut self, variable: Lookup) -> S3Options {
+        let first = |names: [&str; 2]| names.into_iter().find_map(variable);
+        let file = |name, default| {
+            variable(name)
+                .or_else(|| Some(format!("{}/.aws/{default}", variable("HOME")?)))
+                .map(PathBuf::from)
+        };
+        if self.credentials == Credentials::Env
+            && variable("AWS_ACCESS_KEY_ID").is_none()
+            && first(["AWS_PROFILE", "AWS_SHARED_CREDENTIALS_FILE"]).is_some()
+            && let Some(path) = file("AWS_SHARED_CREDENTIALS_FILE", "credentials")
+        {
+            self.credentials = Credentials::File(path);
+        }
+        let profile = variable("AWS_PROFILE");
+        let region = self
+            .region
+            .or_else(|| first(["AWS_REGION", "AWS_DEFAULT_REGION"]))
+            .or_else(|| match &self.credentials {
+                Credentials::File(path) => region_in(path, profile.as_deref()),
+                _ => None,
+            })
+            .or_else(|| {
+                region_in(&file("AWS_CONFIG_FILE", "config")?, profile.as_deref().or(Some("default")))
+            });
+        S3Options {
+            region,
+            endpoint: self.endpoint.or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])),
+            ca_file: self.ca_file.or_else(|| variable("AWS_CA_BUNDLE").map(PathBuf::from)),
+            ..self
+        }
+    }
+
     /// Builds a client without sending a request.
     pub(super) fn client(&self, bucket: &str, checksum: Checksum) -> Result<AmazonS3, String> {
         // A wildcard certificate does not cover a bucket name with dots.

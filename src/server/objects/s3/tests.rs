@@ -125,9 +125,12 @@ fn a_self_signed_server_certificate_can_be_trusted() {
         (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::new(["127.0.0.1".into()]).unwrap());
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap();
-    let config = rustls::ServerConfig::builder()
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate.der().clone()], key.into());
+    let config =
+        rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.der().clone()], key.into());
     let connection = rustls::ServerConnection::new(config.unwrap().into()).unwrap();
     let (listener, [credentials, trusted]) =
         (TcpListener::bind("127.0.0.1:0").unwrap(), [(); 2].map(|()| NamedTempFile::new().unwrap()));
@@ -162,4 +165,33 @@ fn a_listing_skips_foreign_keys_and_is_never_silently_incomplete() {
     let listed = list(&*format!("<ListBucketResult>{entries}</ListBucketResult>").leak());
     assert!(matches!(&listed, Ok(StoreReply::Listed(found)) if found.len() == 1), "{listed:?}");
     assert_eq!(incomplete.map(|body| list(body).unwrap_err().kind), [Unavailable; 3]);
+}
+
+#[test]
+fn missing_options_come_from_variables_and_then_from_the_profile() {
+    let config = NamedTempFile::new().unwrap();
+    std::fs::write(
+        &config,
+        "[default]\nregion = a\n[profile backup]\ns3 =\n  use_dualstack_endpoint = true\nregion = b\n",
+    )
+    .unwrap();
+    let resolve = |more: &[(&str, &str)]| {
+        let all =
+            [more, &[("HOME", "/missing"), ("AWS_CONFIG_FILE", config.path().to_str().unwrap())]].concat();
+        let unset = S3Options {
+            endpoint: None,
+            region: None,
+            credentials: Credentials::Env,
+            ..options("", config.path())
+        };
+        unset.or_from(&|name| all.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()))
+    };
+    assert_eq!((resolve(&[]).region, resolve(&[]).credentials), (Some("a".into()), Credentials::Env));
+    let found = resolve(&[("AWS_PROFILE", "backup")]);
+    assert_eq!(
+        (found.region, found.credentials),
+        (Some("b".into()), Credentials::File("/missing/.aws/credentials".into()))
+    );
+    let found = resolve(&[("AWS_REGION", "c"), ("AWS_ENDPOINT_URL", "any"), ("AWS_ENDPOINT_URL_S3", "s3")]);
+    assert_eq!((found.region, found.endpoint), (Some("c".into()), Some("s3".into())));
 }
