@@ -381,3 +381,48 @@ fn an_unknown_key_makes_the_broker_fetch_the_keys_again() {
         "{error}"
     );
 }
+
+#[test]
+fn the_keys_may_have_moved_within_their_origin() {
+    let (directory, issuer) = (folder(), Issuer::new("k"));
+    let [server, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [url, other_url] = [&server, &other].map(|it| format!("http://{}/jwks", it.local_addr().unwrap()));
+    let document = issuer.jwks();
+    std::thread::spawn(move || {
+        for location in [other_url.as_str(), "moved"] {
+            let mut stream = server.accept().unwrap().0;
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            write!(
+                stream,
+                "HTTP/1.1 302 Found\r\nlocation: {location}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+            )
+            .unwrap();
+        }
+        serve_document(server.accept().unwrap().0, &document).unwrap();
+    });
+    let start = || oauth_start(&directory, &issuer).set("sasl.oauthbearer.jwks.endpoint.url", &url);
+    assert!(start().refused().1.contains("another origin"));
+    login(&mut start().ready().client(), "OAUTHBEARER", "", &issuer.token("a", 600)).unwrap();
+}
+
+#[test]
+fn tokens_may_be_signed_with_es512() {
+    use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+    use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+    let (directory, keys, issuer) = (folder(), folder(), Issuer::new("k"));
+    let [trusted, other] =
+        [(); 2].map(|()| EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap());
+    let ((x, y), path) = (trusted.public_key().as_ref()[1..].split_at(66), keys.path().join("jwks"));
+    let jwk = serde_json::json!({"kty": "EC", "crv": "P-521", "alg": "ES512", "x": BASE64.encode(x), "y": BASE64.encode(y)});
+    std::fs::write(&path, format!(r#"{{"keys": [{jwk}]}}"#)).unwrap();
+    let broker = oauth_start(&directory, &issuer)
+        .set("sasl.oauthbearer.jwks.endpoint.url", format!("file:{}", path.display()))
+        .ready();
+    let signed =
+        [&BASE64.encode(r#"{"alg":"ES512"}"#), issuer.token("a", 600).split('.').nth(1).unwrap()].join(".");
+    let accepted = [trusted, other].map(|key| {
+        let signature = BASE64.encode(key.sign(&SystemRandom::new(), signed.as_bytes()).unwrap());
+        login(&mut broker.client(), "OAUTHBEARER", "", &format!("{signed}.{signature}")).is_ok()
+    });
+    assert_eq!(accepted, [true, false]);
+}

@@ -2,12 +2,15 @@
 //!
 //! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
 
+mod es512;
+mod redirect;
+
 use crate::logging;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use jsonwebtoken::jwk::{Jwk, KeyAlgorithm};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use ringlog_machine::config::security::OAuthConfig;
 use ringlog_machine::security::sasl::Token;
 use serde_json::Value;
@@ -25,23 +28,56 @@ const RELOAD_PAUSE: Duration = Duration::from_secs(10);
 
 struct Key {
     id: Option<String>,
-    algorithm: Option<KeyAlgorithm>,
-    key: DecodingKey,
+    kind: KeyKind,
+}
+
+enum KeyKind {
+    Library(Option<KeyAlgorithm>, DecodingKey),
+    Es512(es512::PublicKey),
 }
 
 impl Key {
     /// `None` for a key that is symmetric, of an unknown type, or not meant for signatures.
     fn parse(jwk: &Value) -> Option<Key> {
-        let jwk: Jwk = serde_json::from_value(normalized(jwk)).ok()?;
+        let (id, jwk) = (jwk["kid"].as_str().map(str::to_owned), normalized(jwk));
+        if !jwk["use"].is_null() && jwk["use"] != "sig" {
+            return None;
+        }
+        if jwk["crv"] == "P-521" {
+            return Some(Key { id, kind: KeyKind::Es512(es512::PublicKey::parse(&jwk)?) });
+        }
+        let jwk: Jwk = serde_json::from_value(jwk).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
-        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
-        signs.then_some(Key { id: jwk.common.key_id, algorithm: jwk.common.key_algorithm, key })
+        Some(Key { id, kind: KeyKind::Library(jwk.common.key_algorithm, key) })
     }
 
-    fn fits(&self, header: &Header) -> bool {
-        (self.id.is_none() || header.kid.is_none() || self.id == header.kid)
-            && self.key.family() == header.alg.family()
-            && self.algorithm.is_none_or(|algorithm| algorithm == header.alg.into())
+    /// `algorithm` is `None` for ES512.
+    fn fits(&self, id: Option<&str>, algorithm: Option<Algorithm>) -> bool {
+        let has_algorithm = match (&self.kind, algorithm) {
+            (KeyKind::Library(own, key), Some(used)) => {
+                key.family() == used.family() && own.is_none_or(|own| own == used.into())
+            }
+            (KeyKind::Es512(_), None) => true,
+            _ => false,
+        };
+        has_algorithm && self.id.as_deref().zip(id).is_none_or(|(own, id)| own == id)
+    }
+
+    /// The claims, or `None` if another key has signed the token. The key must [fit](Self::fits).
+    fn verify(&self, token: &str, algorithm: Option<Algorithm>) -> Result<Option<Value>, &'static str> {
+        let key = match &self.kind {
+            KeyKind::Es512(key) => return Ok(key.verify(token)),
+            KeyKind::Library(_, key) => key,
+        };
+        // The caller checks the claims, in one way for all algorithms.
+        let mut validation = Validation::new(algorithm.expect("the key fits"));
+        validation.required_spec_claims.clear();
+        (validation.validate_exp, validation.validate_aud) = (false, false);
+        match jsonwebtoken::decode::<Value>(token, key, &validation) {
+            Ok(token) => Ok(Some(token.claims)),
+            Err(error) if *error.kind() == ErrorKind::InvalidSignature => Ok(None),
+            Err(_) => Err("it is malformed"),
+        }
     }
 }
 
@@ -52,6 +88,7 @@ fn normalized(jwk: &Value) -> Value {
         (Some("RSA"), _) => (["n", "e"], 0),
         (Some("EC"), Some("P-256")) => (["x", "y"], 32),
         (Some("EC"), Some("P-384")) => (["x", "y"], 48),
+        (Some("EC"), Some("P-521")) => (["x", "y"], 66),
         _ => return jwk.clone(),
     };
     let mut jwk = jwk.clone();
@@ -85,7 +122,7 @@ impl Source {
         let reader: Box<dyn Read> = match self {
             Source::File(path) => Box::new(std::fs::File::open(path).map_err(|e| e.to_string())?),
             Source::Http(agent, url) => {
-                let response = agent.get(url).call().map_err(|e| e.to_string())?;
+                let response = redirect::get(agent, url)?;
                 if !response.status().is_success() {
                     return Err(format!("HTTP status {}", response.status()));
                 }
@@ -151,36 +188,41 @@ impl TokenValidator {
 
     /// The claims of a token whose signature, issuer and audience are right.
     fn verified_claims(&self, token: &str) -> Result<Value, String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "it is not a signed JWT")?;
-        if header.alg.family() == AlgorithmFamily::Hmac {
+        let (id, algorithm) = match jsonwebtoken::decode_header(token) {
+            Ok(header) => (header.kid, Some(header.alg)),
+            Err(_) => (
+                es512::header(token).ok_or("it is not a signed JWT")?["kid"].as_str().map(str::to_owned),
+                None,
+            ),
+        };
+        if algorithm.is_some_and(|it| it.family() == AlgorithmFamily::Hmac) {
             return Err("its signature is not asymmetric".to_owned());
         }
-        let mut validation = Validation::new(header.alg);
-        validation.set_issuer(&[&self.config.issuer]);
-        validation.set_audience(&self.config.audiences);
-        validation.set_required_spec_claims(&["iss", "aud"]);
-        // The library would read the clock itself.
-        validation.validate_exp = false;
         let keys = Arc::clone(&self.keys.lock().unwrap_or_else(PoisonError::into_inner));
-        for key in keys.iter().filter(|key| key.fits(&header)).take(KEYS_TRIED_MAX) {
-            let error = match jsonwebtoken::decode::<Value>(token, &key.key, &validation) {
-                Ok(token) => return Ok(token.claims),
-                Err(error) => error,
-            };
-            return Err(match error.kind() {
-                ErrorKind::InvalidSignature => continue,
-                ErrorKind::InvalidIssuer => "its issuer is not sasl.oauthbearer.expected.issuer".to_owned(),
-                ErrorKind::InvalidAudience => {
-                    "its audience is not sasl.oauthbearer.expected.audience".to_owned()
-                }
-                ErrorKind::MissingRequiredClaim(name) => format!("it has no {name} claim"),
-                _ => "it is malformed".to_owned(),
-            });
+        for key in keys.iter().filter(|key| key.fits(id.as_deref(), algorithm)).take(KEYS_TRIED_MAX) {
+            if let Some(claims) = key.verify(token, algorithm)? {
+                check_claim(&claims, ("iss", "issuer"), std::slice::from_ref(&self.config.issuer))?;
+                check_claim(&claims, ("aud", "audience"), &self.config.audiences)?;
+                return Ok(claims);
+            }
         }
         // If the channel is full, a reload is already due.
         let _ = self.reload.try_send(());
         Err("it is not signed by a known key".to_owned())
     }
+}
+
+/// Checks that a claim, or an element of it, is one of the expected strings.
+fn check_claim(claims: &Value, (name, noun): (&str, &str), expected: &[String]) -> Result<(), String> {
+    let values = match &claims[name] {
+        Value::Null => return Err(format!("it has no {name} claim")),
+        Value::Array(values) => values,
+        value => std::slice::from_ref(value),
+    };
+    if values.iter().any(|value| expected.iter().any(|it| value == it)) {
+        return Ok(());
+    }
+    Err(format!("its {noun} is not sasl.oauthbearer.expected.{noun}"))
 }
 
 fn reload_keys(
