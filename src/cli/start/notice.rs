@@ -26,6 +26,8 @@ pub(super) enum Notice {
     CustomAssignor { setting: String, class: String },
     /// The heartbeat interval makes the session this long, in ms. Only the controller's session timeout counts.
     LongerSession(u64),
+    /// Confluent's tiered storage is enabled.
+    ConfluentTiering,
     /// A ZooKeeper-era file starts a single broker.
     NoZooKeeper,
     /// A KRaft file names no quorum, and starts a single broker.
@@ -69,6 +71,10 @@ impl Notice {
                 session_ms,
                 fix = "set broker.session.timeout.ms on all voters: one with a shorter session fences this broker",
                 "broker.heartbeat.interval.ms lengthens the session timeout"
+            ),
+            Notice::ConfluentTiering => logging::warn!(
+                fix = "set ringlog.remote.url, and remote.storage.enable=true on each topic",
+                "confluent.tier.enable has no effect, so all records stay on the local disks"
             ),
             Notice::NoZooKeeper => logging::warn!(
                 fix = "for a cluster, set controller.quorum.voters",

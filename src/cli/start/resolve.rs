@@ -96,6 +96,9 @@ pub(super) fn resolve(
     notices.extend(custom_assignors(&checked.settings));
     notices.extend(checked.strays.iter().map(|stray| Notice::Stray(stray.to_string())));
     notices.extend(checked.defaulted.iter().map(|invalid| Notice::Defaulted(invalid.to_string())));
+    if entries.iter().any(|it| it.name == "confluent.tier.enable" && it.value.eq_ignore_ascii_case("true")) {
+        notices.push(Notice::ConfluentTiering);
+    }
     if !checked.ignored.is_empty() {
         notices.push(Notice::Ignored(checked.ignored));
     }

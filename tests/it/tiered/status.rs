@@ -80,3 +80,13 @@ fn a_password_in_an_endpoint_is_not_shown() {
     let shown = broker.cli(&["cluster", "config", "get", "--json"]).done().out;
     assert!(shown.contains("ringlog.remote.endpoint") && !shown.contains("hidden@"), "{shown}");
 }
+
+#[test]
+fn confluents_setting_causes_a_warning() {
+    let data = folder();
+    Start::new(data.path())
+        .shards(1)
+        .set("confluent.tier.enable", true)
+        .ready()
+        .wait_stderr("confluent.tier.enable has no effect", 1);
+}
