@@ -1,5 +1,6 @@
 //! Splits fetched bytes into batches, and compares them with their copies.
 
+use ringlog_storage::batch::split;
 use ringlog_storage::batch::{BatchInfo, HEADER_BYTES, MAGIC, Record, peek, records_of};
 use std::ops::Range;
 
@@ -27,16 +28,6 @@ impl std::ops::AddAssign for Compared {
         self.only_in_source += other.only_in_source;
         self.only_in_destination += other.only_in_destination;
     }
-}
-
-/// The batches up to the first incomplete or invalid one.
-pub(super) fn whole(mut bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
-    std::iter::from_fn(move || {
-        let info = peek(bytes).ok()?;
-        let (batch, rest) = bytes.split_at_checked(info.size)?;
-        bytes = rest;
-        Some((info, batch))
-    })
 }
 
 /// The offset after a batch.
@@ -68,8 +59,8 @@ pub(super) fn compare(
     let is_relevant = |(info, _): &Batch<'_>| {
         info.record_count > 0 && end_of(info) > range.start && info.base_offset < range.end
     };
-    let mut sources = whole(source).filter(is_relevant).peekable();
-    let mut copies = whole(copy).filter(is_relevant).peekable();
+    let mut sources = split(source).filter(is_relevant).peekable();
+    let mut copies = split(copy).filter(is_relevant).peekable();
     let mut compared = Compared::default();
     loop {
         let start = |batch: Option<&Batch<'_>>| batch.map_or(i64::MAX, |(info, _)| info.base_offset);

@@ -1,6 +1,6 @@
 //! Fetches the copies of chunks from the destination, and compares them.
 
-use super::batches::{Compared, compare, end_of, whole};
+use super::batches::{Compared, compare, end_of};
 use super::cursor::Chunk;
 use super::reader::Ticket;
 use super::{is_transient, refused, unexpected_reply};
@@ -9,6 +9,7 @@ use crate::transfer::kafka::{
 };
 use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
 use ringlog_machine::error::ErrorCode;
+use ringlog_storage::batch::split;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -161,7 +162,7 @@ impl Comparer {
                     }
                     result => result.map_err(refused)?.records,
                 };
-                let end = whole(&copy).last().map_or(0, |(info, _)| end_of(&info)).min(job.chunk.offsets.end);
+                let end = split(&copy).last().map_or(0, |(info, _)| end_of(&info)).min(job.chunk.offsets.end);
                 match compare(&job.chunk.records, &copy, job.position..end, job.is_compacted) {
                     Ok(compared) => job.compared += compared,
                     Err(offset) => return Ok(Some(offset)),

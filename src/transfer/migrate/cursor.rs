@@ -1,10 +1,11 @@
 //! One partition's position in the source, and the rules that keep its copy exact.
 
-use super::batches::{check_first, end_of, whole};
+use super::batches::{check_first, end_of};
 use super::mutant::{self, Mutant};
 use crate::transfer::kafka::{EpochEnd, Fetched};
 use bytes::Bytes;
 use ringlog_machine::import::request::Checkpoint;
+use ringlog_storage::batch::split;
 use std::ops::Range;
 
 /// The checkpoint of a partition that has not been read. Its first log start does not count as expired.
@@ -120,7 +121,7 @@ impl Cursor {
         tombstone_ms: Option<i64>,
     ) -> Result<Option<Chunk>, String> {
         let (chunk, has_holes) = self.read(fetched, i64::MAX)?;
-        let first = whole(&chunk.records).next();
+        let first = split(&chunk.records).next();
         if first.is_some_and(|(info, _)| info.base_offset < self.copied_end && info.record_count > 0) {
             return Err(self.truncated());
         }
@@ -173,7 +174,7 @@ impl Cursor {
         check_first(&fetched.records, self.position)?;
         self.high_watermark = Some(fetched.high_watermark);
         let (mut end, mut bytes, mut last_batch, mut has_holes) = (self.position, 0, None, false);
-        for (info, _) in whole(&fetched.records) {
+        for (info, _) in split(&fetched.records) {
             if info.base_offset >= limit {
                 end = limit;
                 break;

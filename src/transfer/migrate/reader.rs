@@ -6,7 +6,7 @@
 use super::batches::Compared;
 use super::comparer::{Comparer, Job, Outcome};
 use super::cursor::Cursor;
-use super::slot::{Need, Origin, Slot};
+use super::slot::{Need, Origin, Slot, Stall};
 use super::{Options, is_transient, refused, unexpected_reply};
 use crate::transfer::kafka::{Fetch, Fetched, ListOffsets, Metadata, Position};
 use crate::transfer::{
@@ -104,6 +104,7 @@ impl Reader {
             backoff: RetryTimer::default(),
             is_failing: false,
             short_since_ms: None,
+            stall: Stall::default(),
         };
         self.slots.insert(key, slot);
         self.route_at(0, Ticket(key, self.generation));
@@ -200,7 +201,8 @@ impl Reader {
         }
         lane.in_flight += 1;
         let slots = tickets.iter().map(|ticket| &self.slots[&ticket.0]);
-        let fetch = |max_wait_ms, bytes: usize| {
+        let fetch = |wait_ms, bytes: usize| {
+            let max_wait_ms = slots.clone().map(|slot| slot.stall.wait_ms).fold(wait_ms, i32::max);
             let partitions = slots.clone().map(|slot| slot.fetch(bytes as i32)).collect();
             Request::Fetch { node, request: Fetch { max_wait_ms, max_bytes: bytes as i32, partitions } }
         };
@@ -307,9 +309,8 @@ impl Reader {
                 Err(code) => self.retry(now, ticket, "source", &refused(code), calls),
                 Ok(Err(reason)) => self.halt(ticket, &reason),
                 Ok(Ok(None)) => {}
-                Ok(Ok(Some(cursor))) if cursor.is_caught_up() || !has_records => {
-                    self.enqueue(ticket, Need::Poll)
-                }
+                Ok(Ok(Some(cursor))) if cursor.is_caught_up() => self.enqueue(ticket, Need::Poll),
+                Ok(Ok(Some(_))) if !has_records => self.on_stalled(now, ticket, calls),
                 Ok(Ok(Some(cursor))) if cursor.position == position && !is_first => unserved.push(ticket),
                 Ok(Ok(Some(_))) => self.enqueue(ticket, Need::Backlog),
             }
@@ -317,6 +318,19 @@ impl Reader {
         // The broker fills a response in order, so these keep their turn.
         let waiting = &mut self.lanes.entry((sent.lane.0, Need::Backlog)).or_default().waiting;
         unserved.into_iter().rev().for_each(|ticket| waiting.push_front(ticket));
+    }
+
+    fn on_stalled(&mut self, now: Time, ticket: Ticket, calls: &Calls) {
+        let slot = self.slot(ticket).expect("the caller has checked the ticket");
+        if slot.stall.extend(now.ms(), calls.retry_timeout_ms()) {
+            let message = format!(
+                "the source returns no records of {} from offset {}, although its log continues (check its tiered storage \
+                 and its quotas)",
+                slot.origin.at, slot.cursor.position
+            );
+            self.events.push_back((ticket.0, Event::Failing(message)));
+        }
+        self.enqueue(ticket, Need::Poll);
     }
 
     /// Returns the new cursor, unless the comparer has taken the partition.
@@ -331,6 +345,11 @@ impl Reader {
         let slot = self.slots.get_mut(&ticket.0).expect("the caller has checked the ticket");
         let (cursor, origin) = (&mut slot.cursor, &slot.origin);
         let expected_end = cursor.copied_end;
+        if cursor.position >= fetched.high_watermark {
+            slot.stall = Stall::default();
+        } else if !fetched.records.is_empty() {
+            slot.stall.since_ms = None;
+        }
         if cursor.is_comparing() {
             if let Some(chunk) = cursor.chunk_to_compare(fetched)? {
                 self.comparer.push(ticket, origin.at.clone(), chunk, origin.tombstone_ms.is_some());
@@ -427,3 +446,6 @@ impl Reader {
         tickets.push(ticket);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -52,6 +52,27 @@ pub(super) enum Need {
     Poll,
 }
 
+/// Fetches that return no records although the source has some. A tiered Kafka 3.7 abandons a read of its store when the
+/// fetch's wait ends, so the wait has to grow until it covers that read.
+#[derive(Default)]
+pub(super) struct Stall {
+    pub wait_ms: i32,
+    /// The time of the first such fetch since the last progress or report.
+    pub since_ms: Option<u64>,
+}
+
+impl Stall {
+    const WAIT_MS_MIN: i32 = 200;
+    const WAIT_MS_MAX: i32 = 10_000;
+
+    /// Counts such a fetch. Returns whether they have lasted for `limit_ms`.
+    pub fn extend(&mut self, now_ms: u64, limit_ms: u64) -> bool {
+        self.wait_ms = (2 * self.wait_ms).clamp(Stall::WAIT_MS_MIN, Stall::WAIT_MS_MAX);
+        self.since_ms.get_or_insert(now_ms);
+        self.since_ms.take_if(|since_ms| now_ms - *since_ms >= limit_ms).is_some()
+    }
+}
+
 pub(super) struct Slot {
     pub generation: u64,
     pub origin: Origin,
@@ -62,6 +83,7 @@ pub(super) struct Slot {
     pub is_failing: bool,
     /// Since when the source has ended below the copy. A new leader's high watermark can do so briefly.
     pub short_since_ms: Option<u64>,
+    pub stall: Stall,
 }
 
 impl Slot {
