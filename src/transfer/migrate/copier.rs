@@ -249,8 +249,9 @@ impl Copier {
         for topic in self.topics.values_mut() {
             for (partition, index) in topic.partitions.iter_mut().zip(0..) {
                 let cursor = self.reader.cursor(PartitionKey { topic: topic.run.topic, partition: index });
-                let next = cursor
-                    .and_then(|cursor| partition.next_checkpoint(cursor.checkpoint, topic.tombstone_ms));
+                let next = cursor.and_then(|cursor| {
+                    partition.next_checkpoint(cursor.safe_checkpoint(), topic.tombstone_ms)
+                });
                 checkpoints.extend(next.map(|checkpoint| (topic.run, index, checkpoint)));
             }
         }

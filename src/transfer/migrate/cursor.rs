@@ -23,6 +23,18 @@ pub(super) struct Chunk {
     last_batch: Option<(i64, i32)>,
 }
 
+/// The copy has passed a hole so late that a tombstone may have expired there. That is harmless if the source still has
+/// every copied record. So an idle partition is compared from its start, before its last chunk is appended.
+#[derive(Clone, Debug)]
+struct Doubt {
+    /// From before the hole. No later one is stored, so that a restart finds the hole again.
+    checkpoint: Checkpoint,
+    high_watermark: i64,
+    /// The offsets and size of the last chunk before the comparison. The doubt ends if it is the same afterwards.
+    last_chunk: Option<(Range<i64>, usize)>,
+    error: String,
+}
+
 /// An error of its methods means that the copy cannot continue.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor {
@@ -39,6 +51,7 @@ pub(super) struct Cursor {
     pub log_start: i64,
     /// An earlier high watermark with its time, because a busy partition never reaches the current one.
     target: Option<(i64, i64)>,
+    doubt: Option<Box<Doubt>>,
 }
 
 impl Cursor {
@@ -56,7 +69,18 @@ impl Cursor {
             high_watermark: None,
             log_start: 0,
             target: None,
+            doubt: None,
         }
+    }
+
+    /// The checkpoint that may be stored.
+    pub fn safe_checkpoint(&self) -> Checkpoint {
+        self.doubt.as_ref().map_or(self.checkpoint, |doubt| doubt.checkpoint)
+    }
+
+    /// The error if compaction has changed a copied batch. `None` if it may do that without harm.
+    pub fn doubt_error(&self) -> Option<String> {
+        self.doubt.as_ref().map(|doubt| doubt.error.clone())
     }
 
     pub fn is_comparing(&self) -> bool {
@@ -107,8 +131,17 @@ impl Cursor {
     }
 
     /// The part of a response that the copy should already hold, if it has any.
-    pub fn chunk_to_compare(&mut self, fetched: &Fetched) -> Result<Option<Chunk>, String> {
-        let (chunk, _) = self.read(fetched, self.copied_end)?;
+    pub fn chunk_to_compare(
+        &mut self,
+        fetched: &Fetched,
+        wall_ms: i64,
+        tombstone_ms: Option<i64>,
+    ) -> Result<Option<Chunk>, String> {
+        let (chunk, has_holes) = self.read(fetched, self.copied_end)?;
+        // A doubt withholds the last chunk, so a complete copy has none.
+        if has_holes && self.copied_end < fetched.high_watermark {
+            self.on_hole(fetched, wall_ms, tombstone_ms);
+        }
         Ok(Some(chunk).filter(|chunk| !chunk.offsets.is_empty()))
     }
 
@@ -128,16 +161,20 @@ impl Cursor {
         if self.copied_end <= fetched.log_start {
             // The copy holds no record that a missed tombstone would delete.
             self.checkpoint.caught_up_ms = during.start;
-        } else if let Some(limit) = tombstone_ms
-            && has_holes
-            && during.end - self.checkpoint.caught_up_ms >= limit
-            && !mutant::on(Mutant::IgnoresMissedTombstones)
-        {
-            return Err(format!(
-                "the copy was behind for longer than delete.retention.ms={limit}, so it may lack tombstones or \
-                 transaction markers from offset {}; raise that setting in the source",
-                self.position
-            ));
+            self.doubt = None;
+        } else if has_holes {
+            self.on_hole(fetched, during.end, tombstone_ms);
+        }
+        if let Some(doubt) = &mut self.doubt {
+            let identity = Some((chunk.offsets.clone(), chunk.records.len()));
+            if doubt.high_watermark != fetched.high_watermark {
+                return Err(doubt.error.clone());
+            } else if doubt.last_chunk == identity {
+                self.doubt = None;
+            } else if chunk.offsets.end >= fetched.high_watermark {
+                (doubt.last_chunk, self.position) = (identity, fetched.log_start);
+                return Ok(None);
+            }
         }
         self.pass(&chunk);
         self.record_catching_up((fetched.high_watermark, during.start));
@@ -149,6 +186,22 @@ impl Cursor {
         }
         (self.copied_end, self.log_start) = (self.position, chunk.log_start);
         Ok(Some(chunk))
+    }
+
+    fn on_hole(&mut self, fetched: &Fetched, wall_ms: i64, tombstone_ms: Option<i64>) {
+        if let Some(limit) = tombstone_ms
+            && self.doubt.is_none()
+            && wall_ms - self.checkpoint.caught_up_ms >= limit
+            && !mutant::on(Mutant::IgnoresMissedTombstones)
+        {
+            let error = format!(
+                "the copy was behind for longer than delete.retention.ms={limit}, so it may lack tombstones or \
+                 transaction markers from offset {}; raise that setting in the source",
+                self.position
+            );
+            let (checkpoint, high_watermark) = (self.checkpoint, fetched.high_watermark);
+            self.doubt = Some(Box::new(Doubt { checkpoint, high_watermark, last_chunk: None, error }));
+        }
     }
 
     /// Moves past a chunk that is copied, or equal to its copy.
@@ -279,6 +332,7 @@ mod tests {
     fn only_a_late_hole_can_hide_a_tombstone() {
         let copies = |cursor: &mut Cursor, offset, ms| {
             cursor.copy(&fetched(0..offset + 2, batch(offset, 3, "x")), ms..ms, Some(100)).is_ok()
+                && cursor.doubt.is_none()
         };
         assert!(copies(&mut started(), 2, 500) && copies(&mut started(), 5, 99));
         assert!(!copies(&mut started(), 5, 100));
@@ -290,7 +344,7 @@ mod tests {
     fn a_resumed_cursor_compares_up_to_the_end_of_the_copy() {
         let mut cursor = Cursor::new(started().checkpoint, 3);
         let response = fetched(0..4, [batch(2, 4, "c"), batch(3, 5, "d")].concat());
-        let chunk = cursor.chunk_to_compare(&response).unwrap().unwrap();
+        let chunk = cursor.chunk_to_compare(&response, 0, None).unwrap().unwrap();
         assert_eq!((chunk.offsets.clone(), cursor.checkpoint.offset), (2..3, 2));
         cursor.pass(&chunk);
         assert_eq!((cursor.is_comparing(), cursor.checkpoint.source_epoch), (false, 4));

@@ -351,8 +351,11 @@ impl Reader {
             slot.stall.since_ms = None;
         }
         if cursor.is_comparing() {
-            if let Some(chunk) = cursor.chunk_to_compare(fetched)? {
-                self.comparer.push(ticket, origin.at.clone(), chunk, origin.tombstone_ms.is_some());
+            if let Some(chunk) =
+                cursor.chunk_to_compare(fetched, now.wall_ms, origin.tombstone_ms.filter(|_| self.follows))?
+            {
+                let may_differ = origin.tombstone_ms.is_some() && cursor.doubt_error().is_none();
+                self.comparer.push(ticket, origin.at.clone(), chunk, may_differ);
                 return Ok(None);
             }
             let since_ms = slot.short_since_ms.unwrap_or(now.ms());
@@ -377,6 +380,11 @@ impl Reader {
     fn on_compared(&mut self, now: Time, job: &Job, outcome: Outcome, calls: &Calls) {
         let follows = self.follows;
         let Some(slot) = self.slot(job.ticket) else { return };
+        if matches!(outcome, Outcome::DiffersAt(_))
+            && let Some(error) = slot.cursor.doubt_error()
+        {
+            return self.halt(job.ticket, &error);
+        }
         match outcome {
             // The checkpoint predates this hole, so nothing shows that its replacements still exist.
             Outcome::Equal if follows && job.compared.only_in_source > 0 => {

@@ -1,3 +1,5 @@
+//! Sources that are slow, or compact during the copy.
+
 use super::*;
 use crate::migrate::batches::tests::batch;
 use crate::migrate::cursor::unread;
@@ -61,4 +63,12 @@ fn a_slow_source_gets_more_time_and_a_silent_one_is_reported() {
     let all = Vec::from_iter(0..7);
     assert_eq!(copy(|_, wait_ms| if wait_ms > 350 { all.clone() } else { vec![] }), (all, String::new()));
     assert!(copy(|_, _| vec![]).1.contains("returns no records of t-0 from offset 0"));
+}
+
+#[test]
+fn an_idle_compacted_topic_is_copied_unless_it_loses_a_copied_record() {
+    assert_eq!(copy(|_, _| vec![0, 2, 4, 6]), (vec![0, 2, 4, 6], String::new()));
+    // Offset 3 is the tombstone for offset 0.
+    let (copied, message) = copy(|copied, _| if copied.is_empty() { vec![0, 2, 3, 6] } else { vec![2, 6] });
+    assert!(message.contains("delete.retention.ms=0") && !copied.contains(&6), "{copied:?}: {message}");
 }
