@@ -300,3 +300,28 @@ fn each_side_has_its_own_certificate_authority() {
     let _ = mirror.end().done();
     write(&to.broker, "t", 0, "open");
 }
+
+#[test]
+fn a_share_group_gets_the_jobs_in_new_partitions_and_an_unused_group_its_settings() {
+    let pair = Pair::start();
+    cli(&pair.source, "group config set unused share.delivery.count.limit=7");
+    cli(&pair.source, "group config set workers share.auto.offset.reset=earliest");
+    assert_eq!(cli(&pair.source, "consume t --share-group workers --count 1"), "a\n");
+    cli(&pair.source, "group config set workers share.auto.offset.reset=latest");
+    cli(&pair.source, "topic alter t --partitions 3");
+    (0..3).for_each(|partition| write(&pair.source, "t", partition, "job"));
+
+    let mirror = pair.spawn("");
+    pair.catch_up();
+    let settings = cli(&pair.source, "group config get unused");
+    eventually("the settings are copied", || cli(&pair.destination, "group config get unused") == settings);
+    drop(mirror);
+    _ = pair.run("cutover").done();
+    let restored = start(&pair.data.path().join("restored")).ready();
+    let url = format!("file://{}/backup", pair.data.path().display());
+    cli(&pair.source, &format!("backup create {url}"));
+    cli(&restored, &format!("restore {url}"));
+    for broker in [&pair.destination, &restored] {
+        assert_eq!(cli(broker, "consume t --share-group workers --count 3"), "job\n".repeat(3));
+    }
+}

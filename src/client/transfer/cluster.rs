@@ -67,6 +67,7 @@ fn execute(client: &mut Client, request: Request) -> Result<Reply> {
         Request::DescribeConfigs(resources) => admin::describe_configs(client, &resources),
         Request::AlterConfigs(changes) => admin::alter_configs(client, &changes),
         Request::ListGroups { node } => groups::list(client, node),
+        Request::ListConfiguredGroups => groups::list_configured(client),
         Request::CountMembers { group } => count_members(client, &group).map(Reply::Members),
         Request::FetchOffsets { group, is_share: true, .. } => groups::start_offsets(client, &group),
         Request::FetchOffsets { group, require_stable, .. } => {

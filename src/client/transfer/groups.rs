@@ -1,5 +1,6 @@
 //! Kafka's requests for groups and their offsets.
 
+use kafka_protocol::messages::ListConfigResourcesRequest;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -22,6 +23,20 @@ pub(super) fn list(client: &mut Client, node: i32) -> Result<Reply> {
         name: group.group_id.to_string(),
         protocol_type: group.protocol_type.to_string(),
     });
+    Ok(Reply::Groups(groups.collect()))
+}
+
+pub(super) fn list_configured(client: &mut Client) -> Result<Reply> {
+    if !client.highest::<ListConfigResourcesRequest>().is_ok_and(|version| version >= 1) {
+        return Ok(Reply::Groups(Vec::new()));
+    }
+    let request = ListConfigResourcesRequest::default().with_resource_types(vec![crate::settings::GROUP]);
+    let response = client.call_any(&request, caps::ANY)?;
+    check(response.error_code, || "the groups that have settings".to_owned(), None)?;
+    let groups = response
+        .config_resources
+        .iter()
+        .map(|it| ListedGroup { name: it.resource_name.to_string(), protocol_type: String::new() });
     Ok(Reply::Groups(groups.collect()))
 }
 

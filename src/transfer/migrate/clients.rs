@@ -151,6 +151,8 @@ impl Clients {
             Some((id, copier.acknowledged(id, at.partition)?))
         };
         let (mut earlier, mut settings) = (std::mem::take(&mut self.groups), view.group_settings);
+        // After a cutover, a group without offsets in the source may be in use in the destination.
+        settings.retain(|name, _| !view.has_cutover || view.groups.contains_key(name));
         for (name, mut group) in view.groups {
             let mut ids = Vec::new();
             group.offsets.retain_mut(|committed| {

@@ -5,16 +5,16 @@ use super::view::{Offsets, TopicSettings, View};
 use super::{is_transient, refused, unexpected_reply};
 use crate::sink::Group;
 use crate::transfer::kafka::{
-    ConfigEntry, ListOffsets, Metadata, PerPartition, Position, Resource, TopicPartition,
+    ConfigEntry, GroupOffset, ListOffsets, Metadata, PerPartition, Position, Resource, TopicPartition,
 };
 use crate::transfer::{
     Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, RetryTimer, Selection, Time,
 };
 use ringlog_machine::config::Settings;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{DescribeImports, Described, Kind};
+use ringlog_machine::import::request::{DescribeImports, Described, Kind, Phase};
 use ringlog_machine::metadata::{ApiError, OFFSETS_TOPIC};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const RESOURCES_MAX: usize = 200;
 const PARTITIONS_MAX: usize = 2_000;
@@ -187,7 +187,10 @@ impl Survey {
                 self.describe_settings(cluster, &names, Resource::Topic);
             }
             Stage::GroupSettings => {
-                let names: Vec<_> = view.groups.keys().cloned().collect();
+                fanout.push(Tag::Stage, Call::source(Request::ListConfiguredGroups));
+                let without_offsets =
+                    view.listed_groups.iter().filter(|(_, has_offsets)| !**has_offsets).map(|(name, _)| name);
+                let names: Vec<_> = view.groups.keys().chain(without_offsets).cloned().collect();
                 self.describe_settings(Cluster::Source, &names, Resource::Group);
             }
             Stage::Offsets(cluster) => self.list_offsets(cluster)?,
@@ -287,12 +290,21 @@ impl Survey {
             (Stage::Offsets(cluster), Tag::Offsets(position, partitions), Reply::Offsets(results)) => {
                 self.on_offsets(cluster, *position, partitions, results)?;
             }
+            (Stage::GroupSettings, _, Reply::Groups(groups)) => {
+                let names = groups.into_iter().map(|group| group.name);
+                let names: Vec<_> = names.filter(|name| !view.listed_groups.contains_key(name)).collect();
+                self.describe_settings(Cluster::Source, &names, Resource::Group);
+            }
             (_, _, Reply::Groups(groups)) => {
                 for group in groups {
                     fetch_offsets(&mut self.fanout, group.name, group.protocol_type == "share", false);
                 }
             }
             (_, Tag::Group { name, is_share }, Reply::GroupOffsets(mut offsets)) => {
+                if *is_share {
+                    add_unread_partitions(view, &mut offsets);
+                }
+                view.listed_groups.insert(name.clone(), offsets.iter().any(|it| it.offset >= 0));
                 offsets.retain(|it| {
                     it.offset >= 0 && view.topics.get(&it.at.topic).is_some_and(|it| !it.is_open())
                 });
@@ -353,6 +365,8 @@ impl Survey {
         for mirror in page.topics {
             let source = &mirror.state.source;
             let is_ours = self.view.cluster_id.as_ref().is_none_or(|id| *id == source.cluster_id);
+            self.view.has_cutover |=
+                source.kind == Kind::Mirror && is_ours && mirror.state.phase == Phase::Open;
             if source.kind == Kind::Mirror && is_ours && self.selection.matches(&mirror.name) {
                 let topic = self.view.topics.entry(mirror.name.as_str().into()).or_default();
                 topic.mirror = Some(mirror);
@@ -411,6 +425,18 @@ impl Survey {
 fn fetch_offsets(fanout: &mut Fanout<Tag>, name: String, is_share: bool, require_stable: bool) {
     let request = Request::FetchOffsets { group: name.clone(), is_share, require_stable };
     fanout.push(Tag::Group { name, is_share }, Call::source(request));
+}
+
+/// A share group reads the partitions that were added to a topic from their start. The source has no state for them until a
+/// member returns, and in the destination all partitions are equally old.
+fn add_unread_partitions(view: &View, offsets: &mut Vec<GroupOffset>) {
+    let known: BTreeSet<TopicPartition> = offsets.iter().map(|it| it.at.clone()).collect();
+    for topic in known.iter().map(|at| &at.topic).collect::<BTreeSet<_>>() {
+        let count =
+            view.topics.get(topic).and_then(|it| it.source.as_ref()).map_or(0, |it| it.partitions.len());
+        let all = (0..count as i32).map(|partition| TopicPartition { topic: topic.clone(), partition });
+        offsets.extend(all.filter(|at| !known.contains(at)).map(GroupOffset::from_start));
+    }
 }
 
 fn refused_for(code: ErrorCode, name: &dyn std::fmt::Display) -> CallError {

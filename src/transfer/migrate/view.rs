@@ -26,10 +26,14 @@ pub(super) struct View {
     pub topics: BTreeMap<Arc<str>, Topic>,
     /// With their offsets in those topics that are not open.
     pub groups: BTreeMap<String, Group>,
+    /// All groups of the coordinators, and whether they have an offset in any topic.
+    pub listed_groups: BTreeMap<String, bool>,
     /// Those of `groups` that have members or an open transaction in the source.
     pub active_groups: BTreeSet<String>,
     /// Whether a group coordinator has no broker. No request then lists its groups, and none fails.
     pub hides_groups: bool,
+    /// Whether any topic of this source has been cut over, selected or not.
+    pub has_cutover: bool,
     pub group_settings: BTreeMap<String, Settings>,
     /// Whether the source has refused to describe group settings, as Kafka does before 4.0.
     pub lacks_group_settings: bool,

@@ -6,6 +6,7 @@ use crate::transfer::kafka::{GroupOffset, TopicPartition};
 use ringlog_machine::group::{Coordinator, GroupSettings, NO_TOPIC_ID, Now};
 use ringlog_machine::share::state::ShareStates;
 use ringlog_machine::transaction::Outcome;
+use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, records_of};
 use ringlog_storage::compression::DecodeLimits;
 use std::collections::BTreeMap;
@@ -104,7 +105,19 @@ impl Replay {
                 let offset = stored.snapshot.start_offset;
                 Some(GroupOffset { at: at(key.topic, key.partition)?, offset, metadata: String::new() })
             });
-            groups.push(Group { name: name.to_string(), is_share: true, offsets: offsets.collect() });
+            let mut offsets: Vec<GroupOffset> = offsets.collect();
+            // The group reads a partition that was added later from its start. In the destination all are equally old.
+            let initial: BTreeMap<Uuid, i32> =
+                states.iter().map(|(key, stored)| (key.topic, stored.initial_partitions)).collect();
+            for planned in plan.topics.values() {
+                let (topic, count) = (planned.source.topic_id, planned.new.partitions);
+                let added = initial.get(&topic).map_or(0..0, |first| *first..count);
+                let unread =
+                    added.filter(|&partition| !states.contains_key(&PartitionKey { topic, partition }));
+                offsets
+                    .extend(unread.filter_map(|partition| at(topic, partition)).map(GroupOffset::from_start));
+            }
+            groups.push(Group { name: name.to_string(), is_share: true, offsets });
         }
         groups.retain(|group| group.offsets.iter().any(|committed| committed.offset >= 0));
         groups

@@ -71,6 +71,8 @@ pub enum Request {
     AlterConfigs(Vec<(Resource, ConfigChanges)>),
     /// Returns [`Reply::Groups`]: those that `node` coordinates.
     ListGroups { node: i32 },
+    /// Returns [`Reply::Groups`] without protocol types: those that have settings. Kafka before 4.1 lists none.
+    ListConfiguredGroups,
     /// Returns [`Reply::Members`], for a group of any type. An unknown group has no members.
     CountMembers { group: String },
     /// Returns [`Reply::GroupOffsets`]: all committed offsets, or a share group's start offsets. With `require_stable`, a

@@ -141,6 +141,12 @@ pub struct GroupOffset {
     pub metadata: String,
 }
 
+impl GroupOffset {
+    pub(crate) fn from_start(at: TopicPartition) -> GroupOffset {
+        GroupOffset { at, offset: 0, metadata: String::new() }
+    }
+}
+
 /// Whether Kafka's own clients retry after this code.
 #[must_use]
 pub fn is_retriable(code: ErrorCode) -> bool {

@@ -101,6 +101,7 @@ impl World {
                 Reply::Configs(resources.iter().map(|resource| self.describe_config(id, resource)).collect())
             }
             Request::CountMembers { .. } => Reply::Members(0),
+            Request::ListConfiguredGroups => Reply::Groups(Vec::new()),
             Request::ListGroups { .. } if manager.table().find_leader(&part.key, -1).is_err() => {
                 Reply::Groups(Vec::new())
             }
