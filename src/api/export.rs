@@ -82,7 +82,7 @@ impl Api for ExportRequest {
 
     fn visit_error_codes(response: &ExportResponse, visit: &mut dyn FnMut(ErrorCode)) {
         match &response.0.0 {
-            Ok(results) => results.iter().filter_map(|result| result.err()).for_each(visit),
+            Ok(results) => results.iter().filter_map(|result| result.as_ref().err().copied()).for_each(visit),
             Err(error) => visit(error.code),
         }
     }

@@ -90,6 +90,8 @@ pub struct LogState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
     pub log: LogState,
+    /// For archived records: the producer id and the offsets before the marker of each aborted transaction among them.
+    pub aborted: Option<Vec<(i64, std::ops::Range<i64>)>>,
     /// Batches as they are stored: contiguous, with fillers and markers. The first may begin below the position. There are
     /// none if the position is diverged or below the log start.
     pub records: Bytes,

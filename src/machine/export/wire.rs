@@ -14,6 +14,7 @@ use crate::security::request::CredentialChange;
 use bytes::{Buf, Bytes};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 pub const EXPORT_KEY: i16 = 20_006;
 pub const EXPORT_METADATA_KEY: i16 = 20_007;
@@ -22,7 +23,28 @@ pub const ALTER_BACKUP_KEY: i16 = 20_008;
 const CREDENTIAL_BYTES_MAX: usize = 60 << 10;
 
 /// The state of a partition, and the size of its records.
-pub type PartitionHead = Result<(LogState, usize), ErrorCode>;
+pub type PartitionHead = Result<(ReadState, usize), ErrorCode>;
+
+/// See [`Exported`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReadState {
+    #[serde(flatten)]
+    pub log: LogState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aborted: Option<Vec<(i64, Range<i64>)>>,
+}
+
+impl From<LogState> for ReadState {
+    fn from(log: LogState) -> ReadState {
+        ReadState { log, aborted: None }
+    }
+}
+
+impl ReadState {
+    pub fn with_records(self, records: Bytes) -> Exported {
+        Exported { log: self.log, aborted: self.aborted, records }
+    }
+}
 
 /// The part of an Export response before its records.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,8 +107,8 @@ impl Request {
             Request::Export(export) => match ExportHead::decode(&mut body)?.0 {
                 Ok(heads) => {
                     let split = |head: PartitionHead| match head {
-                        Ok((log, bytes)) => {
-                            take(&mut body, bytes).map(|records| Ok(Exported { log, records }))
+                        Ok((state, bytes)) => {
+                            take(&mut body, bytes).map(|records| Ok(state.with_records(records)))
                         }
                         Err(error) => Ok(Err(error)),
                     };
@@ -142,9 +164,9 @@ mod tests {
     #[test]
     fn a_response_is_split_by_partition_and_every_truncation_is_noticed() {
         let (log, error) = (LogState::default(), ErrorCode::FENCED_LEADER_EPOCH);
-        let head = ExportHead(Ok(vec![Ok((log, 2)), Err(error), Ok((log, 1))]));
+        let head = ExportHead(Ok(vec![Ok((log.into(), 2)), Err(error), Ok((log.into(), 1))]));
         let body = Bytes::from([&head.encode()[..], b"abc"].concat());
-        let exported = |records: &'static str| Ok(Exported { log, records: records.into() });
+        let exported = |records: &'static str| Ok(Exported { log, aborted: None, records: records.into() });
         let expected = Response::Partitions(vec![exported("ab"), Err(error), exported("c")]);
         assert_eq!(longest(3).decode_response(body.clone()), Ok(Ok(expected)));
         assert!((0..body.len()).all(|end| longest(3).decode_response(body.slice(..end)).is_err()));

@@ -6,5 +6,6 @@ pub mod create;
 pub mod list;
 mod live;
 pub mod mutant;
+pub mod outcomes;
 pub mod prune;
 pub mod verify;

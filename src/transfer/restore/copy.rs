@@ -74,8 +74,10 @@ impl Copier {
         }
         while let Some(chunk) = self.reader.poll() {
             let (key, end) = self.positions.get_mut(&chunk.at).expect("a partition is read once it is ready");
-            let (log_start, bytes) = (plan.partition(&chunk.at).start, chunk.records.len() as u64);
-            let append = Append { expected_end: *end, log_start, end_offset: 0, records: chunk.records };
+            let stored = plan.partition(&chunk.at);
+            let records = stored.outcomes.settle(chunk.records);
+            let (log_start, bytes) = (stored.start, records.len() as u64);
+            let append = Append { expected_end: *end, log_start, end_offset: 0, records };
             match self.writer.push(*key, append) {
                 Some(next) => (*end, self.pushed_bytes) = (next, self.pushed_bytes + bytes),
                 // The partition is starting over, and will be ready again.

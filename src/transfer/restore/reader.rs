@@ -1,6 +1,7 @@
 //! Reads offset ranges of stored partitions. Reads run in parallel, and each partition's records come out in order.
 
 use super::plan::Plan;
+use crate::backup::outcomes::Outcomes;
 use crate::sink::unexpected;
 use crate::transfer::kafka::TopicPartition;
 use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
@@ -41,13 +42,13 @@ enum Part {
     /// A small object, with its footer.
     Object(Entry),
     /// Adjacent blocks, at least one.
-    Blocks(ObjectId, Vec<Block>),
+    Blocks(ObjectId, Vec<Block>, Outcomes),
 }
 
 impl Part {
     fn object(&self) -> ObjectId {
         match self {
-            Part::Manifest(id, _) | Part::Blocks(id, _) => *id,
+            Part::Manifest(id, _) | Part::Blocks(id, ..) => *id,
             Part::Footer(entry) | Part::Object(entry) => entry.id,
         }
     }
@@ -57,7 +58,7 @@ impl Part {
         match self {
             Part::Manifest(..) | Part::Footer(_) => None,
             Part::Object(entry) => Some(0..entry.stored_bytes),
-            Part::Blocks(_, blocks) => Some(blocks.first()?.bytes.start..blocks.last()?.bytes.end),
+            Part::Blocks(_, blocks, _) => Some(blocks.first()?.bytes.start..blocks.last()?.bytes.end),
         }
     }
 
@@ -94,7 +95,7 @@ struct Stream {
     /// Whether a manifest or a footer is being read.
     is_loading: bool,
     /// The blocks of the current object that are not requested yet.
-    blocks: Option<(ObjectId, VecDeque<Block>)>,
+    blocks: Option<(ObjectId, VecDeque<Block>, Outcomes)>,
     /// The reads of records, in order, with their sizes.
     slots: BTreeMap<CallId, (usize, Option<Chunk>)>,
 }
@@ -243,11 +244,11 @@ impl Stream {
         if self.is_loading {
             return None;
         }
-        if let Some((id, blocks)) = &mut self.blocks
+        if let Some((id, blocks, outcomes)) = &mut self.blocks
             && let Some(start) = blocks.front().map(|block| block.bytes.start)
         {
             let count = blocks.partition_point(|block| block.bytes.end - start <= read_bytes).max(1);
-            return Some(Part::Blocks(*id, blocks.drain(..count).collect()));
+            return Some(Part::Blocks(*id, blocks.drain(..count).collect(), outcomes.clone()));
         }
         match self.walk.step() {
             Step::Load(id, request) => Some(Part::Manifest(id, request)),
@@ -265,14 +266,18 @@ impl Stream {
                 return Ok(());
             }
             Part::Footer(entry) => {
-                let mut blocks = Footer::decode(entry, &data)?.blocks;
+                let footer = Footer::decode(entry, &data)?;
+                let (outcomes, mut blocks) = (later_aborts(entry, &footer), footer.blocks);
                 blocks
                     .retain(|it| it.offsets.start < self.offsets.end && self.offsets.start < it.offsets.end);
-                (self.blocks, self.is_loading) = (Some((entry.id, blocks.into())), false);
+                (self.blocks, self.is_loading) = (Some((entry.id, blocks.into(), outcomes)), false);
                 return Ok(());
             }
-            Part::Object(entry) => (read_object(entry, &data)?.1, entry.offsets.end),
-            Part::Blocks(_, blocks) => {
+            Part::Object(entry) => {
+                let (footer, records) = read_object(entry, &data)?;
+                (later_aborts(entry, &footer).settle(records), entry.offsets.end)
+            }
+            Part::Blocks(_, blocks, outcomes) => {
                 let (mut rest, mut end) = (data.clone(), 0);
                 for block in blocks {
                     block.check(
@@ -280,7 +285,7 @@ impl Stream {
                     )?;
                     end = block.offsets.end;
                 }
-                (data.slice(..data.len() - rest.len()), end)
+                (outcomes.settle(data.slice(..data.len() - rest.len())), end)
             }
         };
         while let Ok(info) = batch::peek(&records)
@@ -292,4 +297,13 @@ impl Stream {
         self.slots.entry(read.slot).or_default().1 = Some(Chunk { at: self.at.clone(), records, end });
         Ok(())
     }
+}
+
+/// The aborted transactions of an archive's object whose markers lie beyond it, and so may be lost.
+fn later_aborts(entry: &Entry, footer: &Footer) -> Outcomes {
+    let mut outcomes = Outcomes::default();
+    for range in footer.aborted.iter().filter(|range| range.marker_offset >= entry.offsets.end) {
+        outcomes.add(range.producer_id, range.first_offset..entry.offsets.end, true);
+    }
+    outcomes
 }

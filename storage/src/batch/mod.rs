@@ -40,9 +40,9 @@ pub use header::{
 #[doc(hidden)]
 pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET, split};
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
+pub(crate) use retain::{BatchRecords, LimitsTooLow, Selection, emptied};
 #[doc(hidden)]
-pub use retain::filler;
-pub(crate) use retain::{BatchRecords, LimitsTooLow, Selection, committed, emptied};
+pub use retain::{committed, filler};
 #[doc(hidden)]
 pub use stream::{RecordStream, StreamError};
 #[doc(hidden)]

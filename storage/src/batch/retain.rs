@@ -51,7 +51,7 @@ pub(crate) fn emptied(batch: &[u8]) -> [u8; HEADER_BYTES] {
 }
 
 /// The header of a batch whose transaction is committed.
-pub(crate) fn committed(batch: &[u8]) -> [u8; HEADER_BYTES] {
+pub fn committed(batch: &[u8]) -> [u8; HEADER_BYTES] {
     finish(header_of(batch), &batch[HEADER_BYTES..])
 }
 

@@ -126,7 +126,7 @@ fn a_broker_with_a_private_store_keeps_its_segments_and_warns_about_a_seed() {
 }
 
 #[test]
-fn an_archived_transaction_stays_aborted_when_an_unclean_election_loses_its_marker() {
+fn an_archived_transaction_keeps_its_outcome_when_an_unclean_election_loses_its_marker() {
     let remote = Remote::new();
     let mut cluster = remote.cluster(3, &["transaction.state.log.num.partitions=1"]);
     let (first, second) = create_pair(&cluster);
@@ -140,12 +140,12 @@ fn an_archived_transaction_stays_aborted_when_an_unclean_election_loses_its_mark
     for (producer, value) in [(&idle, "idle"), (&busy, "busy"), (&open, "open")] {
         producer.write(&mut clients, 0, value);
     }
-    for producer in [&mut idle, &mut busy] {
-        producer.end(&mut clients, false);
-        eventually("the abort is complete", || {
+    for (producer, commits) in [(&mut idle, true), (&mut busy, false)] {
+        producer.end(&mut clients, commits);
+        eventually("the transaction is complete", || {
             let (_, response) =
                 clients.retry(&producer.describe(), 0, |it| it.transaction_states[0].error_code);
-            response.transaction_states[0].transaction_state.as_str() == "CompleteAbort"
+            response.transaction_states[0].transaction_state.starts_with("Complete")
         });
     }
     // This commits the coordinator's log, so that no successor repeats the markers.
@@ -160,11 +160,16 @@ fn an_archived_transaction_stays_aborted_when_an_unclean_election_loses_its_mark
     busy.end(&mut clients, true);
     wait_archived(&mut cluster.client(second), "t", 0, 4);
     let consume = "consume t --exit-at-end --isolation read_committed";
-    assert_eq!(run(cluster.broker(second), consume), "committed\n");
+    assert_eq!(run(cluster.broker(second), consume), "idle\ncommitted\n");
 
     let data = folder();
     let copy = Start::new(data.path()).shards(1).ready();
     run(&copy, &format!("restore {} --from-archive", remote.url()));
-    // A documented limit: a copy has no footers, so the producer's next marker decides, as in an untiered log.
-    assert_eq!(run(&copy, consume), "busy\ncommitted\n");
+    // Without its marker, the committed transaction counts as open.
+    assert_eq!(run(&copy, consume), "committed\n");
+
+    let backup = folder();
+    run(cluster.broker(second), &format!("backup create file://{}", backup.path().display()));
+    run(&copy, &format!("restore file://{} --topic t --as u", backup.path().display()));
+    assert_eq!(run(&copy, &consume.replace(" t ", " u ")), "idle\ncommitted\n");
 }

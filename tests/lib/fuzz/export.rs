@@ -32,7 +32,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     vec![
         export.encode().1,
         hold.encode().1,
-        super::seed(&ExportHead(Ok(vec![Ok((LogState::default(), 7))])).encode(), b"batches"),
+        super::seed(&ExportHead(Ok(vec![Ok((LogState::default().into(), 7))])).encode(), b"batches"),
         json!({"Ok": [{"Ok": {"leader_epoch": 1, "number": 2}}]}).to_string().into_bytes(),
         json!({"Ok": Metadata::default()}).to_string().into_bytes(),
     ]

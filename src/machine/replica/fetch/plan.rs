@@ -3,6 +3,7 @@
 use crate::error::ErrorCode;
 use crate::export::LogState;
 use crate::export::wire::PartitionHead;
+use crate::export::wire::ReadState;
 use crate::fetch_session::{FetchParams, PartitionResult};
 use crate::replica::{RecordHandle, resume};
 use ringlog_storage::PartitionKey;
@@ -273,7 +274,12 @@ impl PartitionRead {
     /// The result of a backup's finished read.
     pub fn exported(&self) -> PartitionHead {
         match (&self.log, self.error) {
-            (Some(log), _) => Ok((**log, self.bytes)),
+            (Some(log), _) => {
+                let ranges = self.aborted.iter().flat_map(|lookup| lookup.loaded());
+                let aborted = (self.tier == Tier::Cached)
+                    .then(|| ranges.map(|it| (it.producer_id, it.first_offset..it.marker_offset)).collect());
+                Ok((ReadState { log: **log, aborted }, self.bytes))
+            }
             // The records were deleted after the read was planned. A retry returns the new log start.
             (None, ErrorCode::OFFSET_OUT_OF_RANGE) => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
             (None, error) => Err(error),

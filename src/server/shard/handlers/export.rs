@@ -70,7 +70,7 @@ async fn log_states(call: &Call, request: &Export) -> Vec<PartitionHead> {
     let serve = async move |owner: &Rc<Shard>, (position, allowed): Query| -> PartitionHead {
         allowed?;
         let now = owner.timing.read_time();
-        replica::export::serve(&mut owner.input().replicas, now, action, &position).map(|log| (log, 0))
+        replica::export::serve(&mut owner.input().replicas, now, action, &position).map(|log| (log.into(), 0))
     };
     let checked: Vec<Query> = request.partitions.iter().map(|it| (*it, authorize(it))).collect();
     queries::spread(&call.shard, checked, |(position, _)| position.key(), serve).await

@@ -1,5 +1,6 @@
 //! What a restore point stores. These types are the format: a field may be added with a default, but never changed.
 
+use crate::backup::outcomes::Outcomes;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringlog_machine::objects::ManifestRef;
 use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
@@ -66,6 +67,9 @@ pub struct Partition {
     /// The checksum of the last batch. Release 0.3.0 did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_crc: Option<u32>,
+    /// Of the transactions whose markers the source has lost.
+    #[serde(default, skip_serializing_if = "Outcomes::is_empty")]
+    pub outcomes: Outcomes,
     /// Tombstones may be missing only below this offset.
     pub purge_offset: i64,
     /// Records may be missing because records below this offset replaced them. It exceeds `end` in an unfinished copy.

@@ -3,7 +3,7 @@
 use crate::backup::catalog::Partition;
 use crate::backup::mutant::{self, Mutant};
 use bytes::{Buf, Bytes};
-use ringlog_machine::export::{Leader, LogState, Position};
+use ringlog_machine::export::{Exported, Leader, LogState, Position};
 use ringlog_machine::objects::Entry;
 use ringlog_machine::partition::purge::{Change, reconcile};
 use ringlog_storage::batch::{self, BatchInfo};
@@ -125,7 +125,8 @@ impl PartitionCopy {
     }
 
     /// Takes a read from the copy's end. Returns the batches that extend the copy, whose checksums are not verified yet.
-    pub fn extend(&mut self, log: &LogState, records: &Bytes, is_cut: bool) -> Result<Bytes, Reason> {
+    pub fn extend(&mut self, read: &Exported, is_cut: bool) -> Result<Bytes, Reason> {
+        let Exported { log, aborted, records } = read;
         let requested = self.stored.end;
         if !is_cut || (log.log_start > requested && mutant::on(Mutant::IgnoresLogStartPastCopy)) {
             self.follow(log);
@@ -172,6 +173,9 @@ impl PartitionCopy {
             self.stored.compacted_end = self.stored.compacted_end.max(log.compacted_end);
             self.target.remaining_bytes = self.target.remaining_bytes.saturating_sub(size as u64);
         }
+        let with_overlap = &read.records[..read.records.len() - records.len() + size];
+        let stable_end = if is_cut { self.target.last_stable_offset } else { i64::MAX };
+        self.stored.outcomes.observe(with_overlap, aborted.as_deref(), stable_end);
         Ok(records.slice(..size))
     }
 
@@ -254,7 +258,8 @@ mod tests {
             let positions = [(); 3].map(|()| {
                 let offset = copy.position().offset;
                 let batch = batch::filler(offset..offset + 1, i32::from(offset >= new_epoch_from));
-                copy.extend(&log, &Bytes::copy_from_slice(&batch), false).unwrap();
+                copy.extend(&Exported { log, aborted: None, records: Bytes::copy_from_slice(&batch) }, false)
+                    .unwrap();
                 copy.position().offset
             });
             assert_eq!(positions, expected);

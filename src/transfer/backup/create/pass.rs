@@ -168,7 +168,7 @@ impl Pass {
             let copy = &mut copies.list[index];
             let (start, position) = (copy.stored.end, copy.position().offset);
             buffer.bytes += exported.records.len();
-            match copy.extend(&exported.log, &exported.records, self.is_cut) {
+            match copy.extend(&exported, self.is_cut) {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => {
                     self.copied_bytes += records.len() as u64;

@@ -88,7 +88,7 @@ impl World {
                 batch.push(0, None, Some(&[self.fill; 1_000]), &[]);
                 batch.build(offset, position.leader_epoch)
             });
-            Ok(Exported { log, records: batches.collect() })
+            Ok(Exported { log, aborted: None, records: batches.collect() })
         });
         Response::Partitions(results.collect())
     }

@@ -149,7 +149,7 @@ impl Reads {
         stream.planned = stream.planned.max((end_offset, bytes.len()));
         let overlaps =
             |range: &AbortedRange| range.first_offset < end_offset && offsets.start <= range.marker_offset;
-        let aborted = if consumer.read_committed { &footer.aborted[..] } else { &[] };
+        let aborted = if consumer.read_committed || consumer.exports { &footer.aborted[..] } else { &[] };
         let (aborted, extent) = (aborted.iter().copied().filter(overlaps).collect(), Arc::clone(extent));
         let ends_ms = cx.now.ms() + STREAM_END_MS;
         if end_offset >= offsets.end && ends_ms < stream.expires_ms {

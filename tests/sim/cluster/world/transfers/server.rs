@@ -259,7 +259,7 @@ impl World {
             Action::Read { max_bytes, partition_max_bytes } => {
                 let read =
                     self.read_part(id, part, position.params(partition_max_bytes), max_bytes as usize, true);
-                return read.exported().map(|(log, _)| Exported { log, records: bytes_of(&read) });
+                return read.exported().map(|(state, _)| state.with_records(bytes_of(&read)));
             }
             Action::Lease { id, .. } if self.server.ignores_leases => Action::Lease { id, duration_ms: 0 },
             action => action,
@@ -269,7 +269,7 @@ impl World {
         if action == Action::Cut {
             self.server.cuts.insert((part.key, position.leader_epoch, log.high_watermark), log.log_start);
         }
-        Ok(Exported { log, records: Bytes::new() })
+        Ok(Exported { log, aborted: None, records: Bytes::new() })
     }
 
     /// Reads within what the earlier parts have left of `max_bytes`.
