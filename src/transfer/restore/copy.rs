@@ -113,8 +113,8 @@ impl Copier {
             let share = (from - stored.start) as f64 / (stored.end - stored.start) as f64;
             self.resumed_bytes = self.resumed_bytes.saturating_add((stored.bytes as f64 * share) as u64);
         }
-        if let Some(manifest) = stored.manifest.filter(|_| from < stored.end) {
-            return self.reader.add(at, manifest, from..stored.end);
+        if let Some(walk) = plan.walk(&at, from..stored.end) {
+            return self.reader.add(at, walk, from..stored.end);
         }
         self.reader.remove(&at);
         if stored.start > 0 {

@@ -72,6 +72,7 @@ impl Restore {
             Step::Salvage(search) => {
                 if let Some(found) = search.reply(now, (id, result), &self.options, calls)? {
                     (self.point.topics, self.plan.archives) = (found.topics, found.archives);
+                    self.plan.objects = found.objects;
                     (self.report.time_ms, self.step) =
                         (found.time_ms, list_brokers(salvage::source(), calls));
                 }
@@ -83,7 +84,11 @@ impl Restore {
                 let destination = Destination { brokers: cluster.brokers.len(), can_tier: self.can_tier };
                 let plan =
                     Plan::new(take(&mut self.point.topics), source, destination, &self.options, calls)?;
-                self.plan = Plan { archives: take(&mut self.plan.archives), ..plan };
+                self.plan = Plan {
+                    archives: take(&mut self.plan.archives),
+                    objects: take(&mut self.plan.objects),
+                    ..plan
+                };
                 self.step = Step::Validate(Begin::start(self.plan.requests(), true, calls));
             }
             Step::Imports(describe, _) if describe.owns(id) => {

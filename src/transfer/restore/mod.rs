@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `machine` | the order of the steps |
 //! | `plan` | chooses the point and the topics |
-//! | `salvage` | finds the topics in a lost cluster's archives, in place of a point |
+//! | `salvage`, `footers` | finds the topics in a lost cluster's archives, in place of a point |
 //! | `survey` | reads group offsets and expiry times before anything changes |
 //! | `replay` | replays `__consumer_offsets` |
 //! | `reader` | reads records from the store |
@@ -13,6 +13,7 @@
 //! | `metadata` | group settings, users, quotas and ACLs |
 
 mod copy;
+mod footers;
 mod machine;
 mod metadata;
 mod plan;

@@ -8,6 +8,7 @@ use crate::transfer::{Calls, Failure};
 use ringlog_machine::config::{Layers, REMOTE_STORAGE, Settings, TopicConfig};
 use ringlog_machine::import::request::{ImportedTopic, Kind, Phase, Source};
 use ringlog_machine::metadata::{NewTopic, OFFSETS_TOPIC, check_topic_name, is_internal};
+use ringlog_machine::objects::{Entry, Walk};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -50,6 +51,8 @@ pub(super) struct Plan {
     pub offsets: Vec<Partition>,
     /// The archive ids of the topics that are not in a backup.
     pub archives: BTreeMap<Arc<str>, Uuid>,
+    /// The partitions of those that have no manifest.
+    pub objects: BTreeMap<TopicPartition, Vec<Entry>>,
 }
 
 impl Plan {
@@ -107,6 +110,15 @@ impl Plan {
     /// A partition of a selected topic.
     pub fn partition(&self, at: &TopicPartition) -> &Partition {
         &self.topics[&at.topic].partitions[at.partition as usize]
+    }
+
+    /// A walk over a partition's objects. `None` if the offsets begin at or above its end.
+    pub fn walk(&self, at: &TopicPartition, offsets: std::ops::Range<i64>) -> Option<Walk> {
+        let stored = Some(self.partition(at)).filter(|stored| offsets.start < stored.end)?;
+        Some(match self.objects.get(at) {
+            Some(objects) => Walk::over(objects, offsets),
+            None => Walk::new(stored.manifest?, offsets),
+        })
     }
 }
 

@@ -8,8 +8,8 @@ use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Failure, Reply
 use bytes::{Buf, Bytes};
 use ringlog_machine::archive::names::Prefix;
 use ringlog_machine::objects::{
-    Block, Entry, Footer, FormatError, ManifestRef, ObjectId, Step, StoreErrorKind, StoreReply, StoreRequest,
-    Walk, read_object,
+    Block, Entry, Footer, FormatError, ObjectId, Step, StoreErrorKind, StoreReply, StoreRequest, Walk,
+    read_object,
 };
 use ringlog_storage::batch;
 use std::collections::{BTreeMap, VecDeque};
@@ -105,7 +105,7 @@ struct Stream {
 pub(super) struct Reader {
     read_bytes: u64,
     archives: BTreeMap<Arc<str>, Uuid>,
-    waiting: BTreeMap<TopicPartition, (ManifestRef, Range<i64>)>,
+    waiting: BTreeMap<TopicPartition, (Walk, Range<i64>)>,
     streams: VecDeque<Stream>,
     reads: BTreeMap<CallId, Read>,
     ready: VecDeque<Chunk>,
@@ -120,9 +120,9 @@ impl Reader {
     }
 
     /// Reads a range that is not empty, in place of the partition's earlier range.
-    pub fn add(&mut self, at: TopicPartition, manifest: ManifestRef, offsets: Range<i64>) {
+    pub fn add(&mut self, at: TopicPartition, walk: Walk, offsets: Range<i64>) {
         self.remove(&at);
-        self.waiting.insert(at, (manifest, offsets));
+        self.waiting.insert(at, (walk, offsets));
     }
 
     pub fn remove(&mut self, at: &TopicPartition) {
@@ -145,10 +145,10 @@ impl Reader {
     /// Starts reads while it holds less than `room`. The partitions take turns.
     pub fn fill(&mut self, room: usize, calls: &mut Calls) {
         while self.streams.len() < READS_MAX
-            && let Some((at, (manifest, offsets))) = self.waiting.pop_first()
+            && let Some((at, (walk, offsets))) = self.waiting.pop_first()
         {
             self.next_stream += 1;
-            let (id, walk, slots) = (self.next_stream, Walk::new(manifest, offsets.clone()), BTreeMap::new());
+            let (id, slots) = (self.next_stream, BTreeMap::new());
             let prefix =
                 self.archives.get(&at.topic).map(|&archive| Prefix { archive, partition: at.partition });
             self.streams.push_back(Stream {

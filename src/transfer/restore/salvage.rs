@@ -2,17 +2,20 @@
 //!
 //! Only Raft knew which manifest was committed. Any will do, because a manifest is written after its objects, and these
 //! hold only stable records. A missing object counts as expired only below a log start that the store records.
+//! Where the manifests fall short, the footers replace them.
 
 use super::Options;
+use super::footers::{Described, Footers};
 use crate::backup::archives::{Check, Checked, Inventory, is_missing};
 use crate::backup::catalog::{Partition, StoreQueue, Topic};
+use crate::transfer::kafka::TopicPartition;
 use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Time};
 use ringlog_machine::archive::names::{self, Prefix};
 
 use ringlog_machine::import::request::{ImportedTopic, Kind, Source};
 use ringlog_machine::limits::PARTITIONS_PER_TOPIC_MAX;
 use ringlog_machine::objects::{
-    self, ArchiveInfo, Contents, FormatError, Manifest, ManifestRef, ObjectId, TAIL_BYTES,
+    self, ArchiveInfo, Contents, Entry, FormatError, Manifest, ManifestRef, ObjectId, TAIL_BYTES,
 };
 use ringlog_storage::batch::MAX_BASE_OFFSET;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,12 +44,15 @@ pub(super) struct Salvaged {
     pub topics: Vec<Topic>,
     /// The archive ids, by topic name.
     pub archives: BTreeMap<Arc<str>, Uuid>,
+    /// The partitions that are read without a manifest.
+    pub objects: BTreeMap<TopicPartition, Vec<Entry>>,
     /// The time of the last upload.
     pub time_ms: i64,
 }
 
 struct Root {
-    manifest: ManifestRef,
+    /// `None` if the other fields are derived from footers.
+    manifest: Option<ManifestRef>,
     source: objects::Source,
     info: ArchiveInfo,
 }
@@ -67,7 +73,11 @@ struct Search {
 impl Search {
     /// An object of a version shows that the manifest of the previous version was committed.
     fn has_lost_manifest(&self) -> bool {
-        let next_version = self.roots.first().map_or(0, |root| root.manifest.id.version.saturating_add(1));
+        let next_version = self
+            .roots
+            .first()
+            .and_then(|root| root.manifest)
+            .map_or(0, |manifest| manifest.id.version.saturating_add(1));
         (self.roots.is_empty() && self.log_start.is_some())
             || next_version < self.highest_version
             || (next_version == self.highest_version && self.is_damaged)
@@ -77,12 +87,17 @@ impl Search {
 enum Phase {
     Listing,
     Searching(StoreQueue),
+    /// Reads the footers of partitions without a manifest, for the names of their topics.
+    Naming,
     Checking(Box<Check>),
+    /// Reads the footers of selected partitions whose manifests fall short.
+    Describing(Vec<Checked>),
 }
 
 pub(super) struct Salvage {
     phase: Phase,
     inventory: Inventory,
+    footers: Footers,
     searches: BTreeMap<Prefix, Search>,
     /// The topics that earlier runs have created. The destination may upload them to the same store.
     copies: BTreeSet<Uuid>,
@@ -95,11 +110,12 @@ impl Salvage {
             Inventory::new([options.archive.map_or_else(names::all_archives, names::directory)]);
         inventory.advance(calls);
         let copies = imports.iter().filter(|it| it.state.source.point == ORIGIN && options.archive.is_none());
-        let (searches, found) = Default::default();
+        let (searches, footers, found) = Default::default();
         Salvage {
             phase: Phase::Listing,
             inventory,
             searches,
+            footers,
             copies: copies.map(|it| it.id).collect(),
             found,
         }
@@ -117,19 +133,42 @@ impl Salvage {
             Phase::Listing => self.on_listed(id, result, calls)?,
             Phase::Searching(queue) => on_candidate(queue, &mut self.searches, id, result, calls)?,
             Phase::Checking(check) => check.reply(now, id, result, calls),
+            Phase::Naming | Phase::Describing(_) => self.footers.reply(id, result, calls)?,
         }
         if let Phase::Searching(queue) = &mut self.phase
             && queue.is_empty()
         {
             read_next_versions(queue, &mut self.searches, calls);
             if queue.is_empty() {
-                let mut check = Check::with(self.select(options, calls)?, take(&mut self.inventory));
-                check.tick(now, calls);
-                self.phase = Phase::Checking(Box::new(check));
+                let unnamed = self
+                    .searches
+                    .iter()
+                    .filter(|(at, it)| it.roots.is_empty() && at.partition < PARTITIONS_PER_TOPIC_MAX);
+                unnamed.for_each(|(prefix, _)| self.footers.read(*prefix, calls));
+                self.phase = Phase::Naming;
             }
         }
-        let Phase::Checking(check) = &mut self.phase else { return Ok(None) };
-        check.result().map(|checked| self.finish(&checked?, options, calls)).transpose()
+        if matches!(self.phase, Phase::Naming) && self.footers.is_idle() {
+            let mut check = Check::with(self.select(options, calls)?, take(&mut self.inventory));
+            check.tick(now, calls);
+            self.phase = Phase::Checking(Box::new(check));
+        }
+        if let Phase::Checking(check) = &mut self.phase
+            && let Some(checked) = check.result().transpose()?
+        {
+            let falls_short = |it: &&Checked| {
+                !it.damage.is_empty() || it.manifest.id.version < self.searches[&it.prefix].highest_version
+            };
+            checked.iter().filter(falls_short).for_each(|it| self.footers.read(it.prefix, calls));
+            self.phase = Phase::Describing(checked);
+        }
+        match &mut self.phase {
+            Phase::Describing(checked) if self.footers.is_idle() => {
+                let checked = take(checked);
+                self.finish(&checked, options, calls).map(Some)
+            }
+            _ => Ok(None),
+        }
     }
 
     fn on_listed(&mut self, id: CallId, result: CallResult, calls: &mut Calls) -> Result<(), Failure> {
@@ -145,15 +184,26 @@ impl Salvage {
         for (prefix, start) in &self.inventory.starts {
             self.searches.entry(*prefix).or_default().log_start = Some(*start);
         }
+        self.footers.sizes.clone_from(&self.inventory.sizes);
         self.phase = Phase::Searching(StoreQueue::default());
         Ok(())
     }
 
     /// Chooses the newest archive of each selected topic, and returns their manifests.
     fn select(&mut self, options: &Options, calls: &mut Calls) -> Result<Vec<Checked>, Failure> {
+        let derive = |(at, it): (&Prefix, &Described)| {
+            let info = ArchiveInfo {
+                log_start: 0,
+                leader_epoch: 0,
+                partitions: at.partition + 1,
+                written_ms: it.max_timestamp(),
+            };
+            Some((*at, Root { manifest: None, source: it.source.clone()?, info }))
+        };
+        let derived: Vec<(Prefix, Root)> = self.footers.described.iter().filter_map(derive).collect();
         let roots = || self.searches.iter().flat_map(|(at, it)| it.roots.iter().map(move |root| (*at, root)));
         let (mut by_name, mut named) = (BTreeMap::<&str, Vec<(Prefix, &Root)>>::new(), BTreeSet::new());
-        for (prefix, root) in roots() {
+        for (prefix, root) in roots().chain(derived.iter().map(|(at, root)| (*at, root))) {
             named.insert(prefix.archive);
             if options.selection.matches(&root.source.topic) && !self.copies.contains(&root.source.topic_id) {
                 by_name.entry(&root.source.topic).or_default().push((prefix, root));
@@ -176,8 +226,19 @@ impl Salvage {
         }
         let mut manifests = Vec::new();
         for (name, mut roots) in by_name {
-            let (Prefix { archive, .. }, newest) =
-                *roots.iter().max_by_key(|(_, root)| root.info.written_ms).expect("a root names the topic");
+            let all: BTreeSet<Uuid> = roots.iter().map(|(at, _)| at.archive).collect();
+            let dated: BTreeSet<Uuid> =
+                roots.iter().filter(|(_, root)| root.manifest.is_some()).map(|(at, _)| at.archive).collect();
+            if all.len() > 1 && dated != all {
+                return Err(Failure::new(
+                    format!("topic {name} has the archives {all:?}, and no manifest shows which is newest"),
+                    "select one with --archive",
+                ));
+            }
+            let (Prefix { archive, .. }, newest) = *roots
+                .iter()
+                .max_by_key(|(_, root)| (root.manifest.is_some(), root.info.written_ms))
+                .expect("a root names the topic");
             let others = roots.extract_if(.., |(at, _)| at.archive != archive).map(|(at, _)| at.archive);
             for other in others.collect::<BTreeSet<_>>() {
                 calls.warn(format!(
@@ -185,6 +246,11 @@ impl Salvage {
                 ));
             }
             let count = roots.iter().map(|(_, root)| root.info.partitions).fold(0, i32::max);
+            if roots.iter().all(|(_, root)| root.manifest.is_none()) {
+                calls.warn(format!(
+                    "topic {name} has no manifest, and may have had more partitions than {count}"
+                ));
+            }
             self.found.time_ms = self.found.time_ms.max(newest.info.written_ms);
             self.found.archives.insert(name.into(), archive);
             self.found.topics.push(Topic {
@@ -195,10 +261,11 @@ impl Salvage {
                 partitions: vec![Partition::default(); count as usize],
                 ..Topic::default()
             });
-            manifests.extend(roots.iter().map(|(prefix, Root { manifest, info, .. })| {
+            manifests.extend(roots.iter().filter_map(|(prefix, Root { manifest, info, .. })| {
+                let manifest = (*manifest)?;
                 let recorded = self.searches[prefix].log_start.unwrap_or(0);
                 let start = info.log_start.max(recorded).clamp(manifest.start, manifest.end);
-                Checked::new(*prefix, newest.source.topic_id, *manifest, start)
+                Some(Checked::new(*prefix, newest.source.topic_id, manifest, start))
             }));
         }
         Ok(manifests)
@@ -223,9 +290,32 @@ impl Salvage {
                 let leader_epoch = search.roots.iter().map(|root| root.info.leader_epoch).fold(0, i32::max);
                 *stored = Partition { leader_epoch, ..found };
                 let lost = || format!("the newest manifest in {prefix} is missing or damaged");
-                let Some(problem) = problem.or_else(|| search.has_lost_manifest().then(lost)) else {
-                    continue;
-                };
+                let mut problem = problem.or_else(|| search.has_lost_manifest().then(lost));
+                let start = search
+                    .roots
+                    .iter()
+                    .map(|root| root.info.log_start)
+                    .chain(search.log_start)
+                    .fold(0, i64::max);
+                if let Some((objects, is_whole)) =
+                    self.footers.described.get(&prefix).and_then(|it| it.longest(start))
+                {
+                    let derived = partition_of(&objects, start, leader_epoch);
+                    let is_newest = objects.last().is_some_and(|it| it.id.version >= search.highest_version);
+                    let is_whole = is_whole
+                        && (is_newest || !search.has_lost_manifest())
+                        && search.roots.iter().flat_map(|root| root.manifest).all(|it| it.end <= derived.end);
+                    let is_longer = derived.end - derived.start > stored.end - stored.start;
+                    if is_whole || (is_longer && (problem.is_some() || search.roots.is_empty())) {
+                        problem = (!is_whole).then(|| problem.unwrap_or_else(lost));
+                        calls.warn(format!("partition {name}-{partition} has no current manifest; its objects end at offset {}", derived.end));
+                        *stored = derived;
+                        self.found
+                            .objects
+                            .insert(TopicPartition { topic: name.as_str().into(), partition }, objects);
+                    }
+                }
+                let Some(problem) = problem else { continue };
                 let cause = format!("partition {name}-{partition}: {problem}");
                 let intact = format!("{} offsets from {}", stored.end - stored.start, stored.start);
                 if !options.allow_partial {
@@ -235,6 +325,16 @@ impl Salvage {
             }
         }
         Ok(take(&mut self.found))
+    }
+}
+
+fn partition_of(objects: &[Entry], log_start: i64, leader_epoch: i32) -> Partition {
+    Partition {
+        start: objects[0].offsets.start.max(log_start),
+        end: objects[objects.len() - 1].offsets.end,
+        bytes: objects.iter().map(|it| it.record_bytes).fold(0, u64::saturating_add),
+        leader_epoch: objects.iter().map(|it| it.last_epoch).fold(leader_epoch, i32::max),
+        ..Partition::default()
     }
 }
 
@@ -281,7 +381,7 @@ fn decode_root(prefix: Prefix, id: ObjectId, bytes: &[u8]) -> Result<Option<Root
     if !has_partition || manifest.end > MAX_BASE_OFFSET {
         return Err(FormatError::Damaged("its partition is invalid"));
     }
-    Ok(Some(Root { manifest, source, info }))
+    Ok(Some(Root { manifest: Some(manifest), source, info }))
 }
 
 /// The longest range without damage, and the first damage. A copy cannot skip a hole,

@@ -9,6 +9,7 @@ use crate::transfer::kafka::TopicPartition;
 use crate::transfer::{CallId, CallResult, Calls, Failure};
 use ringlog_machine::import::request::Phase;
 use ringlog_machine::metadata::OFFSETS_TOPIC;
+use ringlog_machine::objects::Walk;
 use ringlog_storage::batch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +62,7 @@ impl Survey {
             if let Some(manifest) = stored.manifest.filter(|_| stored.start < stored.end) {
                 reader.add(
                     TopicPartition { topic: OFFSETS_TOPIC.into(), partition },
-                    manifest,
+                    Walk::new(manifest, stored.start..stored.end),
                     stored.start..stored.end,
                 );
             }
@@ -147,9 +148,8 @@ impl Survey {
 
 /// Reads the block with this offset, unless the partition ends there.
 fn read_one(reader: &mut Reader, plan: &Plan, at: TopicPartition, offset: i64) {
-    let stored = plan.partition(&at);
-    if let Some(manifest) = stored.manifest.filter(|_| offset < stored.end) {
-        reader.add(at, manifest, offset..offset + 1);
+    if let Some(walk) = plan.walk(&at, offset..offset + 1) {
+        reader.add(at, walk, offset..offset + 1);
     }
 }
 

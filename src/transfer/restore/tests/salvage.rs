@@ -70,8 +70,12 @@ fn unfinished_and_half_collected_uploads_are_passed_over() {
     leader.upload(&mut world, 1, 3..5);
     let unwritten = leader.upload(&mut world, 2, 5..8);
     world.store.objects.remove(&unwritten);
+    assert_eq!(restored(&mut world, &options(false)), 1..16);
+    (8..11).for_each(|object| delete(&mut world, object));
     assert_eq!(restored(&mut world, &options(false)), 1..12);
     delete(&mut world, 3);
+    assert_eq!(restored(&mut world, &options(false)), 1..12, "the rival has the same offsets");
+    delete(&mut world, 5);
     assert_eq!(restored(&mut world, &options(false)), 1..10);
 }
 
@@ -97,13 +101,22 @@ fn missing_objects_are_retention_only_below_a_recorded_start() {
 }
 
 #[test]
-fn a_damaged_manifest_is_not_taken_for_an_unfinished_upload() {
+fn the_footers_replace_any_manifest_or_page() {
     let (mut world, mut leader) = (World::default(), Leader::new(1, 7));
-    leader.upload(&mut world, 0, 0..1);
-    let newest = leader.upload(&mut world, 1, 1..2);
-    world.store.objects.insert(newest, Bytes::new());
-    assert_fails(&mut world, &options(false), "the newest manifest");
-    assert_eq!(restored(&mut world, &options(true)), 1..2);
+    leader.upload(&mut world, 0, 0..3);
+    leader.upload(&mut world, 1, 3..6);
+    let files: Vec<ObjectName> =
+        world.store.objects.keys().filter(|name| !world.objects.contains(name)).cloned().collect();
+    for name in &files {
+        let intact = world.store.objects.insert(name.clone(), Bytes::new()).unwrap();
+        assert_eq!(restored(&mut world, &options(false)), 1..12);
+        world.store.objects.insert(name.clone(), intact);
+    }
+    world.store.objects.retain(|name, _| !files.contains(name));
+    assert_eq!(restored(&mut world, &options(false)), 0..12);
+    delete(&mut world, 1);
+    assert_fails(&mut world, &options(false), "--allow-partial restores 8 offsets from 4");
+    assert_eq!(restored(&mut world, &options(true)), 4..12);
 }
 
 #[test]
@@ -115,4 +128,18 @@ fn the_newest_archive_of_a_name_is_restored_unless_it_belongs_to_the_copy() {
     world.restore(&options(false)).unwrap();
     Leader::new(3, 0).upload(&mut world, 0, 0..1);
     assert_eq!(restored(&mut world, &options(false)), 1..4);
+}
+
+#[test]
+fn the_footers_hide_neither_a_lost_upload_nor_another_archive() {
+    let (mut world, mut leader) = (World::default(), Leader::new(1, 7));
+    leader.upload(&mut world, 0, 0..1);
+    let newest = leader.upload(&mut world, 1, 1..2);
+    world.store.objects.insert(newest, Bytes::new());
+    delete(&mut world, 1);
+    assert_fails(&mut world, &options(false), "the newest manifest");
+    assert_eq!(restored(&mut world, &options(true)), 1..2);
+    let manifest = Leader::new(2, 8).upload(&mut world, 0, 0..1);
+    world.store.objects.remove(&manifest);
+    assert_fails(&mut world, &options(true), "select one with --archive");
 }
