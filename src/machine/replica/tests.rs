@@ -314,3 +314,28 @@ fn moves_run_two_at_a_time_and_share_the_throttle() {
     // The test's own clock, for 18 MB. The last part of a log is copied without a limit.
     assert!((12_000..22_000).contains(&broker.now.ms()), "{:?}", broker.events);
 }
+
+#[test]
+fn a_marker_that_is_resent_while_it_replicates_is_appended_once() {
+    use crate::call::{Marker, Stamp};
+    use crate::transaction::{Outcome, Producer};
+    let (mut broker, key) = leader(&[1, 2]);
+    let (from, leader_epoch) =
+        (broker.manager.address(), broker.manager.table.find(&key).unwrap().leader_epoch);
+    let (producer, stamp) = (Producer { id: 1, epoch: 0 }, Stamp { coordinator_epoch: 0, append: 1 });
+    let marker = Marker {
+        from,
+        coordinator: 0,
+        id: "x".into(),
+        producer,
+        key,
+        leader_epoch,
+        outcome: Outcome::Commit,
+        stamp,
+    };
+    for _ in 0..6 {
+        broker.manager.on_marker(broker.now, marker.clone());
+        broker.settle();
+    }
+    assert_eq!(broker.offsets(key), 0..3);
+}

@@ -3,6 +3,7 @@
 use super::import::Written;
 use super::retention::Deletion;
 use super::{Ack, Acks, Host, Map, Origin, PartitionTable};
+use crate::call::Marker;
 use crate::deadlines::Deadlines;
 use crate::partition::WalPosition;
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
@@ -124,6 +125,12 @@ impl<H: Host> Waits<H> {
 
     pub fn len(&self, ix: PartitionIx, until: Until) -> usize {
         self.partitions.get(&ix).map_or(0, |waits| waits.lists[until as usize].len())
+    }
+
+    /// Whether this marker is in the log and waits for its commit.
+    pub fn has_marker(&self, ix: PartitionIx, marker: &Marker) -> bool {
+        let mut entries = self.partitions.get(&ix).into_iter().flat_map(|waits| waits.lists.iter().flatten());
+        entries.any(|entry| matches!(&entry.waiter, Waiter::Append(PendingAck { origin: Origin::Marker(it), .. }) if **it == *marker))
     }
 
     #[inline]

@@ -249,11 +249,15 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Appends a coordinator's marker, even if no transaction is open: only its replication proves that this broker leads.
+    /// A copy that is resent meanwhile shares the response.
     pub(crate) fn on_marker(&mut self, now: Time, marker: Marker) {
         self.queues.fence.hear(marker.coordinator, marker.stamp);
         let Ok(partition) = self.table.find_leader(&marker.key, marker.leader_epoch) else {
             return self.send_call(marker.from, Call::MarkerDone(marker, false));
         };
+        if self.waits.has_marker(partition.ix, &marker) {
+            return;
+        }
         let batch =
             marker_batch(marker.producer, marker.outcome, marker.stamp.coordinator_epoch, now.wall_ms);
         self.append_marker(now, partition.key, &batch, Origin::Marker(Box::new(marker)));
