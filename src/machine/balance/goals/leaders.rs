@@ -6,7 +6,7 @@ use crate::balance::{BrokerMode, Reason};
 use std::collections::VecDeque;
 
 /// How many partitions are compared for one step.
-const SAMPLE: usize = 16;
+pub(super) const SAMPLE: usize = 64;
 
 /// Moves leaderships off brokers in maintenance. The order of the replicas stays, so that they return afterwards.
 pub(in crate::balance) fn leave_maintenance(model: &mut Model<'_>) {
@@ -114,11 +114,14 @@ impl Graph {
         std::iter::successors(last, |(node, _)| previous[*node].map(|before| (before, *node))).collect()
     }
 
-    /// Reorders the partition of this edge whose topic gains most, and takes it out of the graph.
+    /// Reorders the partition of this edge whose topic gains most, and takes it out of the graph. Of equal ones it
+    /// takes the quietest, because an election interrupts the clients.
     fn hand_over(&mut self, model: &mut Model<'_>, from: usize, to: usize) {
         let parts = &self.edges[from][to];
         let sample = parts.iter().copied().step_by(parts.len().div_ceil(SAMPLE));
-        let best = lowest(sample, |&part| -model.topic_gain(part, from, to, LEADERS));
+        let best = lowest(sample, |&part| {
+            (-model.topic_gain(part, from, to, LEADERS), model.parts[part].bytes_per_s)
+        });
         let part = best.expect("an edge has a partition");
         assert_eq!(model.parts[part].replicas[0], from, "an edge starts at the preferred leader");
         for follower in &model.parts[part].replicas[1..] {

@@ -2,6 +2,7 @@
 //! make the brokers' totals less even, one returns along partitions of other topics, none of which is less even for it. So
 //! neither the leader goal nor a later step has anything to undo.
 
+use super::leaders::SAMPLE;
 use super::lowest;
 use crate::balance::Reason;
 use crate::balance::model::{Freedom, LEADERS, Model};
@@ -65,7 +66,15 @@ impl Handovers {
         let pick = |parts: &mut Vec<usize>, leader: usize, follower: usize| {
             let is_harmless = |part: usize| model.topic_gain(part, leader, follower, LEADERS) >= 0;
             let last = last_usable(model, parts, usize::MAX, is_harmless)?;
-            if own.contains(&last) { last_usable(model, parts, own.start, is_harmless) } else { Some(last) }
+            let last =
+                if own.contains(&last) { last_usable(model, parts, own.start, is_harmless)? } else { last };
+            // An election interrupts the clients, so a quieter partition is better.
+            let traffic = |part: &usize| model.parts[*part].bytes_per_s;
+            let others = parts.iter().rev().take(if traffic(&last) > 0 { SAMPLE } else { 0 }).copied();
+            let usable = others.filter(|part| {
+                !own.contains(part) && model.parts[*part].freedom >= Freedom::Counts && is_harmless(*part)
+            });
+            lowest([last].into_iter().chain(usable), traffic)
         };
         self.path(to, pick, |end| i32::from(end == from || model.keeps_totals_even(from, end, LEADERS)), 1)
     }

@@ -100,3 +100,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn empty_topics_do_not_move_the_leader_of_a_busy_partition() {
+    let mut lab = Lab::new(3, 0);
+    let busy = lab.assigned("busy", [vec![1, 2, 3]]);
+    lab.loads.insert((busy, 0), (1_000, 1_000));
+    for round in 0..12 {
+        let first = round % 3 + 1;
+        lab.assigned(
+            &format!("t{round}"),
+            vec![vec![first, first % 3 + 1, (first + 1) % 3 + 1]; round as usize % 4 + 1],
+        );
+        assert!(lab.converge().iter().all(|step| step.topic != "busy"), "round {round}");
+        assert!(lab.spread()[1] <= 1);
+    }
+}
