@@ -24,6 +24,17 @@ pub struct LogSample {
     pub end_offset: i64,
 }
 
+impl LogSample {
+    /// Stands for a data directory. Earlier releases skip it as an unknown partition.
+    const DIRECTORY: i32 = -1;
+
+    /// The bytes of a directory's file system that are used, but not by logs.
+    #[must_use]
+    pub fn of_other_files(directory: Uuid, bytes: u64) -> LogSample {
+        LogSample { topic: directory, partition: LogSample::DIRECTORY, bytes, start_offset: 0, end_offset: 0 }
+    }
+}
+
 /// A log's size, and the moving average of the bytes that are appended to it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogLoad {
@@ -60,6 +71,8 @@ pub(crate) struct Loads {
     leaders: BTreeMap<Uuid, Vec<LogLoad>>,
     /// The replicas that are being added.
     copies: BTreeMap<(PartitionId, i32), LogLoad>,
+    /// See [`LogSample::of_other_files`].
+    pub other_bytes: BTreeMap<Uuid, u64>,
 }
 
 impl Loads {
@@ -76,6 +89,9 @@ impl Loads {
             self.leaders.retain(|topic, _| image.topic(*topic).is_some());
         }
         for sample in samples {
+            if sample.partition == LogSample::DIRECTORY && image.directory(from, sample.topic).is_some() {
+                self.other_bytes.insert(sample.topic, sample.bytes);
+            }
             let Some(partition) = image.partition(sample.topic, sample.partition) else { continue };
             if partition.leader == Some(from) {
                 let (loads, index) =

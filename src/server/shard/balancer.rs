@@ -7,6 +7,7 @@ use crate::runtime::task::{self, begin_later};
 use ringlog_machine::balance::LogSample;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// Samples the logs that the broker leads or is adding. A shard that has stopped contributes nothing.
 pub(crate) async fn sample_logs(node: &NodeState, only_moving: bool) -> Vec<LogSample> {
@@ -14,15 +15,49 @@ pub(crate) async fn sample_logs(node: &NodeState, only_moving: bool) -> Vec<LogS
         let (reply, samples) = oneshot::channel();
         mailbox.send(Message::Run(Box::new(move |shard| {
             let shard = Rc::clone(shard);
-            begin_later(async move { drop(reply.send(sample(&shard, only_moving).await)) });
+            begin_later(async move {
+                drop(reply.send((sample(&shard, only_moving).await, log_bytes(&shard, only_moving).await)))
+            });
         })));
         samples
     };
-    let mut all = Vec::new();
-    for samples in node.mailboxes.iter().map(request).collect::<Vec<_>>() {
-        all.extend(samples.await.unwrap_or_default());
+    let (dirs, mut all) = (node.data_dirs.online(), Vec::new());
+    let mut used: Vec<u64> =
+        dirs.iter().map(|dir| dir.room.bytes.get().saturating_sub(dir.room.free_bytes.get())).collect();
+    let file_system = |at: usize| (Arc::as_ptr(&dirs[at].device), dirs[at].room.bytes.get());
+    for reply in node.mailboxes.iter().map(request).collect::<Vec<_>>() {
+        let (samples, by_volume) = reply.await.unwrap_or_default();
+        all.extend(samples);
+        for (volume, bytes) in by_volume.into_iter().enumerate() {
+            for at in (0..dirs.len()).filter(|at| file_system(*at) == file_system(volume)) {
+                used[at] = used[at].saturating_sub(bytes);
+            }
+        }
+    }
+    if dirs.len() > 1 && !only_moving {
+        all.extend(dirs.iter().zip(used).map(|(dir, bytes)| LogSample::of_other_files(dir.id, bytes)));
     }
     all
+}
+
+/// The size of the logs and of their unfinished copies, by volume. Empty if the report does not need it.
+async fn log_bytes(shard: &Shard, only_moving: bool) -> Vec<u64> {
+    if only_moving || shard.storage.has_one_volume() {
+        return Vec::new();
+    }
+    let mut by_volume = vec![0; shard.shared.data_dirs.online().len()];
+    let all: Vec<_> = shard.replicas().table().partitions().map(|partition| partition.ix).collect();
+    for ix in all {
+        if shard.replicas().table().get(ix).is_some() {
+            let store = shard.store();
+            by_volume[store.volume_of(ix).index()] += store.bytes(ix);
+            if let Some(status) = store.move_status(ix) {
+                by_volume[status.target.index()] += status.copied_bytes;
+            }
+        }
+        task::yield_if_needed().await;
+    }
+    by_volume
 }
 
 async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {

@@ -68,7 +68,9 @@ struct Disk<'a> {
     directory: &'a Directory,
     is_target: bool,
     size: f64,
+    /// Of the logs, and of all other files on the drive.
     bytes: u64,
+    other_bytes: u64,
     count: u64,
     replicas: Vec<Replica>,
 }
@@ -76,7 +78,7 @@ struct Disk<'a> {
 impl Disk<'_> {
     /// The used share with `bytes` more.
     fn share(&self, bytes: f64) -> f64 {
-        (self.bytes as f64 + bytes) / self.size
+        (self.bytes as f64 + self.other_bytes as f64 + bytes) / self.size
     }
 
     fn can_take(&self, replica: &Replica) -> bool {
@@ -128,6 +130,7 @@ impl<'a> Layout<'a> {
             is_target: image.accepts_replicas(node, directory.id),
             size: (if has_sizes { directory.total_bytes } else { ASSUMED_BYTES }) as f64,
             bytes: 0,
+            other_bytes: situation.loads.other_bytes.get(&directory.id).copied().unwrap_or(0),
             count: 0,
             replicas: Vec::new(),
         });

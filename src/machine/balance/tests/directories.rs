@@ -23,6 +23,7 @@ struct Drives {
     history: History,
     now_ms: u64,
     mode: BalanceMode,
+    other_files: Vec<LogSample>,
 }
 
 impl Drives {
@@ -30,8 +31,14 @@ impl Drives {
         let mut lab = Lab::new(1, 0);
         let topic = lab.cluster.topic("t", log_bytes.len() as i32, 1);
         lab.loads = (0..).zip(log_bytes).map(|(index, bytes)| ((topic, index), (*bytes, 0))).collect();
-        let mut drives =
-            Drives { lab, topic, history: History::default(), now_ms: 0, mode: BalanceMode::Full };
+        let mut drives = Drives {
+            lab,
+            topic,
+            history: History::default(),
+            now_ms: 0,
+            mode: BalanceMode::Full,
+            other_files: Vec::new(),
+        };
         drives.restart(sizes_gb, None);
         drives
     }
@@ -74,6 +81,7 @@ impl Drives {
     fn plan(&mut self) -> Plan {
         let mut situation = Situation { is_requested: false, ..self.lab.situation() };
         situation.config.mode = self.mode;
+        Arc::make_mut(&mut situation.loads).on_report(0, self.lab.image(), 1, &self.other_files, 1);
         self.history.expire(self.now_ms, situation.config.rest_ms);
         situation.directories = self.history.at(self.now_ms, &situation.config);
         plan(&situation)
@@ -251,4 +259,14 @@ fn no_leadership_is_planned_for_a_full_directory() {
 fn a_large_replica_goes_straight_to_the_largest_directory() {
     let mut drives = Drives::new(&[30 * GB], &[200, 400, 950]);
     assert_eq!((drives.converge(), drives.counts()), (1, [0, 0, 1]));
+}
+
+#[test]
+fn other_files_count_towards_a_drives_use() {
+    let mut drives = Drives::new(&[4 * GB; 12], &[100, 100]);
+    drives.other_files = vec![LogSample::of_other_files(id(1), 68 * GB)];
+    assert_eq!((drives.converge(), drives.counts()), (0, [12, 0]));
+    drives.other_files = vec![LogSample::of_other_files(id(0), 40 * GB)];
+    drives.converge();
+    assert_eq!(drives.counts(), [1, 11]);
 }
