@@ -8,6 +8,7 @@ use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
 use crate::host::write_lock;
 use crate::logging;
+use crate::runtime::cancel::cancel_all;
 use crate::runtime::executor::{self, Builder, ExecutorError, ExecutorJoinHandle, Placement};
 use crate::runtime::watchdog::{Pulse, Watched};
 use crate::runtime::{reactor, timer};
@@ -128,7 +129,10 @@ pub(super) fn start_control(
     let control = Builder::new("control", placements.control.clone(), registered);
     let run = move || {
         timer::create_wheel();
-        control::serve(node, folder, peering, milestones, pulse)
+        async move {
+            control::serve(node, folder, peering, milestones, Arc::clone(&pulse)).await;
+            cancel_all(&pulse).await;
+        }
     };
     control
         .spawn(Reserved::for_rings(shards, shards + 1), run)
@@ -201,8 +205,11 @@ pub(super) fn start_shards(
             }
             let reactor = start_reactor(&node, id);
             async move {
-                let _reactor = reactor;
-                shard::serve(Shard::new(id, node, store, &image, map), image, ready).await
+                let pulse = Arc::clone(&node.pulses[id]);
+                let is_written = shard::serve(Shard::new(id, node, store, &image, map), image, ready).await;
+                drop(reactor);
+                cancel_all(&pulse).await;
+                is_written
             }
         };
         let handle = shard.spawn(reserved, run).map_err(|e| not_started(&format!("shard {id}"), &e))?;

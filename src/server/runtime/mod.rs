@@ -11,6 +11,7 @@
 //! | `fd`, `file` | readiness of sockets; direct writes to files |
 //! | `signal`, `semaphore` | a wake-up for one task; a limit on concurrent tasks |
 //! | `task`, `join` | spawning tasks safely, and waiting for many futures |
+//! | `cancel` | drops the tasks that outlast their executor |
 //! | `blocking` | runs blocking work on helper threads |
 //! | `pool` | threads for TLS handshakes and password hashing |
 //! | `reactor` | a shard's own io_uring, which makes its sleeps cheap |
@@ -21,6 +22,7 @@
 
 pub mod blocking;
 pub(crate) mod busy_timer;
+pub(crate) mod cancel;
 pub(crate) mod executor;
 pub(crate) mod fd;
 pub(crate) mod file;

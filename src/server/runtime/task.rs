@@ -3,6 +3,7 @@
 //! No function here returns glommio's `JoinHandle`. In glommio 0.12 a thread that drops the last waker of a task lowers the
 //! reference count to zero and then raises it again. If the handle is dropped in between, the task is freed twice.
 
+use super::cancel::Cancelled;
 use super::{oneshot, reactor};
 pub(crate) use glommio::yield_if_needed;
 use std::future::poll_fn;
@@ -13,7 +14,7 @@ use std::task::{Poll, Waker};
 #[inline]
 #[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
 pub(crate) fn spawn(task: impl Future<Output = ()> + 'static) {
-    glommio::spawn_local(task).detach();
+    glommio::spawn_local(futures_lite::future::or(Cancelled::default(), task)).detach();
 }
 
 /// Starts a task that first runs after the caller has yielded.
