@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 /// What was under way beside a refused batch has come by then, ms.
-const WAIT_MS: u64 = 60_000;
+pub(crate) const WAIT_MS: u64 = 60_000;
 /// Batches remembered. Beyond it no more are, until some are too old.
 const BATCHES_MAX: usize = 10_000;
 
@@ -54,6 +54,11 @@ impl Awaited {
                 *first = First { sequence, refused_ms: now_ms };
             }
         }
+    }
+
+    /// Whether a batch of this producer was refused, and has not come again.
+    pub(crate) fn contains(&self, (topic, partition, producer): Of<'_>) -> bool {
+        self.first.contains_key(&(topic.to_owned(), partition, producer))
     }
 
     /// A batch of a producer that the log does not know begins with this sequence number. Returns that of the batch which must

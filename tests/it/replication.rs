@@ -488,3 +488,23 @@ fn the_replica_that_came_last_is_named() {
         );
     }
 }
+
+#[test]
+fn a_new_leader_waits_for_a_first_batch_that_its_predecessor_may_hold() {
+    let mut cluster = Cluster::start(3);
+    replicated(&mut cluster.client(1), "t", 1);
+    let old = whole(&cluster, "t");
+    let [new, forgotten] = [(); 2].map(|()| cluster.client(old).producer_id());
+    cluster.take(old).stop();
+    let leader = || state(&cluster, old % 3 + 1, "t").0;
+    eventually("another broker leads", || {
+        ![old, -1].contains(&leader()) && cluster.client(leader()).fetch("t", 0, 0).error_code == 0
+    });
+    let mut client = cluster.client(leader());
+    let mut produce = |(id, epoch), sequence| {
+        client.produce("t", 0, ringlog_tests::requests::batch(&[b"x"], 1, Some((id, epoch, sequence)))).0
+    };
+    let retry = ringlog::machine::error::ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
+    assert_eq!([1, 0, 1].map(|sequence| produce(new, sequence)), [retry, 0, 0]);
+    assert_eq!([7, 7, 8].map(|sequence| produce(forgotten, sequence)), [retry, 0, 0]);
+}

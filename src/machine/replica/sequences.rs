@@ -1,7 +1,8 @@
 //! Keeps the batches of an idempotent producer in order.
 
 use super::{Host, Partition, Time};
-use ringlog_storage::batch::BatchInfo;
+use crate::awaited::WAIT_MS;
+use ringlog_storage::batch::{BatchInfo, NO_SEQUENCE};
 use ringlog_storage::producer::{SequenceError, Verdict};
 use ringlog_storage::store::{PartitionIx, Store};
 
@@ -34,10 +35,17 @@ impl<H: Host> Sequences<'_, H> {
         }
         // The rejected request may have named the topic either way.
         let names = [&*partition.topic, &partition.key.topic.to_string()];
+        let keys = names.map(|name| (name, partition.key.partition, producer));
         let expected = self.host.with_awaited(|awaited| {
-            names
-                .iter()
-                .find_map(|name| awaited.before(now.ms(), (name, partition.key.partition, producer), found))
+            // Earlier batches may be waiting at the previous leader. A producer retries in order, so one refusal is enough.
+            if found > 0
+                && partition.is_elected_within(now.ms(), WAIT_MS)
+                && !keys.iter().any(|key| awaited.contains(*key))
+            {
+                awaited.refused(now.ms(), keys[0], found);
+                return Some(NO_SEQUENCE);
+            }
+            keys.into_iter().find_map(|key| awaited.before(now.ms(), key, found))
         });
         expected.map_or(Verdict::Append, |expected| {
             Verdict::Refused(SequenceError::OutOfOrder { found, expected })

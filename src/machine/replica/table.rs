@@ -9,6 +9,7 @@ use crate::topics::TRANSACTION_TOPIC;
 use crate::unsynced::Unsynced;
 use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::NO_SEQUENCE;
 use ringlog_storage::batch::{self, Rules};
 use ringlog_storage::compression::{Codec, DecodeLimits};
 use ringlog_storage::producer::SequenceError;
@@ -129,15 +130,22 @@ impl Partition {
         if self.is_leader { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
+    pub(super) fn is_elected_within(&self, now_ms: u64, ms: u64) -> bool {
+        self.elected_ms.is_some_and(|elected_ms| now_ms < elected_ms + ms)
+    }
+
     /// The error code for a batch whose sequence numbers do not fit the log.
     ///
     /// In a leader change, a batch can reach the new leader before the retry of its predecessor. After
     /// OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and renumbers the unacknowledged batches of all its
     /// partitions, which duplicates those that are already written. After NOT_LEADER_OR_FOLLOWER it retries in order.
     pub(super) fn sequence_error_code(&self, now_ms: u64, error: SequenceError) -> ErrorCode {
-        let is_new_leader = self.elected_ms.is_some_and(|elected_ms| now_ms < elected_ms + GAP_GRACE_MS);
         match error {
-            SequenceError::OutOfOrder { .. } if is_new_leader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            SequenceError::OutOfOrder { expected, .. }
+                if expected == NO_SEQUENCE || self.is_elected_within(now_ms, GAP_GRACE_MS) =>
+            {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
             _ => ErrorCode(error.code()),
         }
     }

@@ -35,6 +35,9 @@ impl SequenceError {
 impl fmt::Display for SequenceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            SequenceError::OutOfOrder { found, expected: crate::batch::NO_SEQUENCE } => {
+                write!(f, "The new leader has no batch before sequence number {found}. Retry in order.")
+            }
             SequenceError::OutOfOrder { found, expected } => {
                 write!(
                     f,
