@@ -12,7 +12,7 @@ use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
-use ringlog_machine::replica::scrub::ScrubJob;
+use ringlog_machine::replica::scrub::{ScrubJob, Scrubber};
 use ringlog_machine::replica::{
     CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead, Time,
 };
@@ -211,7 +211,7 @@ impl Shard {
         &self.volumes[read.location.volume().index()]
     }
 
-    /// Runs the job of the previous call, so that the log can change in between. The disk is intact, so a finding is a bug.
+    /// Runs the job of the previous call, so that the log can change in between. A finding on an intact disk is a bug.
     /// Returns whether there was a job.
     pub fn scrub(&mut self, now: Time) -> bool {
         let ShardMachine { scrubber, replicas, .. } = &mut self.machine;
@@ -224,8 +224,23 @@ impl Shard {
         };
         let Volume { segments, disk, .. } = &self.volumes[job.volume().index()];
         let finding = scrubber.on_job(replicas, job.run(segments, disk));
-        assert!(finding.is_none(), "the scrub reports an intact replica: {finding:?}");
+        assert!(
+            finding.is_none() || !self.corrupt.is_empty(),
+            "the scrub reports an intact replica: {finding:?}"
+        );
         true
+    }
+
+    /// Scrubs all replicas at once, and returns the number of findings.
+    pub fn scrub_all(&mut self, now: Time) -> usize {
+        let (mut scrubber, replicas, mut findings) =
+            (Scrubber::default(), &mut self.machine.replicas, Vec::new());
+        scrubber.request(now, replicas);
+        while let Some(job) = scrubber.next_job(now, replicas) {
+            let Volume { segments, disk, .. } = &self.volumes[job.volume().index()];
+            findings.extend(scrubber.on_job(replicas, job.run(segments, disk)));
+        }
+        findings.len()
     }
 
     /// Completes a consumer's read from a file.

@@ -248,3 +248,38 @@ pub fn all_lose_their_memory(seed: u64, counts: &mut Counts) -> u64 {
     world.consume_everything();
     world.finish(counts)
 }
+
+/// One bit flips in a file of any replica. The scrub gets the records back.
+fn a_bit_flips(seed: u64) {
+    let mut world = World::untroubled(seed);
+    let key = world.keys[0];
+    let at = world.record(&key).replicas[seed as usize % 3] as usize;
+    let file = |world: &World| {
+        let replica = world.nodes[at].replica(&key)?;
+        replica
+            .store
+            .plan_file_read(replica.ix, replica.start())
+            .filter(|(read, end)| (read.base, read.end) == (replica.start(), *end))
+    };
+    assert!(world.until(60_000_000, |world| file(world).is_some()), "{key} is never written out");
+    let (id, now, (read, _)) = (
+        world.shard_with(at, &key).expect("it is open"),
+        world.time(at),
+        file(&world).expect("it is written"),
+    );
+    let (byte, bit) = (world.rng.below(read.bytes), world.rng.below(8) as u8);
+    let shard = world.shard_mut(id);
+    shard.volume_for(&read).disk.flip(&read.location.to_string(), byte, bit);
+    assert_eq!(shard.scrub_all(now), 1, "bit {bit} of byte {byte}");
+    shard.corrupt.insert(key, read);
+    world.note_gone(id, key);
+    world.pump(id);
+    world.until_well();
+    let now = world.time(at);
+    assert_eq!(world.shard_mut(id).scrub_all(now), 0);
+}
+
+#[test]
+fn a_flipped_bit_is_found_and_repaired() {
+    (1..=10).for_each(a_bit_flips);
+}
