@@ -5,6 +5,7 @@ use super::{FileInfo, Tuning};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::VolumeIx;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 
 /// The most files of a shard: 16 TiB of 1 KiB records, in 3.5 MiB of memory. Beyond that, searches scan.
@@ -41,6 +42,10 @@ pub(crate) struct Catalog {
 impl Catalog {
     pub fn is_full(&self) -> bool {
         self.file_count >= FILES_MAX
+    }
+
+    pub fn next_key(&self, after: Option<PartitionKey>) -> Option<PartitionKey> {
+        self.entries.range((after.map_or(Unbounded, Excluded), Unbounded)).next().map(|(key, _)| *key)
     }
 
     /// The entry of a log. An index does not follow its log to another volume.

@@ -97,7 +97,7 @@ use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::Submission;
 use schedule::{SECOND_MS, Schedule};
-use std::ops::Bound::{Excluded, Unbounded};
+
 use std::rc::Rc;
 use std::sync::Arc;
 use waits::Waits;
@@ -460,12 +460,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// The first partition with a key index after this one, or the first of all.
     pub fn next_indexed(&self, after: Option<PartitionKey>) -> Option<PartitionKey> {
-        self.logs
-            .index
-            .entries
-            .range((after.map_or(Unbounded, Excluded), Unbounded))
-            .next()
-            .map(|(key, _)| *key)
+        self.logs.index.next_key(after)
     }
 
     pub fn uploads(&self) -> &Uploads {
