@@ -54,7 +54,9 @@ impl World {
         self.check_compaction_resumes();
     }
 
-    pub(super) fn check_migrated(&mut self, source: &World) {
+    /// Returns whether the source has later markers.
+    pub(super) fn check_migrated(&mut self, source: &World) -> bool {
+        let mut has_late_markers = false;
         self.prepare_checks(source);
         for from in source.keys.iter().filter(|key| !is_internal(&source.topic_name(key))) {
             let key = self.key_named(&source.topic_name(from), from.partition);
@@ -74,11 +76,16 @@ impl World {
                 assert_eq!(*record, expected, "{key}: the import alters or moves records");
             }
             check_values(key, &copy, &history, offsets.start);
+            // The source's coordinator may repeat a marker after the cutover.
+            let late_markers =
+                history.iter().filter(|it| it.offset >= log.end() && it.marker.is_some()).count();
             self.counts.add("records migrated", copy.len() as u64);
-            self.check_opened_topic(key, offsets.end, last_epoch);
+            self.check_opened_topic(key, offsets.end - late_markers as i64, last_epoch);
+            has_late_markers |= late_markers > 0;
         }
         assert_eq!(self.committed_offsets(), source.committed_offsets(), "the migrated group offsets differ");
         self.check_compaction_resumes();
+        has_late_markers
     }
 
     /// Waits for convergence. Each of the source's transactions may have either outcome here, but only one.

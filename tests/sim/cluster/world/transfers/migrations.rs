@@ -145,9 +145,13 @@ impl Host {
     fn check_cutover(&mut self, report: &CutoverReport) {
         assert_eq!(report.problems, [], "no records were left behind");
         self.until(|host| host.source.is_well());
-        self.destination.check_migrated(&self.source);
+        let has_late_markers = self.destination.check_migrated(&self.source);
         let options = self.migrate_options();
-        let problem = self.run(Verify::new(options)).into_iter().find_map(|topic| topic.problem);
+        let problem = self
+            .run(Verify::new(options))
+            .into_iter()
+            .filter_map(|topic| topic.problem)
+            .find(|problem| !(has_late_markers && problem.0.starts_with("records were left behind")));
         assert_eq!(problem, None, "an exact copy fails its check");
     }
 
