@@ -139,9 +139,11 @@ fn listener_key(rest: &str) -> String {
 fn nearest(variable: &str, suffix: &str) -> Option<String> {
     let flags = FLAGS.iter().map(|(flag, _)| *flag).chain(["config"]).map(str::to_owned);
     let known = flags.chain(settings::names()).map(|name| keys::variable(&name));
+    let distance_max = (suffix.len() / 4).min(3);
+    let known = known.filter(|known| known.len().abs_diff(variable.chars().count()) <= distance_max);
     let (distance, nearest) =
         known.map(|known| (strsim::damerau_levenshtein(&known, variable), known)).min()?;
-    (distance <= (suffix.len() / 4).min(3)).then_some(nearest)
+    (distance <= distance_max).then_some(nearest)
 }
 
 #[cfg(test)]
