@@ -71,12 +71,14 @@ fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
 const PROGRESS: u64 = 5_000;
 
 /// Runs `RINGLOG_SIM_SEEDS` seeds, or [`Simulated::SEEDS`] times `RINGLOG_SIM_SCALE`, or [`Simulated::SHORT`].
+/// `RINGLOG_SIM_PERCENT` shortens the last two.
 ///
 /// # Panics
 /// When one fails, or a run of [enough](Simulated::ENOUGH) did not meet all that it should.
 pub fn run_all<W: Simulated>() {
     let first = env("RINGLOG_SIM_SEED").unwrap_or(W::FIRST);
     let scaled = env("RINGLOG_SIM_SCALE").map_or(W::SHORT, |scale| W::SEEDS * scale);
+    let scaled = (scaled * env("RINGLOG_SIM_PERCENT").unwrap_or(100)).div_ceil(100);
     let seeds = first..first + env("RINGLOG_SIM_SEEDS").unwrap_or(scaled);
     let next = AtomicU64::new(first);
     let run_some = || {
