@@ -229,6 +229,7 @@ def kip_890_bumps_the_epoch(t):
     same({f.Name: f.MaxVersionLevel for f in features.FinalizedFeatures}.get("transaction.version"), 2)
     same(p.end(COMMIT), INVALID_TXN_STATE, "a commit without a transaction")
     same((p.end(ABORT), p.epoch), (NONE, 1), "an abort without a transaction")
+    same(p.changed(sequence=1).produce(), OUT_OF_ORDER_SEQUENCE_NUMBER, "a new producer begins at sequence 0")
     p.write()
     late, retry = p.changed(), p.changed()
     p.finish(COMMIT)
