@@ -42,12 +42,12 @@ bugs! { World:
     asked_ignored: partition AskedIgnored, "is in sync without what was acknowledged", from 7;
     acts_on_what_it_asks: partition ActsOnWhatItAsks, "is in sync without what was acknowledged", from 2;
     ends_told_early: partition EndsToldEarly, "the end went back for a client", from 58;
-    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged", from 10;
+    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged", from 12;
     eligible_for_ever: metadata EligibleForEver, "is in sync without what was acknowledged";
     restarts_at_end: partition RestartsAtEnd, "leads without what was acknowledged", from 6;
     deleted_alone: partition DeletedAlone, "may lead with deleted records";
     follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged", from 3;
-    late_stays: partition LateStays, "does nothing, 5 s after";
+    late_stays: partition LateStays, "does nothing, 5 s after", from 4;
     stopping_leads: metadata StoppingLeads, "does nothing, 5 s after", from 14;
     state_goes_too: coordinator StateGoesToo, "is committed where", from 8;
     truncation_forgotten: storage TruncationForgotten, "batches follow one another", from 7;
@@ -68,7 +68,7 @@ bugs! { Elastic:
     moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 8;
     moves_manual: balance MovesManual, "changes a manual assignment";
     ignores_racks: balance IgnoresRacks, "onto fewer racks", from 3;
-    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 2;
+    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 8;
     skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 21;
     dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }
@@ -77,8 +77,8 @@ bugs! {
     Compacted:
     tombstones_removed_early: compaction TombstonesRemovedEarly, "a deleted key is back", from 3;
     producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number", from 4;
-    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 27;
-    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable", from 4;
+    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 32;
+    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable", from 11;
 }
 
 bugs! {
@@ -204,7 +204,7 @@ mod groups {
         start_passes_released: share StartPassesReleased, "the start offset passes an unfinished record";
         delivers_aborted: share DeliversAborted, "is not atomic", from 6;
         archives_early: share ArchivesEarly, "a failed record has no dead letter", from 20;
-        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 6;
+        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 27;
         ignores_sequence: share_state IgnoresSequence, "the start offset goes back", from 3;
     }
 
@@ -264,7 +264,7 @@ mod transfers {
 
     bugs! { WithBackups:
         skips_holds: backup SkipsHolds, "a point splits a transaction";
-        prepared_not_awaited: export PreparedNotAwaited, "a point splits a transaction";
+        prepared_not_awaited: export PreparedNotAwaited, "a point splits a transaction", from 4;
     }
 
     directed! { transfer_histories:
@@ -320,7 +320,7 @@ mod tiering {
         collects_uncommitted: archive CollectsUncommitted, "a referenced object is deleted";
         uploads_unstable: archive UploadsUnstable, "unstable records are archived", from 2;
         omits_later_aborts: archive OmitsLaterAborts, "is not atomic", from 2;
-        commits_failed_put: archive CommitsFailedPut, "the archive has a gap";
+        commits_failed_put: archive CommitsFailedPut, "the archive has a gap", from 3;
     }
 
     directed! { tiering_histories:
