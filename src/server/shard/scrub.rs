@@ -2,6 +2,7 @@
 
 use super::Shard;
 use super::file_reads::on_thread;
+use super::storage_io::blocking_on;
 use crate::clock::monotonic_ms;
 use crate::device::with_class;
 use crate::logging;
@@ -66,14 +67,16 @@ fn on_output(shard: &Shard, output: ScrubOutput) {
 
 async fn load(shard: &Shard) -> Option<u64> {
     let path = format!("{DIRECTORY}/{}", shard.id);
-    let bytes = on_thread(shard, VolumeIx::FIRST, Lane::General, move |_, disk| read_file(disk, &path)).await;
+    let disk = shard.shared.data_dirs[VolumeIx::FIRST].disk.clone();
+    let bytes = blocking_on(shard, VolumeIx::FIRST, Lane::General, move || read_file(&*disk, &path)).await;
     str::from_utf8(&bytes.ok()?).ok()?.trim().parse().ok()
 }
 
 /// The file is not synced. Without it, the replicas that were due during the downtime wait for the next period.
 async fn save(shard: &Shard, progress_ms: u64) {
     let path = format!("{DIRECTORY}/{}", shard.id);
-    let saved = on_thread(shard, VolumeIx::FIRST, Lane::Read, move |_, disk| {
+    let disk = shard.shared.data_dirs[VolumeIx::FIRST].disk.clone();
+    let saved = blocking_on(shard, VolumeIx::FIRST, Lane::Read, move || {
         disk.make_dirs(DIRECTORY)?;
         disk.open(&path, Open::Replace)?.write_at(0, format!("{progress_ms}\n").as_bytes())
     });
