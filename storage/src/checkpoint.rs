@@ -121,7 +121,7 @@ pub struct PartitionState {
     pub in_memory: bool,
     /// Its segments, oldest first; never empty; the last one is being appended to.
     pub segments: Vec<SegmentState>,
-    /// Leader epoch history, encoded. Its trailer holds the state of compaction and of transactions, if there is any.
+    /// Leader epoch history, encoded. Its trailer holds any state of compaction, transactions and `quorum` durability.
     pub epochs: Vec<u8>,
     /// Producer state, encoded.
     pub producers: Vec<u8>,
@@ -166,29 +166,41 @@ impl PartitionState {
         self.trailer().1
     }
 
-    fn trailer(&self) -> (CompactionState, Transactions) {
+    /// Whether the log may lack acknowledged records after a crash, because only the other replicas had to sync them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_quorum_durability(&self) -> bool {
+        self.trailer().2
+    }
+
+    fn trailer(&self) -> (CompactionState, Transactions, bool) {
         match &mut Take(Epochs::trailer(&self.epochs)) {
             Take([]) => Default::default(),
-            take => CompactionState::decode(take)
-                .zip(Transactions::decode(take))
-                .expect("the checkpoint's checksum covers it"),
+            take => {
+                let (compaction, transactions) = CompactionState::decode(take)
+                    .zip(Transactions::decode(take))
+                    .expect("the checkpoint's checksum covers it");
+                (compaction, transactions, take.u8() == Some(1))
+            }
         }
     }
 
-    /// The value of [`epochs`](Self::epochs). Without compaction and transactions it stays readable in format 6.
+    /// The value of [`epochs`](Self::epochs). Without a trailer it stays readable in format 6.
     #[doc(hidden)]
     #[must_use]
     pub fn encode_epochs(
         epochs: &Epochs,
         compaction: &CompactionState,
         transactions: &Transactions,
+        has_quorum_durability: bool,
     ) -> Vec<u8> {
-        if !compaction.is_used() && !transactions.is_used() {
+        if !compaction.is_used() && !transactions.is_used() && !has_quorum_durability {
             return encoded(|out| epochs.encode(out));
         }
         epochs.encode_with_trailer(&encoded(|out| {
             compaction.encode(out);
             transactions.encode(out);
+            out.extend(has_quorum_durability.then_some(1));
         }))
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct LogState {
     pub high_watermark: i64,
     /// The frame since which records may be acknowledged before they are durable, if they may.
     pub in_memory: Option<Lsn>,
+    /// The same for records that the other replicas have on disk.
+    pub quorum: Option<Lsn>,
     pub epochs: Epochs,
     pub producers: Producers,
     pub compaction: CompactionState,
@@ -65,11 +67,17 @@ impl LogState {
             position: state.active().bytes,
             high_watermark: state.high_watermark,
             in_memory: state.in_memory.then_some(0),
+            quorum: state.has_quorum_durability().then_some(0),
             epochs: state.decode_epochs(),
             producers: state.decode_producers(),
             compaction: state.compaction(),
             transactions: state.transactions(),
         }
+    }
+
+    /// The value of [`PartitionState::epochs`].
+    pub fn encode_epochs(&self, compaction: &CompactionState) -> Vec<u8> {
+        PartitionState::encode_epochs(&self.epochs, compaction, &self.transactions, self.quorum.is_some())
     }
 
     /// Applies frame `lsn`. A frame that does not continue the log changes nothing. No frame causes a panic, because
@@ -130,7 +138,8 @@ impl LogState {
                 require(offset <= self.end, "the high watermark is within the log")?;
                 self.high_watermark = self.high_watermark.max(offset);
             }
-            Frame::InMemory { counts } => self.in_memory = counts.then_some(lsn),
+            Frame::InMemory { counts } => (self.in_memory, self.quorum) = (counts.then_some(lsn), None),
+            Frame::QuorumDurability => (self.in_memory, self.quorum) = (None, Some(lsn)),
             Frame::PurgeOffset { offset } => self.compaction.purge_offset = offset,
             // It repeats bytes that the segment already has.
             Frame::BlockImage { .. } => {}

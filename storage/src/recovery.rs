@@ -121,6 +121,13 @@ impl Recovered {
         let partitions = self.shards.iter().flat_map(|shard| &shard.partitions);
         partitions.filter(|partition| partition.in_memory).map(|partition| partition.key)
     }
+
+    /// The partitions that may lack acknowledged records after a crash, because only the other replicas had to sync them.
+    #[doc(hidden)]
+    pub fn unverified(&self) -> impl Iterator<Item = PartitionKey> {
+        let partitions = self.shards.iter().flat_map(|shard| &shard.partitions);
+        partitions.filter(|partition| partition.has_quorum_durability()).map(|partition| partition.key)
+    }
 }
 
 /// Recovers a data folder, fresh or not.

@@ -271,6 +271,7 @@ impl Survey {
                     | Frame::EpochStart { .. }
                     | Frame::HighWatermark { .. }
                     | Frame::InMemory { .. }
+                    | Frame::QuorumDurability
                     | Frame::PurgeOffset { .. } => {}
                 }
             }

@@ -331,7 +331,12 @@ fn cut_state(state: &mut PartitionState, place: Place, max_timestamp: i64) {
     let (mut epochs, mut producers) = (state.decode_epochs(), state.decode_producers());
     epochs.truncate_from_end(place.end);
     producers.truncate(place.end);
-    state.epochs = PartitionState::encode_epochs(&epochs, &compaction, &state.transactions());
+    state.epochs = PartitionState::encode_epochs(
+        &epochs,
+        &compaction,
+        &state.transactions(),
+        state.has_quorum_durability(),
+    );
     state.producers.clear();
     producers.snapshot(&mut state.producers);
     state.high_watermark = state.high_watermark.min(state.end());

@@ -39,8 +39,12 @@ pub fn check(disk: &dyn Disk, partition: &Surveyed, report: &mut Report) -> io::
 /// Replaces the transactions of a checkpoint's entry.
 pub fn store(state: &mut PartitionState, transactions: &Transactions) {
     if *transactions != state.transactions() {
-        state.epochs =
-            PartitionState::encode_epochs(&state.decode_epochs(), &state.compaction(), transactions);
+        state.epochs = PartitionState::encode_epochs(
+            &state.decode_epochs(),
+            &state.compaction(),
+            transactions,
+            state.has_quorum_durability(),
+        );
     }
 }
 

@@ -216,11 +216,12 @@ fn print_frame(
         ),
         Frame::EpochStart { epoch, start } => format!("leader epoch {epoch} begins at offset {start}"),
         Frame::HighWatermark { offset } => format!("high watermark {offset}"),
+        Frame::QuorumDurability => "quorum durability on: other replicas may sync records first".to_owned(),
         Frame::InMemory { counts: true } => {
             "async durability on: records are acknowledged from memory".to_owned()
         }
         Frame::InMemory { counts: false } => {
-            "async durability off: records are acknowledged once durable".to_owned()
+            "quorum and async durability off: records are acknowledged once durable".to_owned()
         }
         Frame::Reference { segment, position, crc, header } => {
             format!(
@@ -297,6 +298,9 @@ fn insert_payload(object: &mut Map<String, Value>, frame: &Frame<'_>) {
         Frame::HighWatermark { offset } => {
             kind("high_watermark");
             object.insert("high_watermark".into(), json!(offset));
+        }
+        Frame::QuorumDurability => {
+            kind("quorum_durability");
         }
         Frame::InMemory { counts } => {
             kind("in_memory");

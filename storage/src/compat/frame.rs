@@ -169,6 +169,7 @@ fn view(frame: wal::Frame<'_>) -> Frame<'_> {
             Frame::Reference { segment, position, crc, header }
         }
         wal::Frame::InMemory { counts } => Frame::InMemory { counts },
+        wal::Frame::QuorumDurability => Frame::InMemory { counts: true },
         wal::Frame::Direct { segment, position, header, .. } => {
             Frame::Reference { segment, position, crc: 0, header }
         }

@@ -75,11 +75,7 @@ impl PartitionLog {
             in_memory: self.state.in_memory.is_some(),
             active: self.active.state(),
             cleaning_changes: self.cleaning.changes,
-            epochs: PartitionState::encode_epochs(
-                &self.state.epochs,
-                &self.state.compaction,
-                &self.state.transactions,
-            ),
+            epochs: self.state.encode_epochs(&self.state.compaction),
             producers: encoded(|out| self.state.producers.snapshot(out)),
         });
     }
@@ -124,7 +120,7 @@ impl PartitionLog {
             high_watermark: state.high_watermark,
             in_memory: state.in_memory.is_some(),
             segments: self.sealed.iter().copied().chain([self.active.state()]).collect(),
-            epochs: PartitionState::encode_epochs(&state.epochs, &compaction, &state.transactions),
+            epochs: state.encode_epochs(&compaction),
             producers: encoded(|out| state.producers.snapshot(out)),
         }
     }
@@ -140,6 +136,7 @@ impl PartitionLog {
         self.queues.flush = false;
         self.coverage.last_lsn = copy.applied;
         self.state.in_memory = copy.in_memory.then_some(0);
+        self.state.quorum = copy.has_quorum_durability().then_some(0);
         self.state.compaction = copy.compaction();
         self.cuts += 1;
 

@@ -324,11 +324,7 @@ impl Partition {
             log_start: self.log.start,
             high_watermark: self.log.high_watermark,
             in_memory: self.log.in_memory.is_some(),
-            epochs: PartitionState::encode_epochs(
-                &self.log.epochs,
-                &self.log.compaction,
-                &self.log.transactions,
-            ),
+            epochs: self.log.encode_epochs(&self.log.compaction),
             producers: encoded(|out| self.log.producers.snapshot(out)),
             ..self.state
         })

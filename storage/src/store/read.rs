@@ -81,6 +81,14 @@ impl<B: CommitBuffer> Store<B> {
         self.log(ix).state.in_memory
     }
 
+    /// Whether a crash would leave the log [unverified](crate::recovery::Recovered::unverified).
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn has_quorum_durability(&self, ix: PartitionIx) -> bool {
+        self.log(ix).state.quorum.is_some_and(|lsn| lsn <= self.wal_of(ix).durable())
+    }
+
     /// Bytes of the partition's segments.
     #[must_use]
     pub fn bytes(&self, ix: PartitionIx) -> u64 {

@@ -138,6 +138,16 @@ impl<B: CommitBuffer> Store<B> {
         }
     }
 
+    /// As [`note_in_memory`](Self::note_in_memory), for records that the other replicas have on disk. Each ends the other.
+    #[doc(hidden)]
+    pub fn set_quorum_durability(&mut self, ix: PartitionIx, is_on: bool) {
+        let (volume, log) = self.volume_and_log(ix);
+        if log.state.quorum.is_some() != is_on && log.truncation.is_none() && !log.rejects_changes() {
+            let frame = if is_on { Frame::QuorumDurability } else { Frame::InMemory { counts: false } };
+            volume.log_frame(ix, log, &frame);
+        }
+    }
+
     /// Starts a new segment, so that the old one can be deleted by retention. Nothing happens to an empty one, nor
     /// while the log is being cut.
     pub fn roll(&mut self, ix: PartitionIx) {

@@ -64,7 +64,12 @@ impl Inspected {
         let LogState { compaction, transactions, .. } = &self.log;
         if *compaction != checkpointed || *transactions != state.transactions() {
             // They name files, so they follow truncations.
-            state.epochs = PartitionState::encode_epochs(&state.decode_epochs(), compaction, transactions);
+            state.epochs = PartitionState::encode_epochs(
+                &state.decode_epochs(),
+                compaction,
+                transactions,
+                state.has_quorum_durability(),
+            );
         }
         Surveyed {
             state,

@@ -21,7 +21,7 @@
 //!   8  epoch start     offset i64 | epoch i32
 //!   9  high watermark  offset i64
 //!  10  reference       segment | position | CRC-32 of the batch u32 | header of the batch, 61 bytes
-//!  11  in memory       1: records count before they are durable from here on, 0: not any more
+//!  11  in memory       1: records count before they are durable from here on, 0: not any more, 2: as 1, for `quorum`
 //!  12  direct          segment | position | header of the batch, 61 bytes | its bytes behind the last block boundary
 //!  13  purge offset    offset i64
 //! ```
@@ -150,6 +150,8 @@ pub enum Frame<'a> {
         /// The batch's header: offsets, length, producer.
         header: &'a [u8],
     },
+    /// Until the next `InMemory`, records may be acknowledged when only the other replicas have them on disk.
+    QuorumDurability,
     /// From here on records may be acknowledged before they are durable, or not any more.
     InMemory {
         /// Whether they may.
@@ -193,7 +195,7 @@ impl<'a> Frame<'a> {
             Frame::EpochStart { .. } => KIND_EPOCH_START,
             Frame::HighWatermark { .. } => KIND_HIGH_WATERMARK,
             Frame::Reference { .. } => KIND_REFERENCE,
-            Frame::InMemory { .. } => KIND_IN_MEMORY,
+            Frame::InMemory { .. } | Frame::QuorumDurability => KIND_IN_MEMORY,
             Frame::Direct { .. } => KIND_DIRECT,
             Frame::PurgeOffset { .. } => KIND_PURGE_OFFSET,
         }
@@ -213,7 +215,7 @@ impl<'a> Frame<'a> {
             Frame::Seed { producers, .. } => 12 + producers.len(),
             Frame::EpochStart { .. } => 12,
             Frame::Reference { header, .. } => 20 + header.len(),
-            Frame::InMemory { .. } => 1,
+            Frame::InMemory { .. } | Frame::QuorumDurability => 1,
             Frame::Direct { last_block, .. } => 16 + HEADER_BYTES + last_block.len(),
         }
     }
@@ -269,6 +271,7 @@ impl<'a> Frame<'a> {
                 out.put(header);
             }
             Frame::InMemory { counts } => out.put(&[u8::from(*counts)]),
+            Frame::QuorumDurability => out.put(&[2]),
             Frame::Direct { segment, position, header, last_block } => {
                 out.put(&segment.to_le_bytes());
                 out.put(&position.to_le_bytes());
@@ -374,6 +377,7 @@ fn decode(kind: u16, payload: &[u8]) -> Option<Frame<'_>> {
             crc: small(16)?,
             header: payload.get(20..).filter(|header| header.len() == HEADER_BYTES)?,
         },
+        KIND_IN_MEMORY if payload == [2] => Frame::QuorumDurability,
         KIND_IN_MEMORY => Frame::InMemory { counts: *payload.first()? != 0 },
         KIND_DIRECT => {
             let (header, last_block) = payload.get(16..)?.split_at_checked(HEADER_BYTES)?;
@@ -404,6 +408,7 @@ mod tests {
             Frame::HighWatermark { offset: 1001 },
             Frame::Reference { segment: 8, position: 5, crc: 77, header: &[3; HEADER_BYTES] },
             Frame::InMemory { counts: true },
+            Frame::QuorumDurability,
             Frame::Direct { segment: 8, position: 5, header: &[3; HEADER_BYTES], last_block: b"end" },
             Frame::PurgeOffset { offset: 9 },
         ];
