@@ -69,6 +69,7 @@ fn registration(id: i32) -> Registration {
         clean: true,
         unfenced: true,
         directories: Vec::new(),
+        unverified: Vec::new(),
     }
 }
 

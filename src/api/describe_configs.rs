@@ -11,6 +11,7 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::Durability;
 use ringlog_machine::config::describe::{self, Entry, Source};
 use ringlog_machine::config::security::is_sensitive;
 use ringlog_machine::config::{BrokerConfig, Layers, ListenerEntry, Settings, Update, listener_entries};
@@ -125,7 +126,8 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
                 let message = "This server does not host this topic-partition.";
                 ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
             })?;
-            Ok(describe::topic(&topic.settings, layers, topic.replication_factor(), keys))
+            let entries = describe::topic(&topic.settings, layers, topic.replication_factor(), keys);
+            Ok(with_durability(entries, view.image.durability(Some(topic), layers)))
         }
         resource::BROKER if name.is_empty() => Ok(describe::cluster(view.image.cluster_settings(), keys)),
         resource::BROKER => {
@@ -136,10 +138,19 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
             if let Some(entry) = factor.filter(|entry| entry.value.is_none()) {
                 entry.value = Some(offsets_replicas(view));
             }
-            Ok(entries)
+            Ok(with_durability(entries, view.image.durability(None, layers)))
         }
         other => Err(resource::unsupported(other)),
     }
+}
+
+/// Shows the durability in effect, which also depends on the cluster.
+fn with_durability(mut entries: Vec<Entry<'_>>, durability: Durability) -> Vec<Entry<'_>> {
+    if let Some(entry) = entries.iter_mut().find(|entry| entry.name == Durability::SETTING) {
+        entry.value = Some(durability.name().to_owned());
+        entry.synonyms.iter_mut().take(1).for_each(|synonym| synonym.value = durability.name());
+    }
+    entries
 }
 
 /// How many replicas the groups' state has, or is to get where every broker is a voter. In Kafka it is never null: health

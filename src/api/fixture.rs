@@ -165,5 +165,6 @@ fn registration(id: i32) -> Registration {
         clean: true,
         unfenced: true,
         directories: Vec::new(),
+        unverified: Vec::new(),
     }
 }

@@ -12,7 +12,8 @@ pub use ringlog_machine::budget;
 /// Topic and broker options: their tables, their layers and their parsed values.
 pub mod config {
     pub use ringlog_machine::config::compat::{
-        BROKER_OPTIONS, BrokerConfig, OptionDef, TOPIC_OPTIONS, TopicConfig, broker_option, topic_option,
+        BROKER_OPTIONS, BrokerConfig, Durability, OptionDef, TOPIC_OPTIONS, TopicConfig, broker_option,
+        topic_option,
     };
     pub use ringlog_machine::config::*;
 }

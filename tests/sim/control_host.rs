@@ -80,6 +80,7 @@ pub fn registration(config: &Config) -> Registration {
         clean: true,
         unfenced: false,
         directories: Vec::new(),
+        unverified: Vec::new(),
     }
 }
 

@@ -94,6 +94,7 @@ impl Cluster {
             clean: true,
             unfenced: true,
             directories: Vec::new(),
+            unverified: Vec::new(),
         }));
     }
 

@@ -1,8 +1,6 @@
 //! Legacy: the released, frozen views of the options and their parsed values.
 
-use super::{
-    Check, CleanupPolicy, Compression, Durability, Kind, Layers, Settings, TimestampType, Unit, Update,
-};
+use super::{Check, CleanupPolicy, Compression, Kind, Layers, Settings, TimestampType, Unit, Update};
 use crate::metadata::{Image, Topic};
 use ringlog_storage::batch::Rules;
 use std::sync::LazyLock;
@@ -228,6 +226,15 @@ impl BrokerConfig {
     }
 }
 
+/// Legacy: when a record is acknowledged (`ringlog.durability`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// Once it is synced: `commit` or `quorum`.
+    Commit,
+    /// From memory; synced within `flush_ms`.
+    Async,
+}
+
 /// Legacy: the options of one topic on one broker. Sizes are bytes, times milliseconds; none means no limit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
@@ -267,11 +274,16 @@ pub struct TopicConfig {
 
 convert! {
     TopicConfig, |config|
-    frozen {}
-    internal { ..super::TopicConfig::resolve(&NONE, Layers::agreed(&NONE)) }
+    frozen {
+        durability: if config.durability == super::Durability::Async { Durability::Async } else { Durability::Commit }
+    }
+    internal {
+        durability: if config.durability == Durability::Async { super::Durability::Async } else { super::Durability::Commit },
+        ..super::TopicConfig::resolve(&NONE, Layers::agreed(&NONE))
+    }
     cleanup_policy, compression, max_message_bytes, timestamp_type, timestamp_before_max_ms, timestamp_after_max_ms,
     retention_ms, retention_bytes, segment_bytes, segment_ms, segment_jitter_ms, segment_index_bytes,
-    index_interval_bytes, durability, flush_ms, unclean_leader_election
+    index_interval_bytes, flush_ms, unclean_leader_election
 }
 
 impl TopicConfig {

@@ -6,14 +6,17 @@
 
 use super::listener::listener_option;
 use super::option::split_list;
-use super::{REMOTE_STORAGE, broker_setting, topic_option};
-use crate::levels::{LEVEL_3, LEVEL_12, LEVEL_MIN};
+use super::{Durability, REMOTE_STORAGE, broker_setting, topic_option};
+use crate::levels::{LEVEL_3, LEVEL_12, LEVEL_13, LEVEL_MIN};
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// The lowest level that may hold this valid, canonically spelled topic or broker setting.
 pub(crate) fn needed_level(name: &str, value: &str) -> i16 {
     if name == REMOTE_STORAGE && value != "false" {
         return LEVEL_12;
+    }
+    if (name, value) == (Durability::SETTING, Durability::Quorum.name()) {
+        return LEVEL_13;
     }
     let of_option = topic_option(name).or_else(|| broker_setting(name)).map_or(LEVEL_MIN, |def| def.level);
     if needs_level_3(name, value) { of_option.max(LEVEL_3) } else { of_option }

@@ -46,6 +46,28 @@ pub enum Durability {
     Commit,
     /// From memory; synced within `flush_ms`.
     Async,
+    /// Once all replicas have it, and all but one have synced it.
+    Quorum,
+}
+
+#[doc(hidden)]
+impl Durability {
+    pub const SETTING: &str = "ringlog.durability";
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Durability::Commit => "commit",
+            Durability::Async => "async",
+            Durability::Quorum => "quorum",
+        }
+    }
+
+    /// What a topic or its broker sets, if anything.
+    pub(crate) fn explicit(topic: &Settings, broker: Layers<'_>) -> Option<Durability> {
+        let layers = TopicLayers { topic, broker };
+        layers.set(Durability::SETTING).map(|_| TopicConfig::durability(layers))
+    }
 }
 
 /// When the key index is built (`ringlog.search.index`).
@@ -82,6 +104,14 @@ pub fn min_insync(topic: &Settings, cluster: &Settings, replicas: usize) -> usiz
 /// `min.insync.replicas` where nothing sets it.
 pub(super) fn default_min_insync(replicas: usize) -> usize {
     if replicas >= 3 { 2 } else { 1 }
+}
+
+pub(super) fn durability(value: Value<TopicLayers<'_>>) -> Durability {
+    match value.text().unwrap_or_default() {
+        "async" => Durability::Async,
+        "quorum" => Durability::Quorum,
+        _ => Durability::Commit,
+    }
 }
 
 pub(super) fn index_mode(value: Value<TopicLayers<'_>>) -> IndexMode {

@@ -5,7 +5,7 @@ use super::option::{Check, Kind, OptionDef, Unit};
 use super::remote::{cleanup_policy, local_retention};
 use super::table::{Value, settings};
 use super::topic::{
-    CleanupPolicy, Compression, Durability, IndexMode, TimestampType, compression, index_mode,
+    CleanupPolicy, Compression, Durability, IndexMode, TimestampType, compression, durability, index_mode,
 };
 use crate::limits::MESSAGE_BYTES_MAX;
 use Kind::{Boolean, Double, Int, List, Long};
@@ -15,7 +15,7 @@ use Unit::{Bytes, Milliseconds};
 pub(super) const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 pub(super) const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 pub(super) const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
-pub(super) const DURABILITIES: &[&str] = &["commit", "async"];
+pub(super) const DURABILITIES: &[&str] = &["commit", "async", "quorum"];
 
 const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
     OptionDef::new(name, kind, default, doc).dynamic()
@@ -139,11 +139,12 @@ settings! {
         .unit(Milliseconds).at_least(-1).synonym("log.retention.ms")
         => retention_ms: Option<u64> = Value::limit,
     new("ringlog.durability", Kind::String, "commit",
-        "When a record is acknowledged: \"commit\" once it is synced to the disk, \"async\" from memory, to be synced \
-         soon after (flush.ms bounds it). With async a crash of the broker can lose acknowledged records. Internal topics \
-         are always \"commit\".")
+        "When a record is acknowledged. \"commit\": once every in-sync replica has synced it. \"quorum\": the same, but \
+         one of three or more in-sync replicas may have it only in memory; the default of clusters created with 0.4.0 or \
+         later. \"async\": from memory (flush.ms bounds it), so a crash can lose it. Internal topics use \"quorum\" if \
+         that is the broker's default, and otherwise \"commit\".")
         .one_of(DURABILITIES).synonym("ringlog.durability")
-        => durability: Durability = |value| if value.has("async") { Durability::Async } else { Durability::Commit },
+        => durability: Durability = durability,
     new("ringlog.search.index", Kind::String, "on_demand",
         "When keys are indexed for searches: \"on_demand\" as a search for a key scans them, \"always\" also in the \
          background on every replica. \"off\" deletes the index.")

@@ -42,6 +42,7 @@ fn registration(rack: Option<String>) -> Registration {
         clean: true,
         unfenced: true,
         directories: Vec::new(),
+        unverified: Vec::new(),
     }
 }
 

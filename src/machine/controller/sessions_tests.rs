@@ -34,6 +34,7 @@ fn registration(id: i32, incarnation: u128) -> Registration {
         clean: true,
         unfenced: false,
         directories: Vec::new(),
+        unverified: Vec::new(),
     }
 }
 

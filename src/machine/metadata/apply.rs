@@ -85,7 +85,7 @@ impl Image {
                 self.shards.add_keys(*topic, *first, keys);
             }
             Record::ReplacedDirectory { node, directory, claims } => {
-                self.replaced.set(*node, *directory, claims)
+                self.health.replaced.set(*node, *directory, claims)
             }
             Record::FoundedWithBalancer(is_set) => self.balancing.is_founded = *is_set,
             Record::Rebalancing(is_set) => self.balancing.is_rebalancing = *is_set,
@@ -105,6 +105,7 @@ impl Image {
             Record::LoginSecret(secret) => self.security.set_login_secret(*secret),
             Record::Directory { node, record } => self.directories.apply(*node, record),
             Record::Archive(record) => Arc::make_mut(&mut self.archives).apply(record),
+            Record::Durability(record) => self.health.durability.apply(record),
             Record::Transfer(record) => Arc::make_mut(&mut self.transfers).apply(record),
             Record::GroupSetting { group, name, value } => {
                 Arc::make_mut(&mut self.groups).set(group, name, value.as_deref())
@@ -132,7 +133,7 @@ impl Image {
         for (id, settings) in &self.broker_settings {
             records.extend(broker_settings(Some(*id), settings));
         }
-        self.replaced.snapshot(&mut records);
+        self.health.replaced.snapshot(&mut records);
         for topic in self.topics_by_name() {
             topic_records(self, topic, &mut records);
         }
@@ -142,6 +143,7 @@ impl Image {
         self.groups.snapshot(&mut records);
         self.transfers.snapshot(&mut records);
         self.archives.snapshot(&mut records);
+        self.health.durability.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }
@@ -211,8 +213,10 @@ impl Image {
             }
         };
         let replicas_before = before.as_ref().map_or(&[][..], |before| &before.replicas);
+        let key = PartitionKey { topic: id, partition: index };
+        let removed = replicas_before.iter().filter(|node| !partition.replicas.contains(node));
+        self.health.durability.clear(key, removed.chain(&partition.isr));
         if replicas_before != partition.replicas {
-            let key = PartitionKey { topic: id, partition: index };
             self.shards.count_replicas(&key, replicas_before, -1);
             self.shards.count_replicas(&key, &partition.replicas, 1);
             self.directories.on_replicas(&key, replicas_before, &partition.replicas);
@@ -247,11 +251,9 @@ impl Image {
         self.names.remove(&topic.name);
         for (index, partition) in (0..).zip(&topic.partitions) {
             self.count(partition, -1);
-            self.shards.count_replicas(
-                &PartitionKey { topic: id, partition: index },
-                &partition.replicas,
-                -1,
-            );
+            let key = PartitionKey { topic: id, partition: index };
+            self.shards.count_replicas(&key, &partition.replicas, -1);
+            self.health.durability.clear(key, partition.replicas.iter());
         }
         self.shards.keys.remove(&id);
         self.balancing.on_topic_deleted(id);

@@ -17,6 +17,7 @@ impl Image {
         self.groups.check();
         self.transfers.check(self);
         self.archives.check(self);
+        self.health.durability.check(self);
         let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
         let mut partitions = 0;
         for topic in self.topics() {

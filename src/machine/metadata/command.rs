@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::directories::{DirectoryChange, DirectoryReport};
-use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12};
+use super::durability::LogReport;
+use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
 use super::record::{Capacity, Endpoint};
 use crate::archive::pointer::ArchiveChange;
 use crate::balance::{Change, PlannedMoves, Step};
@@ -89,6 +90,9 @@ pub struct Registration {
     /// Its data directories. Empty means one that is online and has the identity's id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<DirectoryReport>,
+    /// The partitions that may lack acknowledged records which the other replicas have on disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unverified: Vec<(Uuid, i32)>,
 }
 
 /// Settings as a client gives them, by name; a value of none is refused as Kafka does.
@@ -342,6 +346,15 @@ pub enum Command {
     },
     /// Changes the archives of tiered topics.
     AlterArchives(Vec<ArchiveChange>),
+    /// Compares the logs of partitions that have no leader after a crash.
+    CompareLogs {
+        /// The broker that has the logs.
+        broker: i32,
+        /// Its epoch.
+        epoch: i64,
+        /// At most one for each partition.
+        reports: Vec<LogReport>,
+    },
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -387,6 +400,7 @@ impl Command {
             Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
             Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
             Command::AlterArchives(_) => Some(LEVEL_12),
+            Command::CompareLogs { .. } => Some(LEVEL_13),
             _ => None,
         }
     }
@@ -497,4 +511,6 @@ pub enum Reply {
     BackupReported(Result<(), ApiError>),
     /// To [`Command::AlterArchives`].
     ArchivesAltered(Vec<Result<(), ErrorCode>>),
+    /// To [`Command::CompareLogs`].
+    LogsCompared(Result<(), ApiError>),
 }

@@ -15,6 +15,7 @@ use super::command::ApiError;
 use super::cow::CowMap;
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
+use super::durability::DurabilityState;
 use super::features::{LEVEL_10, LEVEL_11, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
@@ -25,9 +26,7 @@ use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
 use crate::cold::ColdSort;
-use crate::config::{
-    BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
-};
+use crate::config::{BalanceConfig, BrokerConfig, Layers, Settings, TopicConfig, min_insync, split_list};
 use crate::error::ErrorCode;
 use crate::import::request::{DescribeImports, Described, ImportState, Kind, Phase};
 use crate::topics::is_internal;
@@ -61,7 +60,7 @@ pub struct Image {
     pub(super) groups: Arc<GroupSettings>,
     pub(super) transfers: Arc<Transfers>,
     pub(super) archives: Arc<Archives>,
-    pub(super) replaced: ReplacedDirectories,
+    pub(super) health: Health,
     pub(super) directories: Tables,
     pub(super) balancing: Balancing,
     pub(super) security: SecurityState,
@@ -70,6 +69,13 @@ pub struct Image {
     // Derived from the above, kept so that nothing has to walk all topics.
     pub(super) names: TopicNames,
     pub(super) counts: Counts,
+}
+
+/// What elections must know about past and present faults.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Health {
+    pub replaced: ReplacedDirectories,
+    pub durability: DurabilityState,
 }
 
 /// The first numbers that have not been handed out.
@@ -250,7 +256,7 @@ impl Image {
                     && self.broker(node).is_some_and(|broker| broker.directory == directory)
             }
         };
-        is_registered || self.replaced.contains(node, directory)
+        is_registered || self.health.replaced.contains(node, directory)
     }
 
     /// The partitions, as `topic-index`, whose only known complete copy is in the node's registered directory. Users' topics
@@ -417,14 +423,15 @@ impl Image {
         if brokers >= 3 { (brokers - cordoned).clamp(1, 3) as i16 } else { 1 }
     }
 
-    /// A topic's options as they are now on this broker. What the broker's own topics hold is durable before anybody is
-    /// answered, whatever is set.
+    /// A topic's options as they are now on this broker.
     #[must_use]
     #[doc(hidden)]
     pub fn resolve_topic_config(&self, topic: &Topic, broker: i32, file: &Settings) -> TopicConfig {
-        let config = TopicConfig::resolve(&topic.settings, self.layers(broker, file));
-        let durability = if is_internal(&topic.name) { Durability::Commit } else { config.durability };
-        TopicConfig { durability, ..config }
+        let layers = self.layers(broker, file);
+        TopicConfig {
+            durability: self.durability(Some(topic), layers),
+            ..TopicConfig::resolve(&topic.settings, layers)
+        }
     }
 
     /// How many in-sync replicas `acks=all` needs for a partition of a topic. The leader acknowledges by it, and the

@@ -27,6 +27,8 @@ mod decide;
 mod delta;
 #[doc(hidden)]
 pub mod directories;
+#[doc(hidden)]
+pub mod durability;
 mod election;
 #[doc(hidden)]
 pub mod features;

@@ -77,7 +77,7 @@ pub(crate) fn for_survivors(
         });
     }
     image.broker_settings.retain(|id, _| survivors.contains(id));
-    image.replaced = ReplacedDirectories::default();
+    image.health.replaced = ReplacedDirectories::default();
     image.windows.clear();
     image.next.broker_epoch += i64::from(EPOCH_GAP);
     image.next.producer_id += PRODUCER_ID_GAP;

@@ -2,6 +2,7 @@
 
 use super::message::{Ask, Head, Tell};
 use super::purge::PurgeOffset;
+use super::receipts::Receipt;
 use super::seed::SeedResponse;
 use crate::metadata::{IsrChange, Partition as PartitionRecord};
 use ringlog_storage::chunk::ChunkSlice;
@@ -131,6 +132,8 @@ pub enum Action {
     Seed(u64, Box<SeedResponse>),
     /// Check that the store has a replica's archived records.
     CheckArchive(PartitionIx),
+    /// Send receipts to a leader.
+    Receipts(Leader, Vec<Receipt>),
 }
 
 /// Actions in the order in which they are to be carried out.

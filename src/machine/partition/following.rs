@@ -185,6 +185,7 @@ impl Replication {
         (following.told_start, following.must_refetch) = (0, false);
         (following.leader_purge_offset, following.has_received) = (0, false);
         replica.told_epoch = following.epoch;
+        self.intake.receipts.on_unsynced(ix, replica, store);
     }
 
     /// Records of a followed partition have come. Where they are damaged, or not what comes next, the leader is told, and they
@@ -381,6 +382,7 @@ impl Replication {
                 link.ends.insert(slot, store.async_end_offset(ix));
             }
         }
+        self.intake.receipts.on_unsynced(ix, replica, store);
         appended
     }
 

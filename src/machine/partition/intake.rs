@@ -4,11 +4,13 @@
 //! A leader sends only so much more than it has heard was taken. So it is slowed down by hearing of that later.
 
 use super::action::{Action, Actions, Lane, Leader};
+use super::link::Link;
 use super::position::WalPosition;
+use super::receipts::Receipts;
 use super::replication::{Replication, Settings};
 use ringlog_storage::store::{Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Of the window, the part after which a follower says what it took although nothing became durable.
 const TOLD_PART: u64 = 16;
@@ -42,7 +44,7 @@ struct VolumeIntake {
 
 /// See the file's documentation.
 #[derive(Debug)]
-pub(super) struct Intake {
+pub(crate) struct Intake {
     /// By volume. It grows on first use.
     volumes: Vec<VolumeIntake>,
     /// Bytes that replicas out of sync may take until the next look.
@@ -50,12 +52,19 @@ pub(super) struct Intake {
     looked_ms: u64,
     /// Leaders that have yet to hear of something that was taken.
     pub held_back: BTreeSet<Leader>,
+    pub receipts: Receipts,
 }
 
 impl Intake {
     /// Nothing was taken yet. Replicas out of sync may take so many bytes a second.
     pub fn new(bytes_per_s: u64) -> Intake {
-        Intake { volumes: Vec::new(), allowed: bytes_per_s, looked_ms: 0, held_back: BTreeSet::new() }
+        Intake {
+            volumes: Vec::new(),
+            allowed: bytes_per_s,
+            looked_ms: 0,
+            held_back: BTreeSet::new(),
+            receipts: Receipts::default(),
+        }
     }
 
     /// Replicas out of sync may take so many bytes a second from now on. That holds at once: the next look may come only after
@@ -78,13 +87,13 @@ impl Intake {
     }
 
     #[inline]
-    pub fn space(&self, volume: VolumeIx) -> Space {
+    pub(super) fn space(&self, volume: VolumeIx) -> Space {
         self.volumes.get(volume.index()).map_or(Space::Available, |volume| volume.space)
     }
 
     /// Returns the previous value.
     #[inline]
-    pub fn set_space(&mut self, volume: VolumeIx, space: Space) -> Space {
+    pub(super) fn set_space(&mut self, volume: VolumeIx, space: Space) -> Space {
         std::mem::replace(&mut self.volume_mut(volume).space, space)
     }
 
@@ -132,7 +141,8 @@ impl Intake {
 
     /// Of how many bytes leaders may hear now: each one that a replica in sync follows, and all others together.
     fn room(&self, settings: &Settings) -> (u64, u64) {
-        if self.counted().map(|volume| volume.unwritten_bytes).sum::<u64>() > settings.all_windows_bytes {
+        let budget = settings.all_windows_bytes / if self.receipts.is_any_late() { 2 } else { 1 };
+        if self.counted().map(|volume| volume.unwritten_bytes).sum::<u64>() > budget {
             return (0, 0);
         }
         // What producers wait for is written behind what was copied before it: so no more than a window of that may wait for the
@@ -142,6 +152,41 @@ impl Intake {
             copied => settings.window_bytes.saturating_sub(copied),
         };
         (u64::MAX, room.min(self.allowed))
+    }
+
+    /// Sends the pending messages to these leaders. `paced_bytes` wait in memory for their turn as copies.
+    pub(super) fn report(
+        &mut self,
+        leaders: BTreeSet<Leader>,
+        links: &mut BTreeMap<Leader, Link>,
+        settings: &Settings,
+        paced_bytes: u64,
+        out: &mut Actions,
+    ) {
+        let untold = |leader: Leader| links.get(&leader).map(|link| (link.untold(), leader));
+        let mut leaders: Vec<_> = leaders.into_iter().filter_map(untold).collect();
+        // Those of whom least was taken come first: what they leave of their shares goes to the others.
+        leaders.sort_unstable();
+        let mut sharing = leaders.iter().filter(|(_, leader)| leader.lane == Lane::CatchUp).count() as u64;
+        let (most, mut room) = self.room(settings);
+        if paced_bytes > settings.all_windows_bytes {
+            room = 0;
+        }
+        for (untold, leader) in leaders {
+            let link = links.get_mut(&leader).expect("looked at above");
+            let allowed = if leader.lane == Lane::Tail { most } else { room / sharing };
+            let asks = link.say(settings.window_bytes / TOLD_PART, allowed);
+            if leader.lane == Lane::CatchUp {
+                let told = untold - link.untold();
+                sharing -= 1;
+                room -= told;
+                self.allowed -= told;
+            }
+            if allowed < untold {
+                self.held_back.insert(leader);
+            }
+            out.extend(asks.into_iter().map(|ask| Action::Ask(leader, ask)));
+        }
     }
 }
 
@@ -165,35 +210,6 @@ impl Replication {
     pub(super) fn note_durable<B: CommitBuffer>(&mut self, store: &Store<B>) {
         if self.intake.note_durable(store) {
             self.talkative.append(&mut self.intake.held_back);
-        }
-    }
-
-    /// Says to leaders what came together.
-    pub(super) fn ask_leaders(&mut self, out: &mut Actions) {
-        let Replication { intake, links, settings, talkative, pacing, .. } = self;
-        let untold = |leader: Leader| links.get(&leader).map(|link| (link.untold(), leader));
-        let mut leaders: Vec<_> = std::mem::take(talkative).into_iter().filter_map(untold).collect();
-        // Those of whom least was taken come first: what they leave of their shares goes to the others.
-        leaders.sort_unstable();
-        let mut sharing = leaders.iter().filter(|(_, leader)| leader.lane == Lane::CatchUp).count() as u64;
-        let (most, mut room) = intake.room(settings);
-        if pacing.held_bytes > settings.all_windows_bytes {
-            room = 0;
-        }
-        for (untold, leader) in leaders {
-            let link = links.get_mut(&leader).expect("looked at above");
-            let allowed = if leader.lane == Lane::Tail { most } else { room / sharing };
-            let asks = link.say(settings.window_bytes / TOLD_PART, allowed);
-            if leader.lane == Lane::CatchUp {
-                let told = untold - link.untold();
-                sharing -= 1;
-                room -= told;
-                intake.allowed -= told;
-            }
-            if allowed < untold {
-                intake.held_back.insert(leader);
-            }
-            out.extend(asks.into_iter().map(|ask| Action::Ask(leader, ask)));
         }
     }
 }

@@ -3,7 +3,8 @@
 //! - A follower's *end* is where its durable records end, told in this epoch, of records that were compared with the
 //!   leader's own log. What a follower said to another leader counts for nothing.
 //! - The *high watermark* is the lowest end of all that are in sync or are to be, the leader included. It stands still
-//!   while fewer are in sync than `min.insync.replicas` asks for, and never goes back.
+//!   while fewer are in sync than `min.insync.replicas` asks for, and never goes back. With the durability
+//!   `quorum`, the replica with the lowest end counts with the records that it has in memory.
 //! - The *low watermark* is, in the same way, the lowest log start of them all: no record below it is ever seen again.
 //! - In sync is who the image says. The leader asks for changes, and takes them from the image alone: until then both the
 //!   old and the new ones count.
@@ -26,6 +27,7 @@
 //! the followers may share that disk.
 
 use super::mutant::{self, Mutant};
+use super::policy::Policy;
 use super::replication::LOOK_MS;
 use crate::metadata::Partition as PartitionRecord;
 use crate::rows;
@@ -47,6 +49,8 @@ const PASSED_OVER_MS_MAX: u64 = 60_000;
 const RECONNECT_PART: u64 = 4;
 /// Of the lag time, the part without progress after which the leader's own disk is stalled.
 const STALLED_PART: u64 = 2;
+/// The time between two proposals of an unchanged ISR.
+const CONFIRMATION_MS: u64 = 1_000;
 /// A follower's end where nothing is known.
 const UNKNOWN: i64 = -1;
 
@@ -60,6 +64,8 @@ struct Behind {
 #[derive(Clone, Copy, Debug)]
 struct Follower {
     end: i64,
+    /// The end of the records in its memory, by the receipts of its latest fetch.
+    received: i64,
     /// Where its log starts, on its disk.
     start: i64,
     /// When its end moved last.
@@ -140,6 +146,8 @@ pub struct Leadership {
     followers: BTreeMap<i32, Follower>,
     log_end: i64,
     own_end: i64,
+    /// The end of the records that count from this broker's memory.
+    own_received: i64,
     /// The first look that found unwritten records since `own_end` last moved.
     unwritten_ms: Option<u64>,
     log_start: i64,
@@ -148,6 +156,8 @@ pub struct Leadership {
     /// Where the log ended at looks at which somebody lacked something, the oldest first: how old is what a follower lacks.
     ends: VecDeque<(i64, u64)>,
     looked_ms: u64,
+    policy: Policy,
+    next_confirmation_ms: u64,
 }
 
 impl Leadership {
@@ -185,6 +195,9 @@ impl Leadership {
             low_watermark: 0,
             ends: VecDeque::new(),
             looked_ms: 0,
+            own_received: own_end,
+            policy: Policy::default(),
+            next_confirmation_ms: 0,
         };
         new.take_over(record);
         new
@@ -198,6 +211,7 @@ impl Leadership {
         for id in replicas() {
             let unknown = Follower {
                 end: UNKNOWN,
+                received: UNKNOWN,
                 start: 0,
                 moved_ms: 0,
                 broker_epoch: -1,
@@ -220,6 +234,20 @@ impl Leadership {
             self.asked = None;
             self.joining.clear();
             self.take_over(record);
+        }
+    }
+
+    pub(super) fn set_policy(&mut self, policy: &Policy) {
+        self.policy.clone_from(policy);
+    }
+
+    /// A replica has the records below `end` in memory, and they may count.
+    #[inline]
+    pub(super) fn on_received(&mut self, id: i32, end: i64) {
+        if id == self.me {
+            self.own_received = end.max(self.own_received);
+        } else if let Some(follower) = self.followers.get_mut(&id) {
+            follower.received = end;
         }
     }
 
@@ -253,7 +281,7 @@ impl Leadership {
     /// The connection on which a follower asked has broken at this time, or with none: it asks on another one.
     pub fn note_broken(&mut self, id: i32, broken_ms: Option<u64>) {
         if let Some(follower) = self.followers.get_mut(&id) {
-            follower.broken_ms = broken_ms;
+            (follower.broken_ms, follower.received) = (broken_ms, UNKNOWN);
         }
     }
 
@@ -280,19 +308,26 @@ impl Leadership {
         }
         let range = |id: &i32| match self.followers.get(id) {
             _ if *id == self.me || mutant::on(Mutant::WatermarkOfLeaderAlone) => {
-                (self.log_start, self.own_end)
+                (self.log_start, self.own_end, self.own_received)
             }
-            Some(follower) if mutant::on(Mutant::DeletedAlone) => (self.log_start, follower.end),
-            Some(follower) => (follower.start, follower.end),
-            None => (0, UNKNOWN),
+            Some(follower) if mutant::on(Mutant::DeletedAlone) => {
+                (self.log_start, follower.end, follower.received)
+            }
+            Some(follower) => (follower.start, follower.end, follower.received),
+            None => (0, UNKNOWN, UNKNOWN),
         };
         let asked = || self.asked.iter().flatten().filter(|_| !mutant::on(Mutant::AskedIgnored));
         let stays = |id: &&i32| {
             !mutant::on(Mutant::ActsOnWhatItAsks) || asked().next().is_none() || asked().any(|a| a == *id)
         };
-        let counting = self.isr.iter().filter(stays).chain(asked()).chain(&self.joining).map(range);
-        let lowest = counting.reduce(|(start, end), other| (start.min(other.0), end.min(other.1)));
-        let (start, end) = lowest.expect("the leader is in sync");
+        let added = asked().chain(&self.joining).filter(|id| !self.isr.contains(id));
+        // The two lowest durable ends, and the lowest end in memory.
+        let [mut start, mut lowest, mut second, mut received] = [i64::MAX; 4];
+        for (its_start, durable, its_received) in self.isr.iter().filter(stays).chain(added).map(range) {
+            (start, received) = (start.min(its_start), received.min(its_received.max(durable)));
+            (lowest, second) = (lowest.min(durable), second.min(lowest.max(durable)));
+        }
+        let end = if self.policy.one_may_lag { second.min(received) } else { lowest };
         let moves = end > self.high_watermark || start > self.low_watermark;
         self.high_watermark = self.high_watermark.max(end);
         self.low_watermark = self.low_watermark.max(start);
@@ -362,9 +397,16 @@ impl Leadership {
                 close.push(*id);
             }
         }
-        if isr == self.isr {
+        let is_synced = |id: &i32| self.followers.get(id).map_or(self.own_end, |it| it.end) >= reached;
+        let is_allowed = !self.policy.needs_synced_isr || isr.iter().all(is_synced);
+        if isr == self.isr || !is_allowed {
             self.wait_for(now_ms, lag_ms, close);
-            return None;
+            if !(is_allowed && self.policy.needs_confirmation && now_ms >= self.next_confirmation_ms) {
+                return None;
+            }
+            // It may change no record, so no image is awaited.
+            self.next_confirmation_ms = now_ms + CONFIRMATION_MS;
+            return Some(self.with_epochs(&isr, serving));
         }
         self.joining.clear();
         for (id, follower) in &mut self.followers {
@@ -372,13 +414,18 @@ impl Leadership {
                 follower.pass_over(now_ms, lag_ms);
             }
         }
+        let named = self.with_epochs(&isr, serving);
+        self.asked = Some(isr);
+        Some(named)
+    }
+
+    /// Each replica with the broker epoch under which it has reported its end.
+    fn with_epochs(&self, isr: &[i32], serving: impl Fn(i32) -> Option<i64>) -> Vec<(i32, i64)> {
         let epoch_of = |id: &i32| match self.followers.get(id) {
             Some(follower) => follower.broker_epoch,
             None => serving(self.me).unwrap_or(-1),
         };
-        let named = isr.iter().map(|id| (*id, epoch_of(id))).collect();
-        self.asked = Some(isr);
-        Some(named)
+        isr.iter().map(|id| (*id, epoch_of(id))).collect()
     }
 
     /// Who is in sync and stays so.
@@ -452,6 +499,7 @@ impl Leadership {
     pub fn is_restless(&self) -> bool {
         let is_in = |id: &i32| self.isr.contains(id);
         self.asked.is_some()
+            || self.policy.needs_confirmation
             || self.followers.iter().any(|(id, follower)| follower.end < self.log_end || !is_in(id))
     }
 

@@ -37,7 +37,7 @@ impl Replication {
     }
 
     #[inline]
-    fn led(&mut self, ix: PartitionIx) -> Option<&mut Led> {
+    pub(super) fn led(&mut self, ix: PartitionIx) -> Option<&mut Led> {
         match self.replicas.get_mut(&ix).map(|replica| &mut replica.place) {
             Some(Place::Leading(led)) => Some(led),
             _ => None,
@@ -256,8 +256,9 @@ impl Replication {
     /// The log's end, or what is durable of it, has moved.
     pub(super) fn note_own<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>, out: &mut Actions) {
         let Some(replica) = self.replicas.get_mut(&ix) else { return };
-        let own = replica.end(ix, store);
+        let (own, received) = (replica.end(ix, store), replica.received_end(ix, &self.settings, store));
         let Place::Leading(led) = &mut replica.place else { return };
+        led.leads.on_received(self.me, received.unwrap_or(own));
         led.leads.note_log(own, store.end_offset(ix));
         self.move_watermark(ix, store, out);
     }

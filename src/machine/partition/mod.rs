@@ -36,6 +36,7 @@
 //! | `following`, `link`, `intake` | what leaders are asked for, what comes of it, and how much is taken at a time |
 //! | `throttle`, `throttle_settings`, `quota` | replication throttles: which replicas wait, and the broker's token buckets |
 //! | `pacing` | the adaptive throttle: copies move a piece at a time while producers write |
+//! | `policy`, `receipts` | the durability `quorum`: when one replica may lag, and how it reports the records in its memory |
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
 //! | `purge` | followers that may have missed tombstones which compaction has removed |
@@ -64,10 +65,12 @@ mod message;
 pub mod mutant;
 mod pacing;
 mod parting;
+mod policy;
 mod position;
 #[doc(hidden)]
 pub mod purge;
 mod quota;
+pub(crate) mod receipts;
 mod repair;
 mod replication;
 mod roles;
@@ -83,12 +86,15 @@ pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 pub(crate) use parting::Log;
+pub(crate) use policy::Policy;
 pub(crate) use position::WalPosition;
 #[doc(hidden)]
 pub use purge::PurgeOffset;
 #[doc(hidden)]
 pub use quota::Quotas;
 pub(crate) use quota::{Share, Traffic};
+#[doc(hidden)]
+pub use receipts::Receipt;
 pub use repair::is_whole_at;
 pub use replication::{LOOK_MS, Replication, Settings};
 #[doc(hidden)]

@@ -8,6 +8,7 @@ use super::leadership::Leadership;
 use super::link::Link;
 use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
+use super::policy::Policy;
 use super::position::WalPosition;
 use super::repair::Lost;
 use super::seed::{Archived, Presence};
@@ -79,6 +80,7 @@ pub(super) struct Replica {
     /// The last epoch whose leader was told of the log, or -1.
     pub told_epoch: i32,
     pub archive: Option<Archived>,
+    pub policy: Policy,
 }
 
 impl Replica {
@@ -98,7 +100,7 @@ impl Replica {
     /// Whether nobody counts on a followed log, nor can come to in this epoch: its leader was told nothing of it.
     pub(super) fn is_out(&self) -> bool {
         let Place::Following(following) = &self.place else { return false };
-        !following.counts && self.told_epoch < following.epoch
+        !following.counts && !self.policy.is_witness && self.told_epoch < following.epoch
     }
 
     fn note_in_memory<B: CommitBuffer>(&self, ix: PartitionIx, store: &mut Store<B>) {
@@ -136,7 +138,7 @@ pub struct Replication {
     pub(crate) presences: BTreeMap<PartitionIx, Presence>,
     /// Watermarks that went with no records are told with this flush.
     pub(super) are_marks_due: bool,
-    pub(super) intake: Intake,
+    pub(crate) intake: Intake,
     pub(super) throttle: Throttle,
     pub(super) pacing: Pacing,
     /// Log starts that leaders are told once they are on the disk, with the frame that says so.
@@ -214,6 +216,7 @@ impl Replication {
             start_frame: WalPosition::last(ix, store),
             told_epoch: -1,
             archive: None,
+            policy: Policy::default(),
         };
         assert!(self.replicas.insert(ix, new).is_none(), "a partition is opened once");
     }
@@ -221,6 +224,17 @@ impl Replication {
     /// Lets a follower append to a partition while the disk is down to its reserve.
     pub(crate) fn allow_reserve(&mut self, ix: PartitionIx) {
         self.replicas.get_mut(&ix).expect("the partition is open").uses_reserve = true;
+    }
+
+    /// Precedes [`assign`](Self::assign), which passes the policy to a leadership together with the ISR that it is for.
+    pub(crate) fn set_policy<B: CommitBuffer>(
+        &mut self,
+        ix: PartitionIx,
+        policy: Policy,
+        store: &mut Store<B>,
+    ) {
+        store.set_quorum_durability(ix, policy.one_may_lag);
+        self.replicas.get_mut(&ix).expect("the partition is open").policy = policy;
     }
 
     /// A partition was deleted.
@@ -378,7 +392,9 @@ impl Replication {
     pub fn flush<B: CommitBuffer>(&mut self, store: &Store<B>, out: &mut Actions) {
         self.tell_starts(store);
         self.note_durable(store);
-        self.ask_leaders(out);
+        let leaders = std::mem::take(&mut self.talkative);
+        self.intake.report(leaders, &mut self.links, &self.settings, self.pacing.held_bytes, out);
+        self.intake.receipts.flush(&self.replicas, &self.settings, store, out);
         for number in std::mem::take(&mut self.ready) {
             self.send(number, store, out);
         }

@@ -51,6 +51,7 @@ impl Replication {
                 if record.leader_epoch == led.leads.epoch() =>
             {
                 led.leads.follow(record, min_isr);
+                led.leads.set_policy(&replica.policy);
                 note_epoch(ix, record, store);
                 self.restless.insert(ix);
                 self.move_watermark(ix, store, out);
@@ -128,7 +129,8 @@ impl Replication {
         let known = replica.high_watermark.max(store.high_watermark(ix)).min(end);
         let known = if mutant::on(Mutant::DiskTrusted) { own } else { known };
         let log = (seed::replicated_start(replica.archive, Log::of(store, ix), 0), own, end);
-        let leads = Leadership::new(self.me, record, min_isr, log, known);
+        let mut leads = Leadership::new(self.me, record, min_isr, log, known);
+        leads.set_policy(&replica.policy);
         replica.place = Place::Leading(Box::new(Led {
             leads,
             followers: Vec::new(),
@@ -140,7 +142,7 @@ impl Replication {
             lost.is_met = false;
         }
         self.note_offline(ix, store, out);
-        self.move_watermark(ix, store, out);
+        self.note_own(ix, store, out);
     }
 
     /// A log that is offline says so once, whatever its replica was then.

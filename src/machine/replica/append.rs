@@ -147,7 +147,7 @@ pub(super) enum Failure {
 /// it from memory.
 fn acknowledged_at(acks: Acks, is_replicated: bool, may_skip_disk: bool) -> Option<Until> {
     match acks {
-        // The high watermark covers the leader's own disk too. It moves only while the ISR has min ISR members.
+        // The high watermark applies the topic's durability. It moves only while the ISR has min ISR members.
         Acks::All if is_replicated => Some(Until::HighWatermark),
         Acks::All | Acks::Leader if may_skip_disk => None,
         Acks::All | Acks::Leader => Some(Until::Durable),

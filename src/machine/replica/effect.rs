@@ -8,7 +8,7 @@ use crate::error::ErrorCode;
 use crate::import::request::Imported;
 use crate::latency::Appended;
 use crate::metadata::{ApiError, Command};
-use crate::partition::{Ask, Head, Leader, PurgeOffset, SeedResponse, Tell};
+use crate::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
 use bytes::Bytes;
 use ringlog_storage::batch::{BatchInfo, Rules};
 use ringlog_storage::chunk::ChunkSlice;
@@ -134,6 +134,8 @@ pub enum PeerEffect {
     SendToFollower(u64, Tell),
     /// Send a purge offset to a follower.
     SendPurgeOffset(u64, PurgeOffset),
+    /// Send receipts to a leader.
+    SendReceipts(Leader, Vec<Receipt>),
     /// Send a seed to a follower.
     SendSeed(u64, Box<SeedResponse>),
     /// Send batches from memory to a follower.

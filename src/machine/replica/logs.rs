@@ -3,11 +3,15 @@
 //! A partition with one replica behaves like an ISR of one, but it never enters [`Replication`]: it would pay for that
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
+use super::metadata::Metadata;
 use super::{Map, Partition, PartitionTable, Time, Until};
 use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
-use crate::partition::{Action, Actions, Archived, Leadership, Log, Presence, Replication, Role, Settings};
+use crate::partition::mutant::{self, Mutant};
+use crate::partition::{
+    Action, Actions, Archived, Leadership, Log, Policy, Presence, Replication, Role, Settings,
+};
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;
@@ -167,13 +171,9 @@ impl<B: CommitBuffer> Logs<B> {
 
     /// Assigns a role. Returns whether this broker leads now: it does not while the log is being truncated, or has
     /// yet to [restart at the archive end](Self::restart_if_overruled).
-    pub fn assign(
-        &mut self,
-        partition: &mut Partition,
-        role: Role<'_>,
-        is_sole_replica: bool,
-        is_throttled: impl FnOnce() -> [bool; 2],
-    ) -> bool {
+    pub fn assign(&mut self, partition: &mut Partition, role: Role<'_>, metadata: &mut Metadata) -> bool {
+        let (image, key, me) = (&metadata.image, partition.key, metadata.identity.node_id);
+        let record = image.partition(key.topic, key.partition).expect("an open partition is in the image");
         let archive = self.archive(partition);
         let role = match role {
             Role::Leader { .. }
@@ -192,7 +192,7 @@ impl<B: CommitBuffer> Logs<B> {
             IndexMode::Always => index.open(partition.key, store.volume_of(partition.ix)).extended_to = 0,
         }
         if !partition.is_replicated {
-            if is_sole_replica {
+            if record.replicas == [me] {
                 return matches!(role, Role::Leader { .. });
             }
             partition.is_replicated = true;
@@ -202,7 +202,8 @@ impl<B: CommitBuffer> Logs<B> {
                 replication.allow_reserve(partition.ix);
             }
         }
-        let [as_leader, as_follower] = is_throttled();
+        replication.set_policy(partition.ix, Policy::of(image, &key, me, partition.is_quorum()), store);
+        let [as_leader, as_follower] = metadata.is_throttled(&key);
         replication.set_in_memory(partition.ix, partition.is_async(), store, actions);
         replication.set_throttled(partition.ix, as_leader, as_follower);
         replication.assign(partition.ix, role, store, actions)
@@ -229,6 +230,17 @@ impl<B: CommitBuffer> Logs<B> {
         let lsn = self.store.advance_start_for(partition.ix, start, cause);
         self.replication.note_start(partition.ix, &self.store, &mut self.actions);
         lsn
+    }
+
+    /// Settles the transactions whose markers are committed, and durable here: their aborted ranges may go to a file.
+    #[inline]
+    pub fn settle_transactions(&mut self, partition: &Partition) {
+        let ix = partition.ix;
+        if self.store.transactions(ix).has_unsettled() && !self.store.is_paused(ix) {
+            let durable =
+                if mutant::on(Mutant::SettlesUnsynced) { i64::MAX } else { self.store.durable_offset(ix) };
+            self.store.settle_transactions(ix, self.offset(partition, Until::HighWatermark).min(durable));
+        }
     }
 
     pub fn on_corrupt(&mut self, ix: PartitionIx, offset: i64) {
@@ -275,6 +287,11 @@ impl<B: CommitBuffer> Logs<B> {
     /// Turns what has accumulated into messages for leaders and followers.
     pub fn flush(&mut self) {
         self.replication.flush(&self.store, &mut self.actions);
+    }
+
+    /// Whether something may time out within milliseconds.
+    pub fn needs_ticks(&self) -> bool {
+        self.replication.intake.receipts.is_waiting()
     }
 
     /// The bytes that wait in memory for the WAL of any volume.

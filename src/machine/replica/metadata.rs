@@ -7,8 +7,8 @@ use crate::config::{
 };
 use crate::metadata::features::LEVEL_7;
 use crate::metadata::sharding::{ShardMap, Sharding};
-use crate::metadata::{Image, Partition as PartitionRecord, Topic};
-use crate::partition::{Role, ThrottleRates, ThrottledPartitions};
+use crate::metadata::{Command, Image, Partition as PartitionRecord, Topic};
+use crate::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -114,6 +114,20 @@ impl Metadata {
         image
             .broker(self.identity.node_id)
             .is_some_and(|broker| broker.incarnation == self.identity.incarnation)
+    }
+
+    /// Asks the controller to take this broker's corrupt replicas out of the ISR.
+    pub fn corruption_report(&self, replication: &Replication) -> Option<Command> {
+        let partitions: Vec<_> = replication.lost().map(|(_, key)| (key.topic, key.partition)).collect();
+        let (broker, epoch) = (self.identity.node_id, self.broker_epoch(&self.image).unwrap_or(-1));
+        (!partitions.is_empty()).then_some(Command::LoseRecords { broker, epoch, partitions })
+    }
+
+    /// The directories that have become full, or have room again. The first shard reports them for the broker.
+    pub fn fullness_report(&self, host: &impl Host) -> Option<Command> {
+        let changes =
+            (self.identity.shard == 0).then(|| self.fullness_changes(|volume| host.is_disk_low(volume)))?;
+        (!changes.is_empty()).then_some(Command::AlterDirectories(changes))
     }
 
     /// This broker's role in a partition.

@@ -23,11 +23,13 @@
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
 //! | `proposals` | requests to the controller: ISR changes, corrupt replicas, full directories, confirming leadership |
+//! | `comparisons` | reports and compares the ends of logs that have no leader after a crash |
 //! | `fixture` | a broker with two data directories, for the tests |
 
 mod append;
 pub mod archive;
 mod cleaner;
+mod comparisons;
 mod directories;
 mod effect;
 pub mod export;
@@ -89,7 +91,7 @@ use effect::Outbox;
 use logs::Logs;
 use metadata::Metadata;
 use moves::Moves;
-use proposals::Proposals;
+use proposals::{Proposals, Report};
 use queue::AppendQueues;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::compaction::Pass;
@@ -294,7 +296,8 @@ impl<H: Host> ReplicaManager<H> {
         self.with_moves(now, Moves::tick);
         let stalled: Vec<PartitionIx> = self.moves.stalled(now.ms()).collect();
         stalled.into_iter().for_each(|ix| self.resume_queue(now, ix));
-        self.report_fullness(now);
+        self.proposals
+            .report(now, Report::Fullness, &mut self.out, || self.metadata.fullness_report(&self.host));
     }
 
     /// Returns whether there were any.
@@ -334,12 +337,15 @@ impl<H: Host> ReplicaManager<H> {
         let now_ms = now.ms();
         self.schedule.last_tick_ms = now_ms;
         self.logs.store.tick(now_ms);
+        self.logs.replication.intake.receipts.tick(now_ms, &self.logs.store);
         self.expire_waits(now);
         self.resume_postponed_deletions(now);
         self.expire_verifications(now);
         self.check_followers(now);
         self.pace_copies(now);
         self.retry_isr_changes(now);
+        let comparisons = || comparisons::next_command(&self.metadata, &self.table, &self.logs.store);
+        self.proposals.report(now, Report::Comparison, &mut self.out, comparisons);
         self.with_cleaner(now, Cleaner::tick);
         self.with_archive(now, Archive::tick);
         if self.metadata.has_assignments() {
@@ -367,6 +373,7 @@ impl<H: Host> ReplicaManager<H> {
             self.logs.store.next_deadline(),
             self.replication().is_restless().then_some(self.schedule.isr_check_ms),
             self.replication().next_refill_ms(),
+            self.logs.needs_ticks().then_some(earliest_timeout_ms),
             self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
             self.proposals.next_deadline(),
             self.cleaner.next_deadline(),

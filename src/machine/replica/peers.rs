@@ -2,10 +2,12 @@
 //! parts of the manager.
 
 use super::logs::Logs;
+use super::proposals::Report;
 use super::{CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
 use crate::metadata::BrokerState;
 use crate::partition::{
-    Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, SeedResponse, Tell,
+    Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,
+    receipts,
 };
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
@@ -87,6 +89,12 @@ impl<H: Host> ReplicaManager<H> {
         replication.take_asked((now.ms(), connection), message, find, store, actions)
     }
 
+    /// The same for receipts.
+    pub fn on_receipts(&mut self, connection: u64, message: &[Receipt]) -> Result<(), Broken> {
+        let Logs { store, replication, actions, .. } = &mut self.logs;
+        receipts::receive(replication, connection, message, store, actions)
+    }
+
     /// A follower's connection has closed.
     pub fn on_follower_disconnected(&mut self, now: Time, connection: u64) {
         self.logs.replication.ended(now.ms(), connection);
@@ -152,7 +160,8 @@ impl<H: Host> ReplicaManager<H> {
             self.host.with_quotas(|quotas| replication.settle_quotas(now.ms(), quotas));
             replication.resume_throttled((store, now.wall_ms), actions);
         }
-        self.report_corrupt_replicas(now);
+        self.proposals
+            .report(now, Report::Corruption, &mut self.out, || self.metadata.corruption_report(replication));
     }
 
     /// The bytes of replicas out of sync that have become durable in a volume since the last call.
@@ -190,6 +199,7 @@ impl<H: Host> ReplicaManager<H> {
                     PeerEffect::CheckFile(Box::new(FileCheck { ix, read, offset, epoch }))
                 }
                 Action::PurgeOffset(to, message) => PeerEffect::SendPurgeOffset(to, message),
+                Action::Receipts(leader, receipts) => PeerEffect::SendReceipts(leader, receipts),
                 Action::Seed(to, response) => PeerEffect::SendSeed(to, response),
                 Action::CheckArchive(ix) => {
                     self.with_archive(now, |archive, cx| archive.confirmations.check_replica(cx, ix));

@@ -91,11 +91,8 @@ impl<H: Host> ReplicaManager<H> {
     /// An offset of a partition may have moved: completes the waits that it has passed.
     pub fn complete_waits(&mut self, now: Time, ix: PartitionIx) {
         let offset = |manager: &Self, until| Some(manager.logs.offset(manager.table.get(ix)?, until));
-        if let Some(partition) = self.table.get(ix)
-            && self.logs.store.transactions(ix).has_unsettled()
-            && !self.logs.store.is_paused(ix)
-        {
-            self.logs.store.settle_transactions(ix, self.high_watermark(partition));
+        if let Some(partition) = self.table.get(ix) {
+            self.logs.settle_transactions(partition);
         }
         for until in Until::ALL {
             if self.waits.len(ix, until) > 0

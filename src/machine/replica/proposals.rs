@@ -7,7 +7,8 @@
 
 mod archive;
 
-use super::{AppendError, Effect, Host, Origin, ReplicaManager, Time};
+use super::effect::Outbox;
+use super::{AppendError, Effect, Host, Origin, ReplicaManager, TIMEOUT_RESOLUTION_MS, Time};
 use crate::error::ErrorCode;
 use crate::metadata::directories::DirectoryChange;
 use crate::metadata::{Command, IsrChange, Reply};
@@ -20,17 +21,25 @@ use uuid::Uuid;
 /// The timeout of a proposal whose request has none. It is the default request timeout of Kafka's clients.
 pub const PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 const ISR_RETRY_MS: u64 = 100;
-const CORRUPTION_REPORT_INTERVAL_MS: u64 = 1_000;
-const FULLNESS_REPORT_INTERVAL_MS: u64 = 1_000;
+const REPORT_INTERVAL_MS: u64 = 1_000;
+/// Finding out that there is nothing to report can take a scan.
+const REPORT_CHECK_MS: u64 = 50;
 const BARRIER_TIMEOUT_MS: u64 = 1_000;
 /// After a failed barrier, confirmations fail at once for this long: a consumer has other partitions to read.
 const BARRIER_BACKOFF_MS: u64 = 5_000;
 
+/// A command that is repeated until an image makes it unnecessary.
+#[derive(Clone, Copy)]
+pub(super) enum Report {
+    Corruption,
+    Fullness,
+    Comparison,
+}
+
 enum Proposal<H: Host> {
     ChangeIsr(Vec<IsrChange>),
-    ReportCorruption,
+    Report(Report),
     Barrier(Vec<Unconfirmed<H>>),
-    ReportFullness,
     MoveBarrier,
     EndMove(Uuid),
     AlterArchives,
@@ -47,10 +56,8 @@ pub(super) struct Proposals<H: Host> {
     in_flight: BTreeMap<u64, Proposal<H>>,
     /// ISR changes with an unknown result, by the time of their retry.
     isr_retries: VecDeque<(u64, Vec<IsrChange>)>,
-    /// `u64::MAX` while a report is in flight.
-    next_corruption_report_ms: u64,
-    /// Likewise.
-    next_fullness_report_ms: u64,
+    /// By [`Report`]. `u64::MAX` while one is in flight.
+    next_report_ms: [u64; 3],
     /// What came after the barrier in flight was sent, and so needs the next one. `None` if none is in flight.
     next_barrier: Option<Vec<Unconfirmed<H>>>,
     barrier_backoff_until_ms: u64,
@@ -63,8 +70,7 @@ impl<H: Host> Default for Proposals<H> {
             last_id: 0,
             in_flight: BTreeMap::new(),
             isr_retries: VecDeque::new(),
-            next_corruption_report_ms: 0,
-            next_fullness_report_ms: 0,
+            next_report_ms: [0; 3],
             next_barrier: None,
             barrier_backoff_until_ms: 0,
             archive: ArchiveProposals::default(),
@@ -84,6 +90,32 @@ impl<H: Host> Proposals<H> {
         assert!(!waiting.is_empty(), "a barrier confirms at least one request");
         self.next_barrier = Some(Vec::new());
         self.start(Proposal::Barrier(waiting), barrier(), BARRIER_TIMEOUT_MS)
+    }
+
+    /// Sends a report if one is due, and `command` returns one.
+    pub fn report(
+        &mut self,
+        now: Time,
+        report: Report,
+        out: &mut Outbox<H>,
+        command: impl FnOnce() -> Option<Command>,
+    ) {
+        if now.ms() < self.next_report_ms[report as usize] {
+            return;
+        }
+        self.next_report_ms[report as usize] = now.ms() + REPORT_CHECK_MS;
+        if let Some(command) = command() {
+            self.next_report_ms[report as usize] = u64::MAX;
+            out.push(self.start(Proposal::Report(report), command, PROPOSAL_TIMEOUT_MS));
+        }
+    }
+
+    fn on_reported(&mut self, now: Time, report: Report) {
+        // Partitions are offline until their logs are compared.
+        let pause_ms =
+            if matches!(report, Report::Comparison) { TIMEOUT_RESOLUTION_MS } else { REPORT_INTERVAL_MS };
+        let before = std::mem::replace(&mut self.next_report_ms[report as usize], now.ms() + pause_ms);
+        assert_eq!(before, u64::MAX, "one report of a kind is in flight at a time");
     }
 
     pub fn start_move_barrier(&mut self) -> Effect<H> {
@@ -126,20 +158,11 @@ impl<H: Host> ReplicaManager<H> {
         match self.proposals.in_flight.remove(&id).expect("a proposal has one result") {
             Proposal::ChangeIsr(changes) => self.on_isr_result(now, changes, result),
             // The next image shows what the controller has decided.
-            Proposal::ReportCorruption => {
-                assert_eq!(
-                    self.proposals.next_corruption_report_ms,
-                    u64::MAX,
-                    "one report is in flight at a time"
-                );
-                self.proposals.next_corruption_report_ms = now.ms() + CORRUPTION_REPORT_INTERVAL_MS;
-            }
+            Proposal::Report(report) => self.proposals.on_reported(now, report),
             Proposal::Barrier(waiting) => {
                 self.on_barrier(now, waiting, matches!(result, Ok(Reply::Created(_))))
             }
-            Proposal::ReportFullness => {
-                self.proposals.next_fullness_report_ms = now.ms() + FULLNESS_REPORT_INTERVAL_MS
-            }
+
             Proposal::MoveBarrier => self
                 .with_moves(now, |moves, cx| moves.on_barrier(cx, matches!(result, Ok(Reply::Created(_))))),
             Proposal::EndMove(id) => self.moves.on_end_move(now.ms(), id, &result),
@@ -196,35 +219,6 @@ impl<H: Host> ReplicaManager<H> {
             self.proposals.isr_retries.pop_front_if(|(at_ms, _)| *at_ms <= now.ms())
         {
             self.propose_isr_changes(changes);
-        }
-    }
-
-    /// Asks the controller to take this broker's corrupt replicas out of the ISR. The report is repeated, because other
-    /// replicas may have to catch up first.
-    pub(super) fn report_corrupt_replicas(&mut self, now: Time) {
-        if now.ms() < self.proposals.next_corruption_report_ms {
-            return;
-        }
-        let partitions: Vec<_> =
-            self.logs.replication.lost().map(|(_, key)| (key.topic, key.partition)).collect();
-        if !partitions.is_empty() {
-            self.proposals.next_corruption_report_ms = u64::MAX;
-            let (broker, epoch) = (self.metadata.identity.node_id, self.broker_epoch().unwrap_or(-1));
-            let command = Command::LoseRecords { broker, epoch, partitions };
-            self.out.push(self.proposals.start(Proposal::ReportCorruption, command, PROPOSAL_TIMEOUT_MS));
-        }
-    }
-
-    /// Reports the directories that have become full, or have room again. The first shard does that for the broker.
-    pub(super) fn report_fullness(&mut self, now: Time) {
-        if self.metadata.identity.shard != 0 || now.ms() < self.proposals.next_fullness_report_ms {
-            return;
-        }
-        let changes = self.metadata.fullness_changes(|volume| self.host.is_disk_low(volume));
-        if !changes.is_empty() {
-            self.proposals.next_fullness_report_ms = u64::MAX;
-            let command = Command::AlterDirectories(changes);
-            self.out.push(self.proposals.start(Proposal::ReportFullness, command, PROPOSAL_TIMEOUT_MS));
         }
     }
 

@@ -77,7 +77,7 @@ impl<H: Host> ReplicaManager<H> {
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
         }
-        if self.replication().is_restless() {
+        if self.replication().is_restless() || image.leaderless_count() > 0 {
             self.out.push(Effect::Reschedule);
         }
         delta
@@ -258,10 +258,9 @@ impl<H: Host> ReplicaManager<H> {
             }
             role => role,
         };
-        let is_sole_replica = record.replicas == [self.metadata.identity.node_id];
+
         self.logs.set_archive(ix, pointer);
-        let is_leader =
-            self.logs.assign(partition, role, is_sole_replica, || self.metadata.is_throttled(&key));
+        let is_leader = self.logs.assign(partition, role, &mut self.metadata);
         assert!(
             !is_leader || record.leader == Some(self.metadata.identity.node_id),
             "only the image elects a leader"

@@ -114,6 +114,14 @@ impl Partition {
         self.config.durability == Durability::Async && !self.is_transaction_log() && !self.is_importing()
     }
 
+    /// Whether one replica may acknowledge from memory. An unclean election would not wait for a comparison of the logs.
+    #[must_use]
+    pub fn is_quorum(&self) -> bool {
+        self.config.durability == Durability::Quorum
+            && !self.config.unclean_leader_election
+            && !self.is_importing()
+    }
+
     pub(super) fn is_transaction_log(&self) -> bool {
         &*self.topic == TRANSACTION_TOPIC
     }

@@ -250,7 +250,7 @@ pub(super) fn registration(
     warn_if_replacing(identity, node, image);
     let online = volumes.iter().map(|(version, recovered)| (version.directory_id, recovered));
     report_misplaced(&mut directories, online, image, node.node_id);
-    let (mut may_lack, mut lost) = (Vec::new(), Vec::new());
+    let (mut may_lack, mut unverified, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     for (version, recovered) in volumes {
         let report = directories.iter().find(|report| report.id == version.directory_id);
         let is_here = |partition: &(Uuid, i32)| {
@@ -258,6 +258,7 @@ pub(super) fn registration(
         };
         if !version.clean {
             may_lack.extend(unsynced(recovered, node.node_id, image).into_iter().filter(is_here));
+            unverified.extend(recovered.unverified().map(|key| (key.topic, key.partition)).filter(is_here));
         }
         lost.extend(shared(&version.lost, node.node_id, image).into_iter().filter(is_here));
     }
@@ -283,6 +284,7 @@ pub(super) fn registration(
         clean: may_lack.is_empty()
             && volumes.iter().all(|(it, _)| it.clean || it.was_format() >= IN_MEMORY_FORMAT),
         unsynced: may_lack,
+        unverified,
         directories,
         unfenced: false,
     }

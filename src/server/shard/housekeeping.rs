@@ -153,7 +153,7 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
 
     let is_idle = |volume| shard.store().volume(volume).wal().is_idle();
     let is_full = |volume| shard.store().volume(volume).is_full();
-    // Only `async` topics have acknowledged what a full disk keeps from being written.
+    // Only `async` and `quorum` topics have acknowledged what a full disk keeps from being written.
     while shard.storage.volumes().any(|volume| !is_idle(volume) && !is_full(volume)) {
         shard.pulse().beat();
         timer::sleep(Duration::from_millis(1)).await;

@@ -85,6 +85,9 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
         PeerEffect::SendToLeader(leader, message) => {
             peers.leader(leader).iter().for_each(|connection| connection.push(frame::ask(&message)));
         }
+        PeerEffect::SendReceipts(leader, message) => {
+            peers.leader(leader).iter().for_each(|connection| connection.push(frame::receipts(&message)));
+        }
         PeerEffect::SendToFollower(to, message) => peers.send_to_follower(to, frame::tell(&message)),
         PeerEffect::SendPurgeOffset(to, message) => {
             peers.send_to_follower(to, [frame::purge_offset(message)])
@@ -151,7 +154,11 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
             Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
             Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
             Message::Seed(response) => shard.input().replicas.on_seed(leader, response),
-            Message::Ask(_) | Message::Call(_) | Message::OffsetsRequest(_) | Message::OffsetsResponse(_) => {
+            Message::Ask(_)
+            | Message::Receipts(_)
+            | Message::Call(_)
+            | Message::OffsetsRequest(_)
+            | Message::OffsetsResponse(_) => {
                 return Err(Broken);
             }
         }
@@ -187,6 +194,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
                 }
                 shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
             }
+            Message::Receipts(message) => shard.input().replicas.on_receipts(number, &message),
             Message::OffsetsRequest(keys) => {
                 begin_later(offsets::serve(
                     Rc::clone(&shard),

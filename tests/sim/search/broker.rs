@@ -128,6 +128,7 @@ fn register(image: &mut Image, start: u64, directories: &[Uuid]) -> Uuid {
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),
+        unverified: Vec::new(),
         clean: true,
         unfenced: true,
         directories: directories.iter().map(report).collect(),

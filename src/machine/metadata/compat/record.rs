@@ -261,6 +261,7 @@ impl From<Registration> for metadata::Registration {
             clean: from.clean,
             unfenced: from.unfenced,
             directories: Vec::new(),
+            unverified: Vec::new(),
         }
     }
 }

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::Context;
 use super::directories::{claims, report};
+use super::durability;
 use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
@@ -16,11 +17,11 @@ use crate::error::ErrorCode;
 use crate::metadata::balancing::{StoredMode, founded_record, mode_record};
 use crate::metadata::command::{ApiError, Registration};
 use crate::metadata::election::{Departure, depart, elect};
-use crate::metadata::features::LEVEL_5;
+use crate::metadata::features::{LEVEL_5, LEVEL_13};
 use crate::metadata::id_text;
 use crate::metadata::image::Image;
 use crate::metadata::mutant::{self, Mutant};
-use crate::metadata::record::{Broker, BrokerState, Record};
+use crate::metadata::record::{Broker, BrokerState, DurabilityRecord, Record};
 use crate::metadata::replaced::Claims;
 
 /// Registers a broker. A new process (incarnation) gives up everything that the one before led, in new leader
@@ -59,7 +60,9 @@ pub(super) fn register(
     }
     let raised = raise_for_founders(image, context, registration);
     let has_balancer = matches!(raised, Some(Record::Feature { level, .. }) if level >= LEVEL_5);
+    let has_quorum = matches!(raised, Some(Record::Feature { level, .. }) if level >= LEVEL_13);
     records.extend(raised.into_iter().chain(has_balancer.then(founded_record)));
+    records.extend(has_quorum.then_some(Record::Durability(DurabilityRecord::DefaultsToQuorum)));
     Ok(epoch)
 }
 
@@ -73,13 +76,14 @@ fn restart_replicas(
     let id = registration.id;
     let new_directory = claims::replaces(before, registration);
     let has_table = !image.directories(id).is_empty();
-    let [reported, unsynced] = [&registration.lost, &registration.unsynced]
-        .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
+    let [reported, unsynced, unverified] =
+        [&registration.lost, &registration.unsynced, &registration.unverified]
+            .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
     // An older version does not say which: where the topic is `async` now, any may be.
     let may_be_any = !registration.clean && unsynced.is_empty();
     let claims: Claims =
         claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).cold_collect();
-    let (mut partitions, mut lost_here) = (Vec::new(), BTreeSet::new());
+    let (mut partitions, mut marks, mut lost_here) = (Vec::new(), Vec::new(), BTreeSet::new());
     each_held(image, context, id, &mut partitions, |held| {
         let partition = (held.topic.id, held.index);
         let restored = claims.get(&partition).map(|claim| claim.restore(id, held.partition));
@@ -119,12 +123,18 @@ fn restart_replicas(
             };
             let last = held.last_resorts();
             elect(&mut after, &last, usable, unclean);
-            let copies = image.copies(held.topic, &after);
-            complete(&mut after, copies, &last, usable);
+            complete((image, held.topic), &mut after, &last, usable);
+        }
+        // Without `async`, an unsynced log is one whose end the disk cannot read.
+        if lost || (how == Departure::Unsynced && held.config.durability != Durability::Async) {
+            marks.extend(durability::emptied(image, held.key(), id, &after));
+        } else if unverified.contains(&partition) {
+            marks.extend(durability::unverified(held.key(), id, &after));
         }
         let gave_up = held.partition.leader == Some(id);
         (after, gave_up)
     });
+    partitions.append(&mut marks);
     (partitions, lost_here)
 }
 

@@ -10,6 +10,7 @@ use crate::metadata::command::{ApiError, PartitionResult};
 use crate::metadata::election::elect;
 use crate::metadata::image::Image;
 use crate::metadata::record::{Partition, Record, Topic};
+use ringlog_storage::PartitionKey;
 
 /// Elects leaders for some partitions, or for all that need one.
 pub(super) fn elect_leaders(
@@ -87,13 +88,14 @@ fn elect_one(
     }
     let mut after = partition.clone();
     if unclean {
-        let usable = |id| image.can_lead(id, topic.id, index);
+        // An unverified replica may lead too.
+        let key = PartitionKey { topic: topic.id, partition: index };
+        let usable = |id| image.is_unfenced(id) && !image.is_replica_offline(id, &key);
         elect(&mut after, behind, usable, |id| !has_lost(image, topic, index, id));
         if after.leader.is_none() {
             return refuse(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE);
         }
-        let copies = image.copies(topic, &after);
-        complete(&mut after, copies, behind, usable);
+        complete((image, topic), &mut after, behind, usable);
     } else {
         let preferred = partition.replicas[0];
         let may_lead = image.can_take_over(preferred, topic.id, index) && !behind.contains(&preferred);

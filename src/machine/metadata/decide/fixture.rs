@@ -130,6 +130,7 @@ pub(crate) fn registration(id: i32) -> Registration {
         clean: true,
         unfenced: true,
         directories: Vec::new(),
+        unverified: Vec::new(),
     }
 }
 

@@ -20,7 +20,23 @@ pub(super) struct Held<'a> {
     behind: &'a BTreeSet<i32>,
 }
 
-impl Held<'_> {
+impl<'a> Held<'a> {
+    pub(super) fn new(
+        image: &'a Image,
+        context: &'a Context<'_>,
+        (topic, index): (&'a Topic, i32),
+        config: &'a TopicConfig,
+    ) -> Held<'a> {
+        Held {
+            image,
+            topic,
+            index,
+            partition: &topic.partitions[index as usize],
+            config,
+            behind: &context.reports.behind,
+        }
+    }
+
     pub(super) fn key(&self) -> PartitionKey {
         PartitionKey { topic: self.topic.id, partition: self.index }
     }
@@ -42,13 +58,16 @@ impl Held<'_> {
     /// What the partition is once it has a leader among the brokers that may be used, where it had none and one can. A
     /// reassignment that waited for that is done.
     pub(super) fn with_leader(&self, mut partition: Partition, usable: impl Fn(i32) -> bool) -> Partition {
-        let usable = |id| usable(id) && self.image.is_electable(id, &self.key());
+        let is_electable = |id| match self.config.unclean_leader_election {
+            true => !self.image.is_replica_offline(id, &self.key()),
+            false => self.image.is_electable(id, &self.key()),
+        };
+        let usable = |id| usable(id) && is_electable(id);
         let last = self.last_resorts();
         if partition.leader.is_none() {
             elect(&mut partition, &last, usable, |broker| self.may_lead_uncleanly(broker));
         }
-        let copies = self.image.copies(self.topic, &partition);
-        complete(&mut partition, copies, &last, usable);
+        complete((self.image, self.topic), &mut partition, &last, usable);
         partition
     }
 
@@ -96,7 +115,7 @@ pub(super) fn each_where(
         let own = (!topic.settings.is_empty()).then(|| context.topic_config(image, topic));
         let config = own.as_ref().unwrap_or(&plain);
         for (index, partition) in concerned {
-            let held = Held { image, topic, index, partition, config, behind: &context.reports.behind };
+            let held = Held::new(image, context, (topic, index), config);
             let (after, gave_up) = change(&held);
             records.extend(partition_record(image, (topic, index), partition, after, gave_up));
         }

@@ -13,7 +13,7 @@
 use super::Context;
 use super::held::partition_record;
 use super::life::registered;
-use super::reassign::complete;
+use super::reassign::complete_synced;
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, IsrChange};
 use crate::metadata::image::Image;
@@ -80,7 +80,9 @@ fn change_one(
     after.elr.retain(|id| !asked.contains(id));
     after.isr = asked;
     let copies = image.copies(topic, &after);
-    complete(&mut after, copies, &context.reports.behind, |id| image.can_lead(id, topic.id, change.index));
+    complete_synced(&mut after, copies, &context.reports.behind, |id| {
+        image.can_lead(id, topic.id, change.index)
+    });
     records.extend(partition_record(image, (topic, change.index), partition, after, false));
     Ok(())
 }

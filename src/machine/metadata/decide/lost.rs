@@ -13,6 +13,7 @@
 //! wait until that is in sync. Else those that can append nothing any more would wait for each other for ever.
 
 use super::Context;
+use super::durability;
 use super::held::partition_record;
 use super::life::registered;
 use crate::error::ErrorCode;
@@ -21,6 +22,7 @@ use crate::metadata::election::{Departure, depart, elect};
 use crate::metadata::image::Image;
 use crate::metadata::mutant::{self, Mutant};
 use crate::metadata::record::Record;
+use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
 /// See the file's documentation. Gives for each partition the leader epoch since which the broker is out.
@@ -62,8 +64,11 @@ pub(super) fn lose(
             if after.leader.is_none() {
                 elect(&mut after, &context.reports.behind, other, |_| false);
             }
+            let key = PartitionKey { topic: id, partition: index };
+            let mark = durability::emptied(image, key, broker, &after);
             // A new epoch: what the broker told of its log counts no more, also where it is no news that it is out of sync.
             records.extend(partition_record(image, (topic, index), partition, after, true));
+            records.extend(mark);
         }
         if is_needed {
             return refuse("Too few other replicas are in sync: what this one has left is needed.");

@@ -6,6 +6,7 @@ mod brokers;
 mod create;
 mod delete;
 mod directories;
+mod durability;
 mod elect;
 mod features;
 #[cfg(test)]
@@ -168,6 +169,9 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
             Reply::BackupReported(imports::report_backup(image, *time_ms, records))
         }
         Command::AlterArchives(changes) => Reply::ArchivesAltered(archives::alter(image, changes, records)),
+        Command::CompareLogs { broker, epoch, reports } => {
+            Reply::LogsCompared(durability::compare(image, context, (*broker, *epoch), reports, records))
+        }
         Command::StartMoves(moves) => {
             Reply::MovesStarted(balance::start_moves(image, context, moves, records))
         }

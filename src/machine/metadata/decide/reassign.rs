@@ -12,11 +12,13 @@ use super::partitions::check_cordoned;
 use super::repeated;
 use crate::balance::mutant::{self, Mutant};
 use crate::error::ErrorCode;
+use crate::levels::LEVEL_13;
 use crate::metadata::balancing::{Move, Reason, manual_record, move_record};
 use crate::metadata::command::{ApiError, PartitionResult, Reassign};
 use crate::metadata::election::elect;
 use crate::metadata::image::Image;
-use crate::metadata::record::{Partition, Record};
+use crate::metadata::mutant as metadata_mutant;
+use crate::metadata::record::{Partition, Record, Topic};
 
 /// Starts, changes or gives up reassignments, each for itself.
 pub(super) fn reassign(
@@ -84,7 +86,9 @@ pub(crate) fn reassign_one(
         );
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     }
-    complete(&mut after, copies, &context.reports.behind, |id| image.can_lead(id, topic.id, one.index));
+    complete((image, topic), &mut after, &context.reports.behind, |id| {
+        image.can_lead(id, topic.id, one.index)
+    });
     let is_moving = after.is_reassigning();
     records.extend(partition_record(image, (topic, one.index), partition, after, false));
     if image.has_balancer() && one.replicas.is_some() {
@@ -140,9 +144,27 @@ fn towards(partition: &Partition, target: &[i32]) -> Partition {
     after
 }
 
+/// As [`complete_synced`], but a partition that [leaves `quorum`](Partition::is_leaving_quorum) waits for an ISR change:
+/// its leader proposes one only when the ISR has synced.
+pub(super) fn complete(
+    (image, topic): (&Image, &Topic),
+    partition: &mut Partition,
+    behind: &BTreeSet<i32>,
+    usable: impl Fn(i32) -> bool,
+) {
+    let awaits_leader = image.metadata_level() >= LEVEL_13
+        && partition.is_leaving_quorum()
+        && !metadata_mutant::on(metadata_mutant::Mutant::ShrinksUnsynced);
+    if !awaits_leader {
+        complete_synced(partition, image.copies(topic, partition), behind, usable);
+    } else if partition.leader.is_none() {
+        elect(partition, behind, usable, |_| false);
+    }
+}
+
 /// Ends a reassignment whose new replicas are all in sync, and with them so many `copies` as there must be: those to be
 /// removed go, with what they hold. Where the leader is one of them, or went before, another in-sync replica leads.
-pub(super) fn complete(
+pub(super) fn complete_synced(
     partition: &mut Partition,
     copies: usize,
     behind: &BTreeSet<i32>,

@@ -213,9 +213,10 @@ impl Image {
         directory.is_online() && !directory.is_draining && !self.is_directory_cordoned(node, directory)
     }
 
-    /// Whether a replica's directory allows its election.
+    /// Whether a replica's directory and log allow its election.
     pub(super) fn is_electable(&self, node: i32, key: &PartitionKey) -> bool {
-        !self.is_replica_offline(node, key) || mutant::on(Mutant::OfflineReplicaLeads)
+        (!self.is_replica_offline(node, key) || mutant::on(Mutant::OfflineReplicaLeads))
+            && !self.is_unverified(node, key)
     }
 
     /// Whether both a replica's broker and its directory allow its election.

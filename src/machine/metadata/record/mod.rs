@@ -12,6 +12,7 @@
 
 mod archive;
 mod broker;
+mod durability;
 #[cfg(test)]
 pub(super) mod tests;
 mod topic;
@@ -20,6 +21,7 @@ mod transfer;
 pub use crate::capacity::Capacity;
 pub use archive::ArchiveRecord;
 pub use broker::{Broker, BrokerState, Endpoint};
+pub use durability::DurabilityRecord;
 pub use topic::{Partition, Topic};
 pub use transfer::TransferRecord;
 
@@ -219,6 +221,8 @@ pub enum Record {
     Transfer(TransferRecord),
     /// A change to the archives of tiered topics. Level 12.
     Archive(ArchiveRecord),
+    /// A change to what elections need for the durability `quorum`. Level 13.
+    Durability(DurabilityRecord),
 }
 
 const CLUSTER: u8 = 1;
@@ -234,7 +238,7 @@ const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
-const KIND_MAX: u8 = archive::CLAIM;
+const KIND_MAX: u8 = durability::EMPTIED;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -326,6 +330,7 @@ impl Record {
             }
             Record::Transfer(record) => record.write(w),
             Record::Archive(record) => record.write(w),
+            Record::Durability(record) => record.write(w),
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
     }
@@ -384,6 +389,9 @@ impl Record {
             }
             transfer::IMPORT..=transfer::BACKUP_FINISHED => Record::Transfer(TransferRecord::read(r, kind)?),
             archive::ENABLED..=archive::CLAIM => Record::Archive(ArchiveRecord::read(r, kind)?),
+            durability::DEFAULTS_TO_QUORUM..=durability::EMPTIED => {
+                Record::Durability(DurabilityRecord::read(r, kind)?)
+            }
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -418,6 +426,7 @@ impl Record {
             }
             Record::Transfer(record) => record.to_json(),
             Record::Archive(record) => record.to_json(),
+            Record::Durability(record) => record.to_json(),
             stored_as_setting!() => {
                 let mut json = self.reserved_setting().to_json();
                 if matches!(self, Record::Credential { credential: Some(_), .. } | Record::LoginSecret(_)) {

@@ -20,6 +20,7 @@
 //!                                                         14 offsets  the same, then log start i64, watermark i64
 //!                                                         15 share    see `ShareCall::encode`; from metadata level 10
 //!                                                         16 seed     slot u64, offset i64, last epoch i32, producers; from level 12
+//!                                                         17 receipts slot u64, end i64; from level 13
 //! ```
 
 mod call;
@@ -28,7 +29,7 @@ use crate::telemetry::consumer_lag::OffsetRange;
 use bytes::Bytes;
 use ringlog_machine::limits::MESSAGE_BYTES_MAX;
 use ringlog_machine::partition::{
-    Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, SeedResponse, Tell,
+    Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Receipt, SeedResponse, Tell,
 };
 use ringlog_machine::share::call::ShareCall;
 use ringlog_machine::transaction::Call;
@@ -116,6 +117,7 @@ enum Kind {
     OffsetsResponse = 14,
     ShareCall = 15,
     Seed = 16,
+    Receipts = 17,
 }
 
 /// The content of a frame.
@@ -123,6 +125,8 @@ enum Kind {
 pub(super) enum Message<'a> {
     /// From a follower.
     Ask(Ask),
+    /// From a follower.
+    Receipts(Vec<Receipt>),
     /// From a leader.
     Tell(Tell),
     /// From a leader: whole batches.
@@ -181,11 +185,7 @@ pub(super) fn ask(ask: &Ask) -> Vec<Bytes> {
             let entry = End { slot: (*slot).into(), end: (*offset).into() };
             vec![frame(Kind::Damaged, entry.as_bytes(), 0)]
         }
-        Ask::Starts(starts) => {
-            let entry = |(slot, start): &(u64, i64)| End { slot: (*slot).into(), end: (*start).into() };
-            let starts: Vec<End> = starts.iter().map(entry).collect();
-            starts.chunks(ENTRIES_MAX).map(|part| frame(Kind::Starts, part.as_bytes(), 0)).collect()
-        }
+        Ask::Starts(starts) => slot_offsets(Kind::Starts, starts),
         Ask::Ends { taken, ends } => {
             let entry = |end: &DurableEnd| End { slot: end.slot.into(), end: end.end.into() };
             let ends: Vec<End> = ends.iter().map(entry).collect();
@@ -198,6 +198,20 @@ pub(super) fn ask(ask: &Ask) -> Vec<Bytes> {
                 .collect()
         }
     }
+}
+
+pub(super) fn receipts(receipts: &[Receipt]) -> Vec<Bytes> {
+    slot_offsets(Kind::Receipts, receipts)
+}
+
+fn slot_offsets(kind: Kind, offsets: &[(u64, i64)]) -> Vec<Bytes> {
+    let entries: Vec<End> =
+        offsets.iter().map(|&(slot, end)| End { slot: slot.into(), end: end.into() }).collect();
+    entries.chunks(ENTRIES_MAX).map(|part| frame(kind, part.as_bytes(), 0)).collect()
+}
+
+fn decode_slot_offsets(body: &[u8]) -> Result<Vec<(u64, i64)>, Broken> {
+    Ok(all::<End>(body)?.iter().map(|entry| (entry.slot.get(), entry.end.get())).collect())
 }
 
 fn marked(slot: u64, mark: Mark) -> Marked {
@@ -288,6 +302,7 @@ pub(super) fn next(bytes: &[u8]) -> Result<Result<(Message<'_>, usize), usize>, 
 pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
     let frames = match next(bytes).ok()?.ok()?.0 {
         Message::Ask(message) => ask(&message),
+        Message::Receipts(message) => receipts(&message),
         Message::Tell(message) => tell(&message),
         Message::PurgeOffset(message) => vec![purge_offset(message)],
         Message::Seed(response) => vec![seed(&response)],
@@ -367,10 +382,7 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
             let entry = one::<End>(body)?;
             Message::Ask(Ask::Damaged { slot: entry.slot.get(), offset: entry.end.get() })
         }
-        10 => {
-            let start = |entry: &End| (entry.slot.get(), entry.end.get());
-            Message::Ask(Ask::Starts(all::<End>(body)?.iter().map(start).collect()))
-        }
+        10 => Message::Ask(Ask::Starts(decode_slot_offsets(body)?)),
         11 => {
             let entry = one::<End>(body)?;
             Message::PurgeOffset(PurgeOffset { slot: entry.slot.get(), offset: entry.end.get() })
@@ -382,6 +394,7 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
         14 => Message::OffsetsResponse(all::<Offsets>(body)?.iter().map(Offsets::get).collect()),
         15 => Message::Call(Call::Share(ShareCall::decode(body).map_err(|_| Broken)?)),
         16 => Message::Seed(decode_seed(body)?),
+        17 => Message::Receipts(decode_slot_offsets(body)?),
         _ => return Err(Broken),
     })
 }

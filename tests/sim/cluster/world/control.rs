@@ -355,6 +355,11 @@ impl World {
             capacity: Capacity { cores: shards as u32, ..Capacity::default() },
             clean: unsynced.is_empty(),
             unsynced,
+            unverified: volumes
+                .iter()
+                .flat_map(|(_, it)| it.unverified())
+                .map(|key| (key.topic, key.partition))
+                .collect(),
             rack: node.rack.clone(),
             ..registration(&node.control.config)
         };

@@ -321,6 +321,11 @@ impl World {
                 self.shard(id).links.clone().into_values().for_each(|number| self.break_wire(number))
             }
             PeerEffect::SendToLeader(leader, message) => self.send_to_leader(id, leader, message),
+            PeerEffect::SendReceipts(leader, message) => {
+                if let Some(number) = self.shard(id).links.get(&leader).copied() {
+                    self.send(number, Frame::Receipts(message));
+                }
+            }
             PeerEffect::SendToFollower(to, message) => self.send(to, Frame::ToFollower(message)),
             PeerEffect::SendPurgeOffset(to, message) => self.send(to, Frame::PurgeOffset(message)),
             PeerEffect::SendSeed(to, message) => self.send(to, Frame::Seed(message)),

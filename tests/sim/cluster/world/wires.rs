@@ -2,7 +2,7 @@
 
 use super::{Event, ShardEvent, ShardId, World};
 
-use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, SeedResponse, Tell};
+use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
 use std::collections::BTreeSet;
 
 /// The time between two attempts to connect.
@@ -27,6 +27,7 @@ pub(super) struct Wire {
 #[derive(Debug)]
 pub(super) enum Frame {
     ToLeader(Ask),
+    Receipts(Vec<Receipt>),
     ToFollower(Tell),
     PurgeOffset(PurgeOffset),
     Seed(Box<SeedResponse>),
@@ -77,7 +78,7 @@ impl World {
         if self.cut.contains(&pair(follower, leader)) {
             return self.break_wire(number);
         }
-        let direction = usize::from(!matches!(frame, Frame::ToLeader(_)));
+        let direction = usize::from(!matches!(frame, Frame::ToLeader(_) | Frame::Receipts(_)));
         if self.cut_one_way.contains(&[(follower, leader), (leader, follower)][direction]) {
             // The kernel retransmits until one side gives up.
             match self.rng.below(10) {
@@ -138,7 +139,7 @@ impl World {
     pub(super) fn frame_blocked_until_us(&self, number: u64, frame: &Frame) -> u64 {
         let Some(wire) = self.wires.get(&number) else { return 0 };
         match frame {
-            Frame::ToLeader(_) => {
+            Frame::ToLeader(_) | Frame::Receipts(_) => {
                 self.nodes[wire.leader.node as usize].frozen_until_us.max(wire.closed_us.unwrap_or(0))
             }
             Frame::ToFollower(_) | Frame::PurgeOffset(_) | Frame::Seed(_) | Frame::Records(..) => {
@@ -151,6 +152,12 @@ impl World {
         let Some(&Wire { follower, leader, closed_us, .. }) = self.wires.get(&number) else { return };
         match frame {
             Frame::ToLeader(message) => return self.deliver_to_leader(shard_of(leader), number, message),
+            Frame::Receipts(message) => {
+                self.log(|| format!("{leader:?} receives from {follower:?}: receipts {message:?}"));
+                let result = self.shard_mut(shard_of(leader)).machine.replicas.on_receipts(number, &message);
+                assert!(result.is_ok(), "receipts are valid");
+                return self.pump(shard_of(leader));
+            }
             _ if closed_us.is_some() => return,
             Frame::ToFollower(message) => {
                 if !matches!(message, Tell::Marks(_)) {

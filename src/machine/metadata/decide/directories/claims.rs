@@ -26,7 +26,8 @@ pub(in crate::metadata::decide) fn reclaimed(
     let was_away = |id: Uuid| {
         !image.directories(node).is_empty() || image.broker(node).is_some_and(|known| known.directory != id)
     };
-    let back = image.replaced.of_node(node).filter(|(id, _)| was_away(*id) && is_online(registration, *id));
+    let back =
+        image.health.replaced.of_node(node).filter(|(id, _)| was_away(*id) && is_online(registration, *id));
     back.map(|(id, claims)| (id, holding(image, claims))).collect()
 }
 
@@ -46,7 +47,7 @@ pub(in crate::metadata::decide) fn update(
 ) -> Vec<Record> {
     let id = registration.id;
     let mut records = Vec::new();
-    for (replaced, claims) in image.replaced.of_node(id) {
+    for (replaced, claims) in image.health.replaced.of_node(id) {
         if is_online(registration, replaced) || holding(image, claims).is_empty() {
             records.push(replaced::record(id, replaced, &Claims::new()));
         }
@@ -105,7 +106,7 @@ mod tests {
         start_with(&mut cluster, registration(3));
         assert_eq!([alone, other].map(|id| cluster.led(id).0), [Some(3); 2]);
         assert_eq!(cluster.led(shared), (Some(1), vec![1], vec![]), "it has to catch up first");
-        assert_eq!(cluster.image.replaced, Default::default());
+        assert_eq!(cluster.image.health.replaced, Default::default());
     }
 
     #[test]

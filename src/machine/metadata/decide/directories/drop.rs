@@ -12,11 +12,14 @@
 
 use super::{Draft, invalid, replicas_in};
 use crate::cold::ColdSort;
+use crate::config::Durability;
 use crate::metadata::command::ApiError;
 use crate::metadata::decide::Context;
+use crate::metadata::decide::durability;
 use crate::metadata::decide::held::{Held, each_held, has_lost};
 use crate::metadata::directories::mutant::{self, Mutant};
 use crate::metadata::directories::{Directory, DirectoryState};
+use crate::metadata::durability::QUORUM_REPLICAS_MIN;
 use crate::metadata::election::{Departure, depart};
 use crate::metadata::image::Image;
 use crate::metadata::record::{Broker, Partition, Record};
@@ -41,7 +44,7 @@ pub(super) fn drop_directory(
     check_unused(&draft.image, node, &directory)?;
     let keys = BTreeSet::from_iter(replicas_in(&draft.image, node, directory.id));
     if !accept_data_loss {
-        check_copies(&draft.image, node, &directory.path, &keys)?;
+        check_copies(&draft.image, context, node, &directory.path, &keys)?;
     }
     let state = DirectoryState::Dropped;
     draft.update(
@@ -74,7 +77,13 @@ fn check_unused(image: &Image, node: i32, directory: &Directory) -> Result<(), A
     }
 }
 
-fn check_copies(image: &Image, node: i32, path: &str, keys: &BTreeSet<PartitionKey>) -> Result<(), ApiError> {
+fn check_copies(
+    image: &Image,
+    context: &Context<'_>,
+    node: i32,
+    path: &str,
+    keys: &BTreeSet<PartitionKey>,
+) -> Result<(), ApiError> {
     let mut last = Vec::new();
     for key in keys {
         let topic = image.topic(key.topic).expect("the key is from this image");
@@ -82,7 +91,13 @@ fn check_copies(image: &Image, node: i32, path: &str, keys: &BTreeSet<PartitionK
         let may_be_best = lacks_complete(partition)
             && partition.last_known_leader.is_none()
             && !has_lost(image, topic, key.partition, node);
-        if has_sole_copy(partition, node) || may_be_best {
+        let is_quorum = partition.replicas.len() >= QUORUM_REPLICAS_MIN
+            && context.topic_config(image, topic).durability == Durability::Quorum;
+        let witnesses = partition.replicas.iter().filter(|id| image.is_witness(**id, key)).count();
+        // An eligible replica may have crashed. It is then complete only together with a witness.
+        let is_last_witness =
+            is_quorum && partition.leader.is_none() && witnesses <= 2 && image.is_witness(node, key);
+        if has_sole_copy(partition, node) || may_be_best || is_last_witness {
             last.push((is_internal(&topic.name), &topic.name, key.partition));
         }
     }
@@ -112,7 +127,7 @@ fn lose(
     keys: &BTreeSet<PartitionKey>,
     accept_data_loss: bool,
 ) {
-    let (image, mut records) = (&*draft.image, Vec::new());
+    let (image, mut records, mut marks) = (&*draft.image, Vec::new(), Vec::new());
     let mut broker = Broker::clone(image.broker(node).expect("it has a table"));
     let how = if mutant::on(Mutant::DroppedStaysEligible) { Departure::Fenced } else { Departure::Lost };
     each_held(image, context, node, &mut records, |held| {
@@ -128,11 +143,14 @@ fn lose(
             broker.lost.insert((held.topic.id, held.index));
         }
         let usable = |id| image.is_unfenced(id) && (id != node || is_given_up || how != Departure::Lost);
+        let after = held.with_leader(after, usable);
+        marks.extend(durability::emptied(image, held.key(), node, &after));
         // A new leader epoch makes the leader forget how far the lost replica had come.
-        (held.with_leader(after, usable), held.partition.leader.is_some())
+        (after, held.partition.leader.is_some())
     });
     draft.push(Record::Broker(broker));
     draft.extend(records);
+    draft.extend(marks);
 }
 
 /// The table at the top of the file.

@@ -1,0 +1,77 @@
+//! Marks replicas as unverified or emptied, and decides their comparisons: see [`crate::metadata::durability`].
+
+use super::Context;
+use super::held::{Held, partition_record};
+use super::life::registered;
+use crate::metadata::command::ApiError;
+use crate::metadata::durability::{Finding, LogReport};
+use crate::metadata::image::Image;
+use crate::metadata::mutant::{self, Mutant};
+use crate::metadata::record::{DurabilityRecord, Partition, Record};
+use crate::rows;
+use ringlog_storage::PartitionKey;
+
+/// The mark of a replica that has lost durable records. `after` is the partition once that is decided.
+pub(super) fn emptied(image: &Image, key: PartitionKey, node: i32, after: &Partition) -> Option<Record> {
+    let is_outside = after.replicas.contains(&node) && !after.isr.contains(&node);
+    (is_outside && image.is_witness(node, &key) && !mutant::on(Mutant::EmptiedWitness))
+        .then_some(Record::Durability(DurabilityRecord::Emptied { key, node }))
+}
+
+/// The mark of a replica that may have lost records from its memory. Only an eligible one needs it.
+pub(super) fn unverified(key: PartitionKey, node: i32, after: &Partition) -> Option<Record> {
+    (after.elr.contains(&node) && !mutant::on(Mutant::UnverifiedLeads))
+        .then_some(Record::Durability(DurabilityRecord::Unverified { key, node, end: None }))
+}
+
+/// Stale reports are ignored. The broker reports again from a newer image.
+pub(super) fn compare(
+    image: &Image,
+    context: &Context<'_>,
+    (broker, epoch): (i32, i64),
+    reports: &[LogReport],
+    records: &mut Vec<Record>,
+) -> Result<(), ApiError> {
+    registered(image, broker, epoch)?;
+    let (mut verified, mut complete) = (image.clone(), std::collections::BTreeMap::new());
+    for &LogReport { topic, index, leader_epoch, finding } in reports {
+        let key = PartitionKey { topic, partition: index };
+        if !image
+            .partition(topic, index)
+            .is_some_and(|it| it.leader.is_none() && it.leader_epoch == leader_epoch)
+        {
+            continue;
+        }
+        let record = match finding {
+            Finding::End(end) if image.is_unverified(broker, &key) => {
+                DurabilityRecord::Unverified { key, node: broker, end: Some((leader_epoch, end)) }
+            }
+            Finding::Compared { node, extends }
+                if node != broker && image.is_unverified(node, &key) && image.is_witness(broker, &key) =>
+            {
+                rows::met((
+                    "comparison",
+                    if extends { "the witness has more" } else { "the unverified log is complete" },
+                ));
+                let node = if extends { broker } else { node };
+                complete.insert(key, node);
+                DurabilityRecord::Verified { key, node }
+            }
+            _ => continue,
+        };
+        verified.apply_record(&Record::Durability(record));
+        records.push(Record::Durability(record));
+    }
+    for (key, node) in complete {
+        let topic = image.topic(key.topic).expect("the partition was found above");
+        let config = context.topic_config(image, topic);
+        let held = Held::new(&verified, context, (topic, key.partition), &config);
+        let mut after = held.partition.clone();
+        if !after.isr.contains(&node) && !after.elr.contains(&node) {
+            after.elr.push(node);
+        }
+        let after = held.with_leader(after, |id| image.is_unfenced(id));
+        records.extend(partition_record(image, (topic, key.partition), held.partition, after, false));
+    }
+    Ok(())
+}

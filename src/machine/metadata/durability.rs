@@ -1,0 +1,162 @@
+//! Which replicas can lead after a crash, with `ringlog.durability=quorum`.
+//!
+//! A replica may acknowledge a record from memory only while every other replica has it on disk. If it then crashes and
+//! would be eligible, it stays in the ELR but is *unverified*, and no election chooses it. Its log is either complete, or
+//! a proper prefix of every other replica's log. So one comparison with any other replica, the *witness*, finds a
+//! complete log: the witness's if it extends the unverified one, and otherwise that one.
+//!
+//! A replica that has lost durable records is *emptied*, and is no witness. Both marks end when the replica joins the ISR.
+
+use super::features::LEVEL_13;
+use super::image::Image;
+use super::record::{DurabilityRecord, Partition, Record, Topic};
+use crate::config::{Durability, Layers, Settings};
+use crate::topics::is_internal;
+use ringlog_storage::PartitionKey;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// With fewer replicas, all but one are not a majority.
+pub(crate) const QUORUM_REPLICAS_MIN: usize = 3;
+
+/// The end of an unverified log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEnd {
+    pub offset: i64,
+    /// The leader epoch of the last record, or -1 if the log is empty.
+    pub last_epoch: i32,
+}
+
+/// One step of a comparison. It holds for a leader epoch without a leader, in which no log changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReport {
+    pub topic: Uuid,
+    pub index: i32,
+    pub leader_epoch: i32,
+    pub finding: Finding,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Finding {
+    /// From an unverified replica.
+    End(LogEnd),
+    /// From a witness: whether its log extends that of the unverified replica `node`.
+    Compared { node: i32, extends: bool },
+}
+
+/// A replica: its partition and its node.
+type Replica = (PartitionKey, i32);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DurabilityState {
+    defaults_to_quorum: bool,
+    /// With the end that each has reported last, and the leader epoch of that report.
+    unverified: Arc<BTreeMap<Replica, Option<(i32, LogEnd)>>>,
+    emptied: Arc<BTreeSet<Replica>>,
+}
+
+impl DurabilityState {
+    pub fn apply(&mut self, record: &DurabilityRecord) {
+        match *record {
+            DurabilityRecord::DefaultsToQuorum => self.defaults_to_quorum = true,
+            DurabilityRecord::Unverified { key, node, end } => {
+                _ = Arc::make_mut(&mut self.unverified).insert((key, node), end)
+            }
+            DurabilityRecord::Verified { key, node } => {
+                _ = Arc::make_mut(&mut self.unverified).remove(&(key, node))
+            }
+            DurabilityRecord::Emptied { key, node } => {
+                _ = Arc::make_mut(&mut self.emptied).insert((key, node))
+            }
+        }
+    }
+
+    /// These replicas have joined the ISR, or are gone.
+    pub fn clear<'a>(&mut self, key: PartitionKey, nodes: impl Iterator<Item = &'a i32>) {
+        for replica in nodes.map(|node| (key, *node)) {
+            if self.unverified.contains_key(&replica) {
+                Arc::make_mut(&mut self.unverified).remove(&replica);
+            }
+            if self.emptied.contains(&replica) {
+                Arc::make_mut(&mut self.emptied).remove(&replica);
+            }
+        }
+    }
+
+    pub fn snapshot(&self, records: &mut Vec<Record>) {
+        records.extend(
+            self.defaults_to_quorum.then_some(Record::Durability(DurabilityRecord::DefaultsToQuorum)),
+        );
+        for (&(key, node), &end) in self.unverified.iter() {
+            records.push(Record::Durability(DurabilityRecord::Unverified { key, node, end }));
+        }
+        for &(key, node) in self.emptied.iter() {
+            records.push(Record::Durability(DurabilityRecord::Emptied { key, node }));
+        }
+    }
+
+    pub fn check(&self, image: &Image) {
+        for (key, node) in self.unverified.keys().chain(self.emptied.iter()) {
+            let partition = image.partition(key.topic, key.partition).expect("marks go with their topic");
+            assert!(
+                partition.replicas.contains(node) && !partition.isr.contains(node),
+                "{key}: a marked replica is outside the ISR"
+            );
+        }
+    }
+}
+
+impl Partition {
+    /// The replicas that a reassignment is not adding.
+    pub(crate) fn established(&self) -> impl Iterator<Item = &i32> {
+        self.replicas.iter().filter(|id| !self.adding.contains(id))
+    }
+
+    /// Whether a reassignment leaves too few replicas for `quorum`. Those that stay must first sync all that is acknowledged.
+    pub(crate) fn is_leaving_quorum(&self) -> bool {
+        self.replication_factor() < QUORUM_REPLICAS_MIN && self.established().count() >= QUORUM_REPLICAS_MIN
+    }
+}
+
+#[doc(hidden)]
+impl Image {
+    /// The durability in effect for a topic, or the default for `None`.
+    pub fn durability(&self, topic: Option<&Topic>, broker: Layers<'_>) -> Durability {
+        let (is_internal, none) = (topic.is_some_and(|topic| is_internal(&topic.name)), Settings::new());
+        let own = topic.filter(|_| !is_internal).map_or(&none, |topic| &topic.settings);
+        match Durability::explicit(own, broker) {
+            Some(Durability::Async) if !is_internal => Durability::Async,
+            Some(Durability::Quorum) if self.metadata_level() >= LEVEL_13 => Durability::Quorum,
+            None if self.health.durability.defaults_to_quorum => Durability::Quorum,
+            _ => Durability::Commit,
+        }
+    }
+
+    /// Whether an eligible replica needs a comparison before it leads.
+    pub fn is_unverified(&self, node: i32, key: &PartitionKey) -> bool {
+        self.health.durability.unverified.contains_key(&(*key, node))
+            && self
+                .partition(key.topic, key.partition)
+                .is_some_and(|it| it.replicas.len() > 1 && it.elr.contains(&node))
+    }
+
+    /// The unverified replicas of partitions without a leader, each with its end if it has reported that.
+    pub fn awaiting_comparison(&self) -> impl Iterator<Item = (PartitionKey, i32, Option<LogEnd>)> {
+        self.health.durability.unverified.iter().filter_map(|(&(key, node), end)| {
+            let partition = self.partition(key.topic, key.partition).filter(|it| it.leader.is_none())?;
+            let end = end.filter(|(epoch, _)| *epoch == partition.leader_epoch).map(|(_, end)| end);
+            self.is_unverified(node, &key).then_some((key, node, end))
+        })
+    }
+
+    /// Whether a replica still has every committed record that it has synced.
+    pub fn is_witness(&self, node: i32, key: &PartitionKey) -> bool {
+        self.metadata_level() >= LEVEL_13
+            && !self.health.durability.emptied.contains(&(*key, node))
+            && self
+                .partition(key.topic, key.partition)
+                .is_some_and(|it| it.replicas.len() > 1 && it.established().any(|id| *id == node))
+    }
+}

@@ -1,0 +1,37 @@
+//! What the metadata mean for one replica, beyond its role.
+
+use crate::levels::LEVEL_13;
+use crate::metadata::Image;
+use crate::metadata::durability::QUORUM_REPLICAS_MIN;
+use ringlog_storage::PartitionKey;
+
+/// The default is the durability `commit` in a healthy cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Policy {
+    /// The high watermark may pass the durable end of one replica that has the records in memory.
+    pub one_may_lag: bool,
+    /// The controller may [compare](crate::metadata::durability) this log, so it must know of a repair first.
+    pub is_witness: bool,
+    /// The leader proposes only an ISR that has synced all acknowledged records: that can end a reassignment.
+    pub needs_synced_isr: bool,
+    /// No such change is to come, so the leader proposes the current ISR.
+    pub needs_confirmation: bool,
+}
+
+impl Policy {
+    pub fn of(image: &Image, key: &PartitionKey, me: i32, is_quorum: bool) -> Policy {
+        let Some(topic) = image.topic(key.topic).filter(|_| image.metadata_level() >= LEVEL_13) else {
+            return Policy::default();
+        };
+        let record = &topic.partitions[key.partition as usize];
+        let (replicas, min_isr) = (record.established().count(), image.min_insync(topic, record));
+        let is_in_sync = |id: &i32| record.isr.contains(id);
+        let has_spare = record.settled_replicas() >= QUORUM_REPLICAS_MIN.max(min_isr + 1);
+        Policy {
+            one_may_lag: is_quorum && has_spare && is_in_sync(&me) && record.established().all(is_in_sync),
+            is_witness: replicas >= QUORUM_REPLICAS_MIN && image.is_witness(me, key),
+            needs_synced_isr: record.is_leaving_quorum(),
+            needs_confirmation: record.is_leaving_quorum() && record.adding.iter().all(is_in_sync),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! A shard's side of [comparing logs after a crash](crate::metadata::durability).
+
+use super::PartitionTable;
+use super::metadata::Metadata;
+use crate::metadata::Command;
+use crate::metadata::durability::{Finding, LogEnd, LogReport};
+use crate::partition::Log;
+use crate::partition::mutant::{self, Mutant};
+use ringlog_storage::store::Store;
+use ringlog_storage::wal::writer::CommitBuffer;
+
+/// The most partitions in one command.
+const REPORTS_MAX: usize = 2_000;
+
+/// The reports that the controller needs from this shard, if any.
+pub(super) fn next_command<B: CommitBuffer>(
+    metadata: &Metadata,
+    table: &PartitionTable,
+    store: &Store<B>,
+) -> Option<Command> {
+    let (image, broker) = (&metadata.image, metadata.identity.node_id);
+    if image.leaderless_count() == 0 || !metadata.is_registered(image) {
+        return None;
+    }
+    let reports = image.awaiting_comparison().filter_map(|(key, node, end)| {
+        let (ix, record) = (table.find(&key).ok()?.ix, image.partition(key.topic, key.partition)?);
+        let log = Log::of(store, ix);
+        // A report must stay true after another crash.
+        let is_stable = !store.is_truncating(ix) && store.durable_offset(ix) == log.end;
+        let is_complete = record.isr.contains(&broker)
+            || (record.elr.contains(&broker) && !image.is_unverified(broker, &key));
+        let finding = match end {
+            _ if !is_stable || is_complete => return None,
+            None if node == broker => Finding::End(end_of(log)),
+            Some(end) if node != broker && image.is_witness(broker, &key) => {
+                Finding::Compared { node, extends: extends(log, end) }
+            }
+            _ => return None,
+        };
+        Some(LogReport { topic: key.topic, index: key.partition, leader_epoch: record.leader_epoch, finding })
+    });
+    let mut reports: Vec<LogReport> = reports.take(REPORTS_MAX).collect();
+    reports.dedup_by_key(|report| (report.topic, report.index));
+    let epoch = metadata.broker_epoch(image)?;
+    (!reports.is_empty()).then_some(Command::CompareLogs { broker, epoch, reports })
+}
+
+fn end_of(log: Log<'_>) -> LogEnd {
+    let last_epoch = log.epochs.epoch_at(log.end - 1).filter(|_| log.start < log.end);
+    LogEnd { offset: log.end, last_epoch: last_epoch.unwrap_or(-1) }
+}
+
+/// Whether a log continues one with this end. Neither its length nor its last epoch shows that: a former leader may have a
+/// long tail that was never committed. Deleted records need no comparison.
+fn extends(log: Log<'_>, end: LogEnd) -> bool {
+    let is_deleted = end.last_epoch < 0 || end.offset <= log.start;
+    log.end > end.offset
+        && (is_deleted
+            || log.epochs.epoch_at(end.offset - 1) == Some(end.last_epoch)
+            || mutant::on(Mutant::LongestLogWins))
+}
