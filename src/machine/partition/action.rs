@@ -134,6 +134,8 @@ pub enum Action {
     CheckArchive(PartitionIx),
     /// Send receipts to a leader.
     Receipts(Leader, Vec<Receipt>),
+    /// Assign a partition its role again.
+    Reassign(PartitionIx),
 }
 
 /// Actions in the order in which they are to be carried out.

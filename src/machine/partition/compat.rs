@@ -87,7 +87,12 @@ fn released(action: super::Action) -> Option<Action> {
         A::Watermark(ix) => Action::Watermark(ix),
         A::Lost(ix, offset) => Action::Lost(ix, offset),
         A::ChangeIsr(change) => Action::ChangeIsr(change),
-        A::PurgeOffset(..) | A::StartedOver(_) | A::Seed(..) | A::CheckArchive(_) | A::Receipts(..) => {
+        A::PurgeOffset(..)
+        | A::StartedOver(_)
+        | A::Seed(..)
+        | A::CheckArchive(_)
+        | A::Receipts(..)
+        | A::Reassign(_) => {
             return None;
         }
     })

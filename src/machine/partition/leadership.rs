@@ -552,6 +552,11 @@ impl Leadership {
         self.isr.contains(&id)
     }
 
+    /// Whether a follower has yet to report the log end, on disk or in memory.
+    pub(super) fn is_behind(&self, id: i32) -> bool {
+        self.followers.get(&id).is_some_and(|it| it.end.max(it.received) < self.log_end)
+    }
+
     /// Whether the high watermark waits for a follower: it is in the ISR, or about to join it.
     pub(super) fn waits_for(&self, id: i32) -> bool {
         self.isr.iter().chain(self.asked.iter().flatten()).chain(&self.joining).any(|other| *other == id)

@@ -31,6 +31,7 @@
 //! |---|---|
 //! | `replication` | what is known of all replicas of a shard, and what happens to any of them |
 //! | `roles` | how this broker begins to lead or to follow a partition, and how that ends |
+//! | `handover` | lets a successor catch up before a planned change of leader |
 //! | `leading`, `source` | what followers ask, and what each of their connections is sent |
 //! | `leadership` | who is in sync with a led partition, and its watermarks |
 //! | `following`, `link`, `intake` | what leaders are asked for, what comes of it, and how much is taken at a time |
@@ -55,6 +56,7 @@ pub mod directory_mutant;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod following;
+mod handover;
 mod intake;
 mod lag;
 mod leadership;
@@ -82,6 +84,7 @@ mod throttle;
 mod throttle_settings;
 
 pub use action::{Action, Actions, Broken, Lane, Leader, Role};
+pub(crate) use handover::Handovers;
 pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};

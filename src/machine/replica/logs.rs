@@ -10,7 +10,7 @@ use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
 use crate::partition::mutant::{self, Mutant};
 use crate::partition::{
-    Action, Actions, Archived, Leadership, Log, Policy, Presence, Replication, Role, Settings,
+    Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, Role, Settings,
 };
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
@@ -36,6 +36,7 @@ pub(super) struct Logs<B: CommitBuffer> {
     pub replication: Replication,
     /// Outputs of `replication` that have not been processed yet.
     pub actions: Actions,
+    pub handovers: Handovers,
     pub index: Catalog,
     /// The pointers of the current image.
     archives: Map<PartitionIx, Archived>,
@@ -49,6 +50,7 @@ impl<B: CommitBuffer> Logs<B> {
             store,
             replication,
             actions: Actions::new(),
+            handovers: Handovers::default(),
             index: Catalog::default(),
             archives: Map::default(),
             corrupt: Map::default(),
@@ -156,7 +158,9 @@ impl<B: CommitBuffer> Logs<B> {
 
     /// The ISR and the followers of a replicated partition that this broker leads.
     pub fn leadership(&self, partition: &Partition) -> Option<&Leadership> {
-        partition.is_replicated.then(|| self.replication.leadership(partition.ix)).flatten()
+        (partition.is_replicated && partition.is_leader)
+            .then(|| self.replication.leadership(partition.ix))
+            .flatten()
     }
 
     /// Whether a leader's ISR is large enough for `acks=all`.
@@ -169,9 +173,15 @@ impl<B: CommitBuffer> Logs<B> {
         !partition.is_replicated || self.leadership(partition).is_some_and(Leadership::is_settled)
     }
 
-    /// Assigns a role. Returns whether this broker leads now: it does not while the log is being truncated, or has
+    /// Assigns a role. Returns whether this broker leads now: not during a handover or a truncation, or if the log has
     /// yet to [restart at the archive end](Self::restart_if_overruled).
-    pub fn assign(&mut self, partition: &mut Partition, role: Role<'_>, metadata: &mut Metadata) -> bool {
+    pub fn assign(
+        &mut self,
+        now: Time,
+        partition: &mut Partition,
+        role: Role<'_>,
+        metadata: &mut Metadata,
+    ) -> bool {
         let (image, key, me) = (&metadata.image, partition.key, metadata.identity.node_id);
         let record = image.partition(key.topic, key.partition).expect("an open partition is in the image");
         let archive = self.archive(partition);
@@ -184,7 +194,7 @@ impl<B: CommitBuffer> Logs<B> {
             }
             role => role,
         };
-        let Logs { store, replication, actions, index, .. } = self;
+        let Logs { store, replication, actions, handovers, index, .. } = self;
         match partition.config.search_index {
             IndexMode::Off => index.close(&partition.key),
             IndexMode::OnDemand => {}
@@ -201,6 +211,9 @@ impl<B: CommitBuffer> Logs<B> {
             if partition.is_transaction_log() {
                 replication.allow_reserve(partition.ix);
             }
+        }
+        if handovers.delays(now.ms(), partition.ix, role, image, replication) {
+            return false;
         }
         replication.set_policy(partition.ix, Policy::of(image, &key, me, partition.is_quorum()), store);
         let [as_leader, as_follower] = metadata.is_throttled(&key);
@@ -261,6 +274,7 @@ impl<B: CommitBuffer> Logs<B> {
         self.replication.close(partition.ix, &mut self.actions);
         self.index.close(&partition.key);
         self.archives.remove(&partition.ix);
+        self.handovers.on_closed(partition.ix);
         self.corrupt.remove(&partition.ix);
         self.store.delete(partition.ix);
     }
@@ -285,13 +299,14 @@ impl<B: CommitBuffer> Logs<B> {
     }
 
     /// Turns what has accumulated into messages for leaders and followers.
-    pub fn flush(&mut self) {
+    pub fn flush(&mut self, now: Time) {
+        self.handovers.poll(now.ms(), &self.replication, &mut self.actions);
         self.replication.flush(&self.store, &mut self.actions);
     }
 
     /// Whether something may time out within milliseconds.
     pub fn needs_ticks(&self) -> bool {
-        self.replication.intake.receipts.is_waiting()
+        self.replication.intake.receipts.is_waiting() || !self.handovers.is_empty()
     }
 
     /// The bytes that wait in memory for the WAL of any volume.
@@ -303,8 +318,8 @@ impl<B: CommitBuffer> Logs<B> {
         self.store.check();
         self.replication.check();
         self.index.check();
-        for partition in table.partitions().filter(|partition| partition.is_replicated) {
-            let epoch = self.leadership(partition).map(Leadership::epoch);
+        for partition in table.partitions().filter(|it| it.is_replicated && !self.handovers.contains(it.ix)) {
+            let epoch = self.replication.leadership(partition.ix).map(Leadership::epoch);
             assert_eq!(
                 epoch,
                 partition.is_leader.then_some(partition.leader_epoch),

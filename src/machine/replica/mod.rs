@@ -174,7 +174,7 @@ impl<H: Host> ReplicaManager<H> {
                 self.with_archive(now, |archive, cx| archive.on_proposal(cx, change, result));
             }
             let had_events = self.process_store_events(now);
-            self.logs.flush();
+            self.logs.flush(now);
             if !(self.process_replication_actions(now) || had_events) {
                 // Last, so that no records of a replaced segment are sent after a higher purge offset.
                 if !self.cleaner.is_idle() {
@@ -396,6 +396,11 @@ impl<H: Host> ReplicaManager<H> {
         self.cleaner.stop();
         self.moves.stop::<H>(&mut self.logs.store);
         self.checkpoint_high_watermarks();
+    }
+
+    /// Whether a change of leader waits for replication.
+    pub fn is_handing_over(&self) -> bool {
+        !self.logs.handovers.is_empty()
     }
 
     /// Whether appends in a volume are rejected for lack of disk space.

@@ -217,6 +217,11 @@ impl<H: Host> ReplicaManager<H> {
                     self.complete_waits(now, ix);
                     continue;
                 }
+                Action::Reassign(ix) => {
+                    self.update_role(now, ix);
+                    self.out.push(Effect::Reschedule);
+                    continue;
+                }
                 Action::ChangeIsr(change) => {
                     isr_changes.push(change);
                     continue;

@@ -77,7 +77,7 @@ impl<H: Host> ReplicaManager<H> {
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
         }
-        if self.replication().is_restless() || image.leaderless_count() > 0 {
+        if self.replication().is_restless() || self.logs.needs_ticks() || image.leaderless_count() > 0 {
             self.out.push(Effect::Reschedule);
         }
         delta
@@ -260,7 +260,7 @@ impl<H: Host> ReplicaManager<H> {
         };
 
         self.logs.set_archive(ix, pointer);
-        let is_leader = self.logs.assign(partition, role, &mut self.metadata);
+        let is_leader = self.logs.assign(now, partition, role, &mut self.metadata);
         assert!(
             !is_leader || record.leader == Some(self.metadata.identity.node_id),
             "only the image elects a leader"

@@ -132,6 +132,7 @@ fn a_successor_restarts_while_a_disk_hangs(seed: u64) {
     world.cut.insert(pair(hung, successor));
     world.write(key);
     world.until_led(&key, successor, 1);
+    world.await_leader(&key, successor);
     world.cut.clear();
     let is_to_cut =
         |world: &World| world.nodes[hung].replica(&key).is_some_and(|it| it.store.is_truncating(it.ix));
