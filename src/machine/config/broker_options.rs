@@ -284,6 +284,11 @@ settings! {
     new("leader.imbalance.check.interval.seconds", Long, "300", "Interval of the check for preferred leader elections.")
         .at_least(1)
         => leader_check_interval_ms: u64 = |value| value.get::<u64>().saturating_mul(1_000),
+    new("ringlog.demotion.enable", Boolean, "true",
+        "Whether a broker or drive that stays much slower than its peers gives up its leaderships and leaves the ISRs. \
+         If false, it is only reported as degraded.")
+        .dynamic().since_level(13)
+        => demotes: bool,
     // The balancer.
     new("ringlog.balance.mode", Kind::String, "",
         "What the controller does by itself: repair moves replicas off dead brokers and full disks and across racks, and \

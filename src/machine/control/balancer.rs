@@ -6,6 +6,7 @@
 
 use super::Event;
 use super::context::Context;
+use super::outliers::Outliers;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
 use super::queries::{BalanceResult, Sender};
@@ -17,6 +18,7 @@ use crate::balance::{
 use crate::cold::ColdSort;
 use crate::controller::{Sessions, VoterChange};
 use crate::error::ErrorCode;
+use crate::levels::LEVEL_13;
 use crate::metadata::balancing::StoredMode;
 use crate::metadata::directories::DirectoryChange;
 use crate::metadata::{ApiError, Asked, Command, Image, Origin, Reply};
@@ -25,6 +27,8 @@ use std::collections::BTreeSet;
 
 /// The interval of the checks that no image triggers: timers, disks, and the next steps of retiring brokers.
 const CHECK_MS: u64 = 500;
+/// How long a change of health may take before the next is decided without it.
+const HEALTH_TIMEOUT_MS: u64 = 5_000;
 
 /// Something for another part of the node to do.
 pub(super) enum Output {
@@ -46,6 +50,9 @@ pub(super) struct Balancer {
     observations: Observations,
     planning: Planning,
     preferred: PreferredLeaders,
+    pub outliers: Outliers,
+    /// No outliers are checked before this time, unless the last change has its reply.
+    next_health_ms: u64,
     /// The generation of the plan whose command has no result yet.
     submitted_plan: Option<u64>,
     /// The work whose records are in the log.
@@ -68,6 +75,8 @@ impl Balancer {
             observations: Observations::new(cx.now_ms, cx.image(), config(cx)),
             planning: Planning::default(),
             preferred: PreferredLeaders::new(cx),
+            outliers: Outliers::default(),
+            next_health_ms: 0,
             submitted_plan: None,
             proposed: None,
             departed: BTreeSet::new(),
@@ -93,6 +102,9 @@ impl Balancer {
             return;
         }
         self.planning.is_stale = true;
+        if before.degraded().len() > cx.image().degraded().len() {
+            self.preferred.check_after_rejoin(cx);
+        }
         let ended = self.observations.on_image(cx.now_ms, cx.image(), config(cx));
         ended.into_iter().for_each(|event| report(cx, event));
     }
@@ -119,6 +131,9 @@ impl Balancer {
 
     /// The reply to any command of the controller's own.
     pub(super) fn on_reply(&mut self, reply: &Reply) {
+        if let Reply::HealthSet(_) = reply {
+            self.next_health_ms = 0;
+        }
         self.outputs.extend(self.preferred.on_reply(reply).map(Output::Submit));
     }
 
@@ -176,7 +191,8 @@ impl Balancer {
             self.next_check_ms = cx.now_ms + CHECK_MS;
             self.planning.is_stale |= self.observations.refresh(cx.now_ms, sessions);
             self.retire(cx);
-            hand_over_if_in_maintenance(cx);
+            self.check_health(cx);
+            hand_over_if_unfit(cx);
             self.refresh_gauges(cx);
         }
         // A plan must see the result of the one before.
@@ -190,6 +206,18 @@ impl Balancer {
                 &self.planning.outlook.overloaded,
             );
             self.planning.begin(cx, situation);
+        }
+    }
+
+    fn check_health(&mut self, cx: &Context) {
+        let image = cx.image();
+        let demotes = || image.resolve_broker_config(cx.node_id(), &cx.config.settings).demotes;
+        if image.metadata_level() >= LEVEL_13
+            && cx.now_ms >= self.next_health_ms
+            && let Some(change) = self.outliers.check((cx.now_ms, cx.wall_ms()), image, demotes)
+        {
+            self.next_health_ms = cx.now_ms + HEALTH_TIMEOUT_MS;
+            self.outputs.push(Output::Submit(Command::SetHealth(change)));
         }
     }
 
@@ -341,13 +369,17 @@ fn needs_plans(image: &Image) -> bool {
     image.has_balancer() && (balance::can_move_replicas(image) || has_requests)
 }
 
-/// Offers the controller role to each active voter in turn. A transfer that fails changes nothing.
-fn hand_over_if_in_maintenance(cx: &mut Context) {
+/// In maintenance or while demoted, offers the controller role to each active voter in turn. A transfer that fails changes nothing.
+fn hand_over_if_unfit(cx: &mut Context) {
     let image = cx.image();
-    if image.broker_mode(cx.node_id()) != BrokerMode::Maintenance {
+    // Any of its drives may hold the Raft log.
+    let is_demoted =
+        |node| image.degraded().iter().any(|(subject, it)| subject.node == node && it.is_demoted);
+    if image.broker_mode(cx.node_id()) != BrokerMode::Maintenance && !is_demoted(cx.node_id()) {
         return;
     }
-    let is_active = |id: &i32| image.is_unfenced(*id) && image.broker_mode(*id) == BrokerMode::Active;
+    let is_active =
+        |id: &i32| image.is_unfenced(*id) && image.broker_mode(*id) == BrokerMode::Active && !is_demoted(*id);
     let voters: Vec<i32> = cx.consensus.members().voters.iter().copied().filter(is_active).collect();
     if let Some(turn) = ((cx.now_ms / CHECK_MS) as usize).checked_rem(voters.len()) {
         let _ = cx.consensus.transfer_leader(Some(voters[turn]), &mut cx.actions);

@@ -4,6 +4,7 @@
 use super::balancer::{self, Balancer};
 use super::context::Context;
 use super::forwarding::Format;
+use super::health::HeartbeatRequest;
 use super::queries::{BalanceResult, Sender, not_controller};
 use super::reads::{Reader, Reads};
 use super::rpc::CommandResponse;
@@ -11,7 +12,7 @@ use super::{Effect, Event, Planned, Token};
 use crate::balance::{LogSample, Query};
 use crate::consensus::{Committed, Role};
 use crate::controller::decider::Action;
-use crate::controller::{Beaten, BrokerLoad, Controller, Heartbeat, Refused, Sessions, VoterChange};
+use crate::controller::{Beaten, BrokerLoad, Controller, Refused, Sessions, VoterChange};
 use crate::error::ErrorCode;
 use crate::metadata::{self, ApiError, Asked, Command, Image, Origin, Reply, is_usable_id};
 use bytes::Bytes;
@@ -183,8 +184,12 @@ impl ActiveController {
     }
 
     /// Returns `None` unless the controller is active.
-    pub(super) fn on_heartbeat(&mut self, cx: &Context, heartbeat: &Heartbeat) -> Option<Beaten> {
-        self.sessions.heartbeat(cx.now_ms, heartbeat, cx.image(), &mut self.commands)
+    pub(super) fn on_heartbeat(&mut self, cx: &Context, request: HeartbeatRequest) -> Option<Beaten> {
+        let heartbeat = request.heartbeat();
+        if let Some(balancer) = &mut self.balancer {
+            balancer.outliers.on_report(heartbeat.id, request.health);
+        }
+        self.sessions.heartbeat(cx.now_ms, &heartbeat, cx.image(), &mut self.commands)
     }
 
     /// A Raft frame has arrived from this node.

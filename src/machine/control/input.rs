@@ -54,6 +54,25 @@ pub struct Sample<'a> {
     pub disk: DiskState,
     /// Disk usage and traffic.
     pub usage: Usage,
+    /// The total time for which the process has been paused.
+    pub paused_ms: u64,
+    /// The online data directories, always in the same order.
+    pub drives: &'a [DriveSample],
+}
+
+/// The drive of a data directory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DriveSample {
+    pub directory: Uuid,
+    /// The total of the waits of at least [`STALL_MS_MIN`](Self::STALL_MS_MIN) in which a shard saw no commit complete.
+    pub stalled_ms: u64,
+    pub written_bytes: u64,
+    /// As [`DiskState::is_stalled`].
+    pub hangs: bool,
+}
+
+impl DriveSample {
+    pub const STALL_MS_MIN: u64 = 10;
 }
 
 /// The state of the disk that holds the partitions. The default is a healthy disk.

@@ -3,6 +3,7 @@
 
 use super::context::Context;
 use super::controller::ActiveController;
+use super::health::{HealthMeter, HeartbeatRequest};
 use super::load::LoadMeter;
 use super::proposals::{Caller, Proposals};
 use super::reads::{Reader, Reads};
@@ -10,6 +11,7 @@ use super::rpc::{self, Purpose};
 use super::{Effect, Event, Exit, Sample};
 use crate::controller::life::Action;
 use crate::controller::{Beat, Beaten, Life, Stage, Timing};
+use crate::levels::LEVEL_13;
 use crate::metadata::{ApiError, Command, Registration, Reply};
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ pub(super) struct Lifecycle {
     /// The output queue of `life`.
     actions: Vec<Action>,
     meter: LoadMeter,
+    health: HealthMeter,
     /// What recovery found. Sent again whenever the broker has to register.
     registration: Option<Registration>,
     has_served: bool,
@@ -35,7 +38,14 @@ impl Lifecycle {
         };
         let mut actions = Vec::new();
         let life = Life::new(cx.now_ms, cx.node_id(), timing, &mut actions);
-        Lifecycle { life, actions, meter: LoadMeter::default(), registration: None, has_served: false }
+        Lifecycle {
+            life,
+            actions,
+            meter: LoadMeter::default(),
+            health: HealthMeter::default(),
+            registration: None,
+            has_served: false,
+        }
     }
 
     pub(super) fn on_leader(&mut self, cx: &Context, leader: Option<i32>) {
@@ -86,7 +96,15 @@ impl Lifecycle {
 
     #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
-        let disk = sample.disk;
+        self.health.measure(cx.now_ms, sample);
+        let mut disk = sample.disk;
+        if cx.image().metadata_level() >= LEVEL_13
+            && sample.drives.len() > 1
+            && !sample.drives.iter().all(|it| it.hangs)
+        {
+            // The controller demotes single drives.
+            (disk.is_stalled, disk.is_slow) = (false, false);
+        }
         let has_changed = self.life.note_disk_faults(cx.now_ms, disk.is_full, disk.is_stalled);
         if has_changed && cx.image().has_unfenced_but(cx.node_id()) {
             cx.report(Event::DiskChanged(disk));
@@ -154,12 +172,13 @@ impl Lifecycle {
 
     fn send_heartbeat(&mut self, cx: &mut Context, controller: &mut ActiveController, beat: &Beat) {
         let Beat { to, number, heartbeat } = *beat;
+        let request = HeartbeatRequest::new(heartbeat, self.health.summary());
         if to == cx.node_id() {
-            let response = controller.on_heartbeat(cx, &heartbeat);
+            let response = controller.on_heartbeat(cx, request);
             self.on_heartbeat_response(cx, number, response);
         } else {
             let timeout_ms = cx.config.quorum.broker_session_ms;
-            cx.request(to, Purpose::Heartbeat { number }, rpc::encode(&heartbeat), timeout_ms);
+            cx.request(to, Purpose::Heartbeat { number }, rpc::encode(&request), timeout_ms);
         }
     }
 

@@ -19,6 +19,7 @@
 //! | `controller` | the active controller: decides commands and keeps broker sessions |
 //! | `balancer`, `planning`, `preferred` | on the active controller: runs the balancer; when it plans; preferred leader elections |
 //! | `queries`, `load_reports` | on every node: read-only requests to the balancer; the reports of log sizes |
+//! | `health`, `outliers` | the time that this broker loses to pauses and stalls; on the active controller: which brokers are degraded |
 //! | `ticks` | when the next tick is due |
 //! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
 //! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
@@ -36,6 +37,7 @@ mod context;
 mod controller;
 mod effect;
 mod forwarding;
+mod health;
 mod input;
 mod lifecycle;
 mod load;
@@ -44,6 +46,7 @@ mod loader;
 mod lookahead;
 mod membership;
 mod node;
+mod outliers;
 mod planning;
 mod preferred;
 mod proposals;
@@ -57,7 +60,7 @@ mod snapshots;
 mod ticks;
 
 pub use effect::{Effect, Event, Exit, PeerView};
-pub use input::{Config, DiskState, Sample, Token};
+pub use input::{Config, DiskState, DriveSample, Sample, Token};
 pub use load::Usage;
 pub use loader::{committed_image, stored_image};
 pub use loader::{encode_snapshot, founding_snapshot};

@@ -4,6 +4,7 @@ use super::changes::Changes;
 use super::context::Context;
 use super::controller::{self, ActiveController};
 use super::forwarding;
+use super::health::HeartbeatRequest;
 use super::lifecycle::Lifecycle;
 use super::load_reports::{LoadReports, REPORT_TIMEOUT_MS};
 use super::lookahead::{self, Lookahead};
@@ -21,7 +22,7 @@ use crate::balance::{LogSample, Query};
 use crate::consensus::formation::Answer;
 use crate::consensus::log::{Snapshot, Stored};
 use crate::consensus::{Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS};
-use crate::controller::{Heartbeat, QuorumAsk, Stage};
+use crate::controller::{QuorumAsk, Stage};
 use crate::metadata::{Command, Image, Registration};
 use crate::peer::Identity;
 use bytes::Bytes;
@@ -223,9 +224,9 @@ impl ControlNode {
                 is_senders.then(|| self.controller.on_remote_command(cx, token, asked))?;
             }
             Some(Code::Heartbeat) => {
-                let heartbeat =
-                    rpc::decode::<Heartbeat>(body).filter(|heartbeat| heartbeat.id == sender.node)?;
-                let response = self.controller.on_heartbeat(cx, &heartbeat);
+                let request =
+                    rpc::decode::<HeartbeatRequest>(body).filter(|it| it.heartbeat().id == sender.node)?;
+                let response = self.controller.on_heartbeat(cx, request);
                 cx.respond(token, &response);
             }
             Some(Code::Quorum) => {

@@ -5,6 +5,9 @@ use crate::config::BrokerConfig;
 use crate::controller::Sessions;
 use crate::metadata::{Command, Reply, restore_preferred_leaders};
 
+/// How long replicas that have kept up may take to join their ISRs.
+const REJOIN_MS: u64 = 3_000;
+
 pub(super) struct PreferredLeaders {
     next_check_ms: u64,
     /// The rest of the current elections. Each command is submitted after the previous one is applied.
@@ -25,6 +28,11 @@ impl PreferredLeaders {
     /// Makes the next tick check.
     pub(super) fn check_soon(&mut self) {
         self.next_check_ms = 0;
+    }
+
+    /// Checks once a broker that is no longer demoted has rejoined its ISRs.
+    pub(super) fn check_after_rejoin(&mut self, cx: &Context) {
+        self.next_check_ms = self.next_check_ms.min(cx.now_ms + REJOIN_MS);
     }
 
     /// Checks the leaders if that is due, and returns the first command.

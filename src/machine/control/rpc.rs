@@ -20,7 +20,7 @@ pub enum Code {
     Identify = 1,
     /// [`Asked`], answered with `CommandResponse`.
     Command = 2,
-    /// `Heartbeat`, answered with `Option<Beaten>`: `None` from a node that is not the active controller.
+    /// `HeartbeatRequest`, answered with `Option<Beaten>`: `None` from a node that is not the active controller.
     Heartbeat = 3,
     /// `JoinRequest`, answered with `JoinResponse`.
     Join = 4,

@@ -201,10 +201,10 @@ impl Sessions {
         let hangs = |session: &Session| self.hangs(session, now_ms);
         let mut behind: BTreeSet<i32> =
             those(&|session| (session.offset >= 0 && session.lags(image)) || hangs(session));
-        // A broker in maintenance, too, leads only as a last resort.
+        // A broker that is in maintenance or demoted also leads only as a last resort.
         let in_maintenance =
             image.stored_modes().iter().filter(|(_, mode)| **mode == StoredMode::Maintenance);
-        behind.extend(in_maintenance.map(|(id, _)| *id));
+        behind.extend(in_maintenance.map(|(id, _)| *id).chain(image.demoted_brokers()));
         Reports {
             alive: those(&|session| session.ends_ms > now_ms),
             behind,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::batch::Batch;
+use super::degraded::HealthChange;
 use super::image::Image;
 use super::mutant::{self, Mutant};
 use super::record::{Broker, Partition, Record, Topic};
@@ -106,6 +107,12 @@ impl Image {
             Record::Directory { node, record } => self.directories.apply(*node, record),
             Record::Archive(record) => Arc::make_mut(&mut self.archives).apply(record),
             Record::Durability(record) => self.health.durability.apply(record),
+            Record::Health(HealthChange { subject, degradation: Some(it) }) => {
+                _ = self.health.degraded.insert(*subject, *it)
+            }
+            Record::Health(HealthChange { subject, degradation: None }) => {
+                _ = self.health.degraded.remove(subject)
+            }
             Record::Transfer(record) => Arc::make_mut(&mut self.transfers).apply(record),
             Record::GroupSetting { group, name, value } => {
                 Arc::make_mut(&mut self.groups).set(group, name, value.as_deref())
@@ -144,6 +151,9 @@ impl Image {
         self.transfers.snapshot(&mut records);
         self.archives.snapshot(&mut records);
         self.health.durability.snapshot(&mut records);
+        for (&subject, &it) in self.degraded() {
+            records.push(Record::Health(HealthChange { subject, degradation: Some(it) }));
+        }
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }
@@ -180,6 +190,7 @@ impl Image {
         self.brokers.remove(&id).expect("only a registered broker is forgotten");
         self.shards.loads.remove(&id);
         self.directories.on_unregistered(id);
+        self.health.degraded.retain(|subject, _| subject.node != id);
         if let Some(window) = self.windows.get_mut(&id) {
             Arc::make_mut(window).retire();
         }

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::degraded::HealthChange;
 use super::directories::{DirectoryChange, DirectoryReport};
 use super::durability::LogReport;
 use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
@@ -205,6 +206,7 @@ pub struct Reassign {
 
 /// A request to the metadata machine. What belongs together is one command and becomes one batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "few commands exist at a time")]
 pub enum Command {
     /// Gives a fresh cluster its id.
     FormCluster {
@@ -346,6 +348,8 @@ pub enum Command {
     },
     /// Changes the archives of tiered topics.
     AlterArchives(Vec<ArchiveChange>),
+    /// Records the controller's finding, and moves the leaderships of a demoted subject.
+    SetHealth(HealthChange),
     /// Compares the logs of partitions that have no leader after a crash.
     CompareLogs {
         /// The broker that has the logs.
@@ -400,7 +404,7 @@ impl Command {
             Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
             Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
             Command::AlterArchives(_) => Some(LEVEL_12),
-            Command::CompareLogs { .. } => Some(LEVEL_13),
+            Command::SetHealth(_) | Command::CompareLogs { .. } => Some(LEVEL_13),
             _ => None,
         }
     }
@@ -513,4 +517,6 @@ pub enum Reply {
     ArchivesAltered(Vec<Result<(), ErrorCode>>),
     /// To [`Command::CompareLogs`].
     LogsCompared(Result<(), ApiError>),
+    /// To [`Command::SetHealth`].
+    HealthSet(Result<(), ApiError>),
 }

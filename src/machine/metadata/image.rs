@@ -13,6 +13,7 @@ use super::archives::Archives;
 use super::balancing::{Balancing, BrokerMode};
 use super::command::ApiError;
 use super::cow::CowMap;
+use super::degraded::{Degradation, Subject};
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
 use super::durability::DurabilityState;
@@ -76,6 +77,7 @@ pub struct Image {
 pub(super) struct Health {
     pub replaced: ReplacedDirectories,
     pub durability: DurabilityState,
+    pub degraded: BTreeMap<Subject, Degradation>,
 }
 
 /// The first numbers that have not been handed out.

@@ -24,6 +24,8 @@ mod command;
 pub mod compat;
 mod cow;
 mod decide;
+#[doc(hidden)]
+pub mod degraded;
 mod delta;
 #[doc(hidden)]
 pub mod directories;

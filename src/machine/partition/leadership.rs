@@ -14,6 +14,7 @@
 //! | has not reached for a while what the log had, nor got any further | yes | asked out |
 //! | has not reached it, but gets further | yes | asked out while enough others stay; without it nothing would be acknowledged at all |
 //! | lacks something, and has not connected again since its connection broke | yes | asked out while enough others stay |
+//! | is demoted | either | out while a majority and min ISR remain without it |
 //! | has reached the watermarks and what the epoch began with, and is in service | no | asked in |
 //! | otherwise | | stays as it is |
 //!
@@ -379,14 +380,17 @@ impl Leadership {
             if mutant::on(Mutant::JoinsTooEarly) { 0 } else { self.high_watermark.max(self.first_end) };
         // A log may also start later than this one: `parting` sees to it that it lacks only what both had.
         let deleted = self.low_watermark.max(self.first_start);
+        let mut isr = self.staying(now_ms, lag_ms);
+        let needs_demoted = isr.len() < self.policy.isr_floor;
         let may_join = |id: i32, follower: &Follower| {
             !self.isr.contains(&id)
+                && (needs_demoted || !self.policy.demoted.contains(&id))
                 && follower.start >= deleted
                 && !follower.is_late(now_ms, lag_ms)
                 && !follower.is_cut_off(now_ms, lag_ms)
                 && serving(id) == Some(follower.broker_epoch)
         };
-        let mut isr = self.staying(now_ms, lag_ms);
+
         let mut close = Vec::new();
         for (id, follower) in self.followers.iter().filter(|(id, follower)| may_join(**id, follower)) {
             if follower.end >= reached {
@@ -447,6 +451,11 @@ impl Leadership {
             rows::met((TABLE, row));
             if goes {
                 isr.retain(|other| *other != id);
+            }
+        }
+        for id in &self.policy.demoted {
+            if isr.len() > self.policy.isr_floor {
+                isr.retain(|other| other != id);
             }
         }
         isr

@@ -16,6 +16,10 @@ pub(crate) struct Policy {
     pub needs_synced_isr: bool,
     /// No such change is to come, so the leader proposes the current ISR.
     pub needs_confirmation: bool,
+    /// These followers stay out of the ISR...
+    pub demoted: Vec<i32>,
+    /// ... while it has this many members: min ISR, and a majority.
+    pub isr_floor: usize,
 }
 
 impl Policy {
@@ -30,6 +34,13 @@ impl Policy {
         Policy {
             one_may_lag: is_quorum && has_spare && is_in_sync(&me) && record.established().all(is_in_sync),
             is_witness: replicas >= QUORUM_REPLICAS_MIN && image.is_witness(me, key),
+            demoted: record
+                .replicas
+                .iter()
+                .copied()
+                .filter(|id| *id != me && image.is_replica_demoted(*id, key))
+                .collect(),
+            isr_floor: min_isr.max(replicas / 2 + 1),
             needs_synced_isr: record.is_leaving_quorum(),
             needs_confirmation: record.is_leaving_quorum() && record.adding.iter().all(is_in_sync),
         }

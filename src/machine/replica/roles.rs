@@ -60,7 +60,9 @@ impl<H: Host> ReplicaManager<H> {
             // A leader admits a follower to the ISR by the broker epoch of its connection.
             self.out.push(Effect::Peer(PeerEffect::DisconnectAll));
         }
-        if self.metadata.is_registered(&before) != self.metadata.is_registered(image) {
+        if self.metadata.is_registered(&before) != self.metadata.is_registered(image)
+            || before.degraded() != image.degraded()
+        {
             let all: Vec<PartitionIx> = self.table.partitions().map(|partition| partition.ix).collect();
             all.into_iter().for_each(|ix| self.update_role(now, ix));
         }

@@ -71,7 +71,7 @@ impl Source for Health {
         });
         // One directory with space is enough.
         has_space.reduce(Result::or).transpose()?;
-        match self.node.data_dirs.is_stalled() {
+        match self.node.data_dirs.online().iter().all(|dir| dir.is_stalled()) {
             true => Err("the disk is stalled: writes are not completing".to_owned()),
             false => Ok(()),
         }

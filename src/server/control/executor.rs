@@ -8,10 +8,12 @@ use super::writer::{Writer, Written};
 use super::{Milestones, messages, wire_request, wire_response};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::logging;
+use crate::node::DataDir;
 use crate::node::{ControlMessage, NOBODY};
 use crate::runtime::blocking::blocking;
 use crate::runtime::oneshot::Sender;
 use crate::runtime::perturb::{Step, pause};
+use crate::runtime::stalls::PAUSES;
 use crate::runtime::task;
 use crate::runtime::timer;
 use crate::runtime::watchdog::Pulse;
@@ -209,6 +211,8 @@ impl Executor {
                 is_slow: node.pulses.iter().any(|pulse| pulse.is_disk_slow()),
             },
             usage: usage(node),
+            paused_ms: PAUSES.total_ms(),
+            drives: &node.data_dirs.online().iter().map(DataDir::sample).collect::<Vec<_>>(),
         };
         self.machine.tick(now_ms, &sample);
         self.metrics.refresh_if_due(now_ms, self.me.node, &self.machine);

@@ -4,7 +4,9 @@ use super::slot::Slot;
 use super::{IndexList, per_shard};
 use crate::device::{Device, ScheduledDisk, Trash};
 use crate::host;
+use crate::runtime::stalls::Stalls;
 use crate::telemetry::metrics::DiskRoom;
+use ringlog_machine::control::DriveSample;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
@@ -43,6 +45,7 @@ pub(crate) struct DataDir {
     pub stores_stalled: Slot<Vec<AtomicBool>>,
     /// When the last commit of any shard completed.
     pub committed_ms: Slot<AtomicU64>,
+    pub stalls: Stalls,
     /// Through `disk` and through the shards' rings.
     pub written_bytes: Arc<AtomicU64>,
     /// Set from a failed write until the process has ended.
@@ -89,6 +92,7 @@ impl DataDir {
             stores_full: per_shard(shards).into(),
             stores_stalled: per_shard(shards).into(),
             committed_ms: Slot::default(),
+            stalls: Stalls::default(),
             index_list: IndexList::default(),
             has_failed: AtomicBool::new(false),
         }
@@ -102,6 +106,15 @@ impl DataDir {
     /// Whether a shard has waited for the disk for longer than a replica may lag.
     pub fn is_stalled(&self) -> bool {
         is_any_set(&self.stores_stalled)
+    }
+
+    pub fn sample(&self) -> DriveSample {
+        DriveSample {
+            directory: self.id,
+            stalled_ms: self.stalls.total_ms(),
+            written_bytes: self.written_bytes.load(Ordering::Relaxed),
+            hangs: self.is_stalled(),
+        }
     }
 }
 

@@ -91,7 +91,7 @@ impl DataDirs {
         self.online.get().is_some_and(|online| online.iter().all(DataDir::is_full))
     }
 
-    /// Whether any directory is stalled. The broker then hands over all of its leaderships.
+    /// Whether any directory is stalled.
     pub fn is_stalled(&self) -> bool {
         self.online().iter().any(DataDir::is_stalled)
     }

@@ -18,6 +18,7 @@
 //! | `rings` | the queue depths of an executor's rings |
 //! | `timer`, `busy_timer` | sleeping; a timer that is cheap while the executor is busy |
 //! | `watchdog` | bounds glommio's lost wake-up |
+//! | `stalls` | the total time in which a drive or the process has stood still |
 //! | `perturb` | lets tests pause and reorder work that leaves an executor |
 
 pub mod blocking;
@@ -35,6 +36,7 @@ pub(crate) mod reactor;
 pub(crate) mod rings;
 pub(crate) mod semaphore;
 pub(crate) mod signal;
+pub(crate) mod stalls;
 pub(crate) mod task;
 pub(crate) mod timer;
 pub mod watchdog;

@@ -16,6 +16,7 @@
 //!
 //! This file can go when glommio holds the fix (glommio/glommio pull request 53) in a release.
 
+use super::stalls::PAUSES;
 use crate::clock::monotonic_ms;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
@@ -32,6 +33,8 @@ pub const LONGEST: u32 = 5;
 /// ... and a quiet one. While all are quiet, it is also the time between two checks.
 pub const LONGEST_QUIET: u32 = 100;
 
+/// If the watchdog itself wakes this late, the process was paused.
+const PAUSE_MS_MIN: u64 = 20;
 /// Thread number of an executor that has left.
 const LEFT: i32 = -1;
 
@@ -172,8 +175,14 @@ impl Watchdog {
             for watched in &watched {
                 let _ = watched.pulse.watchdog.set(std::thread::current());
             }
+            let mut woken_ms = monotonic_ms();
             while !stopped.load(Ordering::Acquire) {
                 let periods = sleep(&watched);
+                let due_ms = woken_ms + (PERIOD * periods).as_millis() as u64;
+                woken_ms = monotonic_ms();
+                if woken_ms >= due_ms + PAUSE_MS_MIN {
+                    PAUSES.add(due_ms, woken_ms);
+                }
                 watched.iter_mut().for_each(|w| w.look(periods));
             }
         })?;

@@ -19,6 +19,7 @@ use crate::runtime::perturb::{Step, pause};
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use resubmit::{is_written, resubmit};
+use ringlog_machine::control::DriveSample;
 use ringlog_machine::io::{Class, Debt};
 use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
 use ringlog_storage::job::{self, Job, JobId, Output};
@@ -154,7 +155,7 @@ async fn write_commit(
     halt_if_failed(dir).await;
     let now = shard.timing.read_time();
     device.end_foreground(shard.id, began_ns, now.monotonic_ns);
-    io.progress_ms.set(now.ms());
+    count_stall(dir, io.progress_ms.replace(now.ms()), now.ms());
     dir.committed_ms.store(now.ms(), Ordering::Relaxed);
     shard.input().replicas.on_commit(now, volume, commit);
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
@@ -298,10 +299,18 @@ fn check_volume(shard: &Shard, volume: VolumeIx, now_ms: u64, since_ms: u64) -> 
     if !is_waiting {
         io.progress_ms.set(now_ms);
     }
+    count_stall(dir, io.progress_ms.get(), now_ms);
     let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
     let lag_ms = shard.config().replica_lag_time_max_ms;
     dir.stores_stalled[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
     has_waited(lag_ms / 2)
+}
+
+#[inline]
+fn count_stall(dir: &DataDir, progress_ms: u64, now_ms: u64) {
+    if now_ms >= progress_ms + DriveSample::STALL_MS_MIN {
+        dir.stalls.add(progress_ms, now_ms);
+    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Brokers that come into service, leave it, stop in order and go for good.
 
 use super::Context;
-use super::held::each_held;
+use super::held::{each_held, each_where};
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{BrokerMode, StoredMode, mode_record};
 use crate::metadata::command::ApiError;
+use crate::metadata::degraded::HealthChange;
 use crate::metadata::directories::Directory;
 use crate::metadata::election::{Departure, depart, elect};
 use crate::metadata::image::{CORDONED, Image};
@@ -104,6 +105,47 @@ pub(super) fn stop(
         (after, false)
     });
     Ok(leads)
+}
+
+/// Leaders remove demoted followers from their ISRs themselves.
+pub(super) fn set_health(
+    image: &Image,
+    context: &Context<'_>,
+    change: HealthChange,
+    records: &mut Vec<Record>,
+) -> Result<(), ApiError> {
+    known(image, change.subject.node)?;
+    let mut after = image.clone();
+    if image.degraded().get(&change.subject) != change.degradation.as_ref() {
+        after.apply_record(&Record::Health(change));
+        records.push(Record::Health(change));
+    }
+    records.extend(hand_over(&after, context, change.subject.node));
+    Ok(())
+}
+
+/// Gives the leaderships of a node's full or demoted replicas to other ISR members.
+pub(super) fn hand_over(image: &Image, context: &Context<'_>, node: i32) -> Vec<Record> {
+    let (reports, mut records) = (context.reports, Vec::new());
+    each_where(
+        image,
+        context,
+        |partition| partition.leader == Some(node),
+        &mut records,
+        |held| {
+            let mut after = held.partition.clone();
+            if image.is_last_resort(node, &held.key()) {
+                let successors = after.replicas.iter().copied().filter(|id| {
+                    after.isr.contains(id)
+                        && image.can_take_over(*id, held.topic.id, held.index)
+                        && !reports.hanging.contains(id)
+                });
+                after.leader = successors.min_by_key(|id| reports.behind.contains(id)).or(after.leader);
+            }
+            (after, false)
+        },
+    );
+    records
 }
 
 /// Forgets a broker. Unlike Kafka's controller this one refuses while the broker holds replicas: whoever took its id

@@ -172,6 +172,7 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         Command::CompareLogs { broker, epoch, reports } => {
             Reply::LogsCompared(durability::compare(image, context, (*broker, *epoch), reports, records))
         }
+        Command::SetHealth(change) => Reply::HealthSet(life::set_health(image, context, *change, records)),
         Command::StartMoves(moves) => {
             Reply::MovesStarted(balance::start_moves(image, context, moves, records))
         }
@@ -206,6 +207,7 @@ fn looks_through_all(image: &Image, command: &Command, records: &[Record]) -> bo
         Command::AlterConfigs { .. } | Command::IncrementalAlterConfigs { .. } | Command::AlterImports(_) => {
             settings::are_judged_anew(records)
         }
+        Command::SetHealth(_) => true,
         _ => false,
     }
 }

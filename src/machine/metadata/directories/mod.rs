@@ -226,6 +226,6 @@ impl Image {
 
     /// Whether a replica may take over from a working leader, if it is in the ISR.
     pub(super) fn can_take_over(&self, node: i32, topic: Uuid, partition: i32) -> bool {
-        self.is_unfenced(node) && !self.is_replica_full(node, &PartitionKey { topic, partition })
+        self.is_unfenced(node) && !self.is_last_resort(node, &PartitionKey { topic, partition })
     }
 }

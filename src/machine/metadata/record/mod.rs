@@ -27,6 +27,7 @@ pub use transfer::TransferRecord;
 
 use super::balancing::{Reason, StoredMode};
 use super::codec::{DecodeError, Reader, Writer};
+use super::degraded::HealthChange;
 use super::directories::record::{self as directory, DirectoryRecord};
 use super::origin::Origin;
 use super::replaced::Claims;
@@ -223,6 +224,8 @@ pub enum Record {
     Archive(ArchiveRecord),
     /// A change to what elections need for the durability `quorum`. Level 13.
     Durability(DurabilityRecord),
+    /// A broker or directory is degraded, or healthy again. Level 13.
+    Health(HealthChange),
 }
 
 const CLUSTER: u8 = 1;
@@ -238,7 +241,8 @@ const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
-const KIND_MAX: u8 = durability::EMPTIED;
+const HEALTH: u8 = 31;
+const KIND_MAX: u8 = HEALTH;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -331,6 +335,10 @@ impl Record {
             Record::Transfer(record) => record.write(w),
             Record::Archive(record) => record.write(w),
             Record::Durability(record) => record.write(w),
+            Record::Health(change) => {
+                start(w, HEALTH);
+                change.write(w);
+            }
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
     }
@@ -392,6 +400,7 @@ impl Record {
             durability::DEFAULTS_TO_QUORUM..=durability::EMPTIED => {
                 Record::Durability(DurabilityRecord::read(r, kind)?)
             }
+            HEALTH => Record::Health(HealthChange::read(r)?),
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -427,6 +436,9 @@ impl Record {
             Record::Transfer(record) => record.to_json(),
             Record::Archive(record) => record.to_json(),
             Record::Durability(record) => record.to_json(),
+            Record::Health(change) => {
+                json!({ "kind": "health", "subject": change.subject, "degradation": change.degradation })
+            }
             stored_as_setting!() => {
                 let mut json = self.reserved_setting().to_json();
                 if matches!(self, Record::Credential { credential: Some(_), .. } | Record::LoginSecret(_)) {

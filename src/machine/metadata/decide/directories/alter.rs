@@ -5,7 +5,7 @@ use super::{Draft, invalid};
 use crate::error::ErrorCode;
 use crate::metadata::command::ApiError;
 use crate::metadata::decide::Context;
-use crate::metadata::decide::held::each_where;
+use crate::metadata::decide::life::hand_over;
 use crate::metadata::decide::life::registered;
 use crate::metadata::directories::mutant::{self, Mutant};
 use crate::metadata::directories::{
@@ -13,7 +13,7 @@ use crate::metadata::directories::{
 };
 use crate::metadata::features::{LEVEL_9, METADATA_LEVEL};
 use crate::metadata::image::Image;
-use crate::metadata::record::{Partition, Record};
+use crate::metadata::record::Record;
 use crate::metadata::sharding;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
@@ -54,7 +54,8 @@ fn alter(draft: &mut Draft<'_>, context: &Context<'_>, change: &DirectoryChange)
             check_online(node, &known)?;
             draft.update(node, &Directory { is_full, ..known });
             if is_full {
-                hand_over(draft, context, node);
+                let records = hand_over(&draft.image, context, node);
+                draft.extend(records);
             }
             Ok(())
         }
@@ -194,23 +195,4 @@ fn end_move(
     };
     draft.push(record.of(node));
     Ok(())
-}
-
-/// Gives the leaderships in a node's full directories to ISR members that have space.
-fn hand_over(draft: &mut Draft<'_>, context: &Context<'_>, node: i32) {
-    let (image, reports, mut records) = (&*draft.image, context.reports, Vec::new());
-    let leads = |partition: &Partition| partition.leader == Some(node);
-    each_where(image, context, leads, &mut records, |held| {
-        let mut after = held.partition.clone();
-        if image.is_replica_full(node, &held.key()) {
-            let heirs = after.replicas.iter().copied().filter(|id| {
-                after.isr.contains(id)
-                    && image.can_take_over(*id, held.topic.id, held.index)
-                    && !reports.hanging.contains(id)
-            });
-            after.leader = heirs.min_by_key(|id| reports.behind.contains(id)).or(after.leader);
-        }
-        (after, false)
-    });
-    draft.extend(records);
 }

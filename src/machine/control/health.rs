@@ -1,0 +1,160 @@
+//! How much time this broker loses to pauses and to stalling drives. Each heartbeat carries the summary.
+
+use super::{DriveSample, Sample};
+use crate::controller::{BrokerLoad, Heartbeat, Wants};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const INTERVAL_MS: u64 = 1_000;
+/// A summary has the medians of this many intervals, so it ignores a single event.
+const INTERVALS: usize = 5;
+
+/// All amounts are for a typical second.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Health {
+    pub paused_ms: u64,
+    pub drives: Vec<DriveHealth>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct DriveHealth {
+    pub directory: Uuid,
+    pub stalled_ms: u64,
+    pub written_bytes: u64,
+    pub hangs: bool,
+}
+
+/// A [`Heartbeat`] on the wire. Earlier releases ignore `health`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct HeartbeatRequest {
+    id: i32,
+    epoch: i64,
+    metadata_offset: i64,
+    wants: Wants,
+    #[serde(default)]
+    disk_hangs: bool,
+    #[serde(default)]
+    load: BrokerLoad,
+    #[serde(default)]
+    pub health: Health,
+}
+
+impl HeartbeatRequest {
+    pub fn new(heartbeat: Heartbeat, health: Health) -> HeartbeatRequest {
+        let Heartbeat { id, epoch, metadata_offset, wants, disk_hangs, load } = heartbeat;
+        HeartbeatRequest { id, epoch, metadata_offset, wants, disk_hangs, load, health }
+    }
+
+    pub fn heartbeat(&self) -> Heartbeat {
+        let HeartbeatRequest { id, epoch, metadata_offset, wants, disk_hangs, load, .. } = *self;
+        Heartbeat { id, epoch, metadata_offset, wants, disk_hangs, load }
+    }
+}
+
+/// The growth of a counter per second, in each of the last intervals.
+#[derive(Clone, Copy, Default)]
+struct Rates {
+    total: u64,
+    recent: [u64; INTERVALS],
+}
+
+impl Rates {
+    fn push(&mut self, total: u64, elapsed_ms: u64) {
+        self.recent.rotate_right(1);
+        self.recent[0] = total.saturating_sub(self.total).saturating_mul(1_000) / elapsed_ms;
+        self.total = total;
+    }
+
+    fn median(mut self) -> u64 {
+        self.recent.sort_unstable();
+        self.recent[INTERVALS / 2]
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct DriveMeter {
+    latest: DriveSample,
+    stalled: Rates,
+    written: Rates,
+}
+
+#[derive(Default)]
+pub(super) struct HealthMeter {
+    since_ms: u64,
+    paused: Rates,
+    drives: Vec<DriveMeter>,
+}
+
+impl HealthMeter {
+    pub fn measure(&mut self, now_ms: u64, sample: &Sample<'_>) {
+        self.drives.resize(sample.drives.len(), DriveMeter::default());
+        self.drives.iter_mut().zip(sample.drives).for_each(|(meter, drive)| meter.latest = *drive);
+        let elapsed_ms = now_ms - self.since_ms;
+        if elapsed_ms < INTERVAL_MS {
+            return;
+        }
+        self.since_ms = now_ms;
+        self.paused.push(sample.paused_ms, elapsed_ms);
+        for DriveMeter { latest, stalled, written } in &mut self.drives {
+            written.push(latest.written_bytes, elapsed_ms);
+            stalled.push(latest.stalled_ms, elapsed_ms);
+            // A hang is reported as such, and a paused process sees its commits complete late.
+            stalled.recent[0] =
+                if latest.hangs { 0 } else { stalled.recent[0].saturating_sub(self.paused.recent[0]) };
+        }
+    }
+
+    pub fn summary(&self) -> Health {
+        let drive = |it: &DriveMeter| DriveHealth {
+            directory: it.latest.directory,
+            stalled_ms: it.stalled.median(),
+            written_bytes: it.written.median(),
+            hangs: it.latest.hangs,
+        };
+        Health { paused_ms: self.paused.median(), drives: self.drives.iter().map(drive).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::rpc;
+
+    /// The pause and the stall of the summary, after seconds with these.
+    fn summary_after(seconds: &[(u64, u64)]) -> (u64, u64) {
+        let (mut meter, mut drive, mut paused_ms) = (HealthMeter::default(), DriveSample::default(), 0);
+        for (second, (paused, stalled)) in (1..).zip(seconds) {
+            paused_ms += paused;
+            drive.stalled_ms += stalled;
+            meter.measure(second * 1_000, &Sample { paused_ms, drives: &[drive], ..Sample::default() });
+        }
+        (meter.summary().paused_ms, meter.summary().drives[0].stalled_ms)
+    }
+
+    #[test]
+    fn a_fault_counts_from_its_third_second() {
+        assert_eq!(summary_after(&[(0, 900); 2]), (0, 0));
+        assert_eq!(summary_after(&[(0, 900); 3]), (0, 900));
+    }
+
+    #[test]
+    fn a_pause_does_not_count_against_the_drive() {
+        assert_eq!(summary_after(&[(200, 205); 3]), (200, 5));
+    }
+
+    #[test]
+    fn released_heartbeats_and_current_ones_decode_as_each_other() {
+        let heartbeat = Heartbeat {
+            id: 1,
+            epoch: 2,
+            metadata_offset: 3,
+            wants: Wants::Rest,
+            disk_hangs: true,
+            load: BrokerLoad::default(),
+        };
+        let request =
+            HeartbeatRequest::new(heartbeat, Health { paused_ms: 4, drives: vec![DriveHealth::default()] });
+        assert_eq!(rpc::decode(&rpc::encode(&request)), Some(heartbeat));
+        assert_eq!(rpc::decode::<HeartbeatRequest>(&rpc::encode(&heartbeat)).unwrap().heartbeat(), heartbeat);
+    }
+}

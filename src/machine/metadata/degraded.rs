@@ -1,0 +1,123 @@
+//! The brokers and data directories that stay slower than their peers.
+//!
+//! A *demoted* replica leads only as a last resort, and is in an ISR only if that needs it. It keeps copying.
+
+use super::codec::{DecodeError, Reader, Writer};
+use super::image::Image;
+use ringlog_storage::PartitionKey;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use uuid::Uuid;
+
+/// A broker, or one of its data directories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Subject {
+    pub node: i32,
+    pub directory: Option<Uuid>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Symptom {
+    ProcessPauses,
+    DriveStalls,
+    DriveHangs,
+}
+
+/// Why a subject is degraded, as measured when that began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Degradation {
+    pub symptom: Symptom,
+    /// How much of a typical second it loses.
+    pub lost_ms: u64,
+    /// The same for its median peer.
+    pub peers_lost_ms: u64,
+    /// By the wall clock.
+    pub since_ms: i64,
+    /// How long it must be healthy to return.
+    pub probation_ms: u64,
+    /// False if it is only reported (`ringlog.demotion.enable`).
+    pub is_demoted: bool,
+}
+
+/// The evidence.
+impl fmt::Display for Degradation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.symptom {
+            Symptom::ProcessPauses => "the process is paused",
+            Symptom::DriveStalls => "the drive stalls",
+            Symptom::DriveHangs => return f.write_str("the drive completes no writes"),
+        };
+        write!(f, "{what} for {} ms each second (peers: {} ms)", self.lost_ms, self.peers_lost_ms)
+    }
+}
+
+/// A subject's new state. `None` is healthy.
+///
+/// ```text
+/// 31  node | optional directory id | optional { symptom u8 | lost ms | peers' lost ms | since ms | probation ms | demoted u8 }
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthChange {
+    pub subject: Subject,
+    pub degradation: Option<Degradation>,
+}
+
+impl HealthChange {
+    pub(super) fn write(&self, w: &mut Writer<'_>) {
+        w.signed(self.subject.node.into());
+        w.option(self.subject.directory, Writer::id);
+        w.option(self.degradation, |w, it| {
+            w.u8(it.symptom as u8);
+            w.unsigned(it.lost_ms);
+            w.unsigned(it.peers_lost_ms);
+            w.signed(it.since_ms);
+            w.unsigned(it.probation_ms);
+            w.u8(it.is_demoted.into());
+        });
+    }
+
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<HealthChange, DecodeError> {
+        let symptoms = [Symptom::ProcessPauses, Symptom::DriveStalls, Symptom::DriveHangs];
+        let subject = Subject { node: r.small()?, directory: r.option(Reader::id)? };
+        let degradation = r.option(|r| {
+            Ok(Degradation {
+                symptom: *symptoms.get(usize::from(r.u8()?)).ok_or(DecodeError::Invalid("symptom"))?,
+                lost_ms: r.unsigned()?,
+                peers_lost_ms: r.unsigned()?,
+                since_ms: r.signed()?,
+                probation_ms: r.unsigned()?,
+                is_demoted: r.u8()? != 0,
+            })
+        })?;
+        Ok(HealthChange { subject, degradation })
+    }
+}
+
+#[doc(hidden)]
+impl Image {
+    pub fn degraded(&self) -> &std::collections::BTreeMap<Subject, Degradation> {
+        &self.health.degraded
+    }
+
+    /// The brokers that are demoted with all their directories.
+    pub fn demoted_brokers(&self) -> impl Iterator<Item = i32> {
+        self.degraded()
+            .iter()
+            .filter(|(subject, it)| it.is_demoted && subject.directory.is_none())
+            .map(|(subject, _)| subject.node)
+    }
+
+    pub fn is_replica_demoted(&self, node: i32, key: &PartitionKey) -> bool {
+        self.degraded().iter().any(|(subject, it)| {
+            it.is_demoted
+                && subject.node == node
+                && (subject.directory.is_none() || subject.directory == self.directory_of(node, key))
+        })
+    }
+
+    /// Whether a replica leads only if no other can.
+    pub fn is_last_resort(&self, node: i32, key: &PartitionKey) -> bool {
+        self.is_replica_full(node, key) || self.is_replica_demoted(node, key)
+    }
+}
