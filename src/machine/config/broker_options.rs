@@ -284,6 +284,11 @@ settings! {
     new("leader.imbalance.check.interval.seconds", Long, "300", "Interval of the check for preferred leader elections.")
         .at_least(1)
         => leader_check_interval_ms: u64 = |value| value.get::<u64>().saturating_mul(1_000),
+    new("log.dir.failure.timeout.ms", Long, "30000",
+        "How long produce requests wait for one of several data directories whose drive completes nothing. They then fail \
+         with KAFKA_STORAGE_ERROR.")
+        .unit(Milliseconds).at_least(1)
+        => directory_timeout_ms: u64,
     new("ringlog.demotion.enable", Boolean, "true",
         "Whether a broker or drive that stays much slower than its peers gives up its leaderships and leaves the ISRs. \
          If false, it is only reported as degraded.")

@@ -57,7 +57,6 @@ pub const IGNORED: &[&str] = &[
     "initial.broker.registration.timeout.ms",
     "inter.broker.protocol.version",
     "leader.imbalance.per.broker.percentage",
-    "log.dir.failure.timeout.ms",
     "log.flush.offset.checkpoint.interval.ms",
     "log.flush.start.offset.checkpoint.interval.ms",
     "log.initial.task.delay.ms",

@@ -24,7 +24,7 @@ pub(super) enum Space {
     Available,
     /// The only volume is full. Its followers hold their records, which stops the leaders.
     Full,
-    /// One of several volumes is full. It must not use up the windows that it shares with the others, so its followers drop
+    /// One of several volumes is full or hangs. It must not use up the windows that it shares with the others, so its followers drop
     /// their records, and its unwritten bytes do not count.
     Isolated,
 }

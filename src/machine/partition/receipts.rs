@@ -23,7 +23,7 @@ pub type Receipt = (u64, i64);
 
 /// The bytes that may wait for one volume while its replicas acknowledge from memory. That is half of the budget for all
 /// volumes together; while one is late, followers take only the other half.
-pub(crate) fn unsynced_bytes_max<B: CommitBuffer>(settings: &Settings, store: &Store<B>) -> u64 {
+fn unsynced_bytes_max<B: CommitBuffer>(settings: &Settings, store: &Store<B>) -> u64 {
     settings.all_windows_bytes / 2 / store.volumes().count() as u64
 }
 

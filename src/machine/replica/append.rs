@@ -10,7 +10,8 @@ use super::queue::{Queued, Validity};
 use super::sequences::Sequences;
 use super::waits::{PendingAck, Waiter};
 use super::{
-    Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation, import,
+    Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation, hangs,
+    import,
 };
 use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::call::share::{DeadLetter, ShareCall};
@@ -426,6 +427,11 @@ impl<H: Host> ReplicaManager<H> {
             return Err(storage_error(
                 "The disk is full. Produce requests are rejected until space is freed.",
             ));
+        }
+        if request.is_none_or(AppendRequest::is_client)
+            && hangs::refuses_appends(&self.host, self.config(), &self.logs.store, volume)
+        {
+            return Err(storage_error("The drive of this partition completes no writes."));
         }
         let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
             SMALL_BYTES_MAX

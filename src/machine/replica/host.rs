@@ -57,6 +57,11 @@ pub trait Host {
         0
     }
 
+    /// How long this shard has waited for a volume without a completion.
+    fn stalled_ms(&self, _volume: VolumeIx) -> u64 {
+        0
+    }
+
     /// Whether any shard has written a commit a moment ago.
     fn is_disk_busy(&self, now: Time) -> bool;
 

@@ -23,6 +23,7 @@
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
 //! | `proposals` | requests to the controller: ISR changes, corrupt replicas, full directories, confirming leadership |
+//! | `hangs` | isolates one of several drives that completes nothing |
 //! | `comparisons` | reports and compares the ends of logs that have no leader after a crash |
 //! | `fixture` | a broker with two data directories, for the tests |
 
@@ -36,6 +37,7 @@ pub mod export;
 mod fetch;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod hangs;
 mod host;
 mod import;
 mod key_index;

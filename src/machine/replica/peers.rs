@@ -3,7 +3,9 @@
 
 use super::logs::Logs;
 use super::proposals::Report;
-use super::{CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
+use super::{
+    CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time, hangs,
+};
 use crate::metadata::BrokerState;
 use crate::partition::{
     Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,
@@ -141,7 +143,8 @@ impl<H: Host> ReplicaManager<H> {
     /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
     pub fn check_followers(&mut self, now: Time) {
         for volume in self.logs.store.volumes() {
-            let has_room = !self.is_read_only(volume);
+            let has_room = !self.is_read_only(volume)
+                && !hangs::is_isolated(&self.host, self.config(), &self.logs.store, volume);
             let Logs { store, replication, actions, .. } = &mut self.logs;
             replication.set_room(volume, has_room, (store, now.wall_ms), actions);
         }

@@ -1,7 +1,7 @@
 //! What ends a wait: the offset is reached, the deadline passes, or the partition can no longer reach it.
 
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
-use super::{Acks, CoordinatorEvent, Effect, Host, Origin, ReplicaManager, Time, Until, import};
+use super::{Acks, CoordinatorEvent, Effect, Host, Origin, ReplicaManager, Time, Until, hangs, import};
 use crate::error::ErrorCode;
 use crate::partition::WalPosition;
 use ringlog_storage::PartitionKey;
@@ -198,23 +198,10 @@ impl<H: Host> ReplicaManager<H> {
     /// Releases the request memory of appends that wait only for followers. Those may be down for long, and without a
     /// majority of the voters the ISR cannot shrink.
     pub fn release_request_memory(&mut self) {
-        if !self.logs.replication.is_restless() {
-            // No follower is behind.
-            return;
-        }
-        for (ix, list) in self.waits.unreplicated_mut() {
-            let durable = self.logs.store.durable_offset(ix);
-            for entry in list.iter_mut().take_while(|entry| entry.offset <= durable) {
-                if let Waiter::Append(PendingAck { origin: Origin::Client(token), request_bytes, .. }) =
-                    &mut entry.waiter
-                {
-                    // The entry itself stays charged.
-                    let bytes = std::mem::take(request_bytes).saturating_sub(size_of::<Entry<H>>());
-                    if bytes > 0 {
-                        self.out.push(Effect::ReleaseMemory(token.clone(), bytes));
-                    }
-                }
-            }
+        let store = &self.logs.store;
+        hangs::release_appends(&self.host, &self.metadata.config, store, &mut self.waits, &mut self.out);
+        if self.logs.replication.is_restless() {
+            self.waits.release_memory(|ix| store.durable_offset(ix), &mut self.out);
         }
     }
 

@@ -1,5 +1,6 @@
 //! The requests that wait for an offset of a partition, or for a frame of the WAL.
 
+use super::effect::{Effect, Outbox};
 use super::import::Written;
 use super::retention::Deletion;
 use super::{Ack, Acks, Host, Map, Origin, PartitionTable};
@@ -172,13 +173,28 @@ impl<H: Host> Waits<H> {
         taken
     }
 
-    /// The entries that wait for the high watermark, by partition.
-    pub fn unreplicated_mut(&mut self) -> impl Iterator<Item = (PartitionIx, &mut VecDeque<Entry<H>>)> {
-        let lists = self
-            .partitions
-            .iter_mut()
-            .map(|(ix, waits)| (*ix, &mut waits.lists[Until::HighWatermark as usize]));
-        lists.filter(|(_, list)| !list.is_empty())
+    /// Releases the request memory of the appends that wait for an offset up to `limit`.
+    pub fn release_memory(&mut self, limit: impl Fn(PartitionIx) -> i64, out: &mut Outbox<H>) {
+        for (ix, waits) in &mut self.partitions {
+            let limit = limit(*ix);
+            for entry in
+                waits.lists.iter_mut().flat_map(|list| list.iter_mut().take_while(|it| it.offset <= limit))
+            {
+                if let Waiter::Append(PendingAck { origin: Origin::Client(token), request_bytes, .. }) =
+                    &mut entry.waiter
+                {
+                    // The entry itself stays charged.
+                    let bytes = std::mem::take(request_bytes).saturating_sub(size_of::<Entry<H>>());
+                    if bytes > 0 {
+                        out.push(Effect::ReleaseMemory(token.clone(), bytes));
+                    }
+                }
+            }
+        }
+    }
+
+    pub fn partitions(&self) -> Vec<PartitionIx> {
+        self.partitions.keys().copied().collect()
     }
 
     /// Forgets a deleted partition.

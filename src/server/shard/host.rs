@@ -16,6 +16,7 @@ use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
 use ringlog_machine::replica::{CleanerLimits, Host, Time};
 use ringlog_storage::store::VolumeIx;
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 
@@ -49,11 +50,13 @@ pub enum RequestToken {
 
 pub struct ShardHost {
     node: Arc<NodeState>,
+    /// By volume, as of the last tick.
+    pub(super) stalled_ms: Vec<Cell<u64>>,
 }
 
 impl ShardHost {
     pub(super) fn new(node: &Arc<NodeState>) -> ShardHost {
-        ShardHost { node: Arc::clone(node) }
+        ShardHost { node: Arc::clone(node), stalled_ms: vec![Cell::new(0); node.data_dirs.online().len()] }
     }
 }
 
@@ -103,6 +106,10 @@ impl Host for ShardHost {
         let room = &self.node.data_dirs[volume].room;
         let bytes = room.bytes.get();
         (bytes.saturating_sub(room.free_bytes.get()) * 100).checked_div(bytes).unwrap_or(0)
+    }
+
+    fn stalled_ms(&self, volume: VolumeIx) -> u64 {
+        self.stalled_ms.get(volume.index()).map_or(0, Cell::get)
     }
 
     fn is_disk_busy(&self, _: Time) -> bool {

@@ -300,6 +300,7 @@ fn check_volume(shard: &Shard, volume: VolumeIx, now_ms: u64, since_ms: u64) -> 
         io.progress_ms.set(now_ms);
     }
     count_stall(dir, io.progress_ms.get(), now_ms);
+    shard.replicas().host().stalled_ms[volume.index()].set(now_ms - io.progress_ms.get());
     let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
     let lag_ms = shard.config().replica_lag_time_max_ms;
     dir.stores_stalled[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
