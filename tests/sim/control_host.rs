@@ -26,6 +26,7 @@ use bytes::Bytes;
 use ringlog_machine::config::{QuorumConfig, Settings};
 use ringlog_machine::consensus::log::{Snapshot, Stored};
 use ringlog_machine::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
+use ringlog_machine::control::DriveSample;
 use ringlog_machine::control::{
     Call, Config, ControlNode, DiskState, Effect, IdConflict, Request, Sample, Token, Usage, encode_snapshot,
     founding_snapshot,
@@ -197,6 +198,8 @@ pub struct ControlHost {
     /// The other nodes that this one can reach. It sends them join requests, and fetches if its disk is stalled.
     pub connected: Vec<i32>,
     pub disk: DiskState,
+    pub drive: DriveSample,
+    pub paused_ms: u64,
     pub usage: Usage,
     /// The durable log. Clone it to copy the disk.
     pub stored: Stored,
@@ -217,6 +220,8 @@ impl ControlHost {
             wall_offset_ms: 0,
             connected,
             disk: DiskState::default(),
+            drive: DriveSample::default(),
+            paused_ms: 0,
             usage: Usage::default(),
             stored: Stored::default(),
             log_bytes: 0,
@@ -308,6 +313,8 @@ impl ControlHost {
                 log_has_reserve: true,
                 disk: self.disk,
                 usage: self.usage,
+                paused_ms: self.paused_ms,
+                drives: &[self.drive],
             };
             process.node.tick(now_ms, &sample);
         }

@@ -322,7 +322,9 @@ impl<'a> Replica<'a> {
 
     fn was_async(self) -> bool {
         let observed = self.shard.observed.get(&self.partition.key);
-        self.partition.is_async() || observed.is_some_and(|observed| observed.was_async)
+        self.partition.is_async()
+            || self.partition.is_quorum()
+            || observed.is_some_and(|observed| observed.was_async)
     }
 
     /// The end of the records that count towards an acknowledgement.

@@ -479,3 +479,24 @@ impl Simulated for WithMigrations {
 fn seeds_with_migrations() {
     seeds::run_all::<WithMigrations>();
 }
+
+/// All faults, with the durability `quorum` and stalling drives.
+struct WithStalls;
+
+impl Simulated for WithStalls {
+    const SEEDS: u64 = 64;
+    const EXPECTED: &'static [&'static str] = world::stalls::EXPECTED;
+    const ROWS: &'static [Row] =
+        &[("comparison", "the unverified log is complete"), ("comparison", "the witness has more")];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_stalls";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::stalls::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_stalls() {
+    seeds::run_all::<WithStalls>();
+}

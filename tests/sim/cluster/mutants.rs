@@ -2,8 +2,11 @@
 
 use super::world::directories::histories;
 use super::world::members::histories as group_histories;
+use super::world::stalls::histories as stall_histories;
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
-use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups};
+use super::{
+    Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups, WithStalls,
+};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
 use ringlog_machine::balance::mutant as balance;
@@ -349,5 +352,35 @@ mod tiering {
         a_seeded_leader_gets_a_retry {
             seed_without_producers: seed SeedWithoutProducers, "a retry of an archived batch is appended";
         }
+    }
+}
+
+bugs! {
+    WithStalls:
+    settles_unsynced: partition SettlesUnsynced, "beyond its durable end", from 2;
+}
+
+directed! {
+    stall_histories:
+    the_lagging_replica_returns_first {
+        unverified_leads: metadata UnverifiedLeads, "without what was acknowledged";
+    }
+    a_disk_is_destroyed_too {
+        emptied_witness: metadata EmptiedWitness, "without what was acknowledged";
+    }
+    the_witness_has_diverged {
+        longest_log_wins: partition LongestLogWins, "without what was acknowledged";
+    }
+    only_the_lagging_replica_stays {
+        shrinks_unsynced: metadata ShrinksUnsynced, "without what was acknowledged";
+    }
+    quorum_begins_during_a_stall {
+        memory_counts_early: partition MemoryCountsEarly, "without what was acknowledged";
+    }
+    a_leader_stalls_under_load {
+        unsynced_unbounded: partition UnsyncedUnbounded, "exceed their budget";
+    }
+    a_distant_replica_takes_over {
+        hands_over_at_once: partition HandsOverAtOnce, "a planned handover loses records";
     }
 }

@@ -16,6 +16,7 @@
 //! | `members` | plays the members of classic, consumer and share groups, and checks them |
 //! | `transfers` | backs a cluster up, and restores or migrates it into a second one |
 //! | `tiering` | archives topics in a faulty object store, and checks both tiers |
+//! | `stalls` | stalls drives with the durability `quorum`; handovers and demotion |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -41,6 +42,7 @@ mod safety;
 mod scenarios;
 mod security;
 mod sharding;
+pub mod stalls;
 pub mod tiering;
 mod tombstones;
 mod transactions;
@@ -120,6 +122,7 @@ enum Event {
     /// The transactional worker with this ticket sends a request.
     Worker(u64),
     Fault,
+    Stall,
     Client,
     Admin,
     /// Retries a write that must succeed.
@@ -192,6 +195,7 @@ pub struct World {
     members: Members,
     server: transfers::Server,
     tiering: Tiering,
+    has_stalls: bool,
     is_traced: bool,
 }
 
@@ -289,6 +293,7 @@ impl World {
             members: Members::default(),
             server: transfers::Server::default(),
             tiering: Tiering::default(),
+            has_stalls: false,
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -325,7 +330,7 @@ impl World {
     fn set_up(&mut self) {
         self.form();
         // The topics that come before the raise have no shard keys. It may also come later, or never.
-        let raise_before = self.rng.below(if self.is_compacted() { 2 } else { 4 });
+        let raise_before = self.rng.below(if self.is_compacted() || self.has_stalls { 2 } else { 4 });
         for topic in 0..2 {
             if topic == raise_before {
                 self.raise_level();
@@ -346,6 +351,9 @@ impl World {
         self.is_calm = false;
         self.after(1_000, Event::Client);
         self.after(500_000, Event::Fault);
+        if self.has_stalls {
+            self.after(100_000, Event::Stall);
+        }
         if self.promise == Promise::Copies && !self.directories.is_enabled && self.rng.percent(50) {
             // Also in worlds whose faults replace no disk.
             let (at, pause) = (self.rng.index(self.nodes.len()), self.rng.between(10_000, 2_000_000));
@@ -452,6 +460,9 @@ impl World {
 
     fn blocked_until_us(&self, event: &Event) -> u64 {
         match event {
+            Event::Shard(id, _, ShardEvent::Commit { .. }) => {
+                self.nodes[id.at].frozen_until_us.max(self.nodes[id.at].stalled_until_us)
+            }
             Event::Control(at, ..) | Event::Shard(ShardId { at, .. }, ..) => self.nodes[*at].frozen_until_us,
             Event::Frame(number, frame) => self.frame_blocked_until_us(*number, frame),
             _ => 0,
@@ -468,11 +479,16 @@ impl World {
             Event::Call(to, call) => self.deliver_call(to, call),
             Event::Worker(ticket) => self.work(ticket),
             Event::Fault => self.fault(),
+            Event::Stall => self.random_stall(),
             Event::Client => self.client(),
             Event::Admin => self.submit_command(),
             Event::Write(key) => self.write(key),
             Event::Start(at) => self.start(at),
-            Event::PowerLoss(at) if !self.is_calm => self.lose_power(at, 10_000),
+            Event::PowerLoss(at) if !self.is_calm => {
+                let downtime_us =
+                    if self.has_stalls { self.rng.pick(&[10_000, 300_000, 2_000_000]) } else { 10_000 };
+                self.lose_power(at, downtime_us)
+            }
             Event::PowerLoss(_) => {}
             Event::Replace(at) => self.replace_disk(at),
             Event::Replaced => self.await_copies(),

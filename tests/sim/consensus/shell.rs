@@ -55,6 +55,8 @@ impl World {
             log_has_reserve: true,
             disk: DiskState::default(),
             usage: Usage::default(),
+            paused_ms: 0,
+            drives: &[],
         };
         process.endpoint.node.tick(now_ms, &sample);
         self.act(at);

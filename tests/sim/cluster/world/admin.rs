@@ -142,7 +142,8 @@ impl World {
     /// Moves a partition to other brokers, and perhaps to more or fewer. Most often it is one that has moved before.
     pub(super) fn reassign(&mut self) {
         let least = if self.promise == Promise::Disks { 1 } else { 2 };
-        let factor = self.rng.between(least, 3) as usize;
+        let most = if self.has_stalls { self.nodes.len() as u64 } else { 3 };
+        let factor = self.rng.between(least, most) as usize;
         let mut replicas: Vec<i32> = (0..self.nodes.len() as i32).collect();
         while replicas.len() > factor {
             replicas.swap_remove(self.rng.index(replicas.len()));
@@ -166,6 +167,11 @@ impl World {
         if self.promise == Promise::Memory && self.rng.percent(50) {
             self.counts.note("durability changed");
             let to = if self.lose_unsynced(&key) { "commit" } else { self.rng.pick(&["async", "commit"]) };
+            return self.set_option(&topic, "ringlog.durability", to);
+        }
+        if self.has_stalls && self.rng.percent(50) {
+            self.counts.note("durability changed");
+            let to = self.rng.pick(&["quorum", "commit"]);
             return self.set_option(&topic, "ringlog.durability", to);
         }
         self.counts.note("min ISR changed");

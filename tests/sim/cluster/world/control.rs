@@ -102,9 +102,12 @@ impl World {
             node.durable.insert(key, durable);
             if self.promise == Promise::Memory {
                 node.note_gone(key, counted);
+            } else if self.has_stalls {
+                node.note_forgotten(key, counted);
             }
         }
         let Some(process) = node.process.take() else { return };
+        (node.stalled_until_us, node.control.drive, node.control.paused_ms) = Default::default();
         let was_controller = node.control.node().active_term().is_some();
         node.control.crash(self.rng.index(3));
         node.run += 1;
@@ -251,6 +254,7 @@ impl World {
         if self.is_reachable(from, to) {
             let is_bulk = matches!(message.body, Body::Raft { is_bulk: true, .. });
             let delay_us = if is_bulk { 1_000 } else { 100 + self.rng.below(1_000) };
+            let delay_us = delay_us + self.nodes[from].control_delay_us + self.nodes[to].control_delay_us;
             self.on_control(to, delay_us, ControlEvent::Message(Box::new(message)));
         }
     }
@@ -365,6 +369,11 @@ impl World {
         };
         registration.features.hash_base = Sharding::for_start(image, at as i32, shards).stated_hash_base();
         registration.features.has_remote_store = self.tiering.is_enabled;
+        // Commits that were in flight may have survived.
+        let logs = volumes.iter().flat_map(|(_, it)| &it.shards).flat_map(|it| &it.partitions);
+        for log in logs.filter(|_| self.has_stalls) {
+            self.nodes[at].durable.entry(log.key).and_modify(|end| *end = log.end().max(*end));
+        }
         let process = self.process(at);
         (process.drives, process.recovered) =
             volumes.into_iter().map(|(drive, it)| (drive, it.shards)).unzip();

@@ -19,7 +19,10 @@ pub(super) const C: usize = 2;
 
 /// Runs a history. Afterwards the cluster must converge, with everything that it has promised.
 pub fn run(seed: u64, history: fn(&mut World, PartitionKey)) {
-    let mut world = World::untroubled(seed);
+    run_in(World::untroubled(seed), history);
+}
+
+pub(super) fn run_in(mut world: World, history: fn(&mut World, PartitionKey)) {
     let key = world.keys[0];
     history(&mut world, key);
     world.is_calm = true;

@@ -108,9 +108,8 @@ impl World {
             }
             // Not again before it thaws: the events that wait for that would be overtaken.
             Fault::Freeze if self.nodes[at].frozen_until_us <= self.now_us => {
-                self.log(|| format!("broker {at} freezes for {back} us"));
                 self.counts.note(if is_voter { "voters frozen" } else { "learners frozen" });
-                self.nodes[at].frozen_until_us = self.now_us + back;
+                self.freeze(at, back);
             }
             Fault::FullDisk => {
                 self.log(|| format!("the disk of broker {at} is full"));
@@ -131,6 +130,12 @@ impl World {
             }
             _ => self.mend(),
         }
+    }
+
+    pub(super) fn freeze(&mut self, at: usize, us: u64) {
+        self.log(|| format!("broker {at} freezes for {us} us"));
+        self.nodes[at].frozen_until_us = self.now_us + us;
+        self.nodes[at].control.paused_ms += if self.has_stalls { us / 1_000 } else { 0 };
     }
 
     pub(super) fn shut_down(&mut self, at: usize, downtime_us: u64) {
@@ -271,7 +276,8 @@ impl World {
             let has_all = |other: &i32| {
                 *other != id && !self.nodes[*other as usize].replica(key).is_some_and(Replica::is_corrupt)
             };
-            !record.replicas.contains(&id) || record.isr.iter().chain(&record.elr).any(has_all)
+            !record.replicas.contains(&id)
+                || (record.isr.iter().chain(&record.elr).any(has_all) && self.has_witnesses_without(at, key))
         };
         let is_isr_change =
             |proposer: &Proposer| matches!(proposer, Proposer::Shard { expands_isr: Some(_), .. });

@@ -210,6 +210,7 @@ impl World {
             let Volume { disk, commits, .. } = &mut shard.volumes[volume.index()];
             let write = disk.submit(&path, submission.position, &submission.buffer).expect("the disk works");
             commits.begins(submission.last_lsn, now.monotonic_ns);
+            self.nodes[id.at].control.drive.written_bytes += submission.buffer.len() as u64;
             let delay_us = match slow_us.contains(&self.now_us) {
                 true if slow_us.end == u64::MAX => NEVER_US,
                 true => self.rng.below(SLOW_US),

@@ -37,6 +37,11 @@ pub struct Node {
     /// The speed of its clock, in thousandths.
     pub pace: u64,
     pub frozen_until_us: u64,
+    /// No commit completes before this time.
+    pub stalled_until_us: u64,
+    /// Added to each frame, and to each control message, from or to this host.
+    pub replication_delay_us: u64,
+    pub control_delay_us: u64,
     /// While its disk takes long for each commit.
     pub slow_us: Range<u64>,
     /// It can neither send nor receive control messages.
@@ -51,6 +56,8 @@ pub struct Node {
     /// What counted on a previous disk, in memory, or in a log that was truncated or removed. A leader may have been told of
     /// it, and cannot know that it is gone.
     gone: BTreeMap<PartitionKey, i64>,
+    /// The same for records that counted from memory with the durability `quorum`.
+    forgotten: BTreeMap<PartitionKey, i64>,
 }
 
 pub fn random_id(rng: &mut Rng) -> Uuid {
@@ -87,6 +94,9 @@ impl Node {
                 was_killed: false,
                 pace: rng.between(900, 1_100),
                 frozen_until_us: 0,
+                stalled_until_us: 0,
+                replication_delay_us: 0,
+                control_delay_us: 0,
                 slow_us: 0..0,
                 is_cut_off: false,
                 is_absent: false,
@@ -94,6 +104,7 @@ impl Node {
                 filler_bytes: 0,
                 durable: BTreeMap::new(),
                 gone: BTreeMap::new(),
+                forgotten: BTreeMap::new(),
             }
         };
         peers.iter().map(node).collect()
@@ -171,7 +182,18 @@ impl Node {
 
     /// Whether it has a batch, or may have reported it before it was lost.
     pub fn has_told(&self, key: &PartitionKey, batch: &Batch) -> bool {
-        self.has(key, batch) || self.gone.get(key).is_some_and(|end| *end >= batch.end)
+        self.has(key, batch) || self.gone.get(key).max(self.forgotten.get(key)) >= Some(&batch.end)
+    }
+
+    /// The same for its disk alone.
+    pub fn has_synced(&self, key: &PartitionKey, batch: &Batch) -> bool {
+        (self.has(key, batch) && self.replica(key).is_none_or(|it| it.durable() >= batch.end))
+            || self.gone.get(key) >= Some(&batch.end)
+    }
+
+    pub fn note_forgotten(&mut self, key: PartitionKey, end: i64) {
+        let forgotten = self.forgotten.entry(key).or_default();
+        *forgotten = end.max(*forgotten);
     }
 
     /// The records of a partition below `end` counted, and may be gone now.

@@ -90,6 +90,13 @@ impl World {
         }
     }
 
+    /// Writes one batch with `acks=1`.
+    pub(super) fn write_to_leader(&mut self, key: PartitionKey) {
+        let id = self.leader(&key).expect("the partition has a leader");
+        let bytes = self.build_batch(id, None);
+        self.append(id, key, &bytes, Acks::Leader, Sender::Once);
+    }
+
     /// Writes a batch as soon as the partition's leader accepts one.
     pub(super) fn write(&mut self, key: PartitionKey) {
         self.unwritten.remove(&key);
@@ -219,10 +226,8 @@ impl World {
             self.history.writes(key, batch);
         }
         if produce.acks == Acks::Leader {
-            assert!(
-                replica.counted_end() >= end,
-                "{key}: {batch:?} is acknowledged before the leader has it"
-            );
+            let counted_end = if self.has_stalls { replica.durable() } else { replica.counted_end() };
+            assert!(counted_end >= end, "{key}: {batch:?} is acknowledged before the leader has it");
             return self.counts.note("records acknowledged with acks=1");
         }
         self.on_acknowledged(id, key, batch);

@@ -96,6 +96,10 @@ impl World {
         let before = self.shard(id).observed.get(&key).map_or(0, |observed| observed.durable);
         let reported = self.nodes[id.at].durable_end(&key).max(before);
         self.nodes[id.at].note_gone(key, reported);
+        if self.has_stalls {
+            let end = self.nodes[id.at].end(&key);
+            self.nodes[id.at].note_forgotten(key, end);
+        }
     }
 
     /// Checks what an input has changed in a shard's replicas.
@@ -128,6 +132,9 @@ impl World {
             }
         }
         self.check_polls(id);
+        if self.has_stalls {
+            self.check_derived_state(id);
+        }
     }
 
     /// A new leader's log holds all that was promised.
@@ -231,6 +238,9 @@ impl World {
         self.counts.note("records acknowledged");
         self.counts.add("records acknowledged by one broker", u64::from(copies == 1));
         self.counts.add("records acknowledged in memory", u64::from(is_in_memory));
+        if self.has_stalls {
+            self.check_synced(id, key, &batch);
+        }
         self.check_in_sync(key, &[batch]);
         self.history.acknowledges(key, batch, epoch);
     }
@@ -238,7 +248,8 @@ impl World {
     /// Every in-sync or eligible replica in the newest image has these acknowledged batches.
     pub(super) fn check_in_sync(&self, key: PartitionKey, acknowledged: &[Batch]) {
         let record = self.record(&key);
-        for at in record.isr.iter().chain(&record.elr).map(|id| *id as usize) {
+        let eligible = record.elr.iter().filter(|id| !self.image.is_unverified(**id, &key));
+        for at in record.isr.iter().chain(eligible).map(|id| *id as usize) {
             // The controller learns what a broker has lost only when it registers with that directory online.
             let node = &self.nodes[at];
             let is_registered = self.is_registered(at) && !self.image.is_replica_offline(at as i32, &key);

@@ -78,6 +78,7 @@ impl World {
         if self.cut.contains(&pair(follower, leader)) {
             return self.break_wire(number);
         }
+        delay_us += self.nodes[follower].replication_delay_us + self.nodes[leader].replication_delay_us;
         let direction = usize::from(!matches!(frame, Frame::ToLeader(_) | Frame::Receipts(_)));
         if self.cut_one_way.contains(&[(follower, leader), (leader, follower)][direction]) {
             // The kernel retransmits until one side gives up.

@@ -77,7 +77,11 @@ pub(super) enum TieringEvent {
 pub fn run(seed: u64, counts: &mut Counts) -> u64 {
     let mut rng = Rng::new(seed);
     let brokers = rng.pick(&[3, 4, 4]);
-    let mut world = World::with_nodes(rng, brokers, 0..3).tiered();
+    run_in(World::with_nodes(rng, brokers, 0..3), seed, counts)
+}
+
+pub(super) fn run_in(world: World, seed: u64, counts: &mut Counts) -> u64 {
+    let mut world = world.tiered();
     if world.promise == Promise::Copies && world.rng.percent(25) {
         world.promise = Promise::Disks;
     }
