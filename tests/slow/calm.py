@@ -1,0 +1,36 @@
+"""Neither saturation nor skewed load may degrade a healthy broker."""
+
+from argparse import ArgumentParser, Namespace
+from contextlib import ExitStack
+from pathlib import Path
+
+import waits
+from cluster import NODES, PARTITIONS
+from flood import Bench
+from ringlog_cluster import DEGRADED, Ringlog
+
+PHASES = {"saturation": ["balanced"], "skewed load": ["skewed", "single"]}
+
+
+def add_options(parser: ArgumentParser) -> None:
+    parser.add_argument("--minutes", type=float, default=1, help="duration of each of the two phases")
+    parser.add_argument("--rate", default="max", help="of each topic, as in `ringlog bench produce`")
+
+
+def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
+    cluster = Ringlog(stack, directory, options.durability, options.set)
+    cluster.create("balanced", keep_all=False)
+    cluster.create("skewed", [list(NODES)] * PARTITIONS, keep_all=False)
+    cluster.create("single", [[NODES[0]]] * PARTITIONS, keep_all=False)
+
+    def check() -> None:
+        lines = cluster.logged(DEGRADED)
+        assert not lines, lines[0]
+
+    waits.repeat(stack, check, 1)
+    for phase, topics in PHASES.items():
+        benches = {topic: Bench(stack, cluster, topic, options.minutes * 60, options.rate) for topic in topics}
+        for topic, bench in benches.items():
+            print(f"{phase}: {bench.await_mb_per_s():.0f} MB/s to {topic}; peak RSS {cluster.peak_rss_mib()} MiB")
+        cluster.await_health()
+    check()
