@@ -36,6 +36,7 @@ impl Changes {
         // Changes from before this process registered are history that it replays.
         if cx.loader.has_shards() {
             report_brokers(cx, before, &after);
+            health_changes(before, &after).for_each(|event| cx.report(event));
             report_leaders(cx, before, &after, &delta);
         }
     }
@@ -76,6 +77,17 @@ fn report_brokers(cx: &mut Context, before: &Image, after: &Image) {
     }
 }
 
+fn health_changes<'a>(before: &'a Image, after: &'a Image) -> impl Iterator<Item = Event> {
+    let (old, new) = (before.degraded(), after.degraded());
+    let ended = old.keys().filter(|it| !new.contains_key(it) && after.broker(it.node).is_some());
+    let changed = new.keys().filter(|it| old.get(it) != new.get(it));
+    ended.chain(changed).map(|subject| Event::HealthChanged {
+        node: subject.node,
+        path: after.subject_path(*subject),
+        degradation: new.get(subject).copied(),
+    })
+}
+
 fn report_leaders(cx: &mut Context, before: &Image, after: &Image, delta: &Delta) {
     let (mut causes, mut first_offline) = (Vec::new(), None);
     for change in &delta.changed {
@@ -95,5 +107,37 @@ fn report_leaders(cx: &mut Context, before: &Image, after: &Image, delta: &Delta
         cx.report(Event::AllPartitionsOnline);
     } else if let Some((topic, partition)) = first_offline {
         cx.report(Event::PartitionOffline { topic: Arc::clone(topic), partition, offline_partitions });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::Record;
+    use crate::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
+    use crate::metadata::fixture::Cluster;
+
+    #[test]
+    fn each_change_of_health_is_reported_once() {
+        let (mut image, subject) = (Cluster::of(3).image, Subject { node: 2, directory: None });
+        let slow = Degradation {
+            symptom: Symptom::DriveStalls,
+            lost_ms: 300,
+            peers_lost_ms: 2,
+            since_ms: 0,
+            probation_ms: 10_000,
+            is_demoted: true,
+        };
+        let reported = Degradation { is_demoted: false, ..slow };
+        for (state, count) in [(Some(slow), 1), (Some(slow), 0), (Some(reported), 1), (None, 1), (None, 0)] {
+            let before = image.clone();
+            image.apply_record(&Record::Health(HealthChange { subject, degradation: state }));
+            let events: Vec<Event> = health_changes(&before, &image).collect();
+            assert_eq!(events.len(), count, "{state:?}");
+            for event in events {
+                let Event::HealthChanged { node, path, degradation } = event else { panic!("{event:?}") };
+                assert_eq!((node, path, degradation), (2, None, state));
+            }
+        }
     }
 }

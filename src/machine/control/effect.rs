@@ -5,6 +5,7 @@ use crate::balance;
 use crate::consensus::{Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint};
 use crate::controller::{Failover, QuorumTold};
 use crate::error::ErrorCode;
+use crate::metadata::degraded::Degradation;
 use crate::metadata::{ApiError, Cause, Image, Reply};
 use crate::peer::discovery::Place;
 use bytes::Bytes;
@@ -185,6 +186,15 @@ pub enum Event {
     BrokerFenced(i32),
     /// Another broker was unfenced.
     BrokerUnfenced(i32),
+    /// A broker or one of its data directories became degraded or healthy, or its degradation changed.
+    HealthChanged {
+        /// The broker.
+        node: i32,
+        /// `None` for the whole broker.
+        path: Option<String>,
+        /// `None` if it is healthy again.
+        degradation: Option<Degradation>,
+    },
     /// This node's controller fenced a broker whose session had expired.
     Failover(Failover),
     /// Partitions have new leaders, one cause for each.

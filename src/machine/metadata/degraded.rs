@@ -100,6 +100,12 @@ impl Image {
         &self.health.degraded
     }
 
+    /// The path of a subject's directory, or its id if the path is unknown. `None` for a whole broker.
+    pub fn subject_path(&self, subject: Subject) -> Option<String> {
+        let id = subject.directory?;
+        Some(self.directory(subject.node, id).map_or_else(|| id.to_string(), |it| it.path.clone()))
+    }
+
     /// The brokers that are demoted with all their directories.
     pub fn demoted_brokers(&self) -> impl Iterator<Item = i32> {
         self.degraded()

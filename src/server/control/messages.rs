@@ -7,6 +7,7 @@ use ringlog_machine::consensus::{Part, RefusedFolder, Role};
 use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::files::directories::Inventory;
+use ringlog_machine::metadata::degraded::Degradation;
 use ringlog_machine::peer::admit::Refusal;
 
 /// Logs an event of node `me`.
@@ -18,6 +19,7 @@ pub(super) fn log(me: i32, event: &Event) {
         Event::DiskChanged(disk) => log_disk(*disk),
         Event::BrokerFenced(node_id) => info!(node_id, "broker is fenced or shutting down"),
         Event::BrokerUnfenced(node_id) => info!(node_id, "broker is unfenced"),
+        Event::HealthChanged { node, path, degradation } => log_health(*node, path.as_deref(), *degradation),
         Event::PartitionOffline { topic, partition, offline_partitions } => {
             warn!(%topic, partition, offline_partitions, "partition has no leader");
         }
@@ -66,6 +68,17 @@ pub(super) fn log(me: i32, event: &Event) {
         | Event::Registered { .. }
         | Event::Failover(_)
         | Event::LeadersElected(_) => {}
+    }
+}
+
+fn log_health(node_id: i32, path: Option<&str>, degradation: Option<Degradation>) {
+    let what = if path.is_some() { "data directory" } else { "broker" };
+    match degradation {
+        Some(it) => {
+            let (evidence, demoted, probation_ms) = (it.to_string(), it.is_demoted, it.probation_ms);
+            warn!(node_id, path, evidence, demoted, probation_ms, "{what} is degraded");
+        }
+        None => info!(node_id, path, "{what} is healthy again"),
     }
 }
 
