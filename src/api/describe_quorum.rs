@@ -16,13 +16,39 @@ use ringlog_machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
 use ringlog_machine::peer::plan::LISTENER;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// The partition's tagged field with a JSON object of the brokers' versions, by node id.
 #[doc(hidden)]
 pub const VERSIONS_TAG: i32 = FIGURES_TAG + 1;
+/// The partition's tagged field with [`Health`] as JSON.
+#[doc(hidden)]
+pub const HEALTH_TAG: i32 = FIGURES_TAG + 2;
+
+/// The problems that the responding broker's metadata show.
+#[doc(hidden)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Health {
+    /// By node id.
+    pub degraded: BTreeMap<i32, Vec<Degraded>>,
+}
+
+/// A degraded broker or data directory.
+#[doc(hidden)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Degraded {
+    /// `None` for the whole broker.
+    pub path: Option<String>,
+    pub symptom: String,
+    pub evidence: String,
+    pub is_demoted: bool,
+    pub since_ms: i64,
+    pub probation_ms: u64,
+}
 
 /// Refuses a request that asks for anything but the one partition of the metadata log.
 ///
@@ -95,6 +121,27 @@ pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> Des
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let json = serde_json::to_vec(&versions).expect("integers are valid keys");
         partition.unknown_tagged_fields.insert(VERSIONS_TAG, json.into());
+    }
+    response
+}
+
+/// Adds [`Health`].
+#[doc(hidden)]
+pub fn with_health(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
+    let mut health = Health::default();
+    for (subject, it) in image.degraded() {
+        health.degraded.entry(subject.node).or_default().push(Degraded {
+            path: image.subject_path(*subject),
+            symptom: it.symptom.name().to_owned(),
+            evidence: it.to_string(),
+            is_demoted: it.is_demoted,
+            since_ms: it.since_ms,
+            probation_ms: it.probation_ms,
+        });
+    }
+    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let json = serde_json::to_vec(&health).expect("integers are valid keys");
+        partition.unknown_tagged_fields.insert(HEALTH_TAG, json.into());
     }
     response
 }

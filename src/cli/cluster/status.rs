@@ -14,7 +14,7 @@ use super::moves::{self, Moves, moves};
 use super::tiers::Tiers;
 use super::voters::{Quorum, quorum};
 use crate::topic::Catalog;
-use ringlog_api::describe_quorum::VERSIONS_TAG;
+use ringlog_api::describe_quorum::{Degraded, HEALTH_TAG, Health, VERSIONS_TAG};
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
@@ -35,6 +35,8 @@ struct Member {
     role: &'static str,
     /// `serving`, `fenced`, or `unregistered` for a member of the quorum that is no broker.
     state: &'static str,
+    /// The broker itself, or some of its data directories.
+    degraded: Vec<Degraded>,
     /// `None` if the cluster has no balancer.
     mode: Option<BrokerMode>,
     directory_id: Option<String>,
@@ -149,12 +151,14 @@ fn members(quorum: &Quorum, brokers: &DescribeClusterResponse) -> Vec<Member> {
         members.insert(node, member);
     }
     let mut versions: BTreeMap<i32, String> = tagged_json(&quorum.unknown_tagged_fields, VERSIONS_TAG);
+    let mut health: Health = tagged_json(&quorum.unknown_tagged_fields, HEALTH_TAG);
     for broker in &brokers.brokers {
         let node = broker.broker_id.0;
         let member =
             members.entry(node).or_insert_with(|| Member { node, role: "none", ..Member::default() });
         member.state = if broker.is_fenced { "fenced" } else { "serving" };
         member.endpoint = Some(format!("{}:{}", bracketed(&broker.host), broker.port));
+        member.degraded = health.degraded.remove(&node).unwrap_or_default();
         member.version = versions.remove(&node);
         member.rack = broker.rack.as_ref().map(ToString::to_string);
     }
@@ -173,6 +177,24 @@ fn named(topics: &[TopicInfo], holds: impl Fn(&TopicPartition, &PartitionInfo) -
         }
     }
     found
+}
+
+fn shown_state(member: &Member) -> String {
+    let mut words = vec![member.state];
+    words.extend(member.mode.filter(|mode| *mode != BrokerMode::Active).map(|mode| mode.name()));
+    words.extend((!member.degraded.is_empty()).then_some("degraded"));
+    words.join(",")
+}
+
+fn degraded_warnings(member: &Member) -> impl Iterator<Item = String> {
+    member.degraded.iter().map(|it| {
+        let directory = it.path.as_ref().map_or(String::new(), |path| format!("data directory {path} of "));
+        let action = match it.is_demoted {
+            true => format!("demoted until it has been healthy for {}", shown_ms(it.probation_ms)),
+            false => "not demoted, because ringlog.demotion.enable is false".to_owned(),
+        };
+        format!("{directory}broker {} is degraded: {}; {action}", member.node, it.evidence)
+    })
 }
 
 /// A row for each of them.
@@ -196,10 +218,7 @@ fn table(members: &[Member]) -> Table {
         table.row(vec![
             member.node.to_string(),
             member.role.to_owned(),
-            match member.mode.filter(|mode| *mode != BrokerMode::Active) {
-                Some(mode) => format!("{},{}", member.state, mode.name()),
-                None => member.state.to_owned(),
-            },
+            shown_state(member),
             member.lag.map_or("-".to_owned(), |lag| lag.to_string()),
             shown(member.endpoint.as_deref()),
             shown(member.rack.as_deref()),
@@ -321,7 +340,8 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     print_names("without leader", &without)?;
     print_names("under-replicated", &under)?;
     print_names("moving", &moves::lines(&moving))?;
-    warnings.iter().try_for_each(|warning| print_escaped(&format!("warning: {warning}")))
+    let mut warnings = members.iter().flat_map(degraded_warnings).chain(warnings);
+    warnings.try_for_each(|warning| print_escaped(&format!("warning: {warning}")))
 }
 
 /// The first of the partitions of which this is said, if there are any.
@@ -446,5 +466,23 @@ mod tests {
         assert_eq!(named(&topics, |_, partition| partition.leader < 0), ["t-1"]);
         assert_eq!(under(&[]), ["t-2"]);
         assert!(under(&[2]).is_empty(), "it is still to come");
+    }
+
+    #[test]
+    fn a_degraded_drive_is_named_and_its_broker_stays_serving_in_json() {
+        let drive =
+            json!({"path": "/d2", "evidence": "it stalls", "is_demoted": true, "probation_ms": 20_000});
+        let health = json!({"degraded": {"2": [drive]}}).to_string();
+        let quorum = Quorum::default().with_unknown_tagged_field(HEALTH_TAG, health.into());
+        let brokers = [1, 2].map(|node| DescribeClusterBroker::default().with_broker_id(BrokerId(node)));
+        let members = members(&quorum, &DescribeClusterResponse::default().with_brokers(brokers.into()));
+        assert_eq!(members.iter().map(shown_state).collect::<Vec<_>>(), ["serving", "serving,degraded"]);
+        assert_eq!(json!(members)[1]["state"], "serving");
+        assert_eq!(
+            members.iter().flat_map(degraded_warnings).collect::<Vec<_>>(),
+            [
+                "data directory /d2 of broker 2 is degraded: it stalls; demoted until it has been healthy for 20 s"
+            ]
+        );
     }
 }

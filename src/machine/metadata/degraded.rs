@@ -24,6 +24,17 @@ pub enum Symptom {
     DriveHangs,
 }
 
+impl Symptom {
+    /// Its name in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Symptom::ProcessPauses => "process_pauses",
+            Symptom::DriveStalls => "drive_stalls",
+            Symptom::DriveHangs => "drive_hangs",
+        }
+    }
+}
+
 /// Why a subject is degraded, as measured when that began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Degradation {

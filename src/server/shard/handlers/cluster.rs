@@ -31,7 +31,9 @@ pub(super) async fn describe_quorum(
         QuorumTold::Described(state) => state,
         _ => unreachable!("{MISMATCH}"),
     });
-    describe_quorum::with_versions(describe_quorum::reply(version, state), &call.shard.image())
+    let image = call.shard.image();
+    let response = describe_quorum::with_versions(describe_quorum::reply(version, state), &image);
+    describe_quorum::with_health(response, &image)
 }
 
 /// Changes the quorum's members.

@@ -38,6 +38,10 @@ function problems(status) {
     const broker = `Broker ${member.node}`;
     if (member.state === 'fenced') found.push(['bad', `${broker} is fenced`, 'It is stopped, starting or cut off, and serves no clients.']);
     else if (member.link?.is_up === false) found.push(['bad', `${broker} is unreachable`, 'The controller has no connection to it.']);
+    for (const { path, evidence, is_demoted: isDemoted } of member.degraded) {
+      const subject = path ? `Data directory ${path} of broker ${member.node}` : broker;
+      found.push(['warn', `${subject} is ${isDemoted ? 'degraded and demoted' : 'degraded'}`, format.sentence(evidence)]);
+    }
   }
   if (offline.count) found.push(['bad', `${format.count(offline.count, 'partition')} without a leader`, named(offline)]);
   if (under.count) found.push(['warn', format.count(under.count, 'under-replicated partition'), named(under)]);
@@ -81,6 +85,7 @@ function brokers(status) {
       cell: (row) => status.quorum_error ? tag('unknown') : [
         isServing(row) ? tag('serving', 'ok') : tag(row.state === 'serving' ? 'unreachable' : row.state, 'bad'),
         row.mode && row.mode !== 'active' && tag(row.mode, 'warn'),
+        row.degraded.length > 0 && tag('degraded', 'warn'),
       ],
     },
     { title: 'Address', cell: (row) => row.endpoint && [h('span', { class: 'mono' }, row.endpoint), detail(row.rack && `Rack ${row.rack}`)] },
