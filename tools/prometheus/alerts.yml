@@ -190,7 +190,7 @@ groups:
           severity: critical
         annotations:
           summary: The disk of broker {{ $labels.instance }} does not complete writes.
-          runbook: docs/operating/runbooks.md#a-disk-stalls
+          runbook: docs/operating/runbooks.md#a-slow-drive-or-host
 
       - alert: RinglogDirectoryOffline
         expr: ringlog_directory_online == 0
