@@ -23,6 +23,15 @@ groups:
           summary: "Fenced brokers in {{ $labels.job }}: {{ $value }}."
           runbook: docs/operating/runbooks.md#a-broker-is-down
 
+      - alert: RinglogBrokerDegraded
+        expr: max by (job, broker, directory, symptom) (ringlog_degraded) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.broker }} of {{ $labels.job }} is degraded: {{ $labels.symptom }}{{ with $labels.directory }} in {{ . }}{{ end }}."
+          runbook: docs/operating/runbooks.md#a-slow-drive-or-host
+
       - alert: RinglogNoActiveController
         expr: sum by (job) (ringlog_raft_state{state="leader"}) == 0
         for: 1m

@@ -82,6 +82,8 @@ tests:
       - {series: 'ringlog_directory_online{job="ringlog", instance="a", directory="/d3"}', values: 0x30}
       - {series: 'ringlog_directory_bytes{job="ringlog", instance="b", directory="/d1"}', values: 1000x30}
       - {series: 'ringlog_directory_free_bytes{job="ringlog", instance="b", directory="/d1"}', values: 100x30}
+      - {series: 'ringlog_degraded{job="ringlog", instance="a", broker="2", symptom="process_pauses"}', values: 1x30}
+      - {series: 'ringlog_degraded{job="ringlog", instance="b", broker="2", symptom="process_pauses"}', values: 1x30}
       - {series: 'ringlog_disk_stalled{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
@@ -131,6 +133,7 @@ tests:
           - {labels: '{alertname="RinglogUploadLag"}', value: 1}
           - {labels: '{alertname="RinglogDiskFilling"}', value: 2}
           - {labels: '{alertname="RinglogDiskFull"}', value: 1}
+          - {labels: '{alertname="RinglogBrokerDegraded"}', value: 1}
           - {labels: '{alertname="RinglogDiskStalled"}', value: 1}
           - {labels: '{alertname="RinglogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="RinglogDirectoryFilling"}', value: 1}

@@ -186,6 +186,7 @@ impl Metrics {
         let unfenced = image.brokers().filter(|broker| image.is_unfenced(broker.id)).count();
         counters.brokers_unfenced.set(unfenced as u64);
         counters.partitions_leaderless.set(image.leaderless_count() as u64);
+        counters.set_degraded(image);
         let backup_ms = image.last_backup_ms().and_then(|ms| u64::try_from(ms).ok());
         counters.backup_last_success_timestamp_seconds.set(backup_ms.unwrap_or(0) / 1_000);
         let others = status.peers.iter().filter(|peer| peer.node != me);

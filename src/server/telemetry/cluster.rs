@@ -1,17 +1,20 @@
 //! What the control executor tells of the cluster: consensus, the peers, the brokers. It is the only writer.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 use super::balance::BalanceMetrics;
+use super::directories::path_label;
 use super::latency::Latency;
 use super::metrics::{Counter, Gauge};
 use super::requests::RequestTimes;
-use ringlog_machine::metadata::Cause;
+use crate::runtime::stalls::PAUSES;
+use ringlog_machine::metadata::{Cause, Image};
 
 macro_rules! cluster_counters {
     ($($name:ident: $kind:ident = $help:literal,)*) => {
@@ -29,6 +32,8 @@ macro_rules! cluster_counters {
             pub times: RequestTimes,
             /// Entries of the metadata log that each peer lacks; none where this broker does not lead.
             lags: Mutex<Vec<(i32, u64)>>,
+            /// The labels of each degraded broker and data directory.
+            degraded: Mutex<BTreeSet<[(&'static str, String); 3]>>,
             pub(crate) balance: BalanceMetrics,
         }
 
@@ -78,6 +83,28 @@ impl ClusterCounters {
         *self.lags.lock().unwrap_or_else(PoisonError::into_inner) = lags;
     }
 
+    pub(crate) fn set_degraded(&self, image: &Image) {
+        let labels = image.degraded().iter().map(|(subject, it)| {
+            [
+                ("broker", subject.node.to_string()),
+                ("directory", path_label(&image.subject_path(*subject).unwrap_or_default())),
+                ("symptom", it.symptom.name().to_owned()),
+            ]
+        });
+        *self.degraded.lock().unwrap_or_else(PoisonError::into_inner) = labels.collect();
+    }
+
+    fn encode_health(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Time in which this whole process did not run.";
+        encoder
+            .encode_descriptor("paused_seconds", help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(&(PAUSES.total_ms() as f64 / 1e3), None)?;
+        let degraded = self.degraded.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let help = "1 for each degraded broker or data directory, in the whole cluster.";
+        let mut family = encoder.encode_descriptor("degraded", help, None, MetricType::Gauge)?;
+        degraded.iter().try_for_each(|labels| family.encode_family(labels)?.encode_gauge(&1_u64))
+    }
+
     fn encode_state(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Raft role of this broker: 1 for the current role, 0 for the others.";
         let mut family = encoder.encode_descriptor("raft_state", help, None, MetricType::Gauge)?;
@@ -124,6 +151,7 @@ impl Collector for Cluster {
         counters.encode_plain(&mut encoder)?;
         counters.encode_state(&mut encoder)?;
         counters.encode_elections(&mut encoder)?;
+        counters.encode_health(&mut encoder)?;
         let mut snapshot = encoder.encode_descriptor(
             "raft_snapshot_seconds",
             "Duration of the latest metadata snapshot.",
@@ -141,6 +169,8 @@ mod tests {
     use super::*;
     use prometheus_client::encoding::text::encode;
     use prometheus_client::registry::Registry;
+    use ringlog_machine::metadata::Record;
+    use ringlog_machine::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
 
     fn text(counters: &Arc<ClusterCounters>) -> String {
         let mut registry = Registry::with_prefix("ringlog");
@@ -174,5 +204,25 @@ mod tests {
             assert!(text.lines().any(|other| other == line), "{line} is missing in\n{text}");
         }
         assert!(!text.contains("lag_entries{peer=\"3\"}"), "nothing is known of it");
+    }
+
+    #[test]
+    fn a_broker_has_a_series_only_while_it_is_degraded() {
+        let (counters, mut image) = (Arc::new(ClusterCounters::default()), Image::default());
+        let subject = Subject { node: 2, directory: None };
+        let slow = Degradation {
+            symptom: Symptom::DriveStalls,
+            lost_ms: 300,
+            peers_lost_ms: 2,
+            since_ms: 0,
+            probation_ms: 10_000,
+            is_demoted: true,
+        };
+        for degradation in [Some(slow), None] {
+            image.apply_record(&Record::Health(HealthChange { subject, degradation }));
+            counters.set_degraded(&image);
+            let series = r#"ringlog_degraded{broker="2",directory="",symptom="drive_stalls"} 1"#;
+            assert_eq!(text(&counters).contains(series), degradation.is_some());
+        }
     }
 }

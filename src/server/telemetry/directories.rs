@@ -20,6 +20,7 @@ pub(crate) struct Usage {
     pub total_bytes: u64,
     pub free_bytes: u64,
     pub written_bytes: u64,
+    pub stalled_ms: u64,
     pub is_full: bool,
     pub is_stalled: bool,
 }
@@ -46,10 +47,13 @@ const GAUGES: [(&str, &str, Value); 7] = [
 
 impl DirectorySample {
     fn labels(&self) -> [(&'static str, String); 2] {
-        // The encoder does not escape label values.
-        let path = self.path.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        [("directory", path), ("id", self.id.to_string())]
+        [("directory", path_label(&self.path)), ("id", self.id.to_string())]
     }
+}
+
+/// The encoder does not escape label values.
+pub(super) fn path_label(path: &str) -> String {
+    path.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, dirs: &[DirectorySample]) -> fmt::Result {
@@ -65,6 +69,13 @@ pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, dirs: &[DirectorySampl
         family
             .encode_family(&dir.labels())?
             .encode_counter::<NoLabelSet, _, u64>(&usage.written_bytes, None)?;
+    }
+    let help = "Time in which WAL writes to the directory made no progress, including pauses of the process.";
+    let mut family =
+        encoder.encode_descriptor("directory_stalled_seconds", help, None, MetricType::Counter)?;
+    for (dir, usage) in dirs.iter().filter_map(|dir| Some((dir, dir.usage?))) {
+        let seconds = usage.stalled_ms as f64 / 1e3;
+        family.encode_family(&dir.labels())?.encode_counter::<NoLabelSet, _, u64>(&seconds, None)?;
     }
     Ok(())
 }
