@@ -20,7 +20,7 @@ const SLOW: f64 = 0.99;
 
 /// Shows what happened within so many ms. On a terminal it takes the place of what was shown before where it `repeats`.
 pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bool) -> Result<(), Failure> {
-    let LatencyReport { requests: report, io, .. } = report;
+    let LatencyReport { requests: report, io, paused_ms, .. } = report;
     let apis = report.merged();
     let at_device = io.iter().filter(|row| row.was_at_device()).map(|row| row.class.clone());
     let background: Option<Vec<String>> = (!io.is_empty()).then(|| at_device.collect());
@@ -29,6 +29,7 @@ pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bo
         return print_json(&json!({
             "node_id": report.node_id,
             "interval_ms": took_ms,
+            "paused_ms": paused_ms,
             "apis": apis,
             "background": background,
             "io": io.iter().map(class_json).collect::<Value>(),
@@ -47,6 +48,11 @@ pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bo
     if let Some(background) = background {
         print_escaped(&format!("background I/O: {}", class_list(&background)))?;
         print_classes(io)?;
+    }
+    if let Some(ms @ 1..) = paused_ms {
+        print_line(&format!(
+            "the process was paused for {ms} ms, which lengthens any stage: check the host before the disk"
+        ))?;
     }
     let held_up = report.stalls().map(|(_, stall)| stall.us).max();
     held_up.map_or(Ok(()), |us| {

@@ -7,6 +7,8 @@ use super::Stage;
 pub struct Evidence<'a> {
     /// The stage in which they spent the most time.
     pub stage: Stage,
+    /// The broker whose pauses explain them: their own, or a follower that they waited for.
+    pub paused: Option<i32>,
     /// Whether stalls of their shards were long enough to explain them.
     pub is_stalled: bool,
     /// Whether a connection waited for memory meanwhile.
@@ -20,6 +22,13 @@ pub struct Evidence<'a> {
 impl Evidence<'_> {
     /// The cause, and what to check next.
     pub fn likely_cause(&self) -> (String, &'static str) {
+        // A pause also looks like a stalled shard, a slow disk or a slow follower.
+        if let Some(broker) = self.paused {
+            return (
+                format!("The process of broker {broker} was paused."),
+                "Check its host for CPU limits, steal time, swapping and pauses of the virtual machine.",
+            );
+        }
         match (self.stage, self.background, self.last_replica) {
             // A stall extends whichever stage a request is in.
             _ if self.is_stalled => (
@@ -82,6 +91,7 @@ mod tests {
     fn evidence_counts_only_for_the_stages_that_it_can_explain() {
         let all = |stage| Evidence {
             stage,
+            paused: None,
             is_stalled: false,
             has_budget_waits: true,
             background: Some("compaction"),
@@ -93,6 +103,7 @@ mod tests {
             (all(Stage::Queue), "memory budget"),
             (all(Stage::Send), "client"),
             (Evidence { is_stalled: true, ..all(Stage::Sync) }, "stalled"),
+            (Evidence { paused: Some(2), is_stalled: true, ..all(Stage::Sync) }, "broker 2 was paused"),
             (Evidence { last_replica: None, ..all(Stage::Replicate) }, "followers"),
             (Evidence { has_budget_waits: false, ..all(Stage::Queue) }, "pipelines"),
         ] {

@@ -1,6 +1,7 @@
 //! What HTTP clients are told: metrics, and whether the broker lives, can serve and has caught up.
 
 use crate::clock::monotonic_ms;
+use crate::runtime::stalls::PAUSES;
 use crate::shard::{Message, NodeState};
 use crate::telemetry::http::Source;
 use crate::telemetry::io::{IoMetrics, LatencyReport};
@@ -55,7 +56,12 @@ impl Source for Health {
         }
         executors.push(self.node.control_plane.counters.times.report("control".to_owned(), slot_name));
         let requests = Report { node_id: self.node.node_id, uptime_ms: monotonic_ms(), executors };
-        let report = LatencyReport { requests, io: io_metrics(&self.node).report(), slowest_background };
+        let report = LatencyReport {
+            requests,
+            io: io_metrics(&self.node).report(),
+            slowest_background,
+            paused_ms: Some(PAUSES.total_ms()),
+        };
         serde_json::to_string(&report).expect("plain numbers and texts become JSON")
     }
 

@@ -79,19 +79,22 @@ pub struct LatencyReport {
     /// The classes at the device during each of the executors' slowest requests, in the same order.
     #[serde(default)]
     pub slowest_background: Vec<Vec<String>>,
+    /// The time in which the whole process did not run. Older brokers omit it.
+    pub paused_ms: Option<u64>,
 }
 
 impl LatencyReport {
     /// The difference to an earlier report, or everything if the broker has restarted.
     pub fn since(&self, before: &LatencyReport) -> LatencyReport {
-        let mut io = self.io.clone();
+        let (mut io, mut paused_ms) = (self.io.clone(), self.paused_ms);
         if self.requests.uptime_ms >= before.requests.uptime_ms {
+            paused_ms = paused_ms.map(|ms| ms.saturating_sub(before.paused_ms.unwrap_or(0)));
             for (new, old) in io.iter_mut().zip(&before.io) {
                 *new = new.since(old);
             }
         }
         let requests = self.requests.since(&before.requests);
-        LatencyReport { requests, io, slowest_background: self.slowest_background.clone() }
+        LatencyReport { requests, io, slowest_background: self.slowest_background.clone(), paused_ms }
     }
 }
 
@@ -175,7 +178,7 @@ mod tests {
             slow_requests: 4 * total,
         };
         let requests = Report { uptime_ms, ..Report::default() };
-        LatencyReport { requests, io: vec![flush], slowest_background: Vec::new() }
+        LatencyReport { requests, io: vec![flush], slowest_background: Vec::new(), paused_ms: Some(total) }
     }
 
     #[test]
@@ -189,6 +192,6 @@ mod tests {
         let new = report(20, 7, 0.25);
         let old: Report = serde_json::from_str(&serde_json::to_string(&new).unwrap()).unwrap();
         let parsed: LatencyReport = serde_json::from_str(&serde_json::to_string(&old).unwrap()).unwrap();
-        assert_eq!(parsed, LatencyReport { io: Vec::new(), ..new });
+        assert_eq!(parsed, LatencyReport { io: Vec::new(), paused_ms: None, ..new });
     }
 }

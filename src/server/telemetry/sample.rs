@@ -6,6 +6,7 @@ use super::io::{ClassReport, IoMetrics};
 use super::metrics::Counter;
 use super::report::{ApiReport, ExecutorReport, Report, SlowRequest, Stall};
 use crate::clock::{monotonic_ms, wall_ms};
+use crate::runtime::stalls::PAUSES;
 use ringlog_machine::latency::Query;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -24,6 +25,8 @@ pub struct Sample {
     pub incarnation: Uuid,
     pub uptime_ms: u64,
     pub wall_ms: i64,
+    /// The time in which the whole process did not run.
+    pub paused_ms: u64,
     pub shards: usize,
     /// Every API that has had a request, whichever the query selects.
     pub api_names: Vec<String>,
@@ -96,6 +99,7 @@ impl Sample {
         Sample {
             uptime_ms,
             wall_ms,
+            paused_ms: PAUSES.total_ms(),
             shards: io.shards.len(),
             api_names: slots.into_iter().map(|slot| name(slot).to_owned()).collect(),
             apis,

@@ -1,6 +1,6 @@
 //! Explains an area of the heatmap: its stages, slowest requests, background work and likely cause.
 
-use super::{BANDS, Interval, Sum, Window, band_start_us, events, histogram};
+use super::{BANDS, Cell, Interval, Sum, Window, band_start_us, events, histogram};
 use crate::telemetry::histogram::{bucket_at, bucket_of};
 use crate::telemetry::io::{ClassReport, SLOW_REQUEST_MS};
 use crate::telemetry::requests::ALIKE_BUCKETS;
@@ -44,10 +44,14 @@ impl Window<'_> {
         let intervals = self.intervals(&area.seconds);
         let (mut all, mut stalled) = (Sum::default(), Sum::default());
         let mut by_broker: BTreeMap<i32, Sum> = BTreeMap::new();
+        let mut paused: BTreeMap<i32, Sum> = BTreeMap::new();
         for (broker, interval) in &intervals {
             for cell in interval.cells.iter().filter(|cell| area.bands.contains(&cell.band)) {
                 all.add(cell);
                 by_broker.entry(*broker).or_default().add(cell);
+                if let Some(id) = self.paused_broker(*broker, interval, cell) {
+                    paused.entry(id).or_default().add(cell);
+                }
                 if interval.stall_us() as f64 > band_start_us(cell.band) / 2.0 {
                     stalled.add(cell);
                 }
@@ -57,6 +61,7 @@ impl Window<'_> {
         let requests = || slowest.iter().map(|(_, sampled)| *sampled);
         let evidence = Evidence {
             stage: all.dominant_stage(),
+            paused: paused.iter().find(|(_, sum)| sum.total_us() > all.total_us() / 2.0).map(|(id, _)| *id),
             is_stalled: stalled.total_us() > all.total_us() / 2.0,
             has_budget_waits: events.contains_key(BUDGET_WAITS),
             background: common(requests().flat_map(|it| &it.background), slowest.len()).map(String::as_str),
@@ -86,6 +91,17 @@ impl Window<'_> {
             "stalls": stalls(&intervals),
             "background": background(&intervals),
             "events": events,
+        })
+    }
+
+    /// The broker whose pause was long enough to explain a cell's requests: their own, or a follower that they waited for.
+    fn paused_broker(&self, own: i32, interval: &Interval, cell: &Cell) -> Option<i32> {
+        let has_waited = cell.stages_us[Stage::Replicate as usize] > cell.stages_us.iter().sum::<f32>() / 2.0;
+        let followers =
+            interval.slowest.iter().filter_map(|it| it.request.last_replica.filter(|_| has_waited));
+        std::iter::once(own).chain(followers).find(|id| {
+            let ms = self.history.tracks.get(id).map_or(0, |track| track.paused_ms_around(interval.second));
+            ms as f64 * 1e3 > band_start_us(cell.band) / 2.0
         })
     }
 }

@@ -52,6 +52,7 @@ struct Interval {
     duration_ms: u64,
     /// Its start on the broker's clock.
     start_wall_ms: i64,
+    paused_ms: u64,
     cells: Vec<Cell>,
     slowest: Vec<SampledRequest>,
     longest_stall: Option<SampledStall>,
@@ -135,6 +136,13 @@ impl Track {
         self.intervals.back().is_some_and(|interval| interval.second == second)
     }
 
+    /// The most paused time in a second or its neighbours: a sample can fall between a pause and the requests that it delayed.
+    fn paused_ms_around(&self, second: i64) -> u64 {
+        let first = self.intervals.partition_point(|interval| interval.second < second - 1);
+        let around = self.intervals.range(first..).take_while(|interval| interval.second <= second + 1);
+        around.map(|interval| interval.paused_ms).max().unwrap_or(0)
+    }
+
     fn add(&mut self, now_ms: i64, mut sample: Sample) {
         let second = now_ms / 1_000 - 1;
         if self.ends_with(second) {
@@ -189,6 +197,7 @@ impl Interval {
             second,
             duration_ms,
             start_wall_ms: before.wall_ms,
+            paused_ms: after.paused_ms.saturating_sub(before.paused_ms),
             cells: cells(&api),
             slowest: Vec::new(),
             longest_stall: None,

@@ -171,3 +171,28 @@ fn ten_minutes_are_kept_in_order_even_if_the_clock_is_set_back() {
     history.record(1, 1_500_000, Ok(broker.sample(1_701)));
     assert!(history.tracks[&1].ends_with(1_499));
 }
+
+#[test]
+fn a_pause_explains_the_requests_of_its_broker_and_those_that_waited_for_it() {
+    for (stage, paused, paused_ms, expected) in [
+        (Stage::Sync, 1, 200, "broker 1 was paused"),
+        (Stage::Sync, 1, 20, "disk is slow"),
+        (Stage::Sync, 3, 200, "disk is slow"),
+        (Stage::Replicate, 3, 200, "broker 3 was paused"),
+        (Stage::Replicate, 2, 200, "disk or network of broker 3"),
+    ] {
+        let (mut history, leader, idle) = (History::default(), Broker::default(), Broker::default());
+        (1..=3).for_each(|id| idle.report(&mut history, id, 100));
+        let request = json!({
+            "at_ms": 100_500 + SKEW_MS, "api": "", "client": "", "bytes": 1, "last_replica": 3, "total_us": 2e5, "stages_us": [],
+        });
+        let request: SlowRequest = serde_json::from_value(request).unwrap();
+        let slowest = vec![SampledRequest { shard: 0, request, background: Vec::new() }; 3];
+        history.record(1, 101_000, Ok(Sample { slowest, ..leader.serve(9, stage, 200).sample(101) }));
+        // The pause is counted one sample after the requests.
+        let broker = if paused == 1 { &leader } else { &idle };
+        history.record(paused, 102_000, Ok(Sample { paused_ms, ..broker.sample(102) }));
+        let cause = explain(&history, 100..101)["cause"]["text"].to_string();
+        assert!(cause.contains(expected), "{cause} lacks {expected}");
+    }
+}
