@@ -34,6 +34,7 @@ pub const HEALTH_TAG: i32 = FIGURES_TAG + 2;
 pub struct Health {
     /// By node id.
     pub degraded: BTreeMap<i32, Vec<Degraded>>,
+    pub warnings: Vec<String>,
 }
 
 /// A degraded broker or data directory.
@@ -125,10 +126,14 @@ pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> Des
     response
 }
 
-/// Adds [`Health`].
+/// Adds [`Health`]. It names only the topics that `is_visible` accepts.
 #[doc(hidden)]
-pub fn with_health(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
-    let mut health = Health::default();
+pub fn with_health(
+    mut response: DescribeQuorumResponse,
+    image: &Image,
+    is_visible: impl Fn(&str) -> bool,
+) -> DescribeQuorumResponse {
+    let mut health = Health { warnings: image.comparison_warnings(is_visible), ..Health::default() };
     for (subject, it) in image.degraded() {
         health.degraded.entry(subject.node).or_default().push(Degraded {
             path: image.subject_path(*subject),

@@ -257,6 +257,7 @@ impl Status {
             Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => (Vec::new(), None),
             Err(error) => (vec![format!("the redundancy is unknown: {error}")], None),
         };
+        warnings.splice(..0, tagged_json::<Health>(&quorum.unknown_tagged_fields, HEALTH_TAG).warnings);
         for member in &mut members {
             let mut modes = balance.iter().flat_map(|status| &status.brokers);
             member.mode = modes.find(|broker| broker.node == member.node).map(|broker| broker.mode);

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 /// With fewer replicas, all but one are not a majority.
 pub(crate) const QUORUM_REPLICAS_MIN: usize = 3;
+const WARNINGS_MAX: usize = 20;
 
 /// The end of an unverified log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,6 +152,32 @@ impl Image {
         })
     }
 
+    /// Explains [`Self::awaiting_comparison`] for the visible topics. Partitions that wait for the same brokers share a warning.
+    pub fn comparison_warnings(&self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (key, node, _) in self.awaiting_comparison() {
+            let Some(topic) = self.topic(key.topic).filter(|it| is_visible(&it.name)) else { continue };
+            let replicas = self.partition(key.topic, key.partition).into_iter().flat_map(|it| &it.replicas);
+            let witnesses: BTreeSet<i32> =
+                replicas.copied().filter(|id| *id != node && self.is_witness(*id, &key)).collect();
+            groups.entry((node, witnesses)).or_default().push((&topic.name, key.partition));
+        }
+        let warnings = groups.into_iter().take(WARNINGS_MAX).map(|((node, witnesses), partitions)| {
+let (topic, index) = partitions[0];
+let waits = match partitions.len() - 1 { 0 => "waits".to_owned(), more => format!("and {more} more wait") };
+let witnesses: Vec<String> = witnesses.iter().map(i32::to_string).collect();
+let fix = match witnesses.is_empty() {
+true => "no other replica is intact".to_owned(),
+false => format!("broker {} must run too", witnesses.join(" or ")),
+};
+            format!(
+                "{topic}-{index} {waits} for a second replica to compare logs with broker {node} after a crash: {fix}. \
+                 An unclean election ends the wait, and may lose the last records"
+            )
+});
+        warnings.collect()
+    }
+
     /// Whether a replica still has every committed record that it has synced.
     pub fn is_witness(&self, node: i32, key: &PartitionKey) -> bool {
         self.metadata_level() >= LEVEL_13
@@ -158,5 +185,32 @@ impl Image {
             && self
                 .partition(key.topic, key.partition)
                 .is_some_and(|it| it.replicas.len() > 1 && it.established().any(|id| *id == node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::METADATA_LEVEL;
+    use crate::metadata::fixture::Cluster;
+
+    #[test]
+    fn a_warning_names_the_witnesses_that_a_visible_partition_waits_for() {
+        let mut cluster = Cluster::of(3);
+        let key = PartitionKey { topic: cluster.on("t", &[1, 2, 3]), partition: 0 };
+        [3, 2, 1].into_iter().for_each(|id| cluster.fence(id));
+        let mut image = cluster.image;
+        image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_13 });
+        assert!(image.comparison_warnings(|_| true).is_empty());
+        for (record, expected) in [
+            (DurabilityRecord::Unverified { key, node: 1, end: None }, "broker 2 or 3 must run"),
+            (DurabilityRecord::Emptied { key, node: 2 }, "broker 3 must run"),
+            (DurabilityRecord::Emptied { key, node: 3 }, "no other replica"),
+        ] {
+            image.apply_record(&Record::Durability(record));
+            let text = image.comparison_warnings(|_| true).concat();
+            assert!(text.starts_with("t-0 waits") && text.contains(expected), "{text}");
+        }
+        assert!(image.comparison_warnings(|_| false).is_empty());
     }
 }

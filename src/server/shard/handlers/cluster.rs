@@ -3,7 +3,7 @@
 use super::admin::{change_ms, propose, propose_for};
 use super::{Call, MISMATCH};
 use crate::clock::monotonic_ms;
-use crate::shard::{PROPOSAL_MS, controller};
+use crate::shard::{PROPOSAL_MS, access, controller};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
@@ -14,6 +14,7 @@ use ringlog_api::{
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
+use ringlog_machine::security::acl::{Operation, ResourceType};
 use ringlog_net::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
@@ -33,7 +34,10 @@ pub(super) async fn describe_quorum(
     });
     let image = call.shard.image();
     let response = describe_quorum::with_versions(describe_quorum::reply(version, state), &image);
-    describe_quorum::with_health(response, &image)
+    let access = access::of(call, &image);
+    describe_quorum::with_health(response, &image, |topic| {
+        access.permits(Operation::Describe, ResourceType::Topic, topic)
+    })
 }
 
 /// Changes the quorum's members.
