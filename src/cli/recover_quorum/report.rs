@@ -13,6 +13,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{self, Table, counted};
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::control::recovery::{Recovery, Survival};
+use ringlog_machine::metadata::features::LEVEL_13;
 use ringlog_machine::metadata::{id_text, is_internal};
 use ringlog_server::control::recovery::EXPORT;
 
@@ -136,6 +137,11 @@ impl Report<'_> {
     fn warnings(&self, rows: &[Row]) -> Vec<String> {
         let is_planned = self.args.import.is_none() && !self.is_resumed;
         let single = rows.iter().filter(|row| row.min_insync_replicas == Some(1)).count();
+        // The durability may be set in a configuration file, which this command does not read.
+        let may_lack_tail = self.recovery.before.metadata_level() >= LEVEL_13
+            && rows.iter().any(|row| {
+                row.state == IN_SYNC.0 && row.previous_replicas.len() > 2 && row.replicas.len() == 1
+            });
         let min_isr = format!(
             "min.insync.replicas is capped at a partition's number of replicas, so acks=all needs only one disk in {}. {}",
             counted(single, "partition"),
@@ -169,6 +175,11 @@ impl Report<'_> {
                 is_planned && !self.recovery.after.archives().is_empty(),
                 "tiered partitions adopt their archives, and are offline until the store responds. From metadata level 13, \
                  uploads and deletions wait for `ringlog remote take-over`. Below it, use a copy of a shared store.",
+            ),
+            (
+                is_planned && may_lack_tail,
+                "with ringlog.durability=quorum, a single surviving replica that crashed can lack the last acknowledged \
+                 records, even if it is in_sync.",
             ),
             (is_planned && single > 0, min_isr.as_str()),
             (
