@@ -1,9 +1,14 @@
 //! What clients and commands see of a broker that is paused.
 
-use crate::replication::{replicated, whole};
+use crate::replication::{addresses, replicated, whole};
 use kafka_protocol::messages::MetadataRequest;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::cluster::Cluster;
+use ringlog_tests::tls::Ca;
+use ringlog_tests::writer::Writer;
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
+use std::thread;
+use std::time::Duration;
 
 #[test]
 fn metadata_lists_a_paused_broker_after_its_leaderships_have_moved() {
@@ -31,4 +36,62 @@ fn metadata_lists_a_paused_broker_after_its_leaderships_have_moved() {
         "{loggers}"
     );
     eventually("it leaves the list", || metadata().brokers.iter().all(|broker| broker.node_id.0 != paused));
+}
+
+#[test]
+fn a_broker_that_keeps_pausing_is_named_and_demoted_and_then_returns() {
+    let ca = Ca::new();
+    (1..=3).for_each(|id| _ = ca.node(id));
+    let peer_tls = ca.peer_settings("require", "{id}");
+    let cluster = Cluster::start_with(3, &peer_tls.iter().map(String::as_str).collect::<Vec<_>>());
+    replicated(&mut cluster.client(1), "t", 3);
+    let id = whole(&cluster, "t");
+    let other_id = id % 3 + 1;
+    let (paused, other) = (cluster.broker(id), cluster.broker(other_id));
+    let member =
+        || other.cli(&["cluster", "status", "--json"]).done().json()["members"][id as usize - 1].clone();
+    let series = format!(r#"ringlog_degraded{{broker="{id}",directory="",symptom="process_pauses"}} 1"#);
+    let mut writer = Writer::new(&addresses(&cluster), "t", 0);
+
+    thread::scope(|scope| {
+        // Dropping the senders ends the threads, also after a panic.
+        let ((_pausing, pauses), (_writing, writes)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
+        let writer = &mut writer;
+        scope.spawn(move || {
+            while writer.write(|| writes.try_recv() != Err(TryRecvError::Empty)) {
+                thread::sleep(Duration::from_millis(5));
+            }
+        });
+        scope.spawn(move || {
+            while pauses.recv_timeout(Duration::from_millis(800)) == Err(RecvTimeoutError::Timeout) {
+                paused.signal("STOP");
+                thread::sleep(Duration::from_millis(200));
+                paused.signal("CONT");
+            }
+        });
+        (1..=3).for_each(|id| cluster.broker(id).wait_stderr("broker is degraded", 1));
+        eventually("the metric names the broker", || other.get("/metrics").1.contains(&series));
+        eventually("the status names the broker", || {
+            let member = member();
+            member["state"] == "serving" && member["degraded"][0]["symptom"] == "process_pauses"
+        });
+        let warning = format!("broker {id} is degraded: the process is paused for");
+        eventually("the text has the evidence", || {
+            other.cli(&["cluster", "status"]).done().out.contains(&warning)
+        });
+        eventually("the broker leads nothing and is in no ISR", || {
+            let partitions = cluster.metadata(other_id, Some("t")).topics.remove(0).partitions;
+            partitions.iter().all(|it| it.leader_id.0 > 0 && it.isr_nodes.iter().all(|node| node.0 != id))
+        });
+    });
+    assert!(paused.metric("ringlog_paused_seconds_total") > 0.0);
+    assert!(paused.metric("ringlog_directory_stalled_seconds_total") >= 0.0);
+    let latency = ringlog_tests::cli::run(&["latency", "--since-start", "--http", &paused.http]).done();
+    assert!(latency.out.contains("the process was paused"), "{}", latency.out);
+
+    other.wait_stderr("broker is healthy again", 1);
+    eventually("the broker is no longer named", || {
+        member()["degraded"][0].is_null() && !other.get("/metrics").1.contains(&series)
+    });
+    whole(&cluster, "t");
 }

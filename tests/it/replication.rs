@@ -27,7 +27,7 @@ pub(crate) fn replicated(client: &mut Client, name: &str, partitions: i32) {
     assert_eq!(outcome.error_code, 0, "{:?}", outcome.error_message);
 }
 
-fn addresses(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn addresses(cluster: &Cluster) -> Vec<String> {
     cluster.ids().iter().map(|id| cluster.broker(*id).address.clone()).collect()
 }
 
