@@ -63,7 +63,9 @@ impl Cause {
         let ((older, was), (newer, is)) = (before, after);
         let leader = is.leader.filter(|_| is.leader_epoch != was.leader_epoch)?;
         let Some(led) = was.leader else {
-            let has_all = was.isr.contains(&leader) || was.elr.contains(&leader);
+            // A witness becomes eligible and leads in one step. It keeps the ELR, which an unclean election clears.
+            let keeps_elr = was.elr.iter().any(|id| is.elr.contains(id));
+            let has_all = was.isr.contains(&leader) || was.elr.contains(&leader) || keeps_elr;
             return Some(if has_all { Cause::Returned } else { Cause::Unclean });
         };
         let epoch = older.broker(led).map(|broker| broker.epoch);
@@ -139,5 +141,17 @@ mod tests {
             cluster.run(&elect(true));
         };
         assert_eq!(seen(&mut cluster, uncleanly), Some(Cause::Unclean));
+    }
+
+    #[test]
+    fn a_witness_that_won_a_comparison_is_elected_cleanly() {
+        let mut cluster = Cluster::of(3);
+        let topic = cluster.on("t", &[1, 2, 3]);
+        let image = &cluster.image;
+        let mut was = Partition::clone(image.partition(topic, 0).unwrap());
+        (was.leader, was.isr, was.elr) = (None, vec![], vec![1]);
+        let is =
+            Partition { leader: Some(2), leader_epoch: was.leader_epoch + 1, isr: vec![2], ..was.clone() };
+        assert_eq!(Cause::of((image, &was), (image, &is)), Some(Cause::Returned));
     }
 }
