@@ -133,10 +133,10 @@ pub fn with_health(
     image: &Image,
     is_visible: impl Fn(&str) -> bool,
 ) -> DescribeQuorumResponse {
-    let mut health = Health { warnings: image.comparison_warnings(is_visible), ..Health::default() };
-    for (subject, it) in image.degraded() {
+    let mut health = Health { warnings: image.health().comparison_warnings(is_visible), ..Health::default() };
+    for (subject, it) in image.health().degraded() {
         health.degraded.entry(subject.node).or_default().push(Degraded {
-            path: image.subject_path(*subject),
+            path: image.health().subject_path(*subject),
             symptom: it.symptom.name().to_owned(),
             evidence: it.to_string(),
             is_demoted: it.is_demoted,

@@ -186,7 +186,7 @@ impl<'a> Model<'a> {
             let is_pinned =
                 matches!(rest, Some(Rest::Cancelled(_))) || manual.is_some_and(|all| all.contains(&index));
             let key = PartitionKey { topic: topic.id, partition: index };
-            let is_full = state.isr.iter().any(|node| image.is_last_resort(*node, &key));
+            let is_full = state.isr.iter().any(|node| image.health().is_last_resort(*node, &key));
             let is_leaderless = state.leader.is_none() && !mutant::on(Mutant::MovesLeaderless);
             let freedom = if is_leaderless || (is_repair_cancelled && !state.is_reassigning()) {
                 Freedom::None

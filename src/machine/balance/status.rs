@@ -16,7 +16,7 @@ pub(crate) fn brokers(image: &Image, voters: &BTreeSet<i32>, behind: &BTreeSet<i
         let led = image.partitions().filter(|(_, _, it)| it.leader == Some(node) && !it.is_reassigning());
         let movable = led.filter(|&(topic, partition, it)| {
             let key = PartitionKey { topic: topic.id, partition };
-            it.isr.iter().any(|id| may_lead(id) && !image.is_last_resort(*id, &key))
+            it.isr.iter().any(|id| may_lead(id) && !image.health().is_last_resort(*id, &key))
         });
         movable.count() as u64
     };

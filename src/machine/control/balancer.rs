@@ -102,7 +102,7 @@ impl Balancer {
             return;
         }
         self.planning.is_stale = true;
-        if before.degraded().len() > cx.image().degraded().len() {
+        if before.health().degraded().len() > cx.image().health().degraded().len() {
             self.preferred.check_after_rejoin(cx);
         }
         let ended = self.observations.on_image(cx.now_ms, cx.image(), config(cx));
@@ -374,7 +374,7 @@ fn hand_over_if_unfit(cx: &mut Context) {
     let image = cx.image();
     // Any of its drives may hold the Raft log.
     let is_demoted =
-        |node| image.degraded().iter().any(|(subject, it)| subject.node == node && it.is_demoted);
+        |node| image.health().degraded().iter().any(|(subject, it)| subject.node == node && it.is_demoted);
     if image.broker_mode(cx.node_id()) != BrokerMode::Maintenance && !is_demoted(cx.node_id()) {
         return;
     }

@@ -78,12 +78,12 @@ fn report_brokers(cx: &mut Context, before: &Image, after: &Image) {
 }
 
 fn health_changes<'a>(before: &'a Image, after: &'a Image) -> impl Iterator<Item = Event> {
-    let (old, new) = (before.degraded(), after.degraded());
+    let (old, new) = (before.health().degraded(), after.health().degraded());
     let ended = old.keys().filter(|it| !new.contains_key(it) && after.broker(it.node).is_some());
     let changed = new.keys().filter(|it| old.get(it) != new.get(it));
     ended.chain(changed).map(|subject| Event::HealthChanged {
         node: subject.node,
-        path: after.subject_path(*subject),
+        path: after.health().subject_path(*subject),
         degradation: new.get(subject).copied(),
     })
 }

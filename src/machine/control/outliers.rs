@@ -59,7 +59,7 @@ impl Outliers {
         let found = self.find(image);
         // A broker whose drive hangs has to give up its replicas one way or another.
         let is_demoted = |symptom| symptom == Symptom::DriveHangs || demotes();
-        for (&subject, &known) in image.degraded() {
+        for (&subject, &known) in image.health().degraded() {
             let history = self.history.entry(subject).or_insert(History {
                 last_seen_ms: now_ms,
                 probation_ms: 0,
@@ -81,11 +81,12 @@ impl Outliers {
             }
         }
         let is_minority = |node: i32| {
-            let nodes: BTreeSet<i32> = image.degraded().keys().map(|it| it.node).chain([node]).collect();
+            let nodes: BTreeSet<i32> =
+                image.health().degraded().keys().map(|it| it.node).chain([node]).collect();
             2 * nodes.len() < self.reports.len()
         };
         let is_new = |(subject, (symptom, ..)): &(Subject, Evidence)| {
-            !image.degraded().contains_key(subject)
+            !image.health().degraded().contains_key(subject)
                 && (*symptom == Symptom::DriveHangs || is_minority(subject.node))
         };
         let (subject, (symptom, lost_ms, peers_lost_ms)) =
@@ -144,7 +145,7 @@ fn outlier(
     lost_ms: u64,
     peers: impl Iterator<Item = u64>,
 ) -> Option<(Subject, Evidence)> {
-    if lost_ms < LOST_MS_MIN / if image.degraded().contains_key(&subject) { 2 } else { 1 } {
+    if lost_ms < LOST_MS_MIN / if image.health().degraded().contains_key(&subject) { 2 } else { 1 } {
         return None;
     }
     let mut peers: Vec<u64> = peers.collect();
@@ -190,7 +191,7 @@ mod tests {
                     self.cluster.run(&Command::SetHealth(change));
                 }
             }
-            self.cluster.image.degraded().keys().map(|it| it.node).collect()
+            self.cluster.image.health().degraded().keys().map(|it| it.node).collect()
         }
     }
 

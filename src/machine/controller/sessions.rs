@@ -204,7 +204,7 @@ impl Sessions {
         // A broker that is in maintenance or demoted also leads only as a last resort.
         let in_maintenance =
             image.stored_modes().iter().filter(|(_, mode)| **mode == StoredMode::Maintenance);
-        behind.extend(in_maintenance.map(|(id, _)| *id).chain(image.demoted_brokers()));
+        behind.extend(in_maintenance.map(|(id, _)| *id).chain(image.health().demoted_brokers()));
         Reports {
             alive: those(&|session| session.ends_ms > now_ms),
             behind,

@@ -151,7 +151,7 @@ impl Image {
         self.transfers.snapshot(&mut records);
         self.archives.snapshot(&mut records);
         self.health.durability.snapshot(&mut records);
-        for (&subject, &it) in self.degraded() {
+        for (&subject, &it) in self.health().degraded() {
             records.push(Record::Health(HealthChange { subject, degradation: Some(it) }));
         }
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {

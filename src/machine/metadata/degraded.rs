@@ -3,7 +3,7 @@
 //! A *demoted* replica leads only as a last resort, and is in an ISR only if that needs it. It keeps copying.
 
 use super::codec::{DecodeError, Reader, Writer};
-use super::image::Image;
+use super::image::Health;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -105,36 +105,35 @@ impl HealthChange {
     }
 }
 
-#[doc(hidden)]
-impl Image {
-    pub fn degraded(&self) -> &std::collections::BTreeMap<Subject, Degradation> {
-        &self.health.degraded
+impl<'a> Health<'a> {
+    pub fn degraded(self) -> &'a std::collections::BTreeMap<Subject, Degradation> {
+        &self.0.health.degraded
     }
 
     /// The path of a subject's directory, or its id if the path is unknown. `None` for a whole broker.
-    pub fn subject_path(&self, subject: Subject) -> Option<String> {
+    pub fn subject_path(self, subject: Subject) -> Option<String> {
         let id = subject.directory?;
-        Some(self.directory(subject.node, id).map_or_else(|| id.to_string(), |it| it.path.clone()))
+        Some(self.0.directory(subject.node, id).map_or_else(|| id.to_string(), |it| it.path.clone()))
     }
 
     /// The brokers that are demoted with all their directories.
-    pub fn demoted_brokers(&self) -> impl Iterator<Item = i32> {
+    pub fn demoted_brokers(self) -> impl Iterator<Item = i32> {
         self.degraded()
             .iter()
             .filter(|(subject, it)| it.is_demoted && subject.directory.is_none())
             .map(|(subject, _)| subject.node)
     }
 
-    pub fn is_replica_demoted(&self, node: i32, key: &PartitionKey) -> bool {
+    pub fn is_replica_demoted(self, node: i32, key: &PartitionKey) -> bool {
         self.degraded().iter().any(|(subject, it)| {
             it.is_demoted
                 && subject.node == node
-                && (subject.directory.is_none() || subject.directory == self.directory_of(node, key))
+                && (subject.directory.is_none() || subject.directory == self.0.directory_of(node, key))
         })
     }
 
     /// Whether a replica leads only if no other can.
-    pub fn is_last_resort(&self, node: i32, key: &PartitionKey) -> bool {
-        self.is_replica_full(node, key) || self.is_replica_demoted(node, key)
+    pub fn is_last_resort(self, node: i32, key: &PartitionKey) -> bool {
+        self.0.is_replica_full(node, key) || self.is_replica_demoted(node, key)
     }
 }

@@ -8,10 +8,9 @@
 //! A replica that has lost durable records is *emptied*, and is no witness. Both marks end when the replica joins the ISR.
 
 use super::features::LEVEL_13;
-use super::image::Image;
-use super::record::{DurabilityRecord, Partition, Record, Topic};
-use crate::config::{Durability, Layers, Settings};
-use crate::topics::is_internal;
+use super::image::{Health, Image};
+use super::record::{DurabilityRecord, Partition, Record};
+
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +51,7 @@ type Replica = (PartitionKey, i32);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DurabilityState {
-    defaults_to_quorum: bool,
+    pub defaults_to_quorum: bool,
     /// With the end that each has reported last, and the leader epoch of that report.
     unverified: Arc<BTreeMap<Replica, Option<(i32, LogEnd)>>>,
     emptied: Arc<BTreeSet<Replica>>,
@@ -121,43 +120,31 @@ impl Partition {
     }
 }
 
-#[doc(hidden)]
-impl Image {
-    /// The durability in effect for a topic, or the default for `None`.
-    pub fn durability(&self, topic: Option<&Topic>, broker: Layers<'_>) -> Durability {
-        let (is_internal, none) = (topic.is_some_and(|topic| is_internal(&topic.name)), Settings::new());
-        let own = topic.filter(|_| !is_internal).map_or(&none, |topic| &topic.settings);
-        match Durability::explicit(own, broker) {
-            Some(Durability::Async) if !is_internal => Durability::Async,
-            Some(Durability::Quorum) if self.metadata_level() >= LEVEL_13 => Durability::Quorum,
-            None if self.health.durability.defaults_to_quorum => Durability::Quorum,
-            _ => Durability::Commit,
-        }
-    }
-
+impl Health<'_> {
     /// Whether an eligible replica needs a comparison before it leads.
-    pub fn is_unverified(&self, node: i32, key: &PartitionKey) -> bool {
-        self.health.durability.unverified.contains_key(&(*key, node))
+    pub fn is_unverified(self, node: i32, key: &PartitionKey) -> bool {
+        self.0.health.durability.unverified.contains_key(&(*key, node))
             && self
+                .0
                 .partition(key.topic, key.partition)
                 .is_some_and(|it| it.replicas.len() > 1 && it.elr.contains(&node))
     }
 
     /// The unverified replicas of partitions without a leader, each with its end if it has reported that.
-    pub fn awaiting_comparison(&self) -> impl Iterator<Item = (PartitionKey, i32, Option<LogEnd>)> {
-        self.health.durability.unverified.iter().filter_map(|(&(key, node), end)| {
-            let partition = self.partition(key.topic, key.partition).filter(|it| it.leader.is_none())?;
+    pub fn awaiting_comparison(self) -> impl Iterator<Item = (PartitionKey, i32, Option<LogEnd>)> {
+        self.0.health.durability.unverified.iter().filter_map(move |(&(key, node), end)| {
+            let partition = self.0.partition(key.topic, key.partition).filter(|it| it.leader.is_none())?;
             let end = end.filter(|(epoch, _)| *epoch == partition.leader_epoch).map(|(_, end)| end);
             self.is_unverified(node, &key).then_some((key, node, end))
         })
     }
 
     /// Explains [`Self::awaiting_comparison`] for the visible topics. Partitions that wait for the same brokers share a warning.
-    pub fn comparison_warnings(&self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
+    pub fn comparison_warnings(self, is_visible: impl Fn(&str) -> bool) -> Vec<String> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (key, node, _) in self.awaiting_comparison() {
-            let Some(topic) = self.topic(key.topic).filter(|it| is_visible(&it.name)) else { continue };
-            let replicas = self.partition(key.topic, key.partition).into_iter().flat_map(|it| &it.replicas);
+            let Some(topic) = self.0.topic(key.topic).filter(|it| is_visible(&it.name)) else { continue };
+            let replicas = self.0.partition(key.topic, key.partition).into_iter().flat_map(|it| &it.replicas);
             let witnesses: BTreeSet<i32> =
                 replicas.copied().filter(|id| *id != node && self.is_witness(*id, &key)).collect();
             groups.entry((node, witnesses)).or_default().push((&topic.name, key.partition));
@@ -179,10 +166,11 @@ false => format!("broker {} must run too", witnesses.join(" or ")),
     }
 
     /// Whether a replica still has every committed record that it has synced.
-    pub fn is_witness(&self, node: i32, key: &PartitionKey) -> bool {
-        self.metadata_level() >= LEVEL_13
-            && !self.health.durability.emptied.contains(&(*key, node))
+    pub fn is_witness(self, node: i32, key: &PartitionKey) -> bool {
+        self.0.metadata_level() >= LEVEL_13
+            && !self.0.health.durability.emptied.contains(&(*key, node))
             && self
+                .0
                 .partition(key.topic, key.partition)
                 .is_some_and(|it| it.replicas.len() > 1 && it.established().any(|id| *id == node))
     }
@@ -201,16 +189,16 @@ mod tests {
         [3, 2, 1].into_iter().for_each(|id| cluster.fence(id));
         let mut image = cluster.image;
         image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_13 });
-        assert!(image.comparison_warnings(|_| true).is_empty());
+        assert!(image.health().comparison_warnings(|_| true).is_empty());
         for (record, expected) in [
             (DurabilityRecord::Unverified { key, node: 1, end: None }, "broker 2 or 3 must run"),
             (DurabilityRecord::Emptied { key, node: 2 }, "broker 3 must run"),
             (DurabilityRecord::Emptied { key, node: 3 }, "no other replica"),
         ] {
             image.apply_record(&Record::Durability(record));
-            let text = image.comparison_warnings(|_| true).concat();
+            let text = image.health().comparison_warnings(|_| true).concat();
             assert!(text.starts_with("t-0 waits") && text.contains(expected), "{text}");
         }
-        assert!(image.comparison_warnings(|_| false).is_empty());
+        assert!(image.health().comparison_warnings(|_| false).is_empty());
     }
 }

@@ -17,7 +17,7 @@ use super::degraded::{Degradation, Subject};
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
 use super::durability::DurabilityState;
-use super::features::{LEVEL_10, LEVEL_11, LEVEL_MIN, METADATA_LEVEL};
+use super::features::{LEVEL_10, LEVEL_11, LEVEL_13, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
 use super::names::TopicNames;
@@ -27,7 +27,9 @@ use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
 use crate::cold::ColdSort;
-use crate::config::{BalanceConfig, BrokerConfig, Layers, Settings, TopicConfig, min_insync, split_list};
+use crate::config::{
+    BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
+};
 use crate::error::ErrorCode;
 use crate::import::request::{DescribeImports, Described, ImportState, Kind, Phase};
 use crate::topics::is_internal;
@@ -61,7 +63,7 @@ pub struct Image {
     pub(super) groups: Arc<GroupSettings>,
     pub(super) transfers: Arc<Transfers>,
     pub(super) archives: Arc<Archives>,
-    pub(super) health: Health,
+    pub(super) health: HealthState,
     pub(super) directories: Tables,
     pub(super) balancing: Balancing,
     pub(super) security: SecurityState,
@@ -74,11 +76,16 @@ pub struct Image {
 
 /// What elections must know about past and present faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Health {
+pub(super) struct HealthState {
     pub replaced: ReplacedDirectories,
     pub durability: DurabilityState,
     pub degraded: BTreeMap<Subject, Degradation>,
 }
+
+/// The queries of an image about crashed and degraded replicas.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct Health<'a>(pub(super) &'a Image);
 
 /// The first numbers that have not been handed out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -423,6 +430,24 @@ impl Image {
         let brokers = self.brokers.len().max(voters);
         let cordoned = self.brokers.keys().filter(|id| self.is_cordoned(**id)).count();
         if brokers >= 3 { (brokers - cordoned).clamp(1, 3) as i16 } else { 1 }
+    }
+
+    #[doc(hidden)]
+    pub fn health(&self) -> Health<'_> {
+        Health(self)
+    }
+
+    /// The durability in effect for a topic, or the default for `None`.
+    #[doc(hidden)]
+    pub fn durability(&self, topic: Option<&Topic>, broker: Layers<'_>) -> Durability {
+        let (is_internal, none) = (topic.is_some_and(|topic| is_internal(&topic.name)), Settings::new());
+        let own = topic.filter(|_| !is_internal).map_or(&none, |topic| &topic.settings);
+        match Durability::explicit(own, broker) {
+            Some(Durability::Async) if !is_internal => Durability::Async,
+            Some(Durability::Quorum) if self.metadata_level() >= LEVEL_13 => Durability::Quorum,
+            None if self.health.durability.defaults_to_quorum => Durability::Quorum,
+            _ => Durability::Commit,
+        }
     }
 
     /// A topic's options as they are now on this broker.

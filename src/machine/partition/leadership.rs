@@ -158,7 +158,6 @@ pub struct Leadership {
     ends: VecDeque<(i64, u64)>,
     looked_ms: u64,
     policy: Policy,
-    next_confirmation_ms: u64,
 }
 
 impl Leadership {
@@ -198,7 +197,6 @@ impl Leadership {
             looked_ms: 0,
             own_received: own_end,
             policy: Policy::default(),
-            next_confirmation_ms: 0,
         };
         new.take_over(record);
         new
@@ -405,11 +403,11 @@ impl Leadership {
         let is_allowed = !self.policy.needs_synced_isr || isr.iter().all(is_synced);
         if isr == self.isr || !is_allowed {
             self.wait_for(now_ms, lag_ms, close);
-            if !(is_allowed && self.policy.needs_confirmation && now_ms >= self.next_confirmation_ms) {
+            if !is_allowed || self.policy.confirm_at_ms.is_none_or(|at_ms| now_ms < at_ms) {
                 return None;
             }
             // It may change no record, so no image is awaited.
-            self.next_confirmation_ms = now_ms + CONFIRMATION_MS;
+            self.policy.confirm_at_ms = Some(now_ms + CONFIRMATION_MS);
             return Some(self.with_epochs(&isr, serving));
         }
         self.joining.clear();
@@ -508,7 +506,7 @@ impl Leadership {
     pub fn is_restless(&self) -> bool {
         let is_in = |id: &i32| self.isr.contains(id);
         self.asked.is_some()
-            || self.policy.needs_confirmation
+            || self.policy.confirm_at_ms.is_some()
             || self.followers.iter().any(|(id, follower)| follower.end < self.log_end || !is_in(id))
     }
 

@@ -14,8 +14,8 @@ pub(crate) struct Policy {
     pub is_witness: bool,
     /// The leader proposes only an ISR that has synced all acknowledged records: that can end a reassignment.
     pub needs_synced_isr: bool,
-    /// No such change is to come, so the leader proposes the current ISR.
-    pub needs_confirmation: bool,
+    /// If no such change is to come: when the leader next proposes the current ISR.
+    pub confirm_at_ms: Option<u64>,
     /// These followers stay out of the ISR...
     pub demoted: Vec<i32>,
     /// ... while it has this many members: min ISR, and a majority.
@@ -33,16 +33,16 @@ impl Policy {
         let has_spare = record.settled_replicas() >= QUORUM_REPLICAS_MIN.max(min_isr + 1);
         Policy {
             one_may_lag: is_quorum && has_spare && is_in_sync(&me) && record.established().all(is_in_sync),
-            is_witness: replicas >= QUORUM_REPLICAS_MIN && image.is_witness(me, key),
+            is_witness: replicas >= QUORUM_REPLICAS_MIN && image.health().is_witness(me, key),
             demoted: record
                 .replicas
                 .iter()
                 .copied()
-                .filter(|id| *id != me && image.is_replica_demoted(*id, key))
+                .filter(|id| *id != me && image.health().is_replica_demoted(*id, key))
                 .collect(),
             isr_floor: min_isr.max(replicas / 2 + 1),
             needs_synced_isr: record.is_leaving_quorum(),
-            needs_confirmation: record.is_leaving_quorum() && record.adding.iter().all(is_in_sync),
+            confirm_at_ms: (record.is_leaving_quorum() && record.adding.iter().all(is_in_sync)).then_some(0),
         }
     }
 }

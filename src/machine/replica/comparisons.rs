@@ -22,17 +22,17 @@ pub(super) fn next_command<B: CommitBuffer>(
     if image.leaderless_count() == 0 || !metadata.is_registered(image) {
         return None;
     }
-    let reports = image.awaiting_comparison().filter_map(|(key, node, end)| {
+    let reports = image.health().awaiting_comparison().filter_map(|(key, node, end)| {
         let (ix, record) = (table.find(&key).ok()?.ix, image.partition(key.topic, key.partition)?);
         let log = Log::of(store, ix);
         // A report must stay true after another crash.
         let is_stable = !store.is_truncating(ix) && store.durable_offset(ix) == log.end;
         let is_complete = record.isr.contains(&broker)
-            || (record.elr.contains(&broker) && !image.is_unverified(broker, &key));
+            || (record.elr.contains(&broker) && !image.health().is_unverified(broker, &key));
         let finding = match end {
             _ if !is_stable || is_complete => return None,
             None if node == broker => Finding::End(end_of(log)),
-            Some(end) if node != broker && image.is_witness(broker, &key) => {
+            Some(end) if node != broker && image.health().is_witness(broker, &key) => {
                 Finding::Compared { node, extends: extends(log, end) }
             }
             _ => return None,

@@ -61,7 +61,7 @@ impl<H: Host> ReplicaManager<H> {
             self.out.push(Effect::Peer(PeerEffect::DisconnectAll));
         }
         if self.metadata.is_registered(&before) != self.metadata.is_registered(image)
-            || before.degraded() != image.degraded()
+            || before.health().degraded() != image.health().degraded()
         {
             let all: Vec<PartitionIx> = self.table.partitions().map(|partition| partition.ix).collect();
             all.into_iter().for_each(|ix| self.update_role(now, ix));

@@ -84,10 +84,10 @@ impl ClusterCounters {
     }
 
     pub(crate) fn set_degraded(&self, image: &Image) {
-        let labels = image.degraded().iter().map(|(subject, it)| {
+        let labels = image.health().degraded().iter().map(|(subject, it)| {
             [
                 ("broker", subject.node.to_string()),
-                ("directory", path_label(&image.subject_path(*subject).unwrap_or_default())),
+                ("directory", path_label(&image.health().subject_path(*subject).unwrap_or_default())),
                 ("symptom", it.symptom.name().to_owned()),
             ]
         });

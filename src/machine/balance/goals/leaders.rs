@@ -61,7 +61,7 @@ pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
 
 fn may_lead(model: &Model<'_>, part: usize, node: usize) -> bool {
     let node = &model.nodes[node];
-    node.may_lead && !model.situation.image.is_last_resort(node.id, &model.key(part))
+    node.may_lead && !model.situation.image.health().is_last_resort(node.id, &model.key(part))
 }
 
 fn elect_preferred(model: &mut Model<'_>) {

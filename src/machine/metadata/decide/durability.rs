@@ -14,7 +14,7 @@ use ringlog_storage::PartitionKey;
 /// The mark of a replica that has lost durable records. `after` is the partition once that is decided.
 pub(super) fn emptied(image: &Image, key: PartitionKey, node: i32, after: &Partition) -> Option<Record> {
     let is_outside = after.replicas.contains(&node) && !after.isr.contains(&node);
-    (is_outside && image.is_witness(node, &key) && !mutant::on(Mutant::EmptiedWitness))
+    (is_outside && image.health().is_witness(node, &key) && !mutant::on(Mutant::EmptiedWitness))
         .then_some(Record::Durability(DurabilityRecord::Emptied { key, node }))
 }
 
@@ -43,11 +43,13 @@ pub(super) fn compare(
             continue;
         }
         let record = match finding {
-            Finding::End(end) if image.is_unverified(broker, &key) => {
+            Finding::End(end) if image.health().is_unverified(broker, &key) => {
                 DurabilityRecord::Unverified { key, node: broker, end: Some((leader_epoch, end)) }
             }
             Finding::Compared { node, extends }
-                if node != broker && image.is_unverified(node, &key) && image.is_witness(broker, &key) =>
+                if node != broker
+                    && image.health().is_unverified(node, &key)
+                    && image.health().is_witness(broker, &key) =>
             {
                 rows::met((
                     "comparison",

@@ -44,7 +44,9 @@ impl<'a> Held<'a> {
     /// The replicas that lead only if no other can: they are behind, full or demoted.
     pub(super) fn last_resorts(&self) -> Cow<'_, BTreeSet<i32>> {
         let mut last = Cow::Borrowed(self.behind);
-        for id in self.partition.replicas.iter().filter(|id| self.image.is_last_resort(**id, &self.key())) {
+        for id in
+            self.partition.replicas.iter().filter(|id| self.image.health().is_last_resort(**id, &self.key()))
+        {
             last.to_mut().insert(*id);
         }
         last

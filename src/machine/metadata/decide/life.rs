@@ -116,7 +116,7 @@ pub(super) fn set_health(
 ) -> Result<(), ApiError> {
     known(image, change.subject.node)?;
     let mut after = image.clone();
-    if image.degraded().get(&change.subject) != change.degradation.as_ref() {
+    if image.health().degraded().get(&change.subject) != change.degradation.as_ref() {
         after.apply_record(&Record::Health(change));
         records.push(Record::Health(change));
     }
@@ -134,7 +134,7 @@ pub(super) fn hand_over(image: &Image, context: &Context<'_>, node: i32) -> Vec<
         &mut records,
         |held| {
             let mut after = held.partition.clone();
-            if image.is_last_resort(node, &held.key()) {
+            if image.health().is_last_resort(node, &held.key()) {
                 let successors = after.replicas.iter().copied().filter(|id| {
                     after.isr.contains(id)
                         && image.can_take_over(*id, held.topic.id, held.index)

@@ -216,7 +216,7 @@ impl Image {
     /// Whether a replica's directory and log allow its election.
     pub(super) fn is_electable(&self, node: i32, key: &PartitionKey) -> bool {
         (!self.is_replica_offline(node, key) || mutant::on(Mutant::OfflineReplicaLeads))
-            && !self.is_unverified(node, key)
+            && !self.health().is_unverified(node, key)
     }
 
     /// Whether both a replica's broker and its directory allow its election.
@@ -226,6 +226,6 @@ impl Image {
 
     /// Whether a replica may take over from a working leader, if it is in the ISR.
     pub(super) fn can_take_over(&self, node: i32, topic: Uuid, partition: i32) -> bool {
-        self.is_unfenced(node) && !self.is_last_resort(node, &PartitionKey { topic, partition })
+        self.is_unfenced(node) && !self.health().is_last_resort(node, &PartitionKey { topic, partition })
     }
 }

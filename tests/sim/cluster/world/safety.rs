@@ -248,7 +248,7 @@ impl World {
     /// Every in-sync or eligible replica in the newest image has these acknowledged batches.
     pub(super) fn check_in_sync(&self, key: PartitionKey, acknowledged: &[Batch]) {
         let record = self.record(&key);
-        let eligible = record.elr.iter().filter(|id| !self.image.is_unverified(**id, &key));
+        let eligible = record.elr.iter().filter(|id| !self.image.health().is_unverified(**id, &key));
         for at in record.isr.iter().chain(eligible).map(|id| *id as usize) {
             // The controller learns what a broker has lost only when it registers with that directory online.
             let node = &self.nodes[at];

@@ -93,10 +93,10 @@ fn check_copies(
             && !has_lost(image, topic, key.partition, node);
         let is_quorum = partition.replicas.len() >= QUORUM_REPLICAS_MIN
             && context.topic_config(image, topic).durability == Durability::Quorum;
-        let witnesses = partition.replicas.iter().filter(|id| image.is_witness(**id, key)).count();
+        let witnesses = partition.replicas.iter().filter(|id| image.health().is_witness(**id, key)).count();
         // An eligible replica may have crashed. It is then complete only together with a witness.
         let is_last_witness =
-            is_quorum && partition.leader.is_none() && witnesses <= 2 && image.is_witness(node, key);
+            is_quorum && partition.leader.is_none() && witnesses <= 2 && image.health().is_witness(node, key);
         if has_sole_copy(partition, node) || may_be_best || is_last_witness {
             last.push((is_internal(&topic.name), &topic.name, key.partition));
         }

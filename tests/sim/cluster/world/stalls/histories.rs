@@ -181,7 +181,7 @@ fn a_slow_controller_is_demoted_and_returns() {
             world.keys.iter().filter(|key| world.record(key).isr.contains(&(at as i32))).count()
         };
         for_seconds(&mut world, 7, |world| fault(world, at));
-        assert_eq!(world.image.demoted_brokers().collect::<Vec<_>>(), [at as i32]);
+        assert_eq!(world.image.health().demoted_brokers().collect::<Vec<_>>(), [at as i32]);
         assert_eq!((world.image.load(at as i32).leaders, isr_count(&world)), (0, 0));
         assert_ne!(controller(&world), at);
         world.kill(other);
@@ -189,7 +189,7 @@ fn a_slow_controller_is_demoted_and_returns() {
         assert_eq!(isr_count(&world), 3, "the ISRs need it");
         world.start(other);
         for_seconds(&mut world, 20, |_| {});
-        assert!(world.image.degraded().is_empty());
+        assert!(world.image.health().degraded().is_empty());
         assert_eq!((world.image.load(at as i32).leaders, isr_count(&world)), (1, 3));
         world.until_well();
         world.compare();
@@ -202,7 +202,7 @@ fn a_distant_rack_is_not_degraded() {
     (world.nodes[C].replication_delay_us, world.nodes[C].control_delay_us) = (30_000, 30_000);
     for_seconds(&mut world, env("RINGLOG_SIM_SECONDS").unwrap_or(10), |world| {
         assert!(
-            world.image.degraded().is_empty()
+            world.image.health().degraded().is_empty()
                 && world.keys.iter().all(|key| world.record(key).isr.len() == 3)
         );
     });

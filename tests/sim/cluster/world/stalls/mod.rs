@@ -119,7 +119,7 @@ impl World {
         let is_intact = |id: &i32| {
             *id == at as i32
                 || record.adding.contains(id)
-                || (self.image.is_witness(*id, key)
+                || (self.image.health().is_witness(*id, key)
                     && !self.nodes[*id as usize].replica(key).is_some_and(|it| it.is_corrupt()))
         };
         !self.has_stalls || record.replicas.iter().all(is_intact)
