@@ -135,7 +135,8 @@ impl World {
     }
 
     fn may_lead(&self, at: usize, key: &PartitionKey) -> bool {
-        let record = self.image.partition(key.topic, key.partition).filter(|_| self.is_registered(at));
+        let is_known = self.is_registered(at) && !self.image.health().is_unverified(at as i32, key);
+        let record = self.image.partition(key.topic, key.partition).filter(|_| is_known);
         record.is_some_and(|record| record.isr.iter().chain(&record.elr).any(|id| *id as usize == at))
     }
 

@@ -205,7 +205,8 @@ impl World {
         let Some(record) = self.image.partition(key.topic, key.partition).filter(|_| is_promised) else {
             return;
         };
-        let least = (record.replicas.len() - record.adding.len() - 1).min(2);
+        // With `quorum`, one of the others may have had the batch only in memory.
+        let least = (record.replicas.len() - record.adding.len() - 1).min(2 - usize::from(self.has_stalls));
         for batch in self.history.kept(&key) {
             let copies = self.nodes.iter().filter(|node| node.has(&key, &batch)).count();
             assert!(
