@@ -5,15 +5,17 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import waits
+from choices import names_of
 from cluster import NODES, PARTITIONS
 from flood import Bench
 from ringlog_cluster import DEGRADED, Ringlog
 
-PHASES = {"saturation": ["balanced"], "skewed load": ["skewed", "single"]}
+PHASES = {"saturation": ["balanced"], "skew": ["skewed", "single"]}
 
 
 def add_options(parser: ArgumentParser) -> None:
-    parser.add_argument("--minutes", type=float, default=1, help="duration of each of the two phases")
+    parser.add_argument("--minutes", type=float, default=1, help="duration of each phase")
+    parser.add_argument("--phases", type=names_of(PHASES), default=",".join(PHASES), help="the loads")
     parser.add_argument("--rate", default="max", help="of each topic, as in `ringlog bench produce`")
 
 
@@ -28,7 +30,8 @@ def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
         assert not lines, lines[0]
 
     waits.repeat(stack, check, 1)
-    for phase, topics in PHASES.items():
+    for phase in options.phases:
+        topics = PHASES[phase]
         benches = {topic: Bench(stack, cluster, topic, options.minutes * 60, options.rate) for topic in topics}
         for topic, bench in benches.items():
             print(f"{phase}: {bench.await_mb_per_s():.0f} MB/s to {topic}; peak RSS {cluster.peak_rss_mib()} MiB")

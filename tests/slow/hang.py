@@ -49,18 +49,6 @@ def check_unaffected(cluster: Ringlog, victim: int, partitions: dict[str, list[i
     assert cluster.peak_rss_mib() <= MEMORY_MIB, f"a broker has used {cluster.peak_rss_mib()} of {MEMORY_MIB} MiB"
 
 
-def has_rejoined(cluster: Ringlog, victim: int) -> bool:
-    """Follows the runbook if the hang has taken the directory offline."""
-    if not cluster.brokers[victim].is_ready_broker():
-        return False
-    for it in cluster.json(f"disk list {victim}")["directories"]:
-        if it["state"] == "offline" and cluster.brokers[victim].starts == 1:
-            print("the directory is offline: retrying it with a restart")
-            cluster.command(f"disk retry {victim} {it['path']}")
-            cluster.restart(victim)
-    return cluster.is_healthy()
-
-
 def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
     cluster = Ringlog(stack, directory, options.durability, options.set, drives=2)
     victim = cluster.victim(options.victim)
@@ -97,7 +85,7 @@ def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
             print(f"{time.monotonic() - began:.1f} s: the producers progress; peak RSS {cluster.peak_rss_mib()} MiB")
     waits.check_threads()
     hung.thaw()
-    waits.until(lambda: has_rejoined(cluster, victim), "all replicas have rejoined after the thaw", 0.5)
+    waits.until(cluster.is_healthy, "all replicas have rejoined after the thaw", 0.5)
     for writer in replicated, single, blocked:
         writer.await_progress()
         writer.stop()

@@ -42,6 +42,7 @@ const TESTS: &[&str] = &[
     "run",
     "setup",
     "sim",
+    "slow",
     "soak",
     "tidy",
     "tidy.rs",
