@@ -89,7 +89,7 @@ fn a_broker_that_keeps_pausing_is_named_and_demoted_and_then_returns() {
     let latency = ringlog_tests::cli::run(&["latency", "--since-start", "--http", &paused.http]).done();
     assert!(latency.out.contains("the process was paused"), "{}", latency.out);
 
-    other.wait_stderr("broker is healthy again", 1);
+    other.wait_stderr("broker is no longer degraded", 1);
     eventually("the broker is no longer named", || {
         member()["degraded"][0].is_null() && !other.get("/metrics").1.contains(&series)
     });

@@ -150,18 +150,21 @@ impl Health<'_> {
             groups.entry((node, witnesses)).or_default().push((&topic.name, key.partition));
         }
         let warnings = groups.into_iter().take(WARNINGS_MAX).map(|((node, witnesses), partitions)| {
-let (topic, index) = partitions[0];
-let waits = match partitions.len() - 1 { 0 => "waits".to_owned(), more => format!("and {more} more wait") };
-let witnesses: Vec<String> = witnesses.iter().map(i32::to_string).collect();
-let fix = match witnesses.is_empty() {
-true => "no other replica is intact".to_owned(),
-false => format!("broker {} must run too", witnesses.join(" or ")),
-};
+            let (topic, index) = partitions[0];
+            let waits = match partitions.len() - 1 {
+                0 => "waits".to_owned(),
+                more => format!("and {more} more wait"),
+            };
+            let witnesses: Vec<String> = witnesses.iter().map(i32::to_string).collect();
+            let fix = match witnesses.is_empty() {
+                true => "no other replica is intact".to_owned(),
+                false => format!("broker {} must run too", witnesses.join(" or ")),
+            };
             format!(
-                "{topic}-{index} {waits} for a second replica to compare logs with broker {node} after a crash: {fix}. \
-                 An unclean election ends the wait, and may lose the last records"
+                "{topic}-{index} {waits} for a second replica to compare logs with broker {node} \
+                 after a crash: {fix}. An unclean election ends the wait, and may lose the last records"
             )
-});
+        });
         warnings.collect()
     }
 

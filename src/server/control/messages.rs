@@ -78,7 +78,7 @@ fn log_health(node_id: i32, path: Option<&str>, degradation: Option<Degradation>
             let (evidence, demoted, probation_ms) = (it.to_string(), it.is_demoted, it.probation_ms);
             warn!(node_id, path, evidence, demoted, probation_ms, "{what} is degraded");
         }
-        None => info!(node_id, path, "{what} is healthy again"),
+        None => info!(node_id, path, "{what} is no longer degraded"),
     }
 }
 
