@@ -30,6 +30,8 @@ pub const B: Uuid = Uuid::from_u128(7001);
 pub struct TestHost {
     pub full: Cell<Option<VolumeIx>>,
     pub used_percent: Cell<u64>,
+    /// Of the first volume, which completes no commit unless this is 0.
+    pub stalled_ms: Cell<u64>,
     quotas: RefCell<Quotas>,
     rates: RefCell<archive::ArchiveRates>,
 }
@@ -46,6 +48,10 @@ impl Host for TestHost {
     fn disk_used_percent(&self, _: VolumeIx) -> u64 {
         self.used_percent.get()
     }
+    fn stalled_ms(&self, volume: VolumeIx) -> u64 {
+        if volume == VolumeIx::FIRST { self.stalled_ms.get() } else { 0 }
+    }
+
     fn disk_headroom(&self, _: VolumeIx) -> u64 {
         1 << 30
     }
@@ -282,6 +288,9 @@ impl Broker {
     }
 
     fn commit(&mut self, volume: VolumeIx) -> bool {
+        if self.manager.host.stalled_ms(volume) > 0 {
+            return false;
+        }
         let Some(submission) = self.manager.next_commit(volume) else { return false };
         let path = self.manager.store().volume(volume).wal_path(submission.file);
         let file = self.disks[volume.index()].0.open(&path, Open::Direct).expect("a WAL file");

@@ -6,14 +6,15 @@
 //! | `replica.lag.time.max.ms` | it refuses appends, and those that wait release their request memory |
 //! | `log.dir.failure.timeout.ms` | the appends that wait fail |
 //!
-//! All of that ends with the drive's next completion.
+//! All of that ends once the drive completes a write and is within its share again.
 
 use super::effect::Outbox;
 use super::waits::{Waiter, Waits};
-use super::{Host, Origin, Until};
+use super::{Host, Origin, ReplicaManager, Until};
 use crate::config::BrokerConfig;
 use crate::error::ErrorCode;
 use ringlog_storage::store::{Store, VolumeIx};
+use ringlog_storage::wal::writer::CommitBuffer;
 
 const ISOLATION_MS: u64 = 100;
 
@@ -27,8 +28,19 @@ pub(super) fn is_isolated<H: Host>(
     store: &Store<H::Buffer>,
     volume: VolumeIx,
 ) -> bool {
-    let share = || config.budget_peer_bytes / 2 / store.volumes().count() as u64;
-    has_hung(host, store, volume, ISOLATION_MS) && store.volume(volume).wal().backlog_bytes() > share()
+    has_hung(host, store, volume, ISOLATION_MS) && exceeds_share(config, store, volume)
+}
+
+fn exceeds_share<B: CommitBuffer>(config: &BrokerConfig, store: &Store<B>, volume: VolumeIx) -> bool {
+    store.volume(volume).wal().backlog_bytes() > config.budget_peer_bytes / 2 / store.volumes().count() as u64
+}
+
+/// The next value of [`Host::stalled_ms`], for a volume whose last completion was `waited_ms` ago. A drive that crawls must
+/// not admit more records at each completion, because its backlog no longer holds request memory.
+pub fn stalled_ms<H: Host>(replicas: &ReplicaManager<H>, volume: VolumeIx, waited_ms: u64) -> u64 {
+    let (host, config, store) = (replicas.host(), replicas.config(), replicas.store());
+    let is_draining = refuses_appends(host, config, store, volume) && exceeds_share(config, store, volume);
+    if is_draining { waited_ms.max(config.replica_lag_time_max_ms) } else { waited_ms }
 }
 
 #[inline]
@@ -61,5 +73,37 @@ pub(super) fn release_appends<H: Host>(
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::fixture::Broker;
+    use ringlog_storage::batch::BatchBuilder;
+    use ringlog_storage::compression::Codec;
+    use std::rc::Rc;
+
+    #[test]
+    fn a_hanging_drive_refuses_appends_until_it_has_drained() {
+        let (mut broker, mut builder) = (Broker::new(), BatchBuilder::new(Codec::None));
+        let [hung, healthy] = ["a", "b"].map(|name| broker.create(name, &[1]));
+        builder.push(1, None, Some(&[0; 2_000]), &[]);
+        let (batch, refused) = (builder.build(0, -1), Err(ErrorCode::KAFKA_STORAGE_ERROR));
+        Rc::make_mut(&mut broker.manager.metadata.config).budget_peer_bytes = 4_000;
+        broker.manager.host.stalled_ms.set(1);
+        broker.produce(hung, &batch);
+        broker.manager.host.stalled_ms.set(1_000);
+        [hung, healthy].into_iter().for_each(|key| broker.produce(key, &batch));
+        broker.run_for(2_000);
+        assert_eq!(broker.results, [refused, Ok(0)], "the first append still waits");
+        assert_eq!(stalled_ms(&broker.manager, VolumeIx::FIRST, 0), 1_000, "one completion is not enough");
+        broker.manager.host.stalled_ms.set(30_000);
+        broker.run_for(2_000);
+        assert_eq!(broker.results[2..], [refused]);
+        broker.manager.host.stalled_ms.set(0);
+        broker.settle();
+        broker.manager.host.stalled_ms.set(1_000);
+        assert_eq!(stalled_ms(&broker.manager, VolumeIx::FIRST, 0), 0);
     }
 }

@@ -37,7 +37,7 @@ pub mod export;
 mod fetch;
 #[cfg(test)]
 pub(crate) mod fixture;
-mod hangs;
+pub mod hangs;
 mod host;
 mod import;
 mod key_index;

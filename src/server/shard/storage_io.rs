@@ -21,7 +21,7 @@ use crate::runtime::task;
 use resubmit::{is_written, resubmit};
 use ringlog_machine::control::DriveSample;
 use ringlog_machine::io::{Class, Debt};
-use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
+use ringlog_machine::replica::{TICK_INTERVAL_MS_MAX, hangs};
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::writer::{COMMIT_BYTES, CommitBuffer, Submission};
@@ -300,7 +300,8 @@ fn check_volume(shard: &Shard, volume: VolumeIx, now_ms: u64, since_ms: u64) -> 
         io.progress_ms.set(now_ms);
     }
     count_stall(dir, io.progress_ms.get(), now_ms);
-    shard.replicas().host().stalled_ms[volume.index()].set(now_ms - io.progress_ms.get());
+    let stalled_ms = hangs::stalled_ms(&shard.replicas(), volume, now_ms - io.progress_ms.get());
+    shard.replicas().host().stalled_ms[volume.index()].set(stalled_ms);
     let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
     let lag_ms = shard.config().replica_lag_time_max_ms;
     dir.stores_stalled[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
