@@ -30,6 +30,8 @@ impl Policy {
         let record = &topic.partitions[key.partition as usize];
         let (replicas, min_isr) = (record.established().count(), image.min_insync(topic, record));
         let is_in_sync = |id: &i32| record.isr.contains(id);
+        // A reassignment ends only with its target in the ISR.
+        let may_stay_out = |id: &i32| *id != me && (!record.is_reassigning() || record.removing.contains(id));
         let has_spare = record.settled_replicas() >= QUORUM_REPLICAS_MIN.max(min_isr + 1);
         Policy {
             one_may_lag: is_quorum && has_spare && is_in_sync(&me) && record.established().all(is_in_sync),
@@ -38,7 +40,7 @@ impl Policy {
                 .replicas
                 .iter()
                 .copied()
-                .filter(|id| *id != me && image.health().is_replica_demoted(*id, key))
+                .filter(|id| may_stay_out(id) && image.health().is_replica_demoted(*id, key))
                 .collect(),
             isr_floor: min_isr.max(replicas / 2 + 1),
             needs_synced_isr: record.is_leaving_quorum(),

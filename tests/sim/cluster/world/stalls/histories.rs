@@ -207,3 +207,14 @@ fn a_distant_rack_is_not_degraded() {
         );
     });
 }
+
+#[test]
+fn a_move_onto_a_demoted_broker_ends() {
+    let mut world = healthy(1, 4);
+    for_seconds(&mut world, 7, |world| world.freeze(3, 200_000));
+    let key = world.keys[0];
+    world.set_replicas(&key, &[A, B, 3]);
+    world.pause(2_000);
+    assert_eq!(world.image.health().demoted_brokers().collect::<Vec<_>>(), [3]);
+    assert_eq!(world.record(&key).replicas, [0, 1, 3]);
+}
