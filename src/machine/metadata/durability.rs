@@ -62,7 +62,9 @@ impl DurabilityState {
         match *record {
             DurabilityRecord::DefaultsToQuorum => self.defaults_to_quorum = true,
             DurabilityRecord::Unverified { key, node, end } => {
-                _ = Arc::make_mut(&mut self.unverified).insert((key, node), end)
+                // An emptied replica is eligible only if its replaced directory has returned.
+                self.clear(key, [node].iter());
+                Arc::make_mut(&mut self.unverified).insert((key, node), end);
             }
             DurabilityRecord::Verified { key, node } => {
                 _ = Arc::make_mut(&mut self.unverified).remove(&(key, node))

@@ -15,7 +15,7 @@ use super::balancing::{factor_record, mode_record};
 use super::directories::choice::assign_new_replicas;
 use super::features::LEVEL_13;
 use super::image::Image;
-use super::record::{ArchiveRecord, Broker, BrokerState, Partition, Record, Topic};
+use super::record::{ArchiveRecord, Broker, BrokerState, DurabilityRecord, Partition, Record, Topic};
 use super::replaced::ReplacedDirectories;
 use crate::archive::owner::{Claim, ClaimState};
 use crate::archive::pointer::Pointer;
@@ -56,6 +56,12 @@ pub(crate) fn for_survivors(
         records.push(Record::Partition { topic: topic.id, index, partition });
         let key = PartitionKey { topic: topic.id, partition: index };
         records.extend(unconfirmed_pointer(old, key));
+        // A partial copy becomes an ordinary replica, but is no witness.
+        let is_partial =
+            |id: &&i32| survivors.contains(id) && !before.isr.contains(id) && !before.elr.contains(id);
+        for &node in before.adding.iter().filter(is_partial).filter(|_| old.metadata_level() >= LEVEL_13) {
+            records.push(Record::Durability(DurabilityRecord::Emptied { key, node }));
+        }
         outcomes.insert(key, survival);
     }
     assign_new_replicas(old, &mut records);

@@ -77,3 +77,65 @@ pub(super) fn compare(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::fixture::Cluster;
+    use crate::metadata::survivors::for_survivors;
+    use crate::metadata::{Batch, Command, Reassign, Registration};
+    use uuid::Uuid;
+
+    fn cluster() -> (Cluster, PartitionKey) {
+        let mut cluster = Cluster::with_directories(4, &[]);
+        let topic = cluster.on("t", &[1, 2, 3]);
+        (cluster, PartitionKey { topic, partition: 0 })
+    }
+
+    fn restart_after_crash(cluster: &mut Cluster, key: PartitionKey, node: i32) {
+        let unverified = vec![(key.topic, 0)];
+        cluster
+            .register(Registration { unverified, unfenced: false, ..cluster.next_process(node, &[]) })
+            .unwrap();
+        cluster.unfence(node);
+    }
+
+    #[test]
+    fn a_directory_that_returns_is_a_witness_again() {
+        let (mut cluster, key) = cluster();
+        (1..=3).for_each(|node| cluster.fence(node));
+        cluster
+            .register(Registration {
+                directory: Uuid::max(),
+                unfenced: false,
+                ..cluster.next_process(3, &[])
+            })
+            .unwrap();
+        restart_after_crash(&mut cluster, key, 2);
+        assert!(!cluster.image.health().is_witness(3, &key));
+        let snapshot = cluster.image.to_snapshot().unwrap().encode();
+        assert_eq!(Image::from_snapshot(&Batch::decode(&snapshot).unwrap()), cluster.image);
+        restart_after_crash(&mut cluster, key, 3);
+        assert!(cluster.image.health().is_witness(3, &key));
+        assert_eq!(cluster.led(key.topic).0, None);
+    }
+
+    #[test]
+    fn an_unclean_election_prefers_the_unverified_replica() {
+        let (mut cluster, key) = cluster();
+        (1..=3).for_each(|node| cluster.fence(node));
+        [1, 3].into_iter().for_each(|node| restart_after_crash(&mut cluster, key, node));
+        assert_eq!(cluster.led(key.topic).0, None);
+        cluster.run(&Command::ElectLeaders { unclean: true, partitions: None });
+        assert_eq!(cluster.led(key.topic).0, Some(3));
+    }
+
+    #[test]
+    fn a_partial_copy_is_no_witness_after_a_quorum_recovery() {
+        let (mut cluster, key) = cluster();
+        let partitions = vec![Reassign { topic: "t".to_owned(), index: 0, replicas: Some(vec![1, 2, 4]) }];
+        cluster.run(&Command::AlterPartitionReassignments { partitions, allow_factor_change: false });
+        let (image, _) = for_survivors(&cluster.image, (Uuid::max(), 1), 1, &[1, 2, 4].into());
+        assert_eq!([2, 4].map(|node| image.health().is_witness(node, &key)), [true, false]);
+    }
+}
