@@ -4,8 +4,8 @@
 //! | subject | is degraded if | its peers |
 //! |---|---|---|
 //! | a broker | its pauses are an outlier | the other brokers |
-//! | a drive | its stalls are an outlier | the drives of other brokers that write at least about half as much |
-//! | one of a broker's several drives | it hangs | none |
+//! | a drive | its stalls are an outlier | the drives of other brokers that write at least half as much |
+//! | one of a broker's several drives | it hangs, unless drives of most brokers do | none |
 //!
 //! Brokers measure only themselves, so distance makes no outlier. Outliers are degraded on a minority of the brokers at most.
 
@@ -18,8 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const LOST_MS_MIN: u64 = 100;
 /// ... and this many times what its median peer loses.
 const RATIO_MIN: u64 = 5;
-/// A difference in bytes per second that makes no drive busier.
-const NEGLIGIBLE_BYTES: u64 = 1 << 20;
+
 const PROBATION_MS_MIN: u64 = 10_000;
 /// The probation doubles at each relapse within this time, up to this time.
 const PROBATION_MS_MAX: u64 = 3_600_000;
@@ -30,6 +29,8 @@ const HAND_OVER_INTERVAL_MS: u64 = 5_000;
 type Evidence = (Symptom, u64, u64);
 
 struct History {
+    /// The broker epoch when the subject was last seen as an outlier.
+    epoch: Option<i64>,
     last_seen_ms: u64,
     probation_ms: u64,
     handed_over_ms: u64,
@@ -60,16 +61,20 @@ impl Outliers {
         // A broker whose drive hangs has to give up its replicas one way or another.
         let is_demoted = |symptom| symptom == Symptom::DriveHangs || demotes();
         for (&subject, &known) in image.health().degraded() {
+            let epoch = image.broker(subject.node).map(|it| it.epoch);
             let history = self.history.entry(subject).or_insert(History {
+                epoch,
                 last_seen_ms: now_ms,
                 probation_ms: 0,
                 handed_over_ms: now_ms,
             });
             history.probation_ms = known.probation_ms;
             let current = found.get(&subject).map(|(symptom, ..)| *symptom);
+            // A restart may have been a repair.
+            let probation_ms = if epoch == history.epoch { known.probation_ms } else { PROBATION_MS_MIN };
             if current.is_some() {
-                history.last_seen_ms = now_ms;
-            } else if now_ms >= history.last_seen_ms + known.probation_ms {
+                (history.last_seen_ms, history.epoch) = (now_ms, epoch);
+            } else if now_ms >= history.last_seen_ms + probation_ms {
                 return Some(HealthChange { subject, degradation: None });
             }
             let symptom = current.filter(|it| *it == Symptom::DriveHangs).unwrap_or(known.symptom);
@@ -109,17 +114,17 @@ impl Outliers {
     /// The table at the top of the file.
     fn find(&self, image: &Image) -> BTreeMap<Subject, Evidence> {
         let mut found = BTreeMap::new();
+        let with_hangs = self.reports.values().filter(|it| it.drives.iter().any(|drive| drive.hangs)).count();
+        let is_shared = with_hangs > 1 && 2 * with_hangs > self.reports.len();
         for (&node, health) in &self.reports {
             let others =
                 || self.reports.iter().filter(|(other, _)| **other != node).map(|(_, health)| health);
             for drive in &health.drives {
                 let subject =
                     Subject { node, directory: (health.drives.len() > 1).then_some(drive.directory) };
-                let is_peer = |it: &&DriveHealth| {
-                    it.written_bytes > 0 && 2 * it.written_bytes + NEGLIGIBLE_BYTES >= drive.written_bytes
-                };
+                let is_peer = |it: &&DriveHealth| 2 * it.written_bytes >= drive.written_bytes.max(1);
                 let peers = others().flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms);
-                if drive.hangs && health.drives.iter().any(|it| !it.hangs) {
+                if drive.hangs && !is_shared && health.drives.iter().any(|it| !it.hangs) {
                     found.insert(subject, (Symptom::DriveHangs, 1_000, 0));
                 } else {
                     found.extend(outlier(image, subject, Symptom::DriveStalls, drive.stalled_ms, peers));
@@ -225,6 +230,9 @@ mod tests {
             assert_eq!(lab.run(seconds - 1, &[WELL; 3]), [1]);
             assert!(lab.run(1, &[WELL; 3]).is_empty());
         }
+        lab.run(2, &[SLOW, WELL, WELL]);
+        lab.cluster.restart(1, &[0]);
+        assert!(lab.run(10, &[WELL; 3]).is_empty(), "a restart ends a long probation");
     }
 
     #[test]
@@ -250,7 +258,11 @@ mod tests {
         let topics = ["a", "b"].map(|name| lab.cluster.on(name, &[1, 2]));
         let drives =
             [0, 1].map(|it| DriveHealth { directory: dir(1, it), hangs: it == 1, ..DriveHealth::default() });
-        lab.outliers.on_report(1, Health { paused_ms: 0, drives: drives.into() });
+        [1, 2]
+            .into_iter()
+            .for_each(|node| lab.outliers.on_report(node, Health { paused_ms: 0, drives: drives.into() }));
+        assert!(lab.run(1, &[]).is_empty(), "the brokers share a stall");
+        lab.outliers.on_report(2, Health::default());
         lab.run(1, &[]);
         let place = |topic| {
             (

@@ -124,12 +124,24 @@ impl<'a> Health<'a> {
             .map(|(subject, _)| subject.node)
     }
 
+    /// The demotions of a replica's broker and of its directory.
+    fn demotions(self, node: i32, key: &PartitionKey) -> impl Iterator<Item = Symptom> {
+        let covers = move |it: &Subject| {
+            it.node == node && (it.directory.is_none() || it.directory == self.0.directory_of(node, key))
+        };
+        self.degraded()
+            .iter()
+            .filter(move |(subject, it)| it.is_demoted && covers(subject))
+            .map(|(_, it)| it.symptom)
+    }
+
     pub fn is_replica_demoted(self, node: i32, key: &PartitionKey) -> bool {
-        self.degraded().iter().any(|(subject, it)| {
-            it.is_demoted
-                && subject.node == node
-                && (subject.directory.is_none() || subject.directory == self.0.directory_of(node, key))
-        })
+        self.demotions(node, key).next().is_some()
+    }
+
+    /// Whether a replica's directory is full or hangs.
+    pub(super) fn refuses_records(self, node: i32, key: &PartitionKey) -> bool {
+        self.0.is_replica_full(node, key) || self.demotions(node, key).any(|it| it == Symptom::DriveHangs)
     }
 
     /// Whether a replica leads only if no other can.

@@ -124,7 +124,7 @@ pub(super) fn set_health(
     Ok(())
 }
 
-/// Gives the leaderships of a node's full or demoted replicas to other ISR members.
+/// Gives the leaderships of a node's full or demoted replicas to ISR members that are better off.
 pub(super) fn hand_over(image: &Image, context: &Context<'_>, node: i32) -> Vec<Record> {
     let (reports, mut records) = (context.reports, Vec::new());
     each_where(
@@ -134,14 +134,22 @@ pub(super) fn hand_over(image: &Image, context: &Context<'_>, node: i32) -> Vec<
         &mut records,
         |held| {
             let mut after = held.partition.clone();
-            if image.health().is_last_resort(node, &held.key()) {
-                let successors = after.replicas.iter().copied().filter(|id| {
-                    after.isr.contains(id)
-                        && image.can_take_over(*id, held.topic.id, held.index)
-                        && !reports.hanging.contains(id)
-                });
-                after.leader = successors.min_by_key(|id| reports.behind.contains(id)).or(after.leader);
-            }
+            let (health, key) = (image.health(), held.key());
+            let rank = |id| {
+                if health.refuses_records(id, &key) {
+                    2
+                } else {
+                    u8::from(health.is_replica_demoted(id, &key))
+                }
+            };
+            let successors = after.replicas.iter().copied().filter(|id| {
+                rank(*id) < rank(node)
+                    && after.isr.contains(id)
+                    && image.is_unfenced(*id)
+                    && !reports.hanging.contains(id)
+            });
+            after.leader =
+                successors.min_by_key(|id| (rank(*id), reports.behind.contains(id))).or(after.leader);
             (after, false)
         },
     );
