@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 const INTERVAL_MS: u64 = 1_000;
-/// A summary has the medians of this many intervals, so it ignores a single event.
+/// A summary covers this many intervals, so it ignores a single event.
 const INTERVALS: usize = 5;
 
 /// All amounts are for a typical second.
@@ -69,6 +69,11 @@ impl Rates {
         self.recent.sort_unstable();
         self.recent[INTERVALS / 2]
     }
+
+    /// The lowest of the last three. An occasional stall that spans two intervals does not show in it.
+    fn sustained(&self) -> u64 {
+        self.recent[0].min(self.recent[1]).min(self.recent[2])
+    }
 }
 
 #[derive(Clone, Copy, Default)]
@@ -107,7 +112,7 @@ impl HealthMeter {
     pub fn summary(&self) -> Health {
         let drive = |it: &DriveMeter| DriveHealth {
             directory: it.latest.directory,
-            stalled_ms: it.stalled.median(),
+            stalled_ms: it.stalled.sustained(),
             written_bytes: it.written.median(),
             hangs: it.latest.hangs,
         };
@@ -135,6 +140,7 @@ mod tests {
     fn a_fault_counts_from_its_third_second() {
         assert_eq!(summary_after(&[(0, 900); 2]), (0, 0));
         assert_eq!(summary_after(&[(0, 900); 3]), (0, 900));
+        assert_eq!(summary_after(&[(0, 150), (0, 150), (0, 0), (0, 150), (0, 150)]), (0, 0));
     }
 
     #[test]
