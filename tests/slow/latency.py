@@ -15,6 +15,8 @@ from probes import TOPICS, Probes
 from ringlog_cluster import DEGRADED, Ringlog
 
 SYSTEMS = "quorum", "commit", "kafka"
+# With little memory the budgets shrink, and so does the stall that `quorum` can hide.
+DEFAULT_BUDGETS = "ringlog.memory.total.bytes=4GiB"
 WARM_UP_S, SATURATION_S = 2, 5
 
 
@@ -31,7 +33,8 @@ def add_options(parser: ArgumentParser) -> None:
 
 
 def start(stack: ExitStack, directory: Path, system: str, options: Namespace) -> Cluster:
-    cluster = Kafka(stack, directory) if system == "kafka" else Ringlog(stack, directory, system, options.set)
+    settings = [DEFAULT_BUDGETS, *options.set]
+    cluster = Kafka(stack, directory) if system == "kafka" else Ringlog(stack, directory, system, settings)
     for topic in *TOPICS, "bulk":
         cluster.create(topic, keep_all=False)
     if system == "kafka":
@@ -58,20 +61,19 @@ def measure(stack: ExitStack, cluster: Cluster, fault: str, load: float, options
         if not degraded and (lines := cluster.logged(DEGRADED)):
             degraded = f"degraded after {time.monotonic() - began:.1f} s: {lines[0]}"
 
-    def counters() -> tuple[float, float, float, float]:
-        idle_s = float(Path("/proc/uptime").read_text().split()[1])
-        return time.monotonic(), cluster.cpu_s(), idle_s, flood.acknowledged_mb if flood else 0
+    def counters() -> tuple[float, float, float]:
+        return time.monotonic(), cluster.cpu_s(), flood.acknowledged_mb if flood else 0
 
     waits.repeat(stack, watch_logs, 0.2)
     inject(stack, cluster, victim, fault)
     waits.sleep(options.settle if FAULTS[fault].needs_demotion else 0)
     probes.is_measuring = True
-    first, first_cpu_s, first_idle_s, first_mb = counters()
+    first, first_cpu_s, first_mb = counters()
     waits.sleep(options.seconds)
-    last, cpu_s, idle_s, mb = counters()
+    last, cpu_s, mb = counters()
     print(
         f"  victim {victim}, load {(mb - first_mb) / (last - first):.1f} MB/s, CPU {cpu_s - first_cpu_s:.2f} s, "
-        f"peak RSS {cluster.peak_rss_mib()} MiB, {(idle_s - first_idle_s) / (last - first):.1f} idle cores, "
+        f"peak RSS {cluster.peak_rss_mib()} MiB, "
         f"{degraded or 'not degraded'}"
     )
     return probes.latencies_ms(first, last)
