@@ -31,6 +31,8 @@ mod delta;
 pub mod directories;
 #[doc(hidden)]
 pub mod durability;
+#[doc(hidden)]
+pub mod durability_mutant;
 mod election;
 #[doc(hidden)]
 pub mod features;

@@ -36,12 +36,6 @@ pub enum Mutant {
     CopiesGivenUp,
     /// The last known leader leads on in the epoch in which it went.
     SameEpochAgain,
-    /// An unverified replica leads without a comparison.
-    UnverifiedLeads,
-    /// An emptied replica is a witness.
-    EmptiedWitness,
-    /// A reassignment leaves one or two replicas without waiting until they have synced.
-    ShrinksUnsynced,
 }
 
 ringlog_storage::mutant_switch!();

@@ -6,9 +6,9 @@
 
 use super::action::{Action, Actions, Role};
 use super::following::Stage;
-use super::mutant::{self, Mutant};
 use super::replication::{Place, Replication};
 use crate::metadata::Image;
+use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use ringlog_storage::store::PartitionIx;
 use std::collections::BTreeMap;
 

@@ -54,16 +54,6 @@ pub enum Mutant {
     CopiesFromOwnStart,
     /// A log that begins anew starts where it did before, also where that was another history's.
     OldStartStays,
-    /// A comparison after a crash chooses the longer log, even if it has diverged.
-    LongestLogWins,
-    /// Records in memory count before the disk knows that they may.
-    MemoryCountsEarly,
-    /// Transactions are settled beyond the durable end.
-    SettlesUnsynced,
-    /// Records in memory count however many there are.
-    UnsyncedUnbounded,
-    /// A successor leads without the last records of a working leader.
-    HandsOverAtOnce,
 }
 
 ringlog_storage::mutant_switch!();

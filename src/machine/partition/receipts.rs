@@ -3,9 +3,9 @@
 
 use super::action::{Action, Actions, Broken, Leader};
 use super::following::Stage;
-use super::mutant::{self, Mutant};
 use super::position::WalPosition;
 use super::replication::{Place, Replica, Replication, Settings};
+use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::{BTreeMap, VecDeque};

@@ -4,8 +4,8 @@ use super::PartitionTable;
 use super::metadata::Metadata;
 use crate::metadata::Command;
 use crate::metadata::durability::{Finding, LogEnd, LogReport};
+use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::partition::Log;
-use crate::partition::mutant::{self, Mutant};
 use ringlog_storage::store::Store;
 use ringlog_storage::wal::writer::CommitBuffer;
 

@@ -8,7 +8,7 @@ use super::{Map, Partition, PartitionTable, Time, Until};
 use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
-use crate::partition::mutant::{self, Mutant};
+use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::partition::{
     Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, Role, Settings,
 };

@@ -13,6 +13,7 @@ use ringlog_machine::balance::mutant as balance;
 use ringlog_machine::coordinator::mutant as coordinator;
 use ringlog_machine::membership::mutant as membership;
 use ringlog_machine::metadata::directories::mutant as assignment;
+use ringlog_machine::metadata::durability_mutant as durability;
 use ringlog_machine::metadata::mutant as metadata;
 use ringlog_machine::metadata::sharding::mutant as sharding;
 use ringlog_machine::partition::directory_mutant as directory;
@@ -357,30 +358,30 @@ mod tiering {
 
 bugs! {
     WithStalls:
-    settles_unsynced: partition SettlesUnsynced, "beyond its durable end", from 2;
+    settles_unsynced: durability SettlesUnsynced, "beyond its durable end", from 2;
 }
 
 directed! {
     stall_histories:
     the_lagging_replica_returns_first {
-        unverified_leads: metadata UnverifiedLeads, "without what was acknowledged";
+        unverified_leads: durability UnverifiedLeads, "without what was acknowledged";
     }
     a_disk_is_destroyed_too {
-        emptied_witness: metadata EmptiedWitness, "without what was acknowledged";
+        emptied_witness: durability EmptiedWitness, "without what was acknowledged";
     }
     the_witness_has_diverged {
-        longest_log_wins: partition LongestLogWins, "without what was acknowledged";
+        longest_log_wins: durability LongestLogWins, "without what was acknowledged";
     }
     only_the_lagging_replica_stays {
-        shrinks_unsynced: metadata ShrinksUnsynced, "without what was acknowledged";
+        shrinks_unsynced: durability ShrinksUnsynced, "without what was acknowledged";
     }
     quorum_begins_during_a_stall {
-        memory_counts_early: partition MemoryCountsEarly, "without what was acknowledged";
+        memory_counts_early: durability MemoryCountsEarly, "without what was acknowledged";
     }
     a_leader_stalls_under_load {
-        unsynced_unbounded: partition UnsyncedUnbounded, "exceed their budget";
+        unsynced_unbounded: durability UnsyncedUnbounded, "exceed their budget";
     }
     a_distant_replica_takes_over {
-        hands_over_at_once: partition HandsOverAtOnce, "a planned handover loses records";
+        hands_over_at_once: durability HandsOverAtOnce, "a planned handover loses records";
     }
 }

@@ -15,9 +15,9 @@ use crate::error::ErrorCode;
 use crate::levels::LEVEL_13;
 use crate::metadata::balancing::{Move, Reason, manual_record, move_record};
 use crate::metadata::command::{ApiError, PartitionResult, Reassign};
+use crate::metadata::durability_mutant;
 use crate::metadata::election::elect;
 use crate::metadata::image::Image;
-use crate::metadata::mutant as metadata_mutant;
 use crate::metadata::record::{Partition, Record, Topic};
 
 /// Starts, changes or gives up reassignments, each for itself.
@@ -154,7 +154,7 @@ pub(super) fn complete(
 ) {
     let awaits_leader = image.metadata_level() >= LEVEL_13
         && partition.is_leaving_quorum()
-        && !metadata_mutant::on(metadata_mutant::Mutant::ShrinksUnsynced);
+        && !durability_mutant::on(durability_mutant::Mutant::ShrinksUnsynced);
     if !awaits_leader {
         complete_synced(partition, image.copies(topic, partition), behind, usable);
     } else if partition.leader.is_none() {

@@ -1,0 +1,23 @@
+//! Deliberate bugs in the durability `quorum` and in handovers, for the simulator to catch.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// An unverified replica leads without a comparison.
+    UnverifiedLeads,
+    /// An emptied replica is a witness.
+    EmptiedWitness,
+    /// A reassignment leaves one or two replicas without waiting until they have synced.
+    ShrinksUnsynced,
+    /// A comparison after a crash chooses the longer log, even if it has diverged.
+    LongestLogWins,
+    /// Records in memory count before the disk knows that they may.
+    MemoryCountsEarly,
+    /// Transactions are settled beyond the durable end.
+    SettlesUnsynced,
+    /// Records in memory count however many there are.
+    UnsyncedUnbounded,
+    /// A successor leads without the last records of a working leader.
+    HandsOverAtOnce,
+}
+
+ringlog_storage::mutant_switch!();
