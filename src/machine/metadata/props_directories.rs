@@ -132,7 +132,9 @@ fn check_assignments(before: &Image, after: &Image, command: &Command) {
             assert!(!is_lossless || had_all.is_empty() || !have_all.is_empty(), "the last copy was dropped");
         } else {
             assert!(
-                was == is || running.is_some_and(|it| it.target == is) || before.health.replaced.contains(node, is)
+                was == is
+                    || running.is_some_and(|it| it.target == is)
+                    || before.health.replaced.contains(node, is)
             );
         }
     }

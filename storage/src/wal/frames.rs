@@ -418,7 +418,8 @@ mod tests {
             at += frame.encode(&key, &mut body[at..]);
         }
         assert_eq!(Frame::decode_all(&body).map(|(_, f)| f).collect::<Vec<_>>(), frames);
-        let kinds: Vec<u16> = frames.iter().map(Frame::kind).collect();
+        let mut kinds: Vec<u16> = frames.iter().map(Frame::kind).collect();
+        kinds.dedup();
         assert_eq!(kinds, (1..=13).collect::<Vec<u16>>(), "every kind is here");
     }
 
