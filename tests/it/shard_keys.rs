@@ -1,6 +1,7 @@
 //! Partitions spread evenly over shards, and brokers with unequal shard counts need few replication connections.
 
 use crate::shares::of_each_shard;
+use crate::transactions::producer::Producer;
 use kafka_protocol::messages::CreatePartitionsRequest;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
@@ -72,6 +73,17 @@ fn connections_between_unequal_brokers_are_linear_in_their_shards() {
     Contents(&cluster.broker(1).address).create_topic("t", PARTITIONS, &[("min.insync.replicas", "3")]);
     write_everywhere(&cluster, "t", 0);
     eventually("few sockets are open", || sockets(cluster.broker(3)) <= sockets_max());
+
+    let mut clients: Vec<_> = (1..=3).map(|id| cluster.broker(id).client()).collect();
+    for number in 0..20 {
+        let mut producer = Producer::init(&mut clients, &format!("x{number}"));
+        (0..20).for_each(|index| producer.write(&mut clients, index, "a"));
+        producer.end(&mut clients, true);
+    }
+    let for_calls: usize = SHARDS[..2].iter().map(|other| other + SHARDS[2]).sum();
+    eventually("transactions add one connection for each shard and peer", || {
+        sockets(cluster.broker(3)) <= sockets_max() + for_calls
+    });
 }
 
 #[test]

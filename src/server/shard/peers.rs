@@ -26,6 +26,7 @@ use frame::Message;
 use ringlog_machine::partition::{Broken, Leader};
 use ringlog_machine::peer::Identity;
 use ringlog_machine::replica::PeerEffect;
+use ringlog_machine::transaction::Address;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -157,6 +158,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
             Message::Ask(_)
             | Message::Receipts(_)
             | Message::Call(_)
+            | Message::Forward(..)
             | Message::OffsetsRequest(_)
             | Message::OffsetsResponse(_) => {
                 return Err(Broken);
@@ -193,6 +195,14 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
                     shard.input().replicas.on_follower_connected(number, node, broker_epoch);
                 }
                 shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
+            }
+            Message::Forward(to, call) => {
+                transactions::send_call(
+                    &shard,
+                    Address { node: shard.shared.node_id, shard: to },
+                    Box::new(call),
+                );
+                Ok(())
             }
             Message::Receipts(message) => shard.input().replicas.on_receipts(number, &message),
             Message::OffsetsRequest(keys) => {

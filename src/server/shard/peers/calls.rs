@@ -2,12 +2,17 @@
 //!
 //! The first call to a shard opens a connection, which carries calls in one direction only. Its writer runs after the
 //! sender's turn, so the calls of a turn share one write. A call that cannot be sent is dropped: the machines retry.
+//!
+//! From metadata level 13, a shard connects to one shard of each broker, which forwards the calls for the others. Otherwise
+//! the number of sockets would grow with the square of the number of shards.
 
 use super::connection::Connection;
 use super::{dial, frame};
 use crate::runtime::task::begin_later;
 use crate::shard::Shard;
 use bytes::Bytes;
+use ringlog_machine::metadata::features::LEVEL_13;
+use ringlog_machine::metadata::sharding::Sharding;
 use ringlog_machine::partition::{Broken, Lane, Leader};
 use ringlog_machine::transaction::{Address, Call};
 use std::cell::RefCell;
@@ -47,19 +52,24 @@ impl Routes {
     }
 }
 
+/// The shard that receives this shard's calls for `to`.
+fn first_hop(shard: &Shard, to: Address) -> Address {
+    let replicas = shard.replicas();
+    let broker = replicas.image().broker(to.node).filter(|_| replicas.image().metadata_level() >= LEVEL_13);
+    broker.map_or(to, |broker| Address { shard: shard.id % Sharding::of(broker).shards(), ..to })
+}
+
 pub(in crate::shard) fn send(shard: &Rc<Shard>, to: Address, call: &Call) {
+    let hop = first_hop(shard, to);
+    let frame = || if hop == to { frame::call(call) } else { frame::forward(to.shard, call) };
     let mut routes = shard.peers.calls.0.borrow_mut();
-    let route = routes.entry(to).or_insert_with(|| {
-        begin_later(keep_connected(Rc::clone(shard), to));
+    let route = routes.entry(hop).or_insert_with(|| {
+        begin_later(keep_connected(Rc::clone(shard), hop));
         Route::Connecting(Vec::new())
     });
     match route {
-        Route::Connecting(frames) if frames.len() < QUEUED_BYTES_MAX => {
-            frames.extend_from_slice(&frame::call(call))
-        }
-        Route::Open(connection) if connection.queued_bytes() < QUEUED_BYTES_MAX => {
-            connection.push([frame::call(call)])
-        }
+        Route::Connecting(frames) if frames.len() < QUEUED_BYTES_MAX => frames.extend_from_slice(&frame()),
+        Route::Open(connection) if connection.queued_bytes() < QUEUED_BYTES_MAX => connection.push([frame()]),
         Route::Connecting(_) | Route::Open(_) => {}
     }
 }

@@ -21,6 +21,7 @@
 //!                                                         15 share    see `ShareCall::encode`; from metadata level 10
 //!                                                         16 seed     slot u64, offset i64, last epoch i32, producers; from level 12
 //!                                                         17 receipts slot u64, end i64; from level 13
+//!                                                         18 forward  shard u32, kind u32 (12 or 15), its body; from level 13
 //! ```
 
 mod call;
@@ -36,7 +37,7 @@ use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::seed::Seed;
 use uuid::Uuid;
-use zerocopy::little_endian::{I32, I64, U64};
+use zerocopy::little_endian::{I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Bytes before the entries.
@@ -70,6 +71,7 @@ entry!(Marked { slot: U64, high_watermark: I64, log_start: I64 });
 entry!(Parted { slot: U64, epoch: I32, end: I64, log_start: I64, log_end: I64 });
 entry!(Range { slot: U64, start: I64, end: I64 });
 entry!(SeedHead { slot: U64, start: I64, last_epoch: I32 });
+entry!(ForwardHead { shard: U32, kind: U32 });
 entry!(Key { topic: [u8; 16], partition: I32 });
 entry!(Offsets { key: Key, log_start: I64, high_watermark: I64 });
 
@@ -118,6 +120,7 @@ enum Kind {
     ShareCall = 15,
     Seed = 16,
     Receipts = 17,
+    Forward = 18,
 }
 
 /// The content of a frame.
@@ -137,6 +140,8 @@ pub(super) enum Message<'a> {
     Seed(SeedResponse),
     /// From the shard that has opened the connection.
     Call(Call),
+    /// The same for another shard of the receiver.
+    Forward(usize, Call),
     /// From a group coordinator: at most [`ENTRIES_MAX`] partitions.
     OffsetsRequest(Vec<PartitionKey>),
     /// The ranges of the requested partitions that the sender leads.
@@ -261,9 +266,31 @@ fn decode_seed(body: &[u8]) -> Result<SeedResponse, Broken> {
 }
 
 pub(super) fn call(call: &Call) -> Bytes {
+    let (kind, body) = encode_call(call);
+    frame(kind, &body, 0)
+}
+
+pub(super) fn forward(shard: usize, call: &Call) -> Bytes {
+    let (kind, body) = encode_call(call);
+    let head = ForwardHead {
+        shard: u32::try_from(shard).expect("shards are few").into(),
+        kind: (kind as u32).into(),
+    };
+    frame(Kind::Forward, &[head.as_bytes(), &body].concat(), 0)
+}
+
+fn encode_call(call: &Call) -> (Kind, Vec<u8>) {
     match call {
-        Call::Share(call) => frame(Kind::ShareCall, &call.encode(), 0),
-        _ => frame(Kind::Call, &call::encode(call), 0),
+        Call::Share(call) => (Kind::ShareCall, call.encode().into()),
+        _ => (Kind::Call, call::encode(call)),
+    }
+}
+
+fn decode_call(kind: u32, body: &[u8]) -> Result<Call, Broken> {
+    match kind {
+        12 => call::decode(body).ok_or(Broken),
+        15 => ShareCall::decode(body).map(Call::Share).map_err(|_| Broken),
+        _ => Err(Broken),
     }
 }
 
@@ -307,6 +334,7 @@ pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
         Message::PurgeOffset(message) => vec![purge_offset(message)],
         Message::Seed(response) => vec![seed(&response)],
         Message::Call(message) => vec![call(&message)],
+        Message::Forward(shard, message) => vec![forward(shard, &message)],
         Message::OffsetsRequest(keys) => vec![offsets_request(&keys)],
         Message::OffsetsResponse(ranges) => vec![offsets_response(&ranges)],
         Message::Records(head, batches) => {
@@ -387,14 +415,18 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
             let entry = one::<End>(body)?;
             Message::PurgeOffset(PurgeOffset { slot: entry.slot.get(), offset: entry.end.get() })
         }
-        12 => Message::Call(call::decode(body).ok_or(Broken)?),
+        12 | 15 => Message::Call(decode_call(kind, body)?),
         13 if body.len() <= size_of::<Key>() * ENTRIES_MAX => {
             Message::OffsetsRequest(all::<Key>(body)?.iter().map(Key::get).collect())
         }
         14 => Message::OffsetsResponse(all::<Offsets>(body)?.iter().map(Offsets::get).collect()),
-        15 => Message::Call(Call::Share(ShareCall::decode(body).map_err(|_| Broken)?)),
+
         16 => Message::Seed(decode_seed(body)?),
         17 => Message::Receipts(decode_slot_offsets(body)?),
+        18 => {
+            let (head, body) = ForwardHead::ref_from_prefix(body).map_err(|_| Broken)?;
+            Message::Forward(head.shard.get() as usize, decode_call(head.kind.get(), body)?)
+        }
         _ => return Err(Broken),
     })
 }
@@ -438,7 +470,9 @@ mod tests {
             SeedResponse { slot: 1, seed: Seed { start: 9, last_epoch: 2, producers: vec![3; 6] } };
         let others = [
             (vec![seed(&response)], Message::Seed(response)),
+            (vec![forward(3, &load)], Message::Forward(3, load.clone())),
             (vec![call(&load)], Message::Call(load)),
+            (receipts(&[(1, 2)]), Message::Receipts(vec![(1, 2)])),
             (vec![offsets_request(&[key])], Message::OffsetsRequest(vec![key])),
             (vec![offsets_response(&ranges)], Message::OffsetsResponse(ranges)),
         ];
