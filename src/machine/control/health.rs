@@ -13,6 +13,8 @@ const INTERVALS: usize = 5;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Health {
     pub paused_ms: u64,
+    /// The record bytes received and sent. A shard that is busy with them sees its commits complete late.
+    pub traffic_bytes: u64,
     pub drives: Vec<DriveHealth>,
 }
 
@@ -87,6 +89,7 @@ struct DriveMeter {
 pub(super) struct HealthMeter {
     since_ms: u64,
     paused: Rates,
+    traffic: Rates,
     drives: Vec<DriveMeter>,
 }
 
@@ -100,6 +103,7 @@ impl HealthMeter {
         }
         self.since_ms = now_ms;
         self.paused.push(sample.paused_ms, elapsed_ms);
+        self.traffic.push(sample.usage.received_bytes + sample.usage.sent_bytes, elapsed_ms);
         for DriveMeter { latest, stalled, written } in &mut self.drives {
             written.push(latest.written_bytes, elapsed_ms);
             stalled.push(latest.stalled_ms, elapsed_ms);
@@ -116,7 +120,11 @@ impl HealthMeter {
             written_bytes: it.written.median(),
             hangs: it.latest.hangs,
         };
-        Health { paused_ms: self.paused.median(), drives: self.drives.iter().map(drive).collect() }
+        Health {
+            paused_ms: self.paused.median(),
+            traffic_bytes: self.traffic.median(),
+            drives: self.drives.iter().map(drive).collect(),
+        }
     }
 }
 
@@ -158,8 +166,10 @@ mod tests {
             disk_hangs: true,
             load: BrokerLoad::default(),
         };
-        let request =
-            HeartbeatRequest::new(heartbeat, Health { paused_ms: 4, drives: vec![DriveHealth::default()] });
+        let request = HeartbeatRequest::new(
+            heartbeat,
+            Health { paused_ms: 4, traffic_bytes: 5, drives: vec![DriveHealth::default()] },
+        );
         assert_eq!(rpc::decode(&rpc::encode(&request)), Some(heartbeat));
         assert_eq!(rpc::decode::<HeartbeatRequest>(&rpc::encode(&heartbeat)).unwrap().heartbeat(), heartbeat);
     }

@@ -4,7 +4,7 @@
 //! | subject | is degraded if | its peers |
 //! |---|---|---|
 //! | a broker | its pauses are an outlier | the other brokers |
-//! | a drive | its stalls are an outlier | the drives of other brokers that write at least half as much |
+//! | a drive | its stalls are an outlier | the drives of other brokers that are about as busy, or busier |
 //! | one of a broker's several drives | it hangs, unless drives of most brokers do | none |
 //!
 //! Brokers measure only themselves, so distance makes no outlier. Outliers are degraded on a minority of the brokers at most.
@@ -19,6 +19,10 @@ const LOST_MS_MIN: u64 = 100;
 /// ... and this many times what its median peer loses.
 const RATIO_MIN: u64 = 5;
 
+/// A drive's peers write at least this much of what it does.
+const WRITTEN_PERCENT_MIN: u64 = 80;
+/// Their brokers have at least half the traffic, apart from this much in a second.
+const LIGHT_TRAFFIC_BYTES: u64 = 4 << 20;
 const PROBATION_MS_MIN: u64 = 10_000;
 /// The probation doubles at each relapse within this time, up to this time.
 const PROBATION_MS_MAX: u64 = 3_600_000;
@@ -122,8 +126,17 @@ impl Outliers {
             for drive in &health.drives {
                 let subject =
                     Subject { node, directory: (health.drives.len() > 1).then_some(drive.directory) };
-                let is_peer = |it: &&DriveHealth| 2 * it.written_bytes >= drive.written_bytes.max(1);
-                let peers = others().flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms);
+                // A degraded drive writes more than its peers whenever it catches up.
+                let percent = if image.health().degraded().contains_key(&subject) {
+                    WRITTEN_PERCENT_MIN / 2
+                } else {
+                    WRITTEN_PERCENT_MIN
+                };
+                let is_peer =
+                    |it: &&DriveHealth| 100 * it.written_bytes >= percent * drive.written_bytes.max(1);
+                let brokers =
+                    others().filter(|it| 2 * it.traffic_bytes + LIGHT_TRAFFIC_BYTES >= health.traffic_bytes);
+                let peers = brokers.flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms);
                 if drive.hangs && !is_shared && health.drives.iter().any(|it| !it.hangs) {
                     found.insert(subject, (Symptom::DriveHangs, 1_000, 0));
                 } else {
@@ -186,7 +199,7 @@ mod tests {
         fn run(&mut self, seconds: u64, drives: &[(u64, u64)]) -> Vec<i32> {
             for (node, &(stalled_ms, mib)) in (1..).zip(drives) {
                 let drive = DriveHealth { stalled_ms, written_bytes: mib << 20, ..DriveHealth::default() };
-                self.outliers.on_report(node, Health { paused_ms: 0, drives: vec![drive] });
+                self.outliers.on_report(node, Health { paused_ms: 0, traffic_bytes: 0, drives: vec![drive] });
             }
             for _ in 0..seconds {
                 self.now_ms += 1_000;
@@ -211,7 +224,7 @@ mod tests {
             (&[SLOW, (200, 50), (200, 50)], &[], "all are slow"),
             (&[SLOW, SLOW, WELL], &[], "a majority is slow"),
             (&[SLOW, WELL], &[], "half is no minority"),
-            (&[(600, 200), WELL, WELL], &[], "it is busier"),
+            (&[(600, 70), WELL, WELL], &[], "it is busier"),
             (&[(600, 1), (0, 0), (0, 0)], &[], "the others are idle"),
             (&[SLOW, WELL, SLOW, WELL, WELL], &[1, 3], "two of five"),
         ] {
@@ -258,9 +271,9 @@ mod tests {
         let topics = ["a", "b"].map(|name| lab.cluster.on(name, &[1, 2]));
         let drives =
             [0, 1].map(|it| DriveHealth { directory: dir(1, it), hangs: it == 1, ..DriveHealth::default() });
-        [1, 2]
-            .into_iter()
-            .for_each(|node| lab.outliers.on_report(node, Health { paused_ms: 0, drives: drives.into() }));
+        [1, 2].into_iter().for_each(|node| {
+            lab.outliers.on_report(node, Health { paused_ms: 0, traffic_bytes: 0, drives: drives.into() })
+        });
         assert!(lab.run(1, &[]).is_empty(), "the brokers share a stall");
         lab.outliers.on_report(2, Health::default());
         lab.run(1, &[]);
@@ -274,5 +287,15 @@ mod tests {
             BTreeSet::from(topics.map(place)),
             [(Some(dir(1, 0)), Some(1)), (Some(dir(1, 1)), Some(2))].into()
         );
+    }
+
+    #[test]
+    fn the_leader_of_all_busy_partitions_has_no_peers() {
+        for (mib, expected) in [(150, &[][..]), (1, &[1])] {
+            let mut lab = Lab::new(3, &[0]);
+            lab.run(0, &[SLOW, WELL, WELL]);
+            lab.outliers.reports.get_mut(&1).unwrap().traffic_bytes = mib << 20;
+            assert_eq!(lab.run(5, &[]), expected);
+        }
     }
 }
