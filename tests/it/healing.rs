@@ -33,7 +33,8 @@ fn lose_some(segment: &Path) {
 /// records are.
 fn are_copied_again(damage: impl Fn(&Path), mut meet: impl FnMut(&mut Cluster, i32, Range<i64>)) {
     // Nobody else is to lead because the host stands still for a second.
-    let patient = ["broker.session.timeout.ms=30000", "replica.lag.time.max.ms=30000"];
+    let patient =
+        ["broker.session.timeout.ms=30000", "replica.lag.time.max.ms=30000", "ringlog.demotion.enable=false"];
     let mut cluster = Cluster::start_with(3, &patient);
     let mut request = create_topic("t", 1, &[("segment.bytes", "1048576")]);
     request.topics[0].replication_factor = 3;
