@@ -8,11 +8,15 @@ use uuid::Uuid;
 const INTERVAL_MS: u64 = 1_000;
 /// A summary covers this many intervals, so it ignores a single event.
 const INTERVALS: usize = 5;
+/// Stalls count if they occur in this many intervals in a row: a single one can span two.
+const SUSTAINED: usize = 3;
 
-/// All amounts are for a typical second.
+/// All amounts are per second. A broker is judged by a low estimate of its losses, and sets the baseline for others with
+/// their mean. Otherwise the last broker to leave a shared overload would be an outlier.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Health {
     pub paused_ms: u64,
+    pub paused_ms_mean: u64,
     /// The record bytes received and sent. A shard that is busy with them sees its commits complete late.
     pub traffic_bytes: u64,
     pub drives: Vec<DriveHealth>,
@@ -22,6 +26,8 @@ pub(super) struct Health {
 pub(super) struct DriveHealth {
     pub directory: Uuid,
     pub stalled_ms: u64,
+    /// Includes the stalls that pauses have caused.
+    pub stalled_ms_mean: u64,
     pub written_bytes: u64,
     pub hangs: bool,
 }
@@ -67,14 +73,13 @@ impl Rates {
         self.total = total;
     }
 
+    fn mean(&self, intervals: usize) -> u64 {
+        self.recent[..intervals].iter().sum::<u64>() / intervals as u64
+    }
+
     fn median(mut self) -> u64 {
         self.recent.sort_unstable();
         self.recent[INTERVALS / 2]
-    }
-
-    /// The lowest of the last three. An occasional stall that spans two intervals does not show in it.
-    fn sustained(&self) -> u64 {
-        self.recent[0].min(self.recent[1]).min(self.recent[2])
     }
 }
 
@@ -107,22 +112,28 @@ impl HealthMeter {
         for DriveMeter { latest, stalled, written } in &mut self.drives {
             written.push(latest.written_bytes, elapsed_ms);
             stalled.push(latest.stalled_ms, elapsed_ms);
-            // A hang is reported as such, and a paused process sees its commits complete late.
-            stalled.recent[0] =
-                if latest.hangs { 0 } else { stalled.recent[0].saturating_sub(self.paused.recent[0]) };
+            // A hang is reported as such.
+            if latest.hangs {
+                stalled.recent[0] = 0;
+            }
         }
     }
 
     pub fn summary(&self) -> Health {
+        // A paused process sees its commits complete late.
+        let stalled_ms =
+            |it: &DriveMeter, ix: usize| it.stalled.recent[ix].saturating_sub(self.paused.recent[ix]);
         let drive = |it: &DriveMeter| DriveHealth {
             directory: it.latest.directory,
-            stalled_ms: it.stalled.sustained(),
-            written_bytes: it.written.median(),
+            stalled_ms: (0..SUSTAINED).map(|ix| stalled_ms(it, ix)).min().unwrap_or(0),
+            stalled_ms_mean: it.stalled.mean(INTERVALS),
+            written_bytes: it.written.mean(SUSTAINED),
             hangs: it.latest.hangs,
         };
         Health {
             paused_ms: self.paused.median(),
-            traffic_bytes: self.traffic.median(),
+            paused_ms_mean: self.paused.mean(INTERVALS),
+            traffic_bytes: self.traffic.mean(SUSTAINED),
             drives: self.drives.iter().map(drive).collect(),
         }
     }
@@ -168,7 +179,12 @@ mod tests {
         };
         let request = HeartbeatRequest::new(
             heartbeat,
-            Health { paused_ms: 4, traffic_bytes: 5, drives: vec![DriveHealth::default()] },
+            Health {
+                paused_ms: 4,
+                paused_ms_mean: 4,
+                traffic_bytes: 5,
+                drives: vec![DriveHealth::default()],
+            },
         );
         assert_eq!(rpc::decode(&rpc::encode(&request)), Some(heartbeat));
         assert_eq!(rpc::decode::<HeartbeatRequest>(&rpc::encode(&heartbeat)).unwrap().heartbeat(), heartbeat);

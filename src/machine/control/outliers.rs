@@ -14,8 +14,10 @@ use crate::metadata::Image;
 use crate::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An outlier loses at least this much of a second, and stays one down to half of it...
-const LOST_MS_MIN: u64 = 100;
+/// An outlier loses at least this much of a second to pauses, and stays one down to half of it...
+const PAUSED_MS_MIN: u64 = 100;
+/// ... or this much to stalls, which include a shard's waits for a CPU...
+const STALLED_MS_MIN: u64 = 250;
 /// ... and this many times what its median peer loses.
 const RATIO_MIN: u64 = 5;
 
@@ -136,7 +138,7 @@ impl Outliers {
                     |it: &&DriveHealth| 100 * it.written_bytes >= percent * drive.written_bytes.max(1);
                 let brokers =
                     others().filter(|it| 2 * it.traffic_bytes + LIGHT_TRAFFIC_BYTES >= health.traffic_bytes);
-                let peers = brokers.flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms);
+                let peers = brokers.flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms_mean);
                 if drive.hangs && !is_shared && health.drives.iter().any(|it| !it.hangs) {
                     found.insert(subject, (Symptom::DriveHangs, 1_000, 0));
                 } else {
@@ -149,7 +151,7 @@ impl Outliers {
                 subject,
                 Symptom::ProcessPauses,
                 health.paused_ms,
-                others().map(|it| it.paused_ms),
+                others().map(|it| it.paused_ms_mean),
             ));
         }
         found
@@ -163,7 +165,8 @@ fn outlier(
     lost_ms: u64,
     peers: impl Iterator<Item = u64>,
 ) -> Option<(Subject, Evidence)> {
-    if lost_ms < LOST_MS_MIN / if image.health().degraded().contains_key(&subject) { 2 } else { 1 } {
+    let floor_ms = if symptom == Symptom::DriveStalls { STALLED_MS_MIN } else { PAUSED_MS_MIN };
+    if lost_ms < floor_ms / if image.health().degraded().contains_key(&subject) { 2 } else { 1 } {
         return None;
     }
     let mut peers: Vec<u64> = peers.collect();
@@ -175,6 +178,8 @@ fn outlier(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control::health::HealthMeter;
+    use crate::control::{DriveSample, Sample};
     use crate::metadata::Command;
     use crate::metadata::fixture::{Cluster, dir};
 
@@ -198,8 +203,13 @@ mod tests {
         /// Returns the degraded brokers after some seconds in which each broker's drive has these stalls and MiB.
         fn run(&mut self, seconds: u64, drives: &[(u64, u64)]) -> Vec<i32> {
             for (node, &(stalled_ms, mib)) in (1..).zip(drives) {
-                let drive = DriveHealth { stalled_ms, written_bytes: mib << 20, ..DriveHealth::default() };
-                self.outliers.on_report(node, Health { paused_ms: 0, traffic_bytes: 0, drives: vec![drive] });
+                let drive = DriveHealth {
+                    stalled_ms,
+                    stalled_ms_mean: stalled_ms,
+                    written_bytes: mib << 20,
+                    ..DriveHealth::default()
+                };
+                self.outliers.on_report(node, Health { drives: vec![drive], ..Health::default() });
             }
             for _ in 0..seconds {
                 self.now_ms += 1_000;
@@ -272,7 +282,7 @@ mod tests {
         let drives =
             [0, 1].map(|it| DriveHealth { directory: dir(1, it), hangs: it == 1, ..DriveHealth::default() });
         [1, 2].into_iter().for_each(|node| {
-            lab.outliers.on_report(node, Health { paused_ms: 0, traffic_bytes: 0, drives: drives.into() })
+            lab.outliers.on_report(node, Health { drives: drives.into(), ..Health::default() })
         });
         assert!(lab.run(1, &[]).is_empty(), "the brokers share a stall");
         lab.outliers.on_report(2, Health::default());
@@ -296,6 +306,25 @@ mod tests {
             lab.run(0, &[SLOW, WELL, WELL]);
             lab.outliers.reports.get_mut(&1).unwrap().traffic_bytes = mib << 20;
             assert_eq!(lab.run(5, &[]), expected);
+        }
+    }
+
+    #[test]
+    fn the_last_broker_to_leave_a_shared_overload_is_no_outlier() {
+        let mut lab = Lab::new(3, &[0]);
+        let mut meters: [HealthMeter; 3] = Default::default();
+        for second in 1..20 {
+            for (node, meter) in (1..).zip(&mut meters) {
+                let busy = if node == 1 { second } else { second.min(8) };
+                let drive = DriveSample {
+                    stalled_ms: 400 * busy,
+                    written_bytes: (50 * busy + second) << 20,
+                    ..DriveSample::default()
+                };
+                meter.measure(second * 1_000, &Sample { drives: &[drive], ..Sample::default() });
+                lab.outliers.on_report(node, meter.summary());
+            }
+            assert!(lab.run(1, &[]).is_empty(), "second {second}");
         }
     }
 }
