@@ -248,10 +248,23 @@ impl<K: TopicKey> FetchSessions<K> {
         now_ms: u64,
         request: FetchRequest<K>,
     ) -> Result<Plan<K>, ErrorCode> {
+        self.begin_only(principal, now_ms, request, None)
+    }
+
+    /// [`begin_as`](Self::begin_as). With `active`, an incremental plan has only those partitions and the ones that the request
+    /// names. The caller may append other partitions of the session to it.
+    #[doc(hidden)]
+    pub fn begin_only(
+        &mut self,
+        principal: Principal,
+        now_ms: u64,
+        request: FetchRequest<K>,
+        active: Option<Vec<(K, i32)>>,
+    ) -> Result<Plan<K>, ErrorCode> {
         if request.session_epoch == INITIAL_EPOCH || request.session_epoch == FINAL_EPOCH {
             return Ok(self.begin_full(principal, request));
         }
-        self.begin_incremental(&principal, now_ms, request)
+        self.begin_incremental(&principal, now_ms, request, active)
     }
 
     fn begin_full(&mut self, principal: Principal, request: FetchRequest<K>) -> Plan<K> {
@@ -268,6 +281,7 @@ impl<K: TopicKey> FetchSessions<K> {
         principal: &Principal,
         now_ms: u64,
         request: FetchRequest<K>,
+        active: Option<Vec<(K, i32)>>,
     ) -> Result<Plan<K>, ErrorCode> {
         let id = request.session_id;
         let session = self.cache.get_mut(id).filter(|session| session.principal == *principal);
@@ -285,7 +299,9 @@ impl<K: TopicKey> FetchSessions<K> {
         }
         session.epoch = next_epoch(session.epoch);
         let kind = Kind::Incremental { session_id: id, epoch_after: session.epoch };
-        let partitions = session.to_read();
+        let named = request.partitions.into_iter().map(|it| (it.topic, it.partition));
+        let partitions =
+            active.map_or_else(|| session.to_read(), |active| session.select(named.chain(active)));
         if !self.cache.touch(now_ms, id) {
             self.cache.remove(id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);

@@ -21,7 +21,11 @@ struct Remembered<K> {
     log_start_offset: i64,
 }
 
-impl<K> Remembered<K> {
+impl<K: Clone> Remembered<K> {
+    fn wanted(&self) -> FetchPartition<K> {
+        FetchPartition { topic: self.topic.clone(), partition: self.partition, params: self.params }
+    }
+
     /// Whether the result must be answered, with what was answered brought up to date.
     fn answer(&mut self, result: &PartitionResult) -> bool {
         let changed =
@@ -125,10 +129,15 @@ impl<K: TopicKey> Session<K> {
 
     /// All partitions in the order of their turns.
     pub(super) fn to_read(&self) -> Vec<FetchPartition<K>> {
-        self.by_turn
-            .values()
-            .map(|p| FetchPartition { topic: p.topic.clone(), partition: p.partition, params: p.params })
-            .collect()
+        self.by_turn.values().map(Remembered::wanted).collect()
+    }
+
+    /// Those of `keys` that are in the session, in the order of their turns.
+    pub(super) fn select(&self, keys: impl Iterator<Item = (K, i32)>) -> Vec<FetchPartition<K>> {
+        let mut turns: Vec<u64> = keys.filter_map(|key| self.turns.get(&key).copied()).collect();
+        turns.sort_unstable();
+        turns.dedup();
+        turns.iter().map(|turn| self.by_turn[turn].wanted()).collect()
     }
 
     /// Which of the partitions that were read must be answered; those with data or an error get the last turns.

@@ -2,8 +2,10 @@
 //! that the host can reserve memory before it reads them.
 
 mod plan;
+mod subscription;
 
 pub use plan::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead};
+pub use subscription::Subscription;
 
 use super::archive::read::{Outcome, ReadTotals};
 use super::waits::Waiter;

@@ -4,7 +4,7 @@
 
 use super::host::{ShardHost, WaitToken};
 use super::{
-    Commit, Shard, archive, cleaner, controller, decompress, groups, outbox, peers, produce, share,
+    Commit, Shard, archive, cleaner, controller, decompress, fetch, groups, outbox, peers, produce, share,
     storage_io, transactions, watch,
 };
 use crate::logging;
@@ -140,7 +140,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Appended(part, result) => produce::complete(shard, part, result),
         Effect::ReleaseMemory(part, bytes) => produce::release_memory(shard, &part, bytes),
         Effect::Completed(WaitToken::Poll(watcher), _) => watch::wake(shard, watcher),
-        Effect::Completed(WaitToken::RemotePoll(fetch), _) => watch::wake_remote(shard, &fetch),
+        Effect::Completed(WaitToken::Subscriber(watcher), _) => fetch::notify(shard, watcher.0, watcher.1),
         Effect::Completed(WaitToken::Task(task), result) => _ = task.send(result),
         Effect::Imported(WaitToken::Import(task), result) => _ = task.send(result),
         Effect::Imported(..) | Effect::Completed(WaitToken::Import(_), _) => {

@@ -5,15 +5,17 @@ mod answer;
 mod export;
 mod poll;
 mod read;
+mod subscriber;
 
 pub(super) use export::export;
 pub(super) use poll::{LongPoll, wake, wake_all};
-pub use read::ShardFetch;
+pub use subscriber::Changes;
+pub(super) use subscriber::notify;
 
 use super::connection::Conn;
 use super::memory::Held;
 use super::timing::{self, Traced};
-use super::{ById, Shard, access, queries, quotas};
+use super::{ById, Shard, queries, quotas};
 use crate::clock::monotonic_ms;
 use crate::runtime::task;
 use read::Round;
@@ -24,17 +26,19 @@ use ringlog_machine::connection::RequestId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::fetch_session::{
     FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
-    PartitionResult, owner_shard, session_id_candidate,
+    PartitionResult, Plan, owner_shard, session_id_candidate,
 };
 use ringlog_machine::latency::Stage;
 use ringlog_machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
 use ringlog_machine::security::throttle::must_read_again;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::{TopicRef, guard};
+use ringlog_storage::PartitionKey;
 use ringlog_storage::random::SplitMix;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use subscriber::Subscriber;
 use uuid::Uuid;
 
 /// From this version on topics are named by id (KIP-516).
@@ -63,6 +67,14 @@ impl TopicKey {
         }
     }
 
+    fn resolve(&self, shard: &Shard, partition: i32) -> Option<PartitionKey> {
+        let topic = match self {
+            TopicKey::Id(id) => *id,
+            TopicKey::Name(_) => shard.topic(&self.as_ref())?.id,
+        };
+        Some(PartitionKey { topic, partition })
+    }
+
     fn as_ref(&self) -> TopicRef<'_> {
         match self {
             TopicKey::Name(name) => TopicRef::Name(name),
@@ -76,6 +88,8 @@ pub(super) struct Fetches {
     pub sessions: RefCell<FetchSessions<TopicKey>>,
     /// The long polls, by the number that other shards wake them with.
     pub polls: ById<Rc<poll::Inbox>>,
+    /// By connection, between two of its fetches.
+    subscribers: ById<Subscriber>,
     last_number: Cell<u64>,
     /// Draws session ids.
     random: RefCell<SplitMix>,
@@ -86,9 +100,14 @@ impl Fetches {
         Fetches {
             sessions: RefCell::new(FetchSessions::new(session_slots)),
             polls: RefCell::default(),
+            subscribers: RefCell::default(),
             last_number: Cell::new(0),
             random: RefCell::new(SplitMix::new(Uuid::new_v4().as_u64_pair().0)),
         }
+    }
+
+    pub fn expire_subscribers(&self, now_ms: u64) {
+        self.subscribers.borrow_mut().retain(|_, subscriber| !subscriber.is_expired(now_ms));
     }
 
     fn next_number(&self) -> u64 {
@@ -110,6 +129,7 @@ struct Fetch {
     /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
     keeps_order: bool,
     resumed: RefCell<ResumedReads>,
+    subscriber: RefCell<Subscriber>,
     /// `None` once the response is complete, and for an export, whose handler responds.
     pending: Cell<Option<(RequestId, Traced)>>,
 }
@@ -149,6 +169,7 @@ pub(super) fn start(
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
         resumed: RefCell::new(ResumedReads::new(context.version, request.session_epoch >= INITIAL_EPOCH)),
+        subscriber: RefCell::default(),
         pending: Cell::new(Some((id, traced))),
     };
     if request.replica_id >= 0 {
@@ -229,12 +250,21 @@ impl Fetch {
                 owner.requests.fetches.sessions.borrow_mut().close_as(&principal, id)
             });
         }
+        let (subscriber, active) = Subscriber::resume(self, &session);
+        self.subscriber.replace(subscriber);
         let begin = move |home: &Rc<Shard>| {
-            home.requests.fetches.sessions.borrow_mut().begin_as(principal, monotonic_ms(), session)
+            home.requests.fetches.sessions.borrow_mut().begin_only(
+                principal,
+                home.timing.now_ms(),
+                session,
+                active,
+            )
         };
-        let plan = shard.compute(home, begin).await?;
+        let mut plan = shard.compute(home, begin).await?;
 
-        let (parts, reads, held) = self.read_until_enough(&plan.partitions).await;
+        let (parts, reads, held) = self.read_until_enough(&mut plan).await;
+        let mut subscriber = self.subscriber.take();
+        subscriber.finish(shard, &plan, &reads);
 
         let results: Vec<PartitionResult> = reads.iter().map(PartitionRead::for_session).collect();
         let draw = |_| session_id_candidate(home, shards, shard.requests.fetches.random.borrow_mut().draw());
@@ -243,13 +273,16 @@ impl Fetch {
             plan.partitions.iter().map(|p| (p.topic.clone(), p.partition)).collect();
         let finish = move |home: &Rc<Shard>| {
             let mut sessions = home.requests.fetches.sessions.borrow_mut();
-            let finish = sessions.finish(monotonic_ms(), plan, &results, &candidates);
+            let finish = sessions.finish(home.timing.now_ms(), plan, &results, &candidates);
             home.counters().fetch_sessions.set(sessions.len() as u64);
             finish
         };
         let finish = shard.compute(home, finish).await;
         if finish.error.is_error() {
             return Err(finish.error);
+        }
+        if !self.conn.is_closed() {
+            shard.requests.fetches.subscribers.borrow_mut().insert(self.conn.id, subscriber);
         }
         reads.iter().for_each(|read| shard.requests.errors.count(guard::FETCH, read.error));
         self.count_bytes(&parts, &reads);
@@ -275,10 +308,10 @@ impl Fetch {
         }
     }
 
-    /// The long poll. Returns the partitions on this broker, the results of all partitions, and the memory that they hold.
+    /// The long poll. Returns the partitions that were read, the results of all partitions, and the memory that they hold.
     async fn read_until_enough(
         &self,
-        plan: &[FetchPartition<TopicKey>],
+        plan: &mut Plan<TopicKey>,
     ) -> (Vec<PartitionFetch>, Vec<PartitionRead>, Option<Held>) {
         let (started_ms, wait_ms) = (monotonic_ms(), Cell::new(self.max_wait_ms));
         let deadline_ms = || started_ms + wait_ms.get() + self.resumed.borrow().extra_wait_ms();
@@ -288,26 +321,29 @@ impl Fetch {
                 || self.shard.memory.is_held_up_by(&self.conn)
                 || self.conn.is_session_expired(self.shard.timing.now_ms())
         };
-        let (mut is_confirmed, mut woken) = (None, None);
+        let (mut is_confirmed, mut carried) = (None, None);
         loop {
-            let (may_wait, acls) = (!is_over(), access::version(&self.shard));
-            let round = match woken.take() {
-                Some(round) => round,
-                None => self.plan_reads(plan, self.max_bytes, may_wait).await,
-            };
+            let may_wait = !is_over();
+            self.subscriber.borrow_mut().refresh(&self.shard, plan, !may_wait, &mut carried);
+            let has_partitions = plan.incremental() || !plan.partitions.is_empty();
+            let plan = &plan.partitions;
+            let round = self.plan_reads(plan, self.max_bytes, carried.take()).await;
             if is_confirmed.is_none() && round.reads.iter().any(|read| read.needs_confirmation) {
                 drop(round);
                 is_confirmed = Some(queries::confirm_leadership(&self.shard).await.is_ok());
                 continue;
             }
-            let is_enough = PartitionRead::satisfies(&round.reads, self.min_bytes) || round.parts.is_empty();
-            if is_enough || !may_wait || is_over() {
+            let is_enough = PartitionRead::satisfies(&round.reads, self.min_bytes) || !has_partitions;
+            if !is_enough && may_wait && is_over() {
+                // The last round reads every partition.
+                continue;
+            }
+            if is_enough || !may_wait {
                 if !is_enough && self.archive_wait_ms(&round.reads) > wait_ms.get() {
                     wait_ms.set(self.archive_wait_ms(&round.reads));
                     continue;
                 }
-                let Round { parts, shards, reads, poll } = round;
-                drop(poll);
+                let Round { parts, shards, reads } = round;
                 let (mut reads, held) = self.read_within_quota(plan, reads).await;
                 if !self.resumed.borrow_mut().complete(&mut reads) {
                     drop((reads, held));
@@ -325,11 +361,8 @@ impl Fetch {
                 return (parts, reads, held);
             }
             self.mark(Stage::Read);
-            // After a change of ACLs the reads are planned again, which authorizes them again.
-            woken = self
-                .wait_for_records(round, deadline_ms())
-                .await
-                .filter(|_| access::version(&self.shard) == acls);
+            drop(round);
+            carried = self.wait_for_records(deadline_ms()).await;
             self.mark(Stage::Wait);
         }
     }
@@ -355,7 +388,7 @@ impl Fetch {
             }
             drop((reads, held));
             max_bytes = left;
-            planned = self.plan_reads(plan, max_bytes, false).await.reads;
+            planned = self.plan_reads(plan, max_bytes, None).await.reads;
         }
     }
 
@@ -375,7 +408,7 @@ impl Fetch {
                 Some(Err(queued)) => {
                     reads.clear();
                     let held = self.shard.memory.granted(queued).await;
-                    reads = self.plan_reads(plan, self.max_bytes.min(bytes), false).await.reads;
+                    reads = self.plan_reads(plan, self.max_bytes.min(bytes), None).await.reads;
                     Some(held)
                 }
             };
@@ -392,7 +425,7 @@ impl Fetch {
             drop(held);
             bytes = bytes.max(size(&reads));
             reads.clear();
-            reads = self.plan_reads(plan, self.max_bytes.min(bytes), false).await.reads;
+            reads = self.plan_reads(plan, self.max_bytes.min(bytes), None).await.reads;
             needed = needed.max(memory(&reads));
         }
     }

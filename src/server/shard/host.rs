@@ -1,6 +1,6 @@
 //! What the shard's machine needs from the process: the types of its tokens, and the state that all shards share.
 
-use super::fetch::ShardFetch;
+use super::fetch::Changes;
 use super::groups::GroupResponse;
 use super::produce::ProducePart;
 use super::transactions::TransactionResponse;
@@ -14,7 +14,7 @@ use ringlog_machine::import::request::Imported;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
-use ringlog_machine::replica::{CleanerLimits, Host, Time};
+use ringlog_machine::replica::{CleanerLimits, Host, PartitionFetch, Time};
 use ringlog_storage::store::VolumeIx;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
@@ -24,8 +24,8 @@ use std::sync::{Arc, PoisonError, Weak};
 pub enum WaitToken {
     /// A long poll.
     Poll(Watcher),
-    /// A long poll of another shard. It has ended if the reference is dead.
-    RemotePoll(Weak<ShardFetch>),
+    /// A connection's fetches, with their likely next read. They have ended if the reference is dead.
+    Subscriber(Box<(Weak<Changes>, PartitionFetch)>),
     /// A task of this shard.
     Task(oneshot::Sender<Result<i64, ErrorCode>>),
     /// A task that waits for an import instead.

@@ -46,6 +46,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
         if now_ms >= next_second_ms {
             next_second_ms = now_ms + SECOND_MS;
             clients::check_timeouts(&shard, now_ms);
+            shard.requests.fetches.expire_subscribers(now_ms);
             cleaner::release_key_map(&shard);
             index_tasks.start_due(&shard, now_ms);
             scrub_due.set();

@@ -274,6 +274,7 @@ impl Shard {
     }
 
     fn handle(self: &Rc<Self>, message: Message) {
+        self.counters().shard_messages.increment();
         self.pulse().beat();
         match message {
             Message::Connection(socket, peer) => clients::serve_plaintext(self, socket, peer),

@@ -2,12 +2,13 @@
 //! change of a high watermark wakes it.
 
 use super::Shard;
-use super::fetch::{self, ShardFetch};
+use super::fetch::{self, Changes};
 use super::host::WaitToken;
 pub use crate::runtime::signal::Signal;
+use ringlog_machine::replica::PartitionFetch;
 use ringlog_storage::PartitionKey;
 use std::rc::Weak;
-use std::sync::{self, Arc};
+use std::sync;
 
 /// A fetch that waits for records of a partition. It is woken once.
 #[derive(Clone)]
@@ -28,17 +29,31 @@ pub(super) fn watch(shard: &Shard, key: &PartitionKey, seen: i64, reads_follower
     await_records(shard, key, seen, reads_followers, WaitToken::Poll(watcher));
 }
 
-/// Leaves a watcher for a fetch of another shard, which stays valid while that shard holds `fetch`.
-pub(super) fn watch_remote(shard: &Shard, key: &PartitionKey, seen: i64, fetch: &Arc<ShardFetch>) {
-    await_records(shard, key, seen, fetch.reads_followers(), WaitToken::RemotePoll(Arc::downgrade(fetch)));
+/// Leaves a subscriber's watcher, in place of its earlier one.
+pub(super) fn subscribe(
+    shard: &Shard,
+    expected: PartitionFetch,
+    seen: i64,
+    reads_followers: bool,
+    changes: &sync::Weak<Changes>,
+) {
+    await_records(
+        shard,
+        &expected.key,
+        seen,
+        reads_followers,
+        WaitToken::Subscriber(Box::new((changes.clone(), expected))),
+    );
 }
 
 fn await_records(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: bool, token: WaitToken) {
     let replicas = &mut shard.input().replicas;
     // A fetch leaves its watchers behind when it ends. They must not pile up at an idle partition.
-    replicas.cancel_polls(key, |token| match token {
+    replicas.cancel_polls(key, |earlier| match earlier {
         WaitToken::Poll(Watcher::Here(signal)) => signal.strong_count() == 0,
-        WaitToken::RemotePoll(fetch) => fetch.strong_count() == 0,
+        WaitToken::Subscriber(old) => {
+            old.0.strong_count() == 0 || matches!(&token, WaitToken::Subscriber(new) if new.0.ptr_eq(&old.0))
+        }
         WaitToken::Poll(Watcher::Shard { .. }) | WaitToken::Task(_) | WaitToken::Import(_) => false,
     });
     replicas.await_records(key, seen, reads_followers, token);
@@ -56,11 +71,7 @@ pub(super) fn wake(shard: &Shard, watcher: Watcher) {
     match watcher {
         Watcher::Here(signal) => signal.upgrade().iter().for_each(|signal| signal.set()),
         Watcher::Shard { shard: to, fetch: number } => {
-            shard.send(to, move |shard| fetch::wake(shard, number, Vec::new()));
+            shard.send(to, move |shard| fetch::wake(shard, number, None));
         }
     }
-}
-
-pub(super) fn wake_remote(shard: &Shard, fetch: &sync::Weak<ShardFetch>) {
-    fetch.upgrade().iter().for_each(|fetch| fetch.wake(shard));
 }

@@ -81,6 +81,8 @@ shard_counters! {
     replica_copy_limit_bytes_per_second: Gauge = "The rate to which the adaptive throttle holds copies; 0 while it holds none back.",
     search_bytes: Counter = "Bytes of record batches that searches and index builds have read.",
     search_gaps: Counter = "Offset ranges that searches could not examine.",
+    fetch_partition_reads: Counter = "Reads of partitions planned for fetches. Partitions that are known to be idle need none.",
+    shard_messages: Counter = "Messages from other shards and threads.",
 }
 
 fn encode_family(

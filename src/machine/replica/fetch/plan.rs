@@ -256,19 +256,23 @@ impl PartitionRead {
         self.resume_offset = (self.bytes == HEADER_BYTES).then_some(end_offset);
     }
 
+    /// Whether a long poll with this result responds now, whatever its size.
+    #[inline]
+    pub fn is_urgent(&self) -> bool {
+        self.has_more
+            || self.error.is_error()
+            || self.diverging_epoch.is_some()
+            || self.preferred_replica.is_some()
+    }
+
     /// Whether a long poll with these results responds now.
     #[must_use]
     #[inline]
     pub fn satisfies(reads: &[PartitionRead], min_bytes: usize) -> bool {
-        let is_urgent = |read: &PartitionRead| {
-            read.has_more
-                || read.error.is_error()
-                || read.diverging_epoch.is_some()
-                || read.preferred_replica.is_some()
-        };
         let min_bytes =
             if min_bytes == 0 && reads.iter().any(PartitionRead::is_loading) { 1 } else { min_bytes };
-        reads.iter().map(|read| read.bytes).sum::<usize>() >= min_bytes || reads.iter().any(is_urgent)
+        reads.iter().map(|read| read.bytes).sum::<usize>() >= min_bytes
+            || reads.iter().any(PartitionRead::is_urgent)
     }
 
     /// The result of a backup's finished read.

@@ -49,8 +49,11 @@ impl Fetch {
         let mut leaders = Leaders::on_listener(image, &self.conn.session.listener);
         // The response groups partitions by topic; within a topic they keep the plan's order.
         let mut order: Vec<TopicKey> = Vec::new();
-        let mut by_topic: std::collections::HashMap<TopicKey, Vec<PartitionData<RecordHandle>>> =
-            std::collections::HashMap::new();
+        let mut by_topic: hashbrown::HashMap<
+            TopicKey,
+            Vec<PartitionData<RecordHandle>>,
+            foldhash::fast::RandomState,
+        > = Default::default();
         for (((topic, index), found), include) in topics.into_iter().zip(found).zip(include) {
             if *include {
                 let key = topic.clone();

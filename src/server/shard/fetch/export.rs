@@ -36,6 +36,7 @@ pub(in crate::shard) async fn export(
         max_bytes,
         keeps_order: false,
         resumed: RefCell::default(),
+        subscriber: RefCell::default(),
         pending: Cell::new(None),
     };
     let partition = |position: &Position| FetchPartition {
@@ -46,7 +47,8 @@ pub(in crate::shard) async fn export(
     let plan: Vec<_> = positions.iter().map(partition).collect();
     let started_ms = monotonic_ms();
     let round = loop {
-        let round = fetch.plan_reads(&plan, max_bytes, true).await;
+        fetch.subscriber.borrow_mut().take_changed(&mut None);
+        let round = fetch.plan_reads(&plan, max_bytes, None).await;
         let deadline_ms = started_ms + fetch.archive_wait_ms(&round.reads);
         if PartitionRead::satisfies(&round.reads, 0)
             || monotonic_ms() >= deadline_ms
@@ -54,7 +56,8 @@ pub(in crate::shard) async fn export(
         {
             break round;
         }
-        fetch.wait_for_records(round, deadline_ms).await;
+        drop(round);
+        fetch.wait_for_records(deadline_ms).await;
     };
     let (reads, held) = fetch.read_within_quota(&plan, round.reads).await;
     fetch.count_bytes(&round.parts, &reads);

@@ -1,32 +1,28 @@
 //! The wait of a long poll.
-//!
-//! Other shards leave their watchers when they plan the fetch's reads, and the wake-up that they send carries new reads.
-//! A wait therefore costs two messages for each other shard, and a third for a shard that gets records.
 
 use super::Fetch;
-use super::read::{Round, ShardFetch};
+use super::subscriber::Waiter;
 use crate::shard::Shard;
-use crate::shard::watch::{self, Signal, Watcher};
-use ringlog_machine::replica::PartitionRead;
-use std::cell::RefCell;
+use crate::shard::watch::Signal;
+use ringlog_machine::replica::{PartitionFetch, PartitionRead};
+use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
+
+/// A read that another shard has sent with its wake-up, which saves a round trip.
+pub(super) type Carried = (PartitionFetch, PartitionRead);
 
 /// The part of a long poll that wake-ups from other shards reach.
 #[derive(Default)]
 pub(in crate::shard) struct Inbox {
     pub signal: Rc<Signal>,
-    /// The reads that wake-ups have carried.
-    reads: RefCell<Vec<PartitionRead>>,
+    carried: Cell<Option<Carried>>,
 }
 
-/// A registered long poll. Dropping it ends its watchers on all shards, without a message.
+/// A registered long poll.
 pub(in crate::shard) struct LongPoll {
     shard: Rc<Shard>,
     pub number: u64,
     inbox: Rc<Inbox>,
-    /// What the watchers on other shards refer to, weakly.
-    pub watched: Vec<Arc<ShardFetch>>,
 }
 
 impl LongPoll {
@@ -34,7 +30,7 @@ impl LongPoll {
         let (fetches, inbox) = (&shard.requests.fetches, Rc::new(Inbox::default()));
         let number = fetches.next_number();
         fetches.polls.borrow_mut().insert(number, Rc::clone(&inbox));
-        LongPoll { shard: Rc::clone(shard), number, inbox, watched: Vec::new() }
+        LongPoll { shard: Rc::clone(shard), number, inbox }
     }
 
     /// Set when the poll is woken.
@@ -50,9 +46,9 @@ impl Drop for LongPoll {
 }
 
 /// Wakes a long poll of this shard, unless it has ended.
-pub(in crate::shard) fn wake(shard: &Shard, number: u64, reads: Vec<PartitionRead>) {
+pub(in crate::shard) fn wake(shard: &Shard, number: u64, carried: Option<Carried>) {
     if let Some(inbox) = shard.requests.fetches.polls.borrow().get(&number) {
-        inbox.reads.borrow_mut().extend(reads);
+        inbox.carried.set(carried);
         inbox.signal.set();
     }
 }
@@ -63,40 +59,24 @@ pub(in crate::shard) fn wake_all(shard: &Shard) {
 }
 
 impl Fetch {
-    /// Waits until a high watermark differs from that in `round`, a load ends, or the deadline passes. Returns the reads if
-    /// they are enough for a response and no other shard had to be asked. Otherwise the caller plans again.
-    pub(super) async fn wait_for_records(&self, mut round: Round, deadline_ms: u64) -> Option<Round> {
-        let shard = &self.shard;
-        if round.shards.len() > 1 && round.reads.iter().any(PartitionRead::is_loading) {
-            // A load of this shard may have ended while the others planned.
-            self.plan_local_reads(&mut round, self.max_bytes);
-            if PartitionRead::satisfies(&round.reads, self.min_bytes) {
-                return None;
-            }
-        }
-        let poll = round.poll.take().unwrap_or_else(|| LongPoll::new(shard));
-        let signal = &poll.inbox.signal;
-        for part in round.shards.iter().filter(|(owner, _)| *owner == shard.id).flat_map(|(_, parts)| parts) {
-            let (seen, watcher) =
-                (round.reads[part.index].high_watermark, Watcher::Here(Rc::downgrade(signal)));
-            watch::watch(shard, &part.key, seen, self.consumer.reads_followers, watcher);
-        }
-        // No budget is charged for records yet, so none may be held during the wait. Reads without records stay valid
-        // until their shard sends a wake-up.
-        let is_reusable = !poll.watched.is_empty() && round.reads.iter().all(|read| read.bytes == 0);
-        let round = is_reusable.then_some(round);
-        self.conn.alarm(signal);
-        shard.timers.set_at(deadline_ms, signal);
-        signal.wait().await;
-
-        let (mut round, carried) = (round?, poll.inbox.reads.take());
-        drop(poll);
-        round.replace(carried);
-        self.plan_local_reads(&mut round, self.max_bytes);
-        if !PartitionRead::satisfies(&round.reads, self.min_bytes) {
+    /// Waits until a partition changes, a load ends, or the deadline passes. The caller then plans again. No budget is charged for
+    /// its earlier reads, so it must have dropped them.
+    pub(super) async fn wait_for_records(&self, deadline_ms: u64) -> Option<Carried> {
+        let Some(changes) = self.subscriber.borrow().changes.clone() else {
+            self.subscriber.borrow_mut().start_watching(&self.shard);
             return None;
+        };
+        let poll = LongPoll::new(&self.shard);
+        if changes.begin_wait(Waiter {
+            poll: poll.number,
+            consumer: self.consumer.clone(),
+            max_bytes: self.max_bytes,
+        }) {
+            self.conn.alarm(poll.signal());
+            self.shard.timers.set_at(deadline_ms, poll.signal());
+            poll.signal().wait().await;
         }
-        self.fit(&mut round, self.max_bytes).await;
-        Some(round).filter(|round| PartitionRead::satisfies(&round.reads, self.min_bytes))
+        changes.end_wait();
+        poll.inbox.carried.take()
     }
 }

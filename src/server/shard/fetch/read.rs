@@ -4,7 +4,8 @@
 //! All shards plan at once, so none knows how much of the response the others fill. The fetch's shard then fits their
 //! reads into the response, one shard after the other.
 
-use super::poll::{self, LongPoll};
+use super::poll::Carried;
+use super::subscriber::Changes;
 use super::{Fetch, TopicKey};
 use crate::runtime::join::all;
 use crate::shard::access::{self, TopicGate};
@@ -17,29 +18,19 @@ use ringlog_machine::fetch_session::FetchPartition;
 use ringlog_machine::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, TopicView};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 /// A shard and its partitions of a fetch.
 type ShardParts = (usize, Vec<PartitionFetch>);
 
 /// The planned reads of a fetch.
 pub(super) struct Round {
-    /// The partitions that are on this broker.
+    /// The partitions that are on this broker, and not known to be idle.
     pub parts: Vec<PartitionFetch>,
     /// The same by shard, in the order in which they fill the response.
     pub shards: Vec<ShardParts>,
     /// A result for every partition, in the order of the plan.
     pub reads: Vec<PartitionRead>,
-    /// Set if other shards may have left watchers.
-    pub poll: Option<LongPoll>,
-}
-
-impl Round {
-    /// Replaces the results of some partitions.
-    pub fn replace(&mut self, reads: impl IntoIterator<Item = PartitionRead>) {
-        replace(&mut self.reads, reads);
-    }
 }
 
 fn replace(all: &mut [PartitionRead], reads: impl IntoIterator<Item = PartitionRead>) {
@@ -49,124 +40,116 @@ fn replace(all: &mut [PartitionRead], reads: impl IntoIterator<Item = PartitionR
     }
 }
 
-/// What a fetch asks of another shard.
-pub struct ShardFetch {
-    home: usize,
-    parts: Vec<PartitionFetch>,
-    consumer: Consumer,
-    max_bytes: usize,
-    min_bytes: usize,
-    /// The number of the fetch's long poll on its `home` shard, if it may wait.
-    poll: Option<u64>,
-    /// The wake-up is sent once, however many watchers fire.
-    is_woken: AtomicBool,
+/// Plans a consumer's reads on the shard that owns the partitions.
+#[derive(Clone)]
+pub(super) struct Planner {
+    pub consumer: Consumer,
+    /// Set if the reads leave watchers.
+    pub watching: Option<Weak<Changes>>,
 }
 
-impl ShardFetch {
-    pub(in crate::shard) fn reads_followers(&self) -> bool {
-        self.consumer.reads_followers
-    }
-
-    /// On the partitions' shard: plans the reads, and leaves watchers if the fetch may go on to wait.
-    fn plan(self: &Arc<Self>, shard: &Shard, budget: FetchBudget) -> Vec<PartitionRead> {
-        let reads = plan_parts(shard, &self.parts, &self.consumer, budget);
-        if self.poll.is_some() && !PartitionRead::satisfies(&reads, self.min_bytes) {
-            for (part, read) in self.parts.iter().zip(&reads) {
-                watch::watch_remote(shard, &part.key, read.high_watermark, self);
-            }
-        }
-        reads
-    }
-
-    /// On the partitions' shard: a watcher has fired.
-    pub(in crate::shard) fn wake(&self, shard: &Shard) {
-        if let Some(number) = self.poll
-            && !self.is_woken.swap(true, Ordering::Relaxed)
-        {
-            let reads = plan_parts(shard, &self.parts, &self.consumer, FetchBudget::new(self.max_bytes));
-            shard.send(self.home, move |home| poll::wake(home, number, reads));
-        }
-    }
-}
-
-/// Plans the reads of partitions that `shard` owns.
-fn plan_parts(
-    shard: &Shard,
-    parts: &[PartitionFetch],
-    consumer: &Consumer,
-    mut budget: FetchBudget,
-) -> Vec<PartitionRead> {
-    let plan_one = |part: &PartitionFetch| {
+impl Planner {
+    pub fn plan(&self, shard: &Shard, part: &PartitionFetch, budget: FetchBudget) -> PartitionRead {
+        let consumer = &self.consumer;
+        shard.counters().fetch_partition_reads.increment();
         let mut read =
             shard.replicas().read(part, consumer, budget, || file_reads::is_partition_busy(shard, &part.key));
         if read.is_loading() {
             shard.input().replicas.read_archive(shard.timing.read_time(), part, consumer, budget, &mut read);
         }
-        budget = budget.after(&read);
+        if let Some(changes) = self.watching.as_ref().filter(|_| !read.is_urgent()) {
+            let params = read.idle_params(part.params, consumer).unwrap_or(part.params);
+            watch::subscribe(
+                shard,
+                PartitionFetch { params, ..*part },
+                read.high_watermark,
+                consumer.reads_followers,
+                changes,
+            );
+        }
         read
-    };
-    parts.iter().map(plan_one).collect()
+    }
+
+    fn plan_all(
+        &self,
+        shard: &Shard,
+        parts: &[PartitionFetch],
+        mut budget: FetchBudget,
+    ) -> impl Iterator<Item = PartitionRead> {
+        parts.iter().map(move |part| {
+            let read = self.plan(shard, part, budget);
+            budget = budget.after(&read);
+            read
+        })
+    }
+
+    /// The same as work for another shard.
+    fn job(
+        &self,
+        parts: &[PartitionFetch],
+        budget: FetchBudget,
+    ) -> impl FnOnce(&Rc<Shard>) -> Vec<PartitionRead> + use<> {
+        let (planner, parts) = (self.clone(), parts.to_vec());
+        move |owner| planner.plan_all(owner, &parts, budget).collect()
+    }
 }
 
 impl Fetch {
-    /// Plans a response of at most `max_bytes`. If the fetch `may_wait`, other shards that have too little leave watchers.
+    /// Plans a response of at most `max_bytes`.
     pub(super) async fn plan_reads(
         &self,
         plan: &[FetchPartition<TopicKey>],
         max_bytes: usize,
-        may_wait: bool,
+        carried: Option<Carried>,
     ) -> Round {
-        let (home, mut round) = (self.shard.id, self.locate(plan));
-        self.plan_local_reads(&mut round, max_bytes);
-        if round.shards.iter().all(|(owner, _)| *owner == home) {
-            return round;
+        let mut round = self.locate(plan);
+        let watching = self.subscriber.borrow().changes.as_ref().map(Arc::downgrade);
+        let planner = Planner { consumer: self.consumer.clone(), watching };
+        match (&round.parts[..], carried) {
+            ([], _) => {}
+            ([part], Some((expected, read)))
+                if (part.key, part.params) == (expected.key, expected.params) =>
+            {
+                round.reads[part.index] = PartitionRead { index: part.index, ..read };
+            }
+            _ => self.plan_on_shards(&planner, &mut round, max_bytes).await,
         }
-        // Even without a minimum, a fetch waits if another shard loads archived records.
-        let may_wait = may_wait && !PartitionRead::satisfies(&round.reads, self.min_bytes.max(1));
-        let mut poll = may_wait.then(|| LongPoll::new(&self.shard));
-        let mut budget = FetchBudget::new(max_bytes);
-        if round.shards[0].0 == home {
-            budget = round.reads.iter().fold(budget, FetchBudget::after);
+        if planner.watching.is_some() {
+            let subscription = &mut self.subscriber.borrow_mut().subscription;
+            for part in &round.parts {
+                subscription.on_read(&plan[part.index].topic, part, &self.consumer, &round.reads[part.index]);
+            }
         }
-        let request = |(owner, parts): &ShardParts| {
-            let fetch = Arc::new(ShardFetch {
-                home,
-                parts: parts.clone(),
-                consumer: self.consumer.clone(),
-                max_bytes,
-                min_bytes: self.min_bytes,
-                poll: poll.as_ref().map(|poll| poll.number),
-                is_woken: AtomicBool::new(false),
-            });
-            poll.iter_mut().for_each(|poll| poll.watched.push(Arc::clone(&fetch)));
-            (*owner, move |owner: &Rc<Shard>| fetch.plan(owner, budget))
-        };
-        let requests = round.shards.iter().filter(|(owner, _)| *owner != home).map(request);
-        let planned = self.shard.compute_all(requests).await;
-        round.replace(planned.into_iter().flatten());
-        round.poll = poll;
-        self.fit(&mut round, max_bytes).await;
         round
     }
 
-    /// Plans the reads of this shard's partitions, as if they were alone in the response.
-    pub(super) fn plan_local_reads(&self, round: &mut Round, max_bytes: usize) {
-        if let Some((_, parts)) = round.shards.iter().find(|(owner, _)| *owner == self.shard.id) {
-            round.replace(plan_parts(&self.shard, parts, &self.consumer, FetchBudget::new(max_bytes)));
+    async fn plan_on_shards(&self, planner: &Planner, round: &mut Round, max_bytes: usize) {
+        let (home, mut budget) = (self.shard.id, FetchBudget::new(max_bytes));
+        if let Some((_, parts)) = round.shards.iter().find(|(owner, _)| *owner == home) {
+            replace(&mut round.reads, planner.plan_all(&self.shard, parts, budget));
+            if round.shards.len() == 1 {
+                return;
+            }
         }
+        if round.shards[0].0 == home {
+            budget = round.reads.iter().fold(budget, FetchBudget::after);
+        }
+        let others = round.shards.iter().filter(|(owner, _)| *owner != home);
+        let planned =
+            self.shard.compute_all(others.map(|(owner, parts)| (*owner, planner.job(parts, budget)))).await;
+        replace(&mut round.reads, planned.into_iter().flatten());
+        self.fit(planner, round, max_bytes).await;
     }
 
     /// Makes the reads of all shards fit into `max_bytes` together. The shard of the first read that does not fit plans
     /// again with what is left. That fills the response, so later reads that do not fit are left out.
-    pub(super) async fn fit(&self, Round { shards, reads, .. }: &mut Round, max_bytes: usize) {
+    async fn fit(&self, planner: &Planner, Round { shards, reads, .. }: &mut Round, max_bytes: usize) {
         let (mut budget, mut may_plan) = (FetchBudget::new(max_bytes), true);
         for (owner, parts) in &*shards {
             for (at, part) in parts.iter().enumerate() {
                 if may_plan && !budget.admits(part, &reads[part.index]) {
                     may_plan = false;
-                    let (rest, consumer) = (parts[at..].to_vec(), self.consumer.clone());
-                    let plan = move |owner: &Rc<Shard>| plan_parts(owner, &rest, &consumer, budget);
-                    let planned = self.shard.compute(*owner, plan).await;
+                    let planned = self.shard.compute(*owner, planner.job(&parts[at..], budget)).await;
                     replace(reads, planned);
                 }
                 budget = budget.fit(part, &mut reads[part.index]);
@@ -180,13 +163,16 @@ impl Fetch {
         let (mut parts, mut reads) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let mut shards: Vec<ShardParts> = Vec::new();
         let checks_acls = !access::is_off(&self.shard);
+        let (subscriber, mut topic) = (self.subscriber.borrow(), None);
         for (index, wanted) in plan.iter().enumerate() {
-            let topic = self.shard.topic(&wanted.topic.as_ref());
+            if index == 0 || plan[index - 1].topic != wanted.topic {
+                topic = self.shard.topic(&wanted.topic.as_ref());
+            }
             if checks_acls && let Err(error) = self.authorize(&wanted.topic, topic.as_deref()) {
                 reads.push(PartitionRead::error(index, error));
                 continue;
             }
-            let located = match topic.map(|topic| (topic.id, topic.place(wanted.partition))) {
+            let located = match topic.as_ref().map(|topic| (topic.id, topic.place(wanted.partition))) {
                 Some((topic, Some(Place::Local(_)))) => Ok((topic, self.shard.id)),
                 Some((topic, Some(Place::Shard(owner)))) => Ok((topic, owner)),
                 Some((_, Some(Place::OtherBrokers))) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -198,6 +184,10 @@ impl Fetch {
             let Ok((topic, owner)) = located else { continue };
             let key = PartitionKey { topic, partition: wanted.partition };
             let part = self.resumed.borrow().adjust(PartitionFetch { index, key, params: wanted.params });
+            if let Some(read) = subscriber.subscription.empty_read(&part) {
+                reads[index] = read;
+                continue;
+            }
             parts.push(part);
             match shards.iter_mut().find(|(other, _)| *other == owner) {
                 Some((_, group)) => group.push(part),
@@ -207,7 +197,7 @@ impl Fetch {
         if let Some(starved) = self.conn.left_out.get() {
             shards.sort_by_key(|(owner, _)| *owner != starved);
         }
-        Round { parts, shards, reads, poll: None }
+        Round { parts, shards, reads }
     }
 
     /// Every partition of the plan is checked, not only those in the request: a session outlives permissions.

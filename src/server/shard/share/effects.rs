@@ -22,10 +22,10 @@ pub(in crate::shard) fn carry_out(shard: &Rc<Shard>, effect: ShareEffect<Request
             let _ = token.send(results);
         }
         ShareEffect::Wake(Poll { shard: home, number }) if home == shard.id => {
-            fetch::wake(shard, number, Vec::new())
+            fetch::wake(shard, number, None)
         }
         ShareEffect::Wake(Poll { shard: home, number }) => {
-            shard.send(home, move |home| fetch::wake(home, number, Vec::new()));
+            shard.send(home, move |home| fetch::wake(home, number, None));
         }
         ShareEffect::Read(id, read) => begin_later(fill_buffer(Rc::clone(shard), id, *read)),
         ShareEffect::ReleaseBuffer(id) => drop(shard.requests.shares.buffers.borrow_mut().remove(&id)),

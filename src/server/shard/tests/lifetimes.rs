@@ -152,7 +152,7 @@ fn watchers_of_long_polls_that_have_ended_do_not_pile_up() {
     for _ in 0..30 {
         client.call(&fetch(5, 1, &parts()), FETCH);
     }
-    // The watchers of the last fetch are dead, and the next fetch removes them.
+    // Each fetch replaces the watchers of the one before.
     let (watchers, fetches) = watching(&lab);
     assert_eq!(fetches, 0);
     assert!(watchers.iter().sum::<usize>() <= PARTITIONS as usize, "{watchers:?} watchers have piled up");

@@ -7,6 +7,7 @@
 //! | `order`, `peer` | requests take effect in the order sent, whatever overtakes what; rules undone are found |
 //! | `turns` | requests that wait for their turn find what those before them left |
 //! | `forwarding` | Produce and Fetch across shards: order, memory, wake-ups and size limits |
+//! | `subscriptions` | fetches read only the partitions that have changed, and miss no record |
 //! | `budgets` | each class of memory filled, and progress |
 //! | `leadership` | partitions that come, that are led here, and that are led no longer |
 //! | `nearest` | consumers that are redirected to a follower |
@@ -32,4 +33,5 @@ mod peer;
 mod proposals;
 mod retention;
 mod stopping;
+mod subscriptions;
 mod turns;
