@@ -130,7 +130,10 @@ pub(super) fn start_control(
     let run = move || {
         timer::create_wheel();
         async move {
+            // If this fails, so do the rings of the shards, which log it.
+            let reactor = reactor::start(Arc::clone(&pulse));
             control::serve(node, folder, peering, milestones, Arc::clone(&pulse)).await;
+            drop(reactor);
             cancel_all(&pulse).await;
         }
     };

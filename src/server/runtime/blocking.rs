@@ -124,7 +124,8 @@ async fn run_on_glommio_thread<T: Send + 'static>(work: impl FnOnce() -> T + Sen
 /// The last thing that an executor does: waits until its helper threads have nothing left to do.
 pub async fn finish() {
     while UNDER_WAY.get() > 0 {
-        timer::sleep(FINISH_LOOK).await;
+        // The job of glommio's thread ends in glommio's reactor.
+        super::reactor::on_glommio(timer::sleep(FINISH_LOOK)).await;
     }
     IS_OVER.set(true);
 }

@@ -38,7 +38,7 @@ impl Builder {
         let handle = self.0.spawn(move || {
             let future = main();
             drop(creating);
-            future
+            super::task::counted(future)
         })?;
         if reserved.is_some() {
             let _ = created.recv();
@@ -59,7 +59,7 @@ pub(crate) fn explain(error: &ExecutorError) -> String {
 /// Runs a future in an executor on the calling thread.
 #[cfg(test)]
 pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
-    glommio::LocalExecutor::default().run(future)
+    glommio::LocalExecutor::default().run(super::task::counted(future))
 }
 
 /// A placement on which no executor can start.

@@ -1,8 +1,8 @@
 //! What every executor needs, whether it runs a shard or the control plane. Nothing here knows about partitions or
 //! metadata.
 //!
-//! Only this module uses glommio. Its channels, timers and I/O cooperate with a shard's `reactor`; a busy shard would
-//! notice the raw ones up to 20 ms late, so `clippy.toml` bans them.
+//! Only this module uses glommio. Its channels, timers and I/O cooperate with the `reactor`; an executor would
+//! notice the raw ones up to 250 ms late, so `clippy.toml` bans them.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -14,15 +14,14 @@
 //! | `cancel` | drops the tasks that outlast their executor |
 //! | `blocking` | runs blocking work on helper threads |
 //! | `pool` | threads for TLS handshakes and password hashing |
-//! | `reactor` | a shard's own io_uring, which makes its sleeps cheap |
+//! | `reactor` | an executor's own io_uring, which makes its sleeps cheap |
 //! | `rings` | the queue depths of an executor's rings |
-//! | `timer`, `busy_timer` | sleeping; a timer that is cheap while the executor is busy |
+//! | `timer` | sleeping |
 //! | `watchdog` | bounds glommio's lost wake-up |
 //! | `stalls` | the total time in which a drive or the process has stood still |
 //! | `perturb` | lets tests pause and reorder work that leaves an executor |
 
 pub mod blocking;
-pub(crate) mod busy_timer;
 pub(crate) mod cancel;
 pub(crate) mod executor;
 pub(crate) mod fd;

@@ -1,9 +1,10 @@
-//! A shard's own io_uring, in which it sleeps while it is busy.
+//! An executor's own io_uring, in which it sleeps.
 //!
 //! Each sleep of a glommio-ng 0.12 executor costs seven system calls: it sets and cancels two timers, links its rings and
-//! calls `membarrier`, which interrupts every core that runs a thread of the process. None of that can be configured. So a
-//! shard submits socket polls, its timer and foreground writes to a ring of its own. One task, the *driver*, runs when no other
-//! task can. It submits and sleeps in a single `io_uring_enter`, and wakes the tasks whose operations have completed.
+//! calls `membarrier`, which interrupts every core that runs a thread of the process. None of that can be configured. So an
+//! executor keeps its own timers, and submits socket polls and foreground writes to a ring of its own.
+//! One task, the *driver*, runs when no other task can. It submits and sleeps in a single `io_uring_enter`,
+//! and wakes the tasks whose operations have completed.
 //!
 //! glommio's reactor then runs only when its preemption timer fires. Two kinds of future depend on that reactor, and the
 //! runtime wraps them. Without the wrapper they still complete, but up to [`SLEEP_MAX`] plus a preemption period late.
@@ -11,23 +12,24 @@
 //! | future | wrapper | effect |
 //! |---|---|---|
 //! | woken by another thread | [`remote_waker`] | the wake-up goes to the driver |
-//! | glommio's timers and files | [`on_glommio`] | the executor sleeps in glommio until it completes |
+//! | glommio's files | [`on_glommio`] | the executor sleeps in glommio until it completes |
 //!
-//! An idle shard sleeps in glommio too, which cancels the preemption timer. On a thread without a reactor, every function
-//! here falls back to glommio.
+//! On a thread without a reactor, every function here falls back to glommio.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `ring` | the io_uring and the operations in it |
+//! | `timers` | the deadlines of sleeping tasks |
 //! | `remote` | wake-ups from other threads |
 
 mod remote;
 mod ring;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use super::signal::Signal;
-use super::task::begin_later;
+use super::task::{self, begin_later};
 use super::watchdog::Pulse;
 use crate::clock::monotonic_ns;
 use futures_lite::FutureExt;
@@ -45,9 +47,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
+use timers::Timers;
 
-/// The longest sleep in the shard's own ring. After a sleep this long, the shard counts as idle.
-const SLEEP_MAX: Duration = Duration::from_millis(10);
+/// The longest sleep in the own ring.
+const SLEEP_MAX: Duration = Duration::from_millis(250);
 /// While other tasks stay runnable, the driver submits and collects at this interval.
 const BUSY_POLL_NS: u64 = 1_000_000;
 
@@ -58,6 +61,7 @@ thread_local! {
 struct Reactor {
     ring: RefCell<Ring>,
     remote: Arc<RemoteWakes>,
+    timers: Timers,
     /// Set when an operation is queued, for a driver that sleeps in glommio.
     queued: Signal,
     /// The number of pending [`on_glommio`] futures.
@@ -80,6 +84,7 @@ pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Running> {
         ring: RefCell::new(ring),
         remote: Arc::new(RemoteWakes::new(eventfd)),
         queued: Signal::default(),
+        timers: Timers::default(),
         glommio_waits: Cell::new(0),
         is_saturated: Cell::new(false),
     });
@@ -128,6 +133,17 @@ pub(crate) async fn writable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
         Some(reactor) => reactor.run(|ring| ring.poll(fd.as_raw_fd(), libc::POLLOUT)).await.map(drop),
         None => Ok(fd.writable().await?),
     }
+}
+
+/// Sleeps for at least `time`.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
+pub(super) async fn sleep(time: Duration) {
+    let Some(reactor) = current() else { return glommio::timer::sleep(time).await };
+    reactor.queued.set();
+    reactor
+        .timers
+        .sleep_until(monotonic_ns().saturating_add(time.as_nanos().try_into().unwrap_or(u64::MAX)))
+        .await;
 }
 
 /// Writes `buffer` at `position`, and returns the number of bytes written.
@@ -206,7 +222,7 @@ impl Reactor {
     /// The driver.
     async fn drive(self: Rc<Self>, ring_fd: PollableFd<RawFd>, pulse: Arc<Pulse>) {
         let (mut ring_poll, mut wakers) = (PollState::new(), Vec::new());
-        let (mut now_ns, mut is_busy) = (monotonic_ns(), false);
+        let mut now_ns = monotonic_ns();
         loop {
             // glommio's reactor runs once no task is runnable. Collecting early would keep putting that off.
             let patience_ns = if self.glommio_waits.get() == 0 { BUSY_POLL_NS } else { 10 * BUSY_POLL_NS };
@@ -215,27 +231,40 @@ impl Reactor {
                 return;
             }
             self.is_saturated.set(!is_alone);
-            let began_ns = monotonic_ns();
             if !is_alone {
                 self.ring.borrow_mut().submit(None);
-            } else if is_busy && self.glommio_waits.get() == 0 {
+            } else if self.glommio_waits.get() == 0 {
                 pulse.set_sleeps_in_own_ring(true);
-                let timeout = self.remote.begin_sleep().then_some(SLEEP_MAX);
-                self.ring.borrow_mut().submit(timeout);
+                self.sleep_in_ring(&pulse);
             } else {
                 pulse.set_sleeps_in_own_ring(false);
                 self.sleep_in_glommio(&ring_fd, &mut ring_poll).await;
             }
             now_ns = monotonic_ns();
-            is_busy = Duration::from_nanos(now_ns - began_ns) < SLEEP_MAX;
+
             self.ring.borrow_mut().collect(&mut wakers);
+            self.timers.collect(now_ns, &mut wakers);
             wakers.drain(..).for_each(Waker::wake);
             self.remote.end_sleep();
         }
     }
 
+    /// The time until the driver must run again.
+    fn sleep_time(&self) -> Duration {
+        let until = |at_ns: u64| Duration::from_nanos(at_ns.saturating_sub(monotonic_ns()));
+        self.timers.next_deadline().map_or(SLEEP_MAX, until).min(SLEEP_MAX)
+    }
+
+    fn sleep_in_ring(&self, pulse: &Pulse) {
+        let timeout = self.remote.begin_sleep().then(|| self.sleep_time());
+        pulse.set_parked(true);
+        self.ring.borrow_mut().submit(timeout);
+        pulse.set_parked(false);
+    }
+
     /// Lets glommio's reactor run, until the ring has a completion or a task queues an operation. This happens even if
     /// a completion is waiting already: a shard that always has one must not starve glommio's operations.
+    #[expect(clippy::disallowed_methods, reason = "the executor sleeps in glommio")]
     async fn sleep_in_glommio(&self, ring_fd: &PollableFd<RawFd>, ring_poll: &mut PollState) {
         if !self.remote.begin_sleep() {
             self.remote.interrupt();
@@ -243,30 +272,26 @@ impl Reactor {
         self.queued.clear();
         if self.ring.borrow_mut().submit(None) {
             // After an error the driver looks at the ring, and polls again.
-            poll_fn(|cx| ring_fd.poll_readable(cx, ring_poll).map(drop)).or(self.queued.wait()).await;
+            poll_fn(|cx| ring_fd.poll_readable(cx, ring_poll).map(drop))
+                .or(self.queued.wait())
+                .or(glommio::timer::sleep(self.sleep_time().max(Duration::from_millis(1))))
+                .await;
         }
     }
 }
 
 /// Yields until no other task is runnable, and returns true; or returns false once `deadline_ns` has passed.
 ///
-/// glommio does not expose its run queue, only statistics, which it updates when a task queue yields. So the statistics
-/// after a yield count the tasks that ran before it, up to and including the caller. If the caller was the only one, the
-/// queue was empty. It is still empty unless glommio's reactor has run since, which shows in the total run time.
+/// glommio does not expose its run queue. A task that yields goes to its end, so it was empty if only the caller was polled.
 async fn yield_to_others(deadline_ns: u64) -> bool {
-    let executor = glommio::executor();
-    // The first statistics are useless: they predate the wake-ups of the caller.
-    let mut was_undisturbed = false;
     loop {
-        executor.yield_task_queue_now().await;
-        let stats = executor.executor_stats();
-        let is_undisturbed = stats.total_runtime().is_zero();
-        if was_undisturbed && is_undisturbed && stats.tasks_executed() == 1 {
+        let polls = task::polls();
+        futures_lite::future::yield_now().await;
+        if task::polls() == polls + 1 {
             return true;
         }
         if monotonic_ns() >= deadline_ns {
             return false;
         }
-        was_undisturbed = is_undisturbed;
     }
 }

@@ -6,15 +6,34 @@
 use super::cancel::Cancelled;
 use super::{oneshot, reactor};
 pub(crate) use glommio::yield_if_needed;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
+
+thread_local! {
+    static POLLS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// How often this thread's tasks have been polled.
+pub(super) fn polls() -> u64 {
+    POLLS.get()
+}
+
+/// Counts the polls of a task. The reactor relies on that for every task, including an executor's first.
+pub(super) fn counted<T>(task: impl Future<Output = T>) -> impl Future<Output = T> {
+    let count = poll_fn(|_| {
+        POLLS.set(POLLS.get() + 1);
+        Poll::Pending
+    });
+    futures_lite::future::or(count, task)
+}
 
 /// Starts a task, and polls it at once, inside the caller. A caller that holds a borrow or has unfinished state uses
 /// [`begin_later`].
 #[inline]
 #[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
 pub(crate) fn spawn(task: impl Future<Output = ()> + 'static) {
-    glommio::spawn_local(futures_lite::future::or(Cancelled::default(), task)).detach();
+    glommio::spawn_local(counted(futures_lite::future::or(Cancelled::default(), task))).detach();
 }
 
 /// Starts a task that first runs after the caller has yielded.

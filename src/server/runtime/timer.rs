@@ -11,14 +11,13 @@ const WHEEL_TIMERS: usize = 257;
 const FAR_OFF: Duration = Duration::from_secs(3600);
 
 /// Sleeps for at least `time`.
-#[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
 pub(crate) async fn sleep(time: Duration) {
-    reactor::on_glommio(glommio::timer::sleep(time)).await;
+    reactor::sleep(time).await;
 }
 
 /// Makes a new executor create its timer wheel now. glommio-ng 0.12 creates it on demand, and then advances it through every
-/// millisecond since the executor started, which stalls the thread for 1.1 s per day of uptime. Shards have too few timers to
-/// need this. It can go once glommio's wheel starts at the time of its creation.
+/// millisecond since the executor started, which stalls the thread for 1.1 s per day of uptime. Only a control executor without a
+/// reactor has so many. It can go once glommio's wheel starts at the time of its creation.
 #[expect(clippy::disallowed_types, reason = "these timers are never awaited")]
 pub(crate) fn create_wheel() {
     let mut timers: Vec<_> = (0..WHEEL_TIMERS).map(|_| glommio::timer::Timer::new(FAR_OFF)).collect();

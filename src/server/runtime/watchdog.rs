@@ -11,8 +11,8 @@
 //! has mail. That look cannot tell a thread that our own interruption woke from one that had work meanwhile: every
 //! [`LONGEST`] an executor is interrupted whatever its thread did, and every [`LONGEST_QUIET`] once it counts as quiet.
 //!
-//! A busy shard sleeps in its own ring, and runs glommio's reactor only once per preemption period, so it hardly ever loses a
-//! wake-up. While all executors are quiet or sleep there, the watchdog checks only every [`LONGEST`].
+//! An executor with a reactor runs glommio's only once per preemption period, so it hardly ever loses a wake-up. It is checked
+//! only every [`LONGEST`], and never interrupted while it sleeps in its own ring.
 //!
 //! This file can go when glommio holds the fix (glommio/glommio pull request 53) in a release.
 
@@ -59,6 +59,8 @@ pub struct Pulse {
     is_quiet: AtomicBool,
     /// Whether its latest sleep was in its own ring. Only the executor writes it.
     sleeps_in_own_ring: AtomicBool,
+    /// Whether it sleeps there now. Only the executor writes it.
+    is_parked: AtomicBool,
     watchdog: OnceLock<Thread>,
 }
 
@@ -91,6 +93,10 @@ impl Pulse {
 
     pub(crate) fn set_disk_slow(&self, is_slow: bool) {
         self.is_disk_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_parked(&self, is_parked: bool) {
+        self.is_parked.store(is_parked, Ordering::Relaxed);
     }
 
     pub(super) fn set_sleeps_in_own_ring(&self, sleeps_there: bool) {
@@ -234,7 +240,7 @@ impl Watched {
         }
         let was_woken = self.interrupted && self.woken == self.still;
         self.still = self.still.saturating_add(periods);
-        if !self.may_miss_work(was_woken) {
+        if self.pulse.is_parked.load(Ordering::Relaxed) || !self.may_miss_work(was_woken) {
             return;
         }
         self.woken = self.still;

@@ -3,7 +3,7 @@
 use super::timing::{self, Doing};
 use super::{Shard, cleaner, clients, disk_share, effects, key_index, scrub, storage_io};
 use crate::clock::monotonic_ms;
-use crate::runtime::busy_timer::BusyTimer;
+
 use crate::runtime::signal::Signal;
 use crate::runtime::{task, timer};
 use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
@@ -17,18 +17,17 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The time between two ticks of a busy shard.
+/// The time between two ticks of a busy shard. After one without activity, it sleeps until its next deadline.
 const BUSY_TICK_MS: u64 = TIMEOUT_RESOLUTION_MS;
-/// After this many ticks without activity, a shard is idle and sleeps until its next deadline.
-const BUSY_TICKS: u32 = 8;
+
 const SECOND_MS: u64 = 1_000;
 /// How long a shutdown waits for clients to read their last responses.
 const DRAIN_MS: u64 = 2_000;
 
 /// Ticks until the executor ends.
 pub(super) async fn run(shard: Rc<Shard>) {
-    let (mut idle_ticks, mut next_second_ms, mut last_tick_ms) = (0, 0, monotonic_ms());
-    let busy_timer = BusyTimer::new();
+    let (mut next_second_ms, mut last_tick_ms) = (0, monotonic_ms());
+
     let mut index_tasks = key_index::Tasks::default();
     let scrub_due = Rc::new(Signal::default());
     task::spawn(scrub::run(Rc::clone(&shard), Rc::clone(&scrub_due)));
@@ -56,8 +55,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
         }
         timing::check_stall(&shard, Doing::Upkeep, began_ns);
 
-        idle_ticks = if shard.timers.take_activity() { 0 } else { BUSY_TICKS.min(idle_ticks + 1) };
-        let is_busy = idle_ticks < BUSY_TICKS;
+        let is_busy = shard.timers.take_activity();
         let longest_ms = if is_busy { BUSY_TICK_MS } else { TICK_INTERVAL_MS_MAX };
         let next_timer_ms =
             shard.timers.next_deadline().map(|at_ms| at_ms.max(now_ms + TIMEOUT_RESOLUTION_MS));
@@ -67,10 +65,10 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let (due_ns, stalls) = (shard.timing.now_ns() + sleep_ms * 1_000_000, shard.counters().stalls.get());
         shard.timing.set_tick_due(due_ns);
         if is_busy {
-            busy_timer.sleep(Duration::from_millis(sleep_ms)).await;
+            timer::sleep(Duration::from_millis(sleep_ms)).await;
             timing::check_wake_up(&shard, due_ns, stalls);
         } else {
-            shard.timers.wake_up.wait().or(busy_timer.sleep(Duration::from_millis(sleep_ms))).await;
+            shard.timers.wake_up.wait().or(timer::sleep(Duration::from_millis(sleep_ms))).await;
         }
         // Readers that were woken together with this task must still see whether the tick is late.
         futures_lite::future::yield_now().await;

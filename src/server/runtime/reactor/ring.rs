@@ -59,7 +59,7 @@ pub(super) struct Ring {
     uring: Option<IoUring>,
     /// At most an entry and a cancellation for each operation.
     unsubmitted: VecDeque<squeue::Entry>,
-    /// Bounded by the callers: two polls for each connection, the timer, and the writes in flight.
+    /// Bounded by the callers: two polls for each connection, and the writes in flight.
     operations: hashbrown::HashMap<OperationId, Operation, foldhash::fast::RandomState>,
     last_id: OperationId,
     /// Entries that were submitted, and whose completions are not collected.

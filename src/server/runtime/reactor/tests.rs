@@ -29,7 +29,7 @@ fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'stat
         done.send(()).unwrap();
     };
     let executor = LocalExecutorBuilder::default().preempt_timer(Duration::from_secs(3600));
-    let executor = executor.spawn(main).unwrap();
+    let executor = executor.spawn(move || task::counted(main())).unwrap();
     is_done.recv_timeout(PATIENCE).expect("the test ends without a panic");
     executor.join().unwrap();
 }
@@ -52,7 +52,7 @@ fn the_driver_is_alone_only_after_a_chain_of_wake_ups_has_ended() {
                         chain.update(|left| left - 1);
                     }
                 });
-                assert!(yield_to_others(u64::MAX).await);
+                assert!(task::counted(yield_to_others(u64::MAX)).await);
                 assert_eq!(left.get(), 0);
             }
         })
@@ -126,6 +126,7 @@ fn a_ring_that_is_always_ready_starves_neither_other_threads_nor_glommio() {
         std::thread::spawn(move || sender.send(7));
         assert_eq!(receiver.await, Ok(7));
         sleep(Duration::from_millis(1)).await;
+        on_glommio(DmaFile::create(folder().path().join("file"))).await.unwrap();
     });
 }
 
@@ -136,7 +137,7 @@ fn no_remote_wake_up_is_lost_in_either_kind_of_sleep() {
         std::thread::spawn(move || {
             for (round, response) in received {
                 if round % 1_000 == 0 {
-                    std::thread::sleep(2 * SLEEP_MAX);
+                    std::thread::sleep(Duration::from_millis(20));
                 }
                 response.send(round).unwrap();
             }
@@ -239,4 +240,14 @@ fn a_ring_takes_vectored_writes_only_while_it_holds_the_write_lock() {
     // As when the process is killed.
     drop(ring);
     eventually("the kernel releases the lock", || !is_locked());
+}
+
+#[test]
+fn timers_fire_in_either_kind_of_sleep_and_end_when_dropped() {
+    run(|| async {
+        let soon_or_never = || sleep(Duration::MAX).or(sleep(Duration::from_millis(1)));
+        soon_or_never().await;
+        on_glommio(soon_or_never()).await;
+        assert_eq!(current().unwrap().timers.next_deadline(), None);
+    });
 }
