@@ -70,6 +70,8 @@ impl Doing {
 /// The shard's cached clock, and what it has recorded about slow requests and stalls.
 pub struct Timing {
     now_ns: Cell<u64>,
+    /// The wall clock, if it was read after `now_ns`.
+    wall_ms: Cell<Option<i64>>,
     /// Bytes handled since the clock was read.
     handled: Cell<usize>,
     /// When the next tick is due. A shard that is later than this has not been watching its sockets either.
@@ -136,6 +138,7 @@ impl Timing {
     pub(crate) fn new(counters: Arc<ShardCounters>, devices: Vec<Arc<Device>>, volumes: usize) -> Timing {
         Timing {
             now_ns: Cell::default(),
+            wall_ms: Cell::default(),
             handled: Cell::default(),
             tick_due_ns: Cell::default(),
             wals: (0..volumes).map(|_| WalTimes::default()).collect(),
@@ -152,9 +155,11 @@ impl Timing {
         }
     }
 
-    /// Both clocks for the machine, with the monotonic one as it was last read.
+    /// Both clocks for the machine, as they were last read.
     pub fn time(&self) -> Time {
-        Time { monotonic_ns: self.now_ns(), wall_ms: wall_ms() }
+        let wall_ms = self.wall_ms.get().unwrap_or_else(wall_ms);
+        self.wall_ms.set(Some(wall_ms));
+        Time { monotonic_ns: self.now_ns(), wall_ms }
     }
 
     /// Reads both clocks.
@@ -167,6 +172,7 @@ impl Timing {
     pub fn read_clock(&self) -> u64 {
         let now_ns = monotonic_ns();
         self.now_ns.set(now_ns);
+        self.wall_ms.set(None);
         self.handled.set(0);
         now_ns
     }
