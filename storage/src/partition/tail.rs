@@ -89,6 +89,17 @@ pub(crate) struct Piece {
     pub slice: ChunkSlice,
 }
 
+/// `partition_point` for a point that is usually near the end. A binary search would miss the CPU's cache at every step.
+#[inline]
+fn search_from_back<T>(list: &VecDeque<T>, is_before: impl Fn(&T) -> bool) -> usize {
+    const NEAR: usize = 4;
+    list.iter()
+        .rev()
+        .take(NEAR)
+        .position(&is_before)
+        .map_or_else(|| list.partition_point(&is_before), |after| list.len() - after)
+}
+
 impl Tail {
     /// Bytes of memory that the chunks and the positions of their batches use.
     pub fn memory(&self) -> usize {
@@ -188,8 +199,13 @@ impl Tail {
     /// The bytes `from..to` of a segment, which are all here, piece by piece.
     pub fn pieces(&self, segment: i64, from: u64, to: u64) -> Vec<Piece> {
         let mut pieces = Vec::new();
+        self.for_each_piece(segment, from, to, |piece| pieces.push(piece));
+        pieces
+    }
+
+    fn for_each_piece(&self, segment: i64, from: u64, to: u64, mut visit: impl FnMut(Piece)) {
         let mut at = from;
-        let first = self.chunks.partition_point(|c| (c.segment, c.end()) <= (segment, from));
+        let first = search_from_back(&self.chunks, |c| (c.segment, c.end()) <= (segment, from));
         for c in self.chunks.range(first..) {
             if at >= to || c.segment != segment {
                 break;
@@ -197,11 +213,10 @@ impl Tail {
             assert!(c.start <= at, "the chunks of a segment have no gap");
             let until = to.min(c.end());
             let slice = c.chunk.slice((at - c.start) as usize, (until - c.start) as usize);
-            pieces.push(Piece { position: at, slice });
+            visit(Piece { position: at, slice });
             at = until;
         }
         assert!(at == to, "the range {from}..{to} of segment {segment} is in memory");
-        pieces
     }
 
     /// How far `segment` should be written when it is durable up to `limit`: to the end of its last full chunk, or 0.
@@ -218,7 +233,7 @@ impl Tail {
     /// unless the first is larger. `None` where `offset` is no longer in memory.
     #[inline]
     pub fn read(&self, offset: i64, limit: i64, max_bytes: usize) -> Option<TailRead> {
-        let first = self.batches.partition_point(|b| b.end_offset <= offset);
+        let first = search_from_back(&self.batches, |b| b.end_offset <= offset);
         let start = self.batches.get(first).filter(|b| b.base_offset <= offset)?;
         let mut read = TailRead { slices: Vec::new(), bytes: 0, end_offset: offset };
         let (mut segment, mut from, mut to) = (start.segment, start.position, start.position);
@@ -228,7 +243,7 @@ impl Tail {
                 break;
             }
             if batch.segment != segment {
-                read.slices.extend(self.pieces(segment, from, to).into_iter().map(|p| p.slice));
+                self.for_each_piece(segment, from, to, |piece| read.slices.push(piece.slice));
                 (segment, from) = (batch.segment, batch.position);
             }
             to = batch.position + batch.size;
@@ -236,7 +251,7 @@ impl Tail {
             read.end_offset = batch.end_offset;
         }
         if to > from {
-            read.slices.extend(self.pieces(segment, from, to).into_iter().map(|p| p.slice));
+            self.for_each_piece(segment, from, to, |piece| read.slices.push(piece.slice));
         }
         Some(read)
     }
