@@ -66,6 +66,10 @@ impl Replication {
         self.lost.contains_key(&ix)
     }
 
+    pub(crate) fn corrupt_count(&self) -> usize {
+        self.lost.len()
+    }
+
     /// A follower got the records at this offset damaged. They are lost only if they are so here, too: else that happened on
     /// their way, or in the follower's memory. It asks for them again, and falls out of sync where that does not help.
     pub(super) fn note_damaged<B: CommitBuffer>(

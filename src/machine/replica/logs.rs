@@ -270,6 +270,12 @@ impl<B: CommitBuffer> Logs<B> {
         self.corrupt.get(&ix).is_some_and(|offset| *offset >= self.store.start_offset(ix))
     }
 
+    /// The number of such logs. Intact ones cost nothing.
+    pub fn corrupt_count(&self, table: &PartitionTable) -> usize {
+        let single = self.corrupt.keys().filter_map(|ix| table.get(*ix)).filter(|it| !it.is_replicated);
+        single.filter(|it| self.is_corrupt(it)).count() + self.replication.corrupt_count()
+    }
+
     pub fn delete(&mut self, partition: &Partition) {
         self.replication.close(partition.ix, &mut self.actions);
         self.index.close(&partition.key);

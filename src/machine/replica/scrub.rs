@@ -133,9 +133,12 @@ impl Scrubber {
     }
 
     pub fn stats<H: Host>(&self, now: Time, replicas: &ReplicaManager<H>) -> ScrubStats {
-        let corrupt = replicas.table.partitions().filter(|partition| replicas.logs.is_corrupt(partition));
         let lag_ms = self.tasks.front().map_or(0, |task| wall_ms(now).saturating_sub(task.due_ms));
-        ScrubStats { lag_ms, corrupt_replicas: corrupt.count() as u64, ..self.stats }
+        ScrubStats {
+            lag_ms,
+            corrupt_replicas: replicas.logs.corrupt_count(&replicas.table) as u64,
+            ..self.stats
+        }
     }
 
     pub fn next_job<H: Host>(&mut self, now: Time, replicas: &ReplicaManager<H>) -> Option<ScrubJob> {

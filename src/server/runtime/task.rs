@@ -5,6 +5,7 @@
 
 use super::cancel::Cancelled;
 use super::{oneshot, reactor};
+use crate::clock::monotonic_ns;
 pub(crate) use glommio::yield_if_needed;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -55,6 +56,26 @@ pub(crate) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static
 #[inline]
 pub(crate) fn need_preempt() -> bool {
     glommio::executor().need_preempt()
+}
+
+/// Divides a long loop into short turns. [`yield_if_needed`] allows 10 ms, which requests should not wait for background work.
+pub(crate) struct TimeSlice {
+    ends_ns: u64,
+}
+
+impl TimeSlice {
+    const LENGTH_NS: u64 = 250_000;
+
+    pub(crate) fn start() -> TimeSlice {
+        TimeSlice { ends_ns: monotonic_ns() + Self::LENGTH_NS }
+    }
+
+    pub(crate) async fn yield_if_over(&mut self) {
+        if monotonic_ns() >= self.ends_ns {
+            futures_lite::future::yield_now().await;
+            *self = TimeSlice::start();
+        }
+    }
 }
 
 /// Like [`poll_fn`], for a function that hands the waker to another thread.

@@ -3,7 +3,7 @@
 
 use crate::clock::wall_ms;
 use crate::logging;
-use crate::runtime::task::{self, begin_later};
+use crate::runtime::task::{TimeSlice, begin_later};
 use crate::shard::handlers::archive::summarize;
 use crate::shard::peers::offsets;
 use crate::shard::{Message, NodeState, Shard};
@@ -57,6 +57,7 @@ impl ShardSample {
     /// Yields between groups and between topics, because there may be very many of them.
     async fn take(shard: &Shard) -> ShardSample {
         let summary = summarize(shard).await;
+        let mut slice = TimeSlice::start();
         let (uploads, reads) = (shard.replicas().uploads().totals(), shard.replicas().archive_reads());
         let groups = GroupSample::new(shard.driver.machine().shares().stats());
         let mut sample = ShardSample {
@@ -79,7 +80,7 @@ impl ShardSample {
             let mut last = None;
             while let Some(group) = sample.add_next_group(shard, partition, last.as_deref()) {
                 last = Some(group);
-                task::yield_if_needed().await;
+                slice.yield_if_over().await;
             }
         }
         let coordinators: Vec<_> = shard.driver.machine().transactions().partitions().collect();
@@ -87,12 +88,12 @@ impl ShardSample {
             if let Some(coordinator) = shard.driver.machine().transactions().machine(partition) {
                 sample.transactions.add(coordinator, shard.timing.read_time().wall_ms);
             }
-            task::yield_if_needed().await;
+            slice.yield_if_over().await;
         }
         let topics: Vec<_> = shard.replicas().table().topics().cloned().collect();
         for topic in topics {
-            sample.add_topic(shard, &topic);
-            task::yield_if_needed().await;
+            sample.add_topic(shard, &topic, &mut slice).await;
+            slice.yield_if_over().await;
         }
         sample
     }
@@ -132,9 +133,11 @@ impl ShardSample {
         Some(group)
     }
 
-    fn add_topic(&mut self, shard: &Shard, topic: &TopicView) {
-        let (replicas, wall_ms, mut size_bytes) = (shard.replicas(), wall_ms(), None);
+    async fn add_topic(&mut self, shard: &Shard, topic: &TopicView, slice: &mut TimeSlice) {
+        let (wall_ms, mut size_bytes) = (wall_ms(), None);
         for ix in topic.local() {
+            slice.yield_if_over().await;
+            let replicas = shard.replicas();
             // The topic may have been deleted since the sample began.
             let Some(partition) = replicas.table().get(ix) else { return };
             *size_bytes.get_or_insert(0) += replicas.store().bytes(ix);
