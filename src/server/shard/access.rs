@@ -6,6 +6,7 @@
 use super::connection::Conn;
 use super::handlers::Call;
 use super::{Shard, audit, fetch};
+use crate::security::Security;
 use ringlog_api::access::{Access, Action, Checks, Denials, Scope};
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::exchange::Steps;
@@ -13,6 +14,7 @@ use ringlog_api::table::ApiId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::replica::TopicView;
+use ringlog_machine::security::Principal;
 use ringlog_machine::security::acl::{AclMode, Acls, ResourceType};
 use ringlog_machine::security::authorizer::Authorizer;
 use ringlog_net::TopicRef;
@@ -85,6 +87,48 @@ fn build<'a>(
         is_enforced: shard.requests.access.mode.get() == AclMode::Enforce,
         denials,
     })
+}
+
+/// What the sender of a request may list, for a worker thread. Listing records no denials.
+pub(super) struct ListAccess {
+    mode: AclMode,
+    api: ApiId,
+    principal: Principal,
+    address: IpAddr,
+    security: Arc<Security>,
+}
+
+impl ListAccess {
+    pub(super) fn of(call: &Call) -> ListAccess {
+        ListAccess {
+            mode: call.shard.requests.access.mode.get(),
+            api: call.api,
+            principal: call.session.principal().clone(),
+            address: call.client_address,
+            security: Arc::clone(call.shard.security()),
+        }
+    }
+
+    pub(super) fn in_image<'a>(&'a self, image: &'a Image) -> Access<'a> {
+        if self.mode == AclMode::Off {
+            return Access::UNRESTRICTED;
+        }
+        Access::new(Checks {
+            authorizer: Authorizer::new(
+                image.acls(),
+                &self.security.config.acl,
+                &self.principal,
+                self.address,
+            ),
+            rule: self.api.spec().permissions,
+            is_enforced: self.mode == AclMode::Enforce,
+            denials: self,
+        })
+    }
+}
+
+impl Denials for ListAccess {
+    fn record(&self, _: Action<'_>, _: bool) {}
 }
 
 impl Denials for Call {

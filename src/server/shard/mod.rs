@@ -90,6 +90,7 @@ use crate::clock::monotonic_ms;
 use crate::node::{ControlMessage, SharedState, offline_directories};
 use crate::runtime::oneshot;
 use crate::runtime::perturb::{Step, pause};
+use crate::runtime::semaphore::Semaphore;
 use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use crate::security::Security;
@@ -167,6 +168,8 @@ struct Requests {
     producer_ids: handlers::ProducerIds,
     recently_fenced: RefCell<RecentlyFenced>,
     errors: ErrorCounts,
+    /// Large Metadata responses are built one at a time, which leaves the other worker threads to producers.
+    metadata_worker: Semaphore,
     access: access::ShardAccess,
     quotas: quotas::ShardQuotas,
 }
@@ -243,6 +246,7 @@ impl Shard {
             producer_ids: handlers::ProducerIds::default(),
             recently_fenced: RefCell::default(),
             errors: ErrorCounts::default(),
+            metadata_worker: Semaphore::new(1),
             access: access::ShardAccess::default(),
             quotas: quotas::ShardQuotas::default(),
         };

@@ -201,6 +201,15 @@ pub(super) fn throttle_ms(shard: &Shard, conn: &Conn) -> i32 {
     i32::try_from(conn.quota.throttle.get().remaining_ms(shard.timing.read_clock())).unwrap_or(i32::MAX)
 }
 
+/// Charges the time that a worker thread has spent on a request.
+pub(super) fn charge_worker_time(call: &Call, duration_ns: u64) {
+    if let Some(conn) = call.conn.upgrade().filter(|_| is_active(&call.shard)) {
+        conn.quota.with_meter(QuotaKey::RequestPercentage, |meter| {
+            meter.charge(call.shard.timing.read_clock(), duration_ns)
+        });
+    }
+}
+
 /// The throttle time for a handler's response. `None` if the cluster has no quotas or the client has disconnected.
 pub(super) fn response_throttle_ms(call: &Call) -> Option<i32> {
     let conn = is_active(&call.shard).then(|| call.conn.upgrade())??;

@@ -12,6 +12,12 @@ use std::fmt;
 pub(crate) struct ErrorCounts(RefCell<BTreeMap<(i16, ErrorCode), u64>>);
 
 impl ErrorCounts {
+    pub(crate) fn add(&self, other: ErrorCounts) {
+        for (key, count) in other.0.take() {
+            *self.0.borrow_mut().entry(key).or_default() += count;
+        }
+    }
+
     /// Counts `code` unless it is `NONE`. Only the first occurrence of an API and code can allocate.
     #[inline]
     pub(crate) fn count(&self, api_key: i16, code: ErrorCode) {

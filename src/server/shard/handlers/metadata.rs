@@ -1,20 +1,29 @@
 //! APIs that are served from the metadata image, and the topics that Metadata auto-creates.
 
-use super::Call;
 use super::admin::auto_create;
-use crate::clock::monotonic_ms;
+use super::{Call, HandlerError};
+use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::logging;
-use crate::shard::access;
+use crate::runtime::blocking::blocking;
+use crate::shard::access::{self, ListAccess};
+use crate::shard::connection::Response;
+use crate::shard::quotas;
+use crate::telemetry::errors::ErrorCounts;
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
+use ringlog_api::metadata::Wanted;
 use ringlog_api::{
-    ClientView, Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata,
+    Api, ClientView, Outcomes, View, api_versions, describe_cluster, describe_topic_partitions, metadata,
 };
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::metadata::{Image, Topic};
 use ringlog_net::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use ringlog_net::response;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// A Metadata response with more topics and partitions is built on a worker thread. Each costs about a microsecond.
+const INLINE_ITEMS_MAX: usize = 256;
 /// The least time between two warnings of one kind, in ms.
 const WARN_EVERY_MS: u64 = 60_000;
 
@@ -45,9 +54,56 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
         image = call.shard.image();
     }
     let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
-    let mut response = metadata::reply_to(version, &wanted, &request, client_view(call, &image), &fenced);
-    response.topics.extend(denied);
-    response
+    let is_large = is_large(&wanted, &image);
+    let build = move |view: ClientView<'_>| {
+        let mut response = metadata::reply_to(version, &wanted, &request, view, &fenced);
+        response.topics.extend(denied);
+        response
+    };
+    if !is_large {
+        return build(client_view(call, &image));
+    }
+    encode_on_worker(call, image, build).await;
+    MetadataResponse::default()
+}
+
+fn is_large(wanted: &Wanted, image: &Image) -> bool {
+    let mut items = 0;
+    let exceeds = |topic: Option<&Arc<Topic>>| {
+        items += 1 + topic.map_or(0, |topic| topic.partitions.len());
+        items > INLINE_ITEMS_MAX
+    };
+    match wanted {
+        Wanted::All => image.topics().map(Some).any(exceeds),
+        Wanted::Names(names) => names.iter().map(|name| image.topic_named(name)).any(exceeds),
+        Wanted::Ids(ids) => ids.iter().map(|id| image.topic(*id)).any(exceeds),
+    }
+}
+
+/// Leaves the response in [`Call::encoded`].
+async fn encode_on_worker(
+    call: &Call,
+    image: Arc<Image>,
+    build: impl FnOnce(ClientView<'_>) -> MetadataResponse + Send + 'static,
+) {
+    let _turn = call.shard.requests.metadata_worker.acquire().await;
+
+    let (node, listener, access) =
+        (Arc::clone(&call.shard.shared), Arc::clone(&call.session.listener), ListAccess::of(call));
+    let (controller, throttle_ms) = (call.view(&image).controller, quotas::response_throttle_ms(call));
+    let Call { api, version, correlation_id, .. } = *call;
+    let encode = move || {
+        let (began_ns, errors) = (monotonic_ns(), ErrorCounts::default());
+        let view = View { node_id: node.node_id, controller, file: &node.settings.file, image: &image };
+        let mut response = build(ClientView { view, listener: &listener, access: access.in_image(&image) });
+        response.throttle_time_ms = throttle_ms.unwrap_or(0);
+        MetadataRequest::visit_error_codes(&response, &mut |code| errors.count(api.spec().key, code));
+        (response::encode(version, correlation_id, &response), errors, monotonic_ns() - began_ns)
+    };
+    let (frame, errors, duration_ns) = blocking(encode).await;
+    call.shard.requests.errors.add(errors);
+    quotas::charge_worker_time(call, duration_ns);
+    call.encoded.set(Some(Box::new(frame.map(Response::Bytes).map_err(HandlerError::Unencodable))));
 }
 
 /// Logs why a topic was not created: a client learns only that it is unknown, and keeps retrying.
@@ -114,5 +170,19 @@ mod tests {
         let due_ms = AtomicU64::new(0);
         let is_due = [5, 6, 60_004, 60_005, 60_006, 200_000].map(|now_ms| is_due(&due_ms, now_ms));
         assert_eq!(is_due, [true, false, false, true, false, true]);
+    }
+
+    #[test]
+    fn a_worker_builds_the_same_response_as_the_shard() {
+        let lab = Lab::start(1, &[("auto.create.topics.enable", "false")], Perturbation::default());
+        let mut client = lab.client();
+        ["a", "b"].into_iter().for_each(|name| client.create_topic(name, INLINE_ITEMS_MAX as i32 / 2, &[]));
+        let mut describe = |names: &[&str]| {
+            let named = names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic(name))));
+            client.call(&MetadataRequest::default().with_topics(Some(named.collect())), 12)
+        };
+        let mut expected = describe(&["a"]);
+        expected.topics.extend(describe(&["b", "unknown"]).topics);
+        assert_eq!(describe(&["a", "b", "unknown"]), expected);
     }
 }
