@@ -4,9 +4,9 @@
 use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy};
 use super::error::ErrorCode;
 use super::membership::{GroupCoordinator, GroupReply, GroupRequest};
-use super::metadata::{Delta, Image};
+use super::metadata::ImageChange;
 use super::replica::scrub::Scrubber;
-use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
+use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time, image_work};
 use super::share::{ShareEffect, ShareManager};
 use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
 use std::io;
@@ -117,14 +117,20 @@ impl<H: Host> ShardMachine<H> {
         }
     }
 
-    /// Applies a newer image, and returns how it differs from the previous one.
-    pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) -> Delta {
+    /// Begins to apply a newer image. While the manager [is applying](ReplicaManager::is_applying_image) it, call
+    /// [`continue_image`](Self::continue_image), and do not confirm it to the control plane.
+    pub fn begin_image(&mut self, now: Time, change: &Arc<ImageChange>) {
         // Events of the old leaderships must not reach a coordinator that has already been replaced.
         self.route_events(now);
-        let delta = self.replicas.apply_image(now, image);
-        self.with_groups(now, |groups, replicas| groups.on_image(now, replicas, &delta));
-        self.with_transactions(now, |runtime, replicas| runtime.on_image(now, replicas, &delta));
-        delta
+        self.replicas.begin_image(now, change);
+        self.with_groups(now, |groups, replicas| groups.on_image(now, replicas, &change.delta));
+        self.with_transactions(now, |runtime, replicas| runtime.on_image(now, replicas, &change.delta));
+    }
+
+    /// Does the next step. Other inputs may come between two steps.
+    pub fn continue_image(&mut self, now: Time) {
+        self.route_events(now);
+        image_work::step(&mut self.replicas, now);
     }
 
     /// Handles a request for a partition of `__consumer_offsets`.

@@ -6,6 +6,7 @@
 //! | `data_dir` | a data directory: its files, its space and its health |
 //! | `data_dirs` | all data directories, and their devices |
 //! | `index_list` | the key index files of a data directory, at a start and a stop |
+//! | `image_changes` | the differences between the latest images |
 //! | `control_message` | the messages to the control executor |
 //! | `exit` | ends the process |
 //! | `slot` | a value that an embedding program may own |
@@ -17,6 +18,7 @@ mod control_message;
 mod data_dir;
 mod data_dirs;
 mod exit;
+mod image_changes;
 mod index_list;
 mod slot;
 
@@ -107,6 +109,7 @@ pub(crate) struct ControlPlane {
     pub leader: Slot<AtomicI32>,
     pub counters: Arc<ClusterCounters>,
     pub peers: Arc<PeerMetrics>,
+    pub image_changes: image_changes::ImageChanges,
 }
 
 /// What the replica managers of all shards share.
@@ -162,6 +165,7 @@ impl<M> SharedState<M> {
             counters: per_shard(shards),
             pulses: per_shard(shards + 1),
             control_plane: ControlPlane {
+                image_changes: Default::default(),
                 leader: AtomicI32::new(NOBODY).into(),
                 counters: Arc::default(),
                 peers: Arc::default(),

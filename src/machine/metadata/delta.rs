@@ -77,7 +77,46 @@ impl Delta {
     }
 }
 
+/// The step from one image to the next, computed once for all shards of a broker.
+#[doc(hidden)]
+pub struct ImageChange {
+    pub before: Arc<Image>,
+    pub after: Arc<Image>,
+    pub delta: Delta,
+    /// Indexes of `delta.changed`: topics in which only leaders and ISRs differ, and that no coordinator is stored in...
+    pub(crate) roles_only: Vec<usize>,
+    /// ... and the other topics.
+    pub(crate) structural: Vec<usize>,
+}
+
+impl ImageChange {
+    pub fn between(before: &Arc<Image>, after: &Arc<Image>) -> Arc<ImageChange> {
+        let delta = Delta::between(before, after);
+        let (structural, roles_only) = (0..delta.changed.len()).partition(|at| {
+            let change @ TopicDelta { topic, .. } = &delta.changed[*at];
+            change.settings
+                || change.is_reassigned()
+                || super::is_internal(&topic.name)
+                || before.importing(topic.id) != after.importing(topic.id)
+        });
+        Arc::new(ImageChange {
+            before: Arc::clone(before),
+            after: Arc::clone(after),
+            delta,
+            roles_only,
+            structural,
+        })
+    }
+}
+
 impl TopicDelta {
+    /// Whether a partition is new, or has other replicas.
+    pub(crate) fn is_reassigned(&self) -> bool {
+        self.partitions
+            .iter()
+            .any(|it| it.before.as_ref().is_none_or(|before| before.replicas != it.after.replicas))
+    }
+
     fn between(old: &Topic, new: &Arc<Topic>) -> TopicDelta {
         let partitions = (0..)
             .zip(&new.partitions)

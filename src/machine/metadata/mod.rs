@@ -77,6 +77,8 @@ pub use cow::CowMap;
 pub(crate) use decide::fixture;
 pub use decide::{Context, Decided, Decision, Reports, decide, decide_all};
 pub(crate) use decide::{alter_directories, move_leader, reassign_one};
+#[doc(hidden)]
+pub use delta::ImageChange;
 pub use delta::{Delta, PartitionDelta, TopicDelta};
 #[doc(hidden)]
 pub use features::BrokerFeatures;

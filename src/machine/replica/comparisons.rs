@@ -19,7 +19,8 @@ pub(super) fn next_command<B: CommitBuffer>(
     store: &Store<B>,
 ) -> Option<Command> {
     let (image, broker) = (&metadata.image, metadata.identity.node_id);
-    if image.leaderless_count() == 0 || !metadata.is_registered(image) {
+    // A replica that has not given up its role yet can still append.
+    if image.leaderless_count() == 0 || !metadata.work.jobs.is_empty() || !metadata.is_registered(image) {
         return None;
     }
     let reports = image.health().awaiting_comparison().filter_map(|(key, node, end)| {

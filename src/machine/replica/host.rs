@@ -73,6 +73,11 @@ pub trait Host {
         settings
     }
 
+    /// How many replicas one step of applying an image updates. Each takes a few microseconds.
+    fn updates_per_step(&self) -> usize {
+        64
+    }
+
     /// Lets the simulator use up producer epochs early.
     fn producer_epoch_max(&self) -> i16 {
         i16::MAX

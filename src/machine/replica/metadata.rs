@@ -1,19 +1,23 @@
 //! The cluster's metadata as one shard sees it.
 
 use super::Host;
+use super::image_work::ImageWork;
 use crate::config::{
     BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
     TransactionConfig,
 };
 use crate::metadata::features::LEVEL_7;
 use crate::metadata::sharding::{ShardMap, Sharding};
-use crate::metadata::{Command, Image, Partition as PartitionRecord, Topic};
+use crate::metadata::{Command, Image, Partition as PartitionRecord, Topic, is_internal};
 use crate::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use uuid::Uuid;
+
+/// The most distinct sets of topic settings whose resolution is kept.
+const TOPIC_CONFIGS_MAX: usize = 256;
 
 /// Which shard of which broker process a manager belongs to.
 #[derive(Clone, Debug)]
@@ -39,6 +43,10 @@ pub(super) struct Metadata {
     pub identity: ShardIdentity,
     pub image: Arc<Image>,
     pub config: Rc<BrokerConfig>,
+    /// What is left of applying the image.
+    pub work: ImageWork,
+    /// Of the current image, by the topics' own settings.
+    topic_configs: BTreeMap<Settings, Rc<TopicConfig>>,
     pub transactions: TransactionConfig,
     pub coordinator_memory: CoordinatorMemory,
     /// Each topic's throttled leaders and followers. A list may name thousands of partitions, so it is parsed once per
@@ -55,12 +63,15 @@ impl Metadata {
             transactions: TransactionConfig::default(),
             coordinator_memory: CoordinatorMemory::default(),
             throttled: BTreeMap::new(),
+            work: ImageWork::default(),
+            topic_configs: BTreeMap::new(),
         }
     }
 
     /// Returns the previous image.
     pub fn replace_image(&mut self, image: &Arc<Image>) -> Arc<Image> {
         self.throttled.clear();
+        self.topic_configs.clear();
         std::mem::replace(&mut self.image, Arc::clone(image))
     }
 
@@ -79,6 +90,20 @@ impl Metadata {
 
     pub fn topic_config(&self, topic: &Topic) -> Rc<TopicConfig> {
         Rc::new(self.image.resolve_topic_config(topic, self.identity.node_id, &self.identity.static_settings))
+    }
+
+    /// The same for a topic of the image. Most topics have equal settings, which are resolved once.
+    pub fn shared_topic_config(&mut self, id: Uuid) -> Rc<TopicConfig> {
+        let topic = self.image.topic(id).expect("the topic is in the image");
+        let is_shared = !is_internal(&topic.name);
+        if let Some(config) = self.topic_configs.get(&topic.settings).filter(|_| is_shared) {
+            return Rc::clone(config);
+        }
+        let config = self.topic_config(topic);
+        if is_shared && self.topic_configs.len() < TOPIC_CONFIGS_MAX {
+            self.topic_configs.insert(Settings::clone(&topic.settings), Rc::clone(&config));
+        }
+        config
     }
 
     /// `None` if the topic is not compacted.

@@ -8,7 +8,7 @@
 //! | `effect`, `host` | its outputs, and what it needs from the process that runs it |
 //! | `metadata`, `table` | the image and the broker's settings; where each partition is |
 //! | `logs` | the store and replication; the only place that treats a single replica specially |
-//! | `roles` | applies an image: opens and closes partitions, and changes leaders |
+//! | `roles`, `image_work` | applies an image: opens and closes partitions, and changes leaders |
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
 //! | `append`, `sequences`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
 //! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
@@ -39,6 +39,7 @@ mod fetch;
 pub(crate) mod fixture;
 pub mod hangs;
 mod host;
+pub(crate) mod image_work;
 mod import;
 mod key_index;
 mod logs;

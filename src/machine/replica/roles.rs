@@ -1,5 +1,6 @@
 //! Applies metadata images: opens and closes partitions, and changes their leaders and settings.
 
+use super::image_work;
 use super::moves::Moves;
 use super::retention::reuse_policy;
 use super::table::log_settings;
@@ -9,7 +10,7 @@ use super::{
 };
 use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_9;
-use crate::metadata::{Archives, Delta, Image, PartitionDelta, Topic, directories};
+use crate::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
 use crate::partition::{Lane, Leader, Role};
 use crate::topics::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
@@ -18,13 +19,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 impl<H: Host> ReplicaManager<H> {
-    /// Applies a newer image, and returns how it differs from the previous one.
-    pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) -> Delta {
+    /// Applies a newer image at once.
+    pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) {
+        self.begin_image(now, &ImageChange::between(self.image(), image));
+        while self.is_applying_image() {
+            image_work::step(self, now);
+        }
+    }
+
+    /// Whether some partitions still act on an older image.
+    pub fn is_applying_image(&self) -> bool {
+        !self.metadata.work.jobs.is_empty()
+    }
+
+    /// Applies a newer image, except for what [`image_work`] leaves to later steps.
+    pub(crate) fn begin_image(&mut self, now: Time, change: &Arc<ImageChange>) {
+        let ImageChange { after: image, delta, .. } = &**change;
         if image.metadata_level() >= LEVEL_9 {
             self.logs.store.allow_overlap();
         }
         let before = self.metadata.replace_image(image);
-        let delta = Delta::between(&before, image);
+        assert!(Arc::ptr_eq(&before, &change.before), "the change starts at the current image");
         let config_changed =
             delta.cluster_settings || delta.broker_settings.contains(&self.metadata.identity.node_id);
         if config_changed || before.offset().is_none() {
@@ -34,16 +49,13 @@ impl<H: Host> ReplicaManager<H> {
             self.close_topic(now, topic);
         }
         if self.metadata.has_assignments() {
-            self.apply_assignments(now, &before, &delta);
+            self.apply_assignments(now, &before, delta);
         }
         for topic in &delta.created {
             self.open_topic(now, topic).local().for_each(|ix| self.update_role(now, ix));
         }
-        for change in &delta.changed {
-            let is_reassigned = |partition: &PartitionDelta| {
-                partition.before.as_ref().is_none_or(|before| before.replicas != partition.after.replicas)
-            };
-            if change.partitions.iter().any(is_reassigned) {
+        for change in change.structural.iter().map(|at| &delta.changed[*at]) {
+            if change.is_reassigned() {
                 self.open_topic(now, &change.topic);
             }
             for partition in &change.partitions {
@@ -60,16 +72,15 @@ impl<H: Host> ReplicaManager<H> {
             // A leader admits a follower to the ISR by the broker epoch of its connection.
             self.out.push(Effect::Peer(PeerEffect::DisconnectAll));
         }
-        if self.metadata.is_registered(&before) != self.metadata.is_registered(image)
-            || before.health().degraded() != image.health().degraded()
-        {
+        if self.metadata.is_registered(&before) != self.metadata.is_registered(image) {
             let all: Vec<PartitionIx> = self.table.partitions().map(|partition| partition.ix).collect();
             all.into_iter().for_each(|ix| self.update_role(now, ix));
         }
-        if config_changed || (before.offset().is_some() && before.metadata_level() != image.metadata_level())
-        {
+        if before.offset().is_some() && before.metadata_level() != image.metadata_level() {
             image.topics().for_each(|topic| self.configure_topic(now, topic));
         }
+        self.metadata.work.queue(change, config_changed, &self.table);
+        image_work::step(self, now);
         for key in Archives::changed(&before, image) {
             self.update_archive(now, &before, &key);
         }
@@ -79,17 +90,17 @@ impl<H: Host> ReplicaManager<H> {
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
         }
-        if self.replication().is_restless() || self.logs.needs_ticks() || image.leaderless_count() > 0 {
-            self.out.push(Effect::Reschedule);
-        }
-        delta
+        image_work::reschedule(self);
     }
 
     /// A partition's archive id or pointer has changed.
     fn update_archive(&mut self, now: Time, before: &Image, key: &PartitionKey) {
         let Ok(partition) = self.table.find(key) else { return };
         let ix = partition.ix;
-        if before.archives().pointer(key).is_some_and(|pointer| pointer.is_unconfirmed) {
+        // A former leader must not act on its successor's pointer.
+        if self.is_applying_image()
+            || before.archives().pointer(key).is_some_and(|pointer| pointer.is_unconfirmed)
+        {
             return self.update_role(now, ix);
         }
         self.logs.set_archive(ix, self.metadata.image.archives().pointer(key));
@@ -160,7 +171,7 @@ impl<H: Host> ReplicaManager<H> {
     /// Locates a topic's partitions, and opens those of this shard. A partition stays open until its topic is deleted, or
     /// it is assigned to another directory without a move.
     fn open_topic(&mut self, now: Time, topic: &Topic) -> Rc<TopicView> {
-        let config = self.metadata.topic_config(topic);
+        let config = self.metadata.shared_topic_config(topic.id);
         let compaction = self.metadata.compaction_config(&config);
         let me = self.address();
         let mut view = match self.table.topic(topic.id) {
@@ -233,15 +244,10 @@ impl<H: Host> ReplicaManager<H> {
 
     fn configure_topic(&mut self, now: Time, topic: &Topic) {
         let Some(view) = self.table.topic(topic.id).cloned() else { return };
-        let config = self.metadata.topic_config(topic);
-        let compaction = self.metadata.compaction_config(&config);
+        let config = self.metadata.shared_topic_config(topic.id);
         view.cleanup_policy.set(config.cleanup_policy);
         for ix in view.local() {
-            let partition = self.table.get_mut(ix).expect("a local partition is open");
-            partition.configure(&config, compaction);
-            partition.set_import(self.metadata.image.importing(topic.id));
-            self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));
-            self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
+            image_work::configure(self, ix, &config);
             // Min ISR, durability and throttles are part of the role.
             self.update_role(now, ix);
         }

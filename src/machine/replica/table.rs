@@ -255,6 +255,10 @@ impl PartitionTable {
         self.by_id.values()
     }
 
+    pub(super) fn topic_ids(&self) -> impl Iterator<Item = Uuid> {
+        self.by_id.keys().copied()
+    }
+
     /// The open partitions.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = &Partition> {
         self.open.values()

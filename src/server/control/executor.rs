@@ -333,8 +333,12 @@ impl Executor {
                 }
                 Effect::UpdatePeers(view) => self.update_peers(*view),
                 Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
-                Effect::StartShards(image) => notify(self.waiters.registered.take(), Ok(image)),
+                Effect::StartShards(image) => {
+                    self.node.control_plane.image_changes.prepare(&image);
+                    notify(self.waiters.registered.take(), Ok(image));
+                }
                 Effect::PublishImage(image) => {
+                    self.node.control_plane.image_changes.prepare(&image);
                     for mailbox in self.node.mailboxes.iter() {
                         mailbox.send(Message::Image(Arc::clone(&image)));
                     }

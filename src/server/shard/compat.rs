@@ -205,7 +205,11 @@ impl Shard {
 
     // Partitions.
     pub fn apply_image(self: &Rc<Self>, image: &Arc<Image>) {
-        self.install_image(image)
+        let (shard, change) = (Rc::clone(self), self.install_image(image));
+        while self.replicas().is_applying_image() {
+            self.input().continue_image(self.timing.read_time());
+        }
+        crate::runtime::task::spawn(async move { super::state_changes::report(&shard, &change).await });
     }
     /// Store events are delivered with the I/O result that causes them, so none is ever left.
     pub fn deliver_events(self: &Rc<Self>) -> bool {

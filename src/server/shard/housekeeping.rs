@@ -147,7 +147,7 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
         shard.shared.lifecycle.shards_drained.load(Ordering::Acquire) < shard.shared.shards
     })
     .await;
-    serve_while(shard, || shard.replicas().is_handing_over()).await;
+    serve_while(shard, || shard.replicas().is_applying_image() || shard.replicas().is_handing_over()).await;
     shard.peers.disconnect_all();
     shard.input().replicas.stop();
 

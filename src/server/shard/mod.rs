@@ -108,7 +108,7 @@ use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export::ResponseSize;
 use ringlog_machine::metadata::sharding::ShardMap;
-use ringlog_machine::metadata::{Delta, Image};
+use ringlog_machine::metadata::{Image, ImageChange};
 use ringlog_machine::peer::Identity;
 pub(crate) use ringlog_machine::replica::PROPOSAL_TIMEOUT_MS as PROPOSAL_MS;
 use ringlog_machine::replica::{ReplicaManager, ShardIdentity, TopicView};
@@ -282,22 +282,31 @@ impl Shard {
         self.pulse().beat();
         match message {
             Message::Connection(socket, peer) => clients::serve_plaintext(self, socket, peer),
-            Message::Image(image) => {
-                self.install_image(&image);
-                self.shared.control.send(ControlMessage::Applied { shard: self.id, offset: image.offset() });
-            }
+            Message::Image(image) => task::spawn(Rc::clone(self).finish_image(self.install_image(&image))),
             Message::Run(work) => work(self),
             Message::Stop => self.clients.is_stopping.set(true),
         }
     }
 
-    fn install_image(&self, image: &Arc<Image>) {
+    /// Does the remaining steps of an image, if it has any, and confirms it.
+    async fn finish_image(self: Rc<Self>, change: Arc<ImageChange>) {
+        while self.replicas().is_applying_image() {
+            futures_lite::future::yield_now().await;
+            self.input().continue_image(self.timing.read_time());
+            self.pump();
+        }
+        state_changes::report(&self, &change).await;
+        self.shared.control.send(ControlMessage::Applied { shard: self.id, offset: change.after.offset() });
+    }
+
+    fn install_image(&self, image: &Arc<Image>) -> Arc<ImageChange> {
         let session_ms = self.shared.settings.quorum.broker_session_ms;
         self.requests.recently_fenced.borrow_mut().on_image(monotonic_ms(), session_ms, &self.image(), image);
         let open = || self.replicas().table().partitions().len();
         let open_before = open();
         let credentials_before = Arc::clone(self.image().credentials());
-        let delta: Delta = self.input().apply_image(self.timing.read_time(), image);
+        let change = self.shared.control_plane.image_changes.between(&self.image(), image);
+        self.input().begin_image(self.timing.read_time(), &change);
         access::on_image(self);
         quotas::on_image(self);
         if !Arc::ptr_eq(&credentials_before, image.credentials()) {
@@ -309,7 +318,7 @@ impl Shard {
             let paths = offline_directories(image, self.shared.node_id).map(|dir| dir.path.clone()).collect();
             *self.shared.data_dirs.offline_paths.lock().unwrap_or_else(PoisonError::into_inner) = paths;
         }
-        state_changes::report(self, image, &delta);
+        change
     }
 
     /// Borrows the machine to give it an input. Its effects are carried out by the end of the executor's turn.

@@ -2,8 +2,9 @@
 //! kind of change, whether it affects one partition or thousands.
 
 use crate::logging;
+use crate::runtime::task::TimeSlice;
 use crate::shard::Shard;
-use ringlog_machine::metadata::{Delta, Image, Partition as PartitionRecord, PartitionDelta, TopicDelta};
+use ringlog_machine::metadata::{ImageChange, Partition as PartitionRecord, PartitionDelta, TopicDelta};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use tracing::field;
@@ -141,10 +142,12 @@ impl StateChanges {
 }
 
 /// Counts and logs the changes to the replicated partitions of this shard.
-pub(super) fn report(shard: &Shard, image: &Image, delta: &Delta) {
+pub(super) async fn report(shard: &Shard, ImageChange { after: image, delta, .. }: &ImageChange) {
+    let mut slice = TimeSlice::start();
     let mut changes = StateChanges::new(shard.shared.node_id);
     for TopicDelta { topic, partitions, .. } in &delta.changed {
         for PartitionDelta { index, before, after } in partitions {
+            slice.yield_if_over().await;
             if let Some(before) = before.as_ref().filter(|_| after.replicas.len() > 1)
                 && shard.replicas().shard_of(&PartitionKey { topic: topic.id, partition: *index }) == shard.id
             {

@@ -103,6 +103,10 @@ impl Host for SimHost {
         now.ms() % 1_000 < 300
     }
 
+    fn updates_per_step(&self) -> usize {
+        1
+    }
+
     fn producer_epoch_max(&self) -> i16 {
         4
     }

@@ -9,6 +9,7 @@ use crate::trace::Trace;
 use bytes::Bytes;
 use ringlog_machine::coordinator::{CoordinatorEffect, JobResult, LoadId, LoadStep};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ImageChange;
 use ringlog_machine::metadata::{Command, Image, IsrChange, Reply};
 use ringlog_machine::partition::Leader;
 use ringlog_machine::replica::archive::{ArchiveJob, ArchiveOutput};
@@ -63,6 +64,8 @@ pub(super) enum ShardEvent {
     CancelPoll(u64),
     Serve(Part),
     ResumeImports,
+    /// The next step of the image with this offset.
+    ContinueImage(Option<i64>),
     Stop,
 }
 
@@ -91,8 +94,16 @@ impl World {
             ShardEvent::ShareWork(work) => self.do_share_work(id, *work),
             ShardEvent::Image(image) => {
                 self.before_image(id, &image);
-                self.shard_mut(id).machine.apply_image(now, &image);
-                self.on_control(id.at, 0, ControlEvent::ShardApplied(id.shard, image.offset()));
+                let machine = &mut self.shard_mut(id).machine;
+                machine.begin_image(now, &ImageChange::between(machine.replicas.image(), &image));
+                self.confirm_image(id, image.offset());
+            }
+            ShardEvent::ContinueImage(offset) => {
+                let image = Arc::clone(replicas.image());
+                self.before_image(id, &image);
+                self.shard_mut(id).machine.continue_image(now);
+                self.counts.note("later steps of images");
+                self.confirm_image(id, offset);
             }
             ShardEvent::Commit { volume, commit, write } => {
                 let Volume { disk, commits, .. } = &mut shard.volumes[volume.index()];
@@ -128,6 +139,14 @@ impl World {
             ShardEvent::Stop => replicas.stop(),
         }
         self.pump(id);
+    }
+
+    fn confirm_image(&mut self, id: ShardId, offset: Option<i64>) {
+        if self.shard(id).machine.replicas.is_applying_image() {
+            self.on_shard(id, 2_000, ShardEvent::ContinueImage(offset));
+        } else {
+            self.on_control(id.at, 0, ControlEvent::ShardApplied(id.shard, offset));
+        }
     }
 
     /// Carries out a shard's effects until it has none, runs the checkers, and schedules its next tick.
