@@ -15,6 +15,7 @@ mod references;
 mod replay;
 #[doc(hidden)]
 pub mod space;
+mod uncovered;
 mod wal_reuse;
 
 use crate::checkpoint::{Bad, Checkpoint, Entry, INCOMPLETE, Kind, PartitionState};
@@ -25,7 +26,7 @@ use crate::mutant::{self, Mutant};
 use crate::store::StoreState;
 use crate::survey::survey;
 use crate::wal::format::FileUse;
-use crate::wal::scan::{Damage, Found, Verdict, decide, find_commits};
+use crate::wal::scan::{Damage, Found, Verdict, decide};
 use crate::wal::writer::{FILE_BYTES_MIN, FileRequest, WalSettings};
 use crate::wal::{Frame, Lsn};
 use crate::{PartitionKey, disk};
@@ -38,6 +39,7 @@ use replay::Replay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use uncovered::Uncovered;
 use uuid::Uuid;
 #[doc(hidden)]
 pub use wal_reuse::reused_wal_files;
@@ -224,30 +226,9 @@ fn read_log(disk: &dyn Disk, generation: u64, shard: u32, memory_bytes: u64) -> 
     let checkpoints = read_checkpoints(disk, generation, shard)?;
     let covered = checkpoints.covered;
     let files = read_wal_heads(disk, generation, shard, covered)?;
-    let (mut found, mut unreadable, mut needed_bytes) = (Vec::new(), Vec::new(), vec![0; files.len()]);
-    let (mut has_references, mut last_direct) = (false, 0);
     let kept_bytes_max = memory_bytes.min(checkpoints.states.len() as u64 * KEPT_BYTES_PER_PARTITION);
-    let (mut kept, mut replayed_bytes) = (Vec::new(), 0);
-    for (at, (path, usage)) in files.iter().enumerate() {
-        let file = LogFile::read(disk, path)?;
-        for info in find_commits(&file.bytes, usage) {
-            for (_, frame) in Frame::decode_all(file.body(&info)) {
-                match frame {
-                    Frame::Reference { .. } => has_references = true,
-                    Frame::Direct { .. } => last_direct = last_direct.max(info.last_lsn()),
-                    _ => {}
-                }
-            }
-            if info.last_lsn() > covered {
-                needed_bytes[at] = info.position + info.disk_len();
-            }
-            found.push(Found { file: at, info });
-        }
-        unreadable.push(file.unreadable.clone());
-        let is_needed = needed_bytes[at] > 0;
-        replayed_bytes += if is_needed { usage.file_bytes } else { 0 };
-        kept.push((is_needed && replayed_bytes <= kept_bytes_max).then_some(file));
-    }
+    let Uncovered { found, needed_bytes, unreadable, kept, has_references, last_direct } =
+        uncovered::read(disk, &files, &checkpoints, kept_bytes_max)?;
     let verdict = decide(found, covered, checkpoints.durable)
         .map_err(|damage| describe(disk, &damage, &files, (generation, shard)))?;
     let mut references = References::new(verdict.durable);

@@ -59,6 +59,17 @@ bugs! {
     truncated_while_in_flight: TruncateUnsettled, "bytes that nobody appended";
 }
 
+mod skipping {
+    use crate::seeds::must_be_caught;
+    use crate::world::World;
+    use ringlog_storage::wal::mutant::{self, Mutant};
+
+    bugs! {
+        durable_files: SkipsDurableFiles, "acknowledged WAL frames (LSN";
+        by_the_file_header: SkipsByFileHeader, "acknowledged WAL frames (LSN";
+    }
+}
+
 mod direct {
     use crate::seeds::must_be_caught;
     use crate::world::World;

@@ -173,7 +173,7 @@ impl Files {
             file.state = State::Full;
             self.current = None;
         }
-        // The file with the lowest sequence: recovery reads files in the order of their use.
+        // The file with the lowest sequence: recovery relies on that order to skip covered files.
         let next = (0..self.files.len())
             .filter(|i| {
                 let file = &self.files[*i];

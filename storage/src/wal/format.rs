@@ -40,6 +40,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// up to [`Frame::Reference`], version 3 no flags; they are the same otherwise and are read as well.
 pub const VERSION: u16 = 4;
 const VERSION_MIN: u16 = 1;
+/// Every release writes at least this version. Earlier builds could use a small file after one with a higher sequence.
+const ORDERED_SINCE: u16 = 4;
 /// Bytes of a commit's head.
 pub const COMMIT_HEAD: usize = size_of::<CommitHead>();
 
@@ -55,6 +57,11 @@ const _: () = assert!(COMMIT_HEAD <= BLOCK);
 
 fn is_known(version: u16) -> bool {
     (VERSION_MIN..=VERSION).contains(&version)
+}
+
+/// Whether the writer of this file used its files in the order of their sequences.
+pub(crate) fn is_ordered(file: &[u8]) -> bool {
+    FileHead::ref_from_prefix(file).is_ok_and(|(head, _)| head.version.get() >= ORDERED_SINCE)
 }
 
 /// The first block of a WAL file.

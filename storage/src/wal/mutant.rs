@@ -1,4 +1,4 @@
-//! Deliberate bugs in direct writes, for the simulator and the power-cut rig to catch.
+//! Deliberate bugs in direct writes and in reading the WAL, for the simulator and the power-cut rig to catch.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,10 @@ pub enum Mutant {
     ReplayPadsEarly,
     /// A full WAL does not grow for the direct batches that a checkpoint or a truncation waits for.
     NoRoomForDirectFrames,
+    /// Recovery skips files whose frames are durable, whether or not a checkpoint covers them.
+    SkipsDurableFiles,
+    /// Recovery skips files by the first LSN in a later file's header, which is only a lower bound.
+    SkipsByFileHeader,
 }
 
 crate::mutant_switch!();
