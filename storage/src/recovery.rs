@@ -19,7 +19,9 @@ mod uncovered;
 mod wal_reuse;
 
 use crate::checkpoint::{Bad, Checkpoint, Entry, INCOMPLETE, Kind, PartitionState};
-use crate::disk::{Disk, Open, block_floor, make_dirs_durably, read_file, remove_tree, replace_file};
+use crate::disk::{
+    Disk, Open, block_floor, in_parallel, make_dirs_durably, read_file, remove_tree, replace_file,
+};
 use crate::job::{prepare_wal, use_id};
 use crate::layout::{self, Current};
 use crate::mutant::{self, Mutant};
@@ -39,7 +41,7 @@ use replay::Replay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use uncovered::Uncovered;
+use uncovered::{Uncovered, kept_bytes};
 use uuid::Uuid;
 #[doc(hidden)]
 pub use wal_reuse::reused_wal_files;
@@ -164,10 +166,14 @@ pub fn recover_within(
     }
     let mut report = Report::default();
     let mut partitions = BTreeMap::new();
-    for shard in 0..current.map_or(0, |c| c.shards) {
-        let generation = current.expect("it has shards").generation;
-        let log = read_log(disk, generation, shard, memory_bytes)?;
-        drain_shard(disk, log, &Dropped::default(), plan.wall_ms, &mut partitions, &mut report)?;
+    if let Some(current) = current {
+        let logs = read_logs(disk, current, memory_bytes, reuse.map(|wal| wal.file_bytes))?;
+        let mut waiting_bytes: u64 = logs.iter().map(|log| kept_bytes(&log.kept)).sum();
+        for mut log in logs {
+            waiting_bytes -= kept_bytes(&log.kept);
+            log.memory_bytes = memory_bytes - waiting_bytes;
+            drain_shard(disk, log, &Dropped::default(), plan.wall_ms, &mut partitions, &mut report)?;
+        }
     }
     partitions.retain(|key, _| (plan.knows)(key.topic));
     report.partitions = partitions.len();
@@ -219,6 +225,22 @@ struct ShardLog {
     verdict: Verdict,
     /// The last frame to replay. A torn batch in a segment can put it before the end of the commits.
     end: Lsn,
+}
+
+/// Reads the logs of all shards. Each thread holds one file of about `file_bytes`; those beyond the first get up to half of the
+/// memory, and the shards divide the rest. Changes nothing, and returns the error of the lowest shard that has one.
+fn read_logs(
+    disk: &dyn Disk,
+    Current { generation, shards }: Current,
+    memory_bytes: u64,
+    file_bytes: Option<u64>,
+) -> Result<Vec<ShardLog>, Error> {
+    let file_bytes = file_bytes.unwrap_or(u64::MAX);
+    let threads_max = disk.parallelism().min(shards as usize) as u64;
+    let helpers = (memory_bytes / 2 / file_bytes).min(threads_max.saturating_sub(1));
+    let shard_bytes = (memory_bytes - helpers * file_bytes) / u64::from(shards.max(1));
+    let read = |shard| Ok(read_log(disk, generation, shard, shard_bytes));
+    in_parallel(disk, 1 + helpers as usize, (0..shards).collect(), read)?.into_iter().collect()
 }
 
 /// Reads a shard's log and decides where it ends. Changes nothing.
