@@ -240,6 +240,15 @@ pub enum Entry {
     },
 }
 
+impl Entry {
+    /// Roughly its bytes in a file.
+    pub(crate) fn estimated_bytes(&self) -> usize {
+        const FIXED_BYTES: usize = 58;
+        let Entry::State(state) = self else { return FIXED_BYTES };
+        FIXED_BYTES + size_of_val(&state.segments[..]) + state.epochs.len() + state.producers.len()
+    }
+}
+
 /// A checkpoint file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {

@@ -13,6 +13,8 @@ mod partition;
 mod reading_tests;
 mod references;
 mod replay;
+#[cfg(test)]
+mod restart_tests;
 #[doc(hidden)]
 pub mod space;
 mod uncovered;

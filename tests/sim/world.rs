@@ -1,6 +1,7 @@
 //! A data folder and the broker lives that it goes through: recovery, random work, an end by a clean stop, a dead
 //! process or lost power, and again. Everything follows from one seed.
 
+mod closing;
 mod cuts;
 mod reuse;
 
@@ -49,6 +50,8 @@ struct Style {
     streams: bool,
     /// Retention expires segments all the time, and the logs reuse them.
     reuses: bool,
+    /// The shards close their WALs, as at a clean stop, and may append again.
+    closes: bool,
 }
 
 impl Style {
@@ -87,6 +90,7 @@ impl Style {
             direct_run_bytes: aside.percent(60).then(|| kib(aside.pick(&[1, 1, 16]))),
             streams: false,
             reuses: false,
+            closes: false,
             reuses_wal: false,
         };
         if style.direct_run_bytes.is_some() && aside.percent(60) {
@@ -165,7 +169,7 @@ impl World {
         self.life += 1;
         self.counts.note("lives");
         self.start();
-        let mut ended = self.work();
+        let mut ended = self.work().and_then(|()| self.close_wals());
         if let Some(file) = self.late_writer.take() {
             let written = file.write_at(BLOCK as u64, &AlignedBuffer::zeroed(BLOCK));
             self.counts.add("late WAL writes", u64::from(written.is_ok()));

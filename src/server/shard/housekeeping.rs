@@ -167,6 +167,11 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
         shard.input().replicas.store_mut().tick(shard.timing.read_time().ms());
         timer::sleep(Duration::from_millis(1)).await;
     }
+    while !shard.input().replicas.store_mut().close_wals() {
+        shard.pulse().beat();
+        shard.input().replicas.store_mut().tick(shard.timing.read_time().ms());
+        timer::sleep(Duration::from_millis(1)).await;
+    }
     is_written
 }
 

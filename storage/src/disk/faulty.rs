@@ -48,6 +48,8 @@ struct State {
     broken: Mutex<Vec<Broken>>,
     /// Bytes read of files below `topics/`.
     read: AtomicU64,
+    /// Bytes read of all files.
+    all_read: AtomicU64,
     /// Bytes of the largest read.
     largest: AtomicU64,
     /// Write requests to files below `topics/`.
@@ -101,6 +103,11 @@ impl FaultyDisk {
         self.state.read.load(Ordering::SeqCst)
     }
 
+    /// Bytes read of all files since the last call.
+    pub fn take_all_read(&self) -> u64 {
+        self.state.all_read.swap(0, Ordering::SeqCst)
+    }
+
     /// Bytes of the largest read at once since this was asked last.
     pub fn largest_read(&self) -> u64 {
         self.state.largest.swap(0, Ordering::SeqCst)
@@ -132,6 +139,7 @@ impl File for FaultyFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.state.check(Fault::Read, &self.path, position..position + buffer.len() as u64)?;
         let read = self.file.read_at(position, buffer)?;
+        self.state.all_read.fetch_add(read as u64, Ordering::SeqCst);
         self.state.largest.fetch_max(read as u64, Ordering::SeqCst);
         if self.path.starts_with("topics/") {
             self.state.read.fetch_add(read as u64, Ordering::SeqCst);

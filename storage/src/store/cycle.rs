@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Delta files before the next base, as brokers have it.
 pub const DELTAS_MAX: u64 = 32;
+/// A clean stop leaves at most about this many bytes of deltas for the next start to read.
+const DELTA_BYTES_AT_STOP: usize = 1 << 20;
 /// The longest time between two checkpoints while segments that compaction has replaced wait for one.
 const REPLACED_WAIT_MS: u64 = 2_000;
 /// A checkpoint of few partitions is cheap, and comes after this time for each.
@@ -58,6 +60,8 @@ struct Chain {
     next: u64,
     deltas: u64,
     deltas_max: u64,
+    /// An estimate for all deltas since the base.
+    delta_bytes: usize,
     /// A move is writing the next file.
     is_lent: bool,
 }
@@ -77,7 +81,7 @@ impl Chain {
 
     fn push(&mut self, kind: Kind) {
         match kind {
-            Kind::Base => (self.first, self.deltas) = (self.next, 0),
+            Kind::Base => (self.first, self.deltas, self.delta_bytes) = (self.next, 0, 0),
             Kind::Delta => self.deltas += 1,
         }
         self.next += 1;
@@ -139,6 +143,7 @@ impl Cycle {
                 next: state.next_checkpoint,
                 deltas: 0,
                 deltas_max: settings.deltas_max,
+                delta_bytes: 0,
                 is_lent: false,
             },
             covered: 0,
@@ -237,6 +242,15 @@ impl Cycle {
             u64::MAX
         };
         self.begun_ms + self.interval_ms.min(wait_ms_max)
+    }
+
+    /// Makes a base due if the deltas would slow down the next start. Returns whether it did.
+    pub fn request_base_if_large(&mut self) -> bool {
+        let is_large = self.chain.delta_bytes > DELTA_BYTES_AT_STOP;
+        if is_large {
+            (self.chain.deltas, self.chain.delta_bytes) = (self.chain.deltas_max, 0);
+        }
+        is_large
     }
 
     /// Takes the partitions that did not change during the last checkpoint, each with its last LSN.
@@ -426,6 +440,7 @@ impl Cycle {
         }
         let removed = self.removed.iter();
         entries.extend(removed.map(|(key, applied)| Entry::Deleted { key: *key, applied: *applied }));
+        self.chain.delta_bytes += entries.iter().map(Entry::estimated_bytes).sum::<usize>();
         let checkpoint = Checkpoint {
             kind: self.kind,
             generation: self.chain.generation,

@@ -336,6 +336,17 @@ impl<B: CommitBuffer> Store<B> {
         is_done
     }
 
+    /// After [`write_out`](Self::write_out): ends each WAL so that the next start reads almost none of it. Call it until it
+    /// returns true, and carry out commits and jobs meanwhile. It leaves out a full volume. Appends remain safe at any time.
+    #[doc(hidden)]
+    pub fn close_wals(&mut self) -> bool {
+        let mut is_done = true;
+        for volume in &mut self.volumes {
+            is_done &= volume.close_wal(&mut self.shard);
+        }
+        is_done
+    }
+
     /// Forgets producers that have written nothing for so long, see [`expire`](crate::producer::Producers::expire). Where too
     /// many are left, those go that were silent for half as long, and so on down to ten minutes.
     pub fn expire_producers(&mut self, expiration_ms: u64) {

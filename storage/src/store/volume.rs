@@ -26,7 +26,7 @@ use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::partition::{Appended, DirectLimits, LogSettings, PartitionLog};
 use crate::random::SplitMix;
-use crate::wal::writer::{CommitBuffer, Submission, WalWriter};
+use crate::wal::writer::{CommitBuffer, FileRequest, Submission, WalWriter};
 use crate::wal::{Frame, Lsn, mutant as wal_mutant};
 use std::collections::VecDeque;
 
@@ -286,9 +286,13 @@ impl<B: CommitBuffer> Volume<B> {
         let beyond_limit = self.wal.is_stalled()
             && (self.cycle.waits_for_commit(self.wal.durable()) || self.awaits_direct_batches(&shard.logs));
         if let Some(request) = self.wal.wants_file(use_id(shard.random.draw()), beyond_limit) {
-            let path = self.wal_path(request.file);
-            self.jobs.start(Work::PrepareWal { path, request }, Out::PrepareWal(request));
+            self.prepare_wal_file(request);
         }
+    }
+
+    fn prepare_wal_file(&mut self, request: FileRequest) {
+        let path = self.wal_path(request.file);
+        self.jobs.start(Work::PrepareWal { path, request }, Out::PrepareWal(request));
     }
 
     /// Whether a checkpoint or a truncation waits for the commit of a direct batch. No checkpoint covers a partition that
@@ -373,6 +377,26 @@ impl<B: CommitBuffer> Volume<B> {
             return false;
         }
         is_at_rest
+    }
+
+    /// See [`Store::close_wals`](super::Store::close_wals).
+    pub fn close_wal(&mut self, shard: &mut ShardState) -> bool {
+        if self.jobs.is_disk_full() {
+            return true;
+        }
+        if !self.wal.is_idle() || !self.write_out(shard) {
+            return false;
+        }
+        if self.wal.is_closed() {
+            return true;
+        }
+        // A checkpoint can hold a frame that was not durable yet, and then does not cover it.
+        if self.cycle.request_base_if_large() || self.cycle.covered() < self.wal.durable() {
+            self.begin_checkpoint(shard);
+        } else if let Some(request) = self.wal.close(use_id(shard.random.draw())) {
+            self.prepare_wal_file(request);
+        }
+        false
     }
 
     fn checkpoint_due_bytes(&self) -> u64 {

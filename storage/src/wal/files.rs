@@ -5,10 +5,11 @@ use crate::background::Debt;
 use crate::disk::{BLOCK, block_ceil};
 use crate::wal::Lsn;
 use crate::wal::format::FileUse;
-use crate::wal::writer::WalSettings;
+use crate::wal::writer::{FILE_BYTES_MIN, WalSettings};
 
 /// Bytes of a new file that one job fills with zeros. The debt follows the progress in these steps.
 const FILL_BYTES: u64 = 1 << 20;
+const _: () = assert!(FILE_BYTES_MIN <= FILL_BYTES, "one job prepares the file that closes a WAL");
 /// Filling ends early while the average commit is this large. Zeros spare a commit a metadata write, which costs less than
 /// writing a large commit's blocks once more.
 const LARGE_COMMIT_BYTES: u64 = 48 << 10;
@@ -252,14 +253,32 @@ impl Files {
         let largest_file = self.files.iter().map(|f| f.bytes).max().unwrap_or(0);
         let bytes = self.settings.file_bytes.min(2 * largest_file).max(block_ceil(need + BLOCK as u64));
         let is_usable = |f: &WalFile| f.state == State::Free && f.bytes >= bytes && !f.is_retired;
-        let (file, fresh) = match self.files.iter().position(is_usable) {
-            Some(at) => (at, false),
-            None if total + bytes <= self.settings.max_bytes || count < 2 || beyond_limit => {
-                let gone = self.files.iter().position(|f| f.state == State::Gone);
-                (gone.unwrap_or(self.files.len()), true)
-            }
-            None => return None,
-        };
+        let free = self.files.iter().position(is_usable);
+        (free.is_some() || total + bytes <= self.settings.max_bytes || count < 2 || beyond_limit)
+            .then(|| self.prepare(free, bytes, use_id))
+    }
+
+    /// Leaves the current and the prepared files, so that the next commit goes to a new file of the smallest size. Returns
+    /// `None`, and changes nothing, while another file is in preparation.
+    pub fn switch_to_small(&mut self, use_id: u64) -> Option<FileRequest> {
+        if self.unprepared_bytes > 0 {
+            return None;
+        }
+        for file in &mut self.files {
+            file.state = match file.state {
+                State::Current => State::Full,
+                State::Ready => State::Free,
+                other => other,
+            };
+        }
+        self.current = None;
+        Some(self.prepare(None, FILE_BYTES_MIN, use_id))
+    }
+
+    /// Begins the next use of a free file, or else of a new one of `bytes`.
+    fn prepare(&mut self, free: Option<usize>, bytes: u64, use_id: u64) -> FileRequest {
+        let gone = || self.files.iter().position(|f| f.state == State::Gone);
+        let (file, fresh) = (free.or_else(gone).unwrap_or(self.files.len()), free.is_none());
         let usage = FileUse {
             generation: self.generation,
             use_id,
@@ -285,7 +304,7 @@ impl Files {
         }
         self.unprepared_bytes = if fresh { bytes } else { BLOCK as u64 };
         let zeros = fresh.then(|| (0, FILL_BYTES.min(usage.file_bytes)));
-        Some(FileRequest { file: u32::try_from(file).expect("a shard has few WAL files"), usage, zeros })
+        FileRequest { file: u32::try_from(file).expect("a shard has few WAL files"), usage, zeros }
     }
 
     /// What was asked for is done.

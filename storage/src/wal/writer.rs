@@ -135,6 +135,8 @@ pub struct WalWriter<B> {
     held_from: Option<Lsn>,
     /// The first frame whose direct write is not done. Its commit is not durable, even if it is written.
     unsynced_from: Option<Lsn>,
+    /// The next LSN at the last [`close`](Self::close).
+    closed_at: Option<Lsn>,
 }
 
 impl<B: CommitBuffer> WalWriter<B> {
@@ -158,6 +160,7 @@ impl<B: CommitBuffer> WalWriter<B> {
             backlog: 0,
             held_from: None,
             unsynced_from: None,
+            closed_at: None,
         }
     }
 
@@ -290,6 +293,21 @@ impl<B: CommitBuffer> WalWriter<B> {
         }
     }
 
+    /// Ends an idle log with an empty commit in a small file of its own, and returns that file to prepare. If checkpoints cover
+    /// the log, recovery reads no other file. Returns `None` while another file is in preparation.
+    pub(crate) fn close(&mut self, use_id: u64) -> Option<FileRequest> {
+        assert!(self.is_idle(), "only an idle log is closed");
+        let request = self.files.switch_to_small(use_id)?;
+        self.filling = Some(Filling::new(BLOCK, self.next_lsn));
+        self.closed_at = Some(self.next_lsn);
+        Some(request)
+    }
+
+    /// Whether no frame has followed a [`close`](Self::close). Until one does, no other file is prepared or removed.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed_at == Some(self.next_lsn)
+    }
+
     /// The next commit to write now, if any. Returns `None` when nothing is filled, enough are in flight, it
     /// waits for a direct write, or no file has room.
     pub fn submit(&mut self) -> Option<Submission<B>> {
@@ -360,6 +378,9 @@ impl<B: CommitBuffer> WalWriter<B> {
     /// on can any be freed.
     #[inline]
     pub fn wants_file(&mut self, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
+        if self.is_closed() {
+            return None;
+        }
         // A file may become full, or its last commit complete, after the checkpoint that covers it.
         self.free_covered();
         let largest = self.closed.iter().map(|f| f.len).max().unwrap_or(0) as u64;
@@ -380,6 +401,7 @@ impl<B: CommitBuffer> WalWriter<B> {
 
     /// Preparing failed for want of space: ask again later.
     pub fn file_failed(&mut self, request: &FileRequest) {
+        self.closed_at = None;
         self.files.failed(request);
     }
 
@@ -387,7 +409,7 @@ impl<B: CommitBuffer> WalWriter<B> {
     /// to be used again. It is to be removed; [`file_removed`](Self::file_removed) says that it is.
     #[inline]
     pub fn surplus_file(&mut self) -> Option<u32> {
-        self.files.surplus()
+        if self.is_closed() { None } else { self.files.surplus() }
     }
 
     /// A surplus file is gone.
