@@ -168,7 +168,7 @@ impl Recovery<'_> {
         // The shards' caches are still empty, so recovery can use their memory.
         let caches = config.memory_bytes.saturating_add(config.backlog_cache_bytes);
         let memory_bytes = caches.saturating_mul(u64::from(shards_u32)) / directories as u64;
-        let reuse = Some(super::executors::store_settings(config).wal);
+        let reuse = Some(super::executors::store_settings(config, shards).wal);
         let result = recovery::recover_within(disk, &mut plan, memory_bytes, reuse);
         let recovered = result.map_err(|error| match error {
         Error::Io(e) => format!("recovery of the data directory failed: {e}"),

@@ -74,7 +74,7 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     let [(_, mut recovered)] = volumes;
     node.control.send(ControlMessage::Recovered(Box::new(registration.into())));
     let image = block_on(reached.registered).unwrap().unwrap();
-    let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
+    let (settings, own) = (executors::store_settings(config, node.shards), Arc::clone(&node));
     let run = move || {
         let store = Store::new(settings, recovered.shards.remove(0), 1);
         shard::run(ShardStart { id: 0, node: own, store, image, ready: mpsc::channel().0 })
@@ -124,7 +124,7 @@ fn a_shard_without_a_control_executor_reports_to_the_caller() {
         (&embedded.state.settings.broker, data::look(&*node.disk, &options, None).unwrap().version);
     let recovery = data::Recovery { config, shards: 1, directories: 1, image: &image };
     let mut recovered = recovery.run(&*node.disk, &options.data_dir, &version, false).unwrap();
-    let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
+    let (settings, own) = (executors::store_settings(config, node.shards), Arc::clone(&node));
     let run = move || {
         let store = Store::new(settings, recovered.shards.remove(0), 1);
         shard::run(ShardStart { id: 0, node: own, store, image, ready: mpsc::channel().0 })

@@ -27,6 +27,10 @@ use uuid::Uuid;
 const REGISTERED_BYTES: usize = 8 << 20;
 /// Bytes of one WAL file at most.
 const WAL_FILE_BYTES: u64 = 64 << 20;
+/// The WALs of one directory take at most this many times `wal.max.bytes`, because one drive has to replay them all.
+const FULL_WALS_MAX: u64 = 16;
+/// The lowest value of `wal.max.bytes`. A smaller WAL would make produce wait for checkpoints all the time.
+const WAL_BYTES_MIN: u64 = 16 << 20;
 /// Cores from which on executors are pinned.
 const PINNED_FROM: usize = 4;
 
@@ -147,9 +151,14 @@ fn wal_file_bytes(wal_max: u64) -> u64 {
     block_floor(WAL_FILE_BYTES.min(wal_max / 4)).max(1 << 20)
 }
 
-pub(super) fn store_settings(config: &BrokerConfig) -> StoreSettings {
+/// The limit of one shard's WAL in one directory.
+fn wal_max_bytes(configured: u64, shards: usize) -> u64 {
+    configured.min((configured.saturating_mul(FULL_WALS_MAX) / shards as u64).max(WAL_BYTES_MIN))
+}
+
+pub(super) fn store_settings(config: &BrokerConfig, shards: usize) -> StoreSettings {
     let memory = usize::try_from(config.memory_bytes).unwrap_or(usize::MAX);
-    let wal_max = config.wal_max_bytes;
+    let wal_max = wal_max_bytes(config.wal_max_bytes, shards);
     StoreSettings {
         wal: WalSettings {
             file_bytes: wal_file_bytes(wal_max),
@@ -173,7 +182,7 @@ pub(super) fn start_shards(
     placements: &Placements,
     ready: &mpsc::Sender<usize>,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
-    let settings = store_settings(&node.settings.broker);
+    let settings = store_settings(&node.settings.broker, node.shards);
     let logs = recovered.iter().flat_map(|volume| volume.shards.iter().enumerate());
     let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
     let map = Arc::new(ShardMap::new(image, node.node_id, node.shards, logs));
@@ -263,6 +272,15 @@ mod tests {
     use ringlog_storage::disk::BLOCK;
     use ringlog_tests::broker::{PATIENCE, folder};
     use std::sync::atomic::Ordering;
+
+    #[test]
+    fn many_shards_divide_the_wal_limit_of_a_directory() {
+        assert_eq!(
+            [1, 16, 32, 128].map(|shards| wal_max_bytes(1 << 30, shards) >> 20),
+            [1024, 1024, 512, 128]
+        );
+        assert_eq!(wal_max_bytes(32 << 20, 128), WAL_BYTES_MIN);
+    }
 
     /// As where a core is taken away while the data are recovered.
     #[test]
