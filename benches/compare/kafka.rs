@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringlog::clock::wall_ms;
@@ -28,12 +28,13 @@ pub fn version() -> &'static str {
     include_str!("../../tools/peers/kafka/benchmark-version").trim()
 }
 
-/// Formats `dir` and starts the nodes. Returns the bootstrap addresses.
-pub fn start(dir: &Path, nodes: u16, tls: Option<&TlsListener>) -> Outcome<String> {
+/// Formats `dir` and starts the nodes, each on one of `log_dirs` unless that is empty. Returns the bootstrap addresses.
+pub fn start(dir: &Path, nodes: u16, log_dirs: &[PathBuf], tls: Option<&TlsListener>) -> Outcome<String> {
     // Node n listens on port + n and port + 100 + n.
     let port = ports::reserve(&(0..nodes).flat_map(|n| [n, n + 100]).collect::<Vec<_>>());
     let mut command = script();
     command.args(["start", "--port", &port.to_string(), "--nodes", &nodes.to_string(), "--dir"]).arg(dir);
+    command.args(log_dirs.iter().flat_map(|dir| [Path::new("--log-dir"), dir]));
     for setting in SETTINGS.into_iter().chain((nodes == 1).then_some(LONG_SESSION)) {
         command.args(["--set", setting]);
     }

@@ -7,6 +7,7 @@
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
 //! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered
+//! cargo bench --bench compare -- --tailing --builds OLD,NEW   # Java clients, small batches, end-to-end latency
 //! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
 //!
@@ -19,7 +20,8 @@
 //! | `run` | rounds, failures and interruptions |
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
-//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/` | the steps and tables of the options with these names |
+//! | `jvm` | loads of Java clients |
+//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -38,6 +40,7 @@ mod disk;
 mod feature_page;
 mod generator;
 mod groups;
+mod jvm;
 mod kafka;
 mod labels;
 mod loads;
@@ -59,6 +62,7 @@ mod server;
 mod shards;
 mod steady;
 mod steps;
+mod tailing;
 mod throttle;
 mod tiered;
 mod timeline;
@@ -157,14 +161,17 @@ struct Args {
     /// Measure tiered storage: produce beside uploads and an outage, moves, archived reads, and restarts
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
     tiered: bool,
+    /// Measure end-to-end latency and CPU per record on three brokers, with a load like the OpenMessaging Benchmark's
+    #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline"])]
+    tailing: bool,
     /// Directory for the backups that are restored; like an object store, it should not share the brokers' disk
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     store: PathBuf,
     /// Run only the steps with these names; a text that is no name selects all that contain it
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     only: Vec<String>,
-    /// Seconds to measure each load
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// Seconds to measure each load (10 with --tailing)
+    #[arg(long, value_name = "N", default_value_t = 2, default_value_if("tailing", "true", "10"), value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
     /// Smoke test: one small round without Kafka; the figures are meaningless
     #[arg(long)]
@@ -192,6 +199,8 @@ struct Args {
     bench: bool,
     #[command(flatten, next_help_heading = "Options of --background and --steady")]
     headline: HeadlineArgs,
+    #[command(flatten, next_help_heading = "Options of --tailing")]
+    tail: tailing::TailingArgs,
 }
 
 #[derive(clap::Args, Debug, Clone)]
@@ -232,6 +241,7 @@ impl Args {
             (self.transfers, "transfers"),
             (self.search, "search"),
             (self.tiered, "tiered"),
+            (self.tailing, "tailing"),
         ];
         suites.into_iter().find_map(|(is_selected, name)| is_selected.then_some(name))
     }
@@ -245,7 +255,7 @@ fn main() -> ExitCode {
         return counts::serve(file.into());
     }
     let mut args = Args::parse_from(ringlog_tests::runner::bench_args());
-    args.quick |= !(args.bench || args.background || args.steady || args.report.is_some());
+    args.quick |= !(args.bench || args.background || args.steady || args.tailing || args.report.is_some());
     if args.quick && args.bare.is_none() {
         args.out.push("small");
     }
@@ -352,6 +362,8 @@ fn measure(args: Args) -> Outcome<()> {
         runner.once(steps::SEARCH)?;
     } else if args.tiered {
         runner.once(steps::TIERED)?;
+    } else if args.tailing {
+        runner.once(steps::TAILING)?;
     } else if args.security {
         runner.once(steps::SECURITY)?;
     } else if args.compaction {
@@ -372,6 +384,7 @@ fn measure(args: Args) -> Outcome<()> {
         Args { transfers: true, .. } => transfers::tables(&results),
         Args { search: true, .. } => search::tables(&results),
         Args { tiered: true, .. } => tiered::tables(&results),
+        Args { tailing: true, .. } => tailing::page::tables(args, &results),
         _ if is_headline => headline_table(&results, &args.out, args.headline.png)?,
         _ => report::tables(setup, &results),
     };

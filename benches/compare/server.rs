@@ -98,7 +98,7 @@ pub struct Server {
     pub shards: usize,
     /// Holds all its data.
     pub dir: PathBuf,
-    /// The data directories, if they are outside `dir`.
+    /// The data directories, if they are outside `dir`. With [`Layout::Three`], one for each broker.
     pub log_dirs: Vec<PathBuf>,
     /// From its latest start until it accepted clients.
     pub start_ms: f64,
@@ -138,6 +138,11 @@ impl Server {
         Server::start_any(setup, Peer::Ringlog, Layout::Uncached { brokers: 1, shards }, None, log_dirs)
     }
 
+    /// Starts three brokers, each on one of `log_dirs` unless that is empty.
+    pub fn start_three_on(setup: &Setup, peer: Peer, log_dirs: Vec<PathBuf>) -> Outcome<Server> {
+        Server::start_any(setup, peer, Layout::Three, None, log_dirs)
+    }
+
     fn start_any(
         setup: &Setup,
         peer: Peer,
@@ -166,7 +171,8 @@ impl Server {
             children: Vec::new(),
         };
         if peer.is_kafka() {
-            let started = kafka::start(&server.dir, layout.brokers() as u16, server.tls.as_ref());
+            let started =
+                kafka::start(&server.dir, layout.brokers() as u16, &server.log_dirs, server.tls.as_ref());
             // Even after a failure, so that the nodes are killed.
             server.pids = kafka::pids(&server.dir)?;
             server.bootstrap = started?;
@@ -226,7 +232,8 @@ impl Server {
 
     /// Waits until the disk has written all that is pending.
     pub fn settle(&self) -> Outcome<()> {
-        if self.settles { disk::settle(&self.dir) } else { Ok(()) }
+        let own_drives = self.log_dirs.iter().filter(|_| self.layout == Layout::Three);
+        own_drives.chain([&self.dir]).filter(|_| self.settles).try_for_each(|dir| disk::settle(dir))
     }
 
     /// Also waits until Ringlog has ended its background work, such as growing its cache.
@@ -340,8 +347,8 @@ impl Server {
         command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
         command.args(options.split(' '));
         let home = self.dir.join(format!("node{index}"));
-        if self.log_dirs.is_empty() {
-            command.arg("--data-dir").arg(home);
+        if self.log_dirs.is_empty() || self.layout == Layout::Three {
+            command.arg("--data-dir").arg(self.log_dirs.get(index).unwrap_or(&home));
         } else {
             command.args([
                 "--set",
@@ -444,6 +451,6 @@ fn cluster_options(setup: &Setup, index: usize, peer_address: &str) -> String {
         "--http {} --node-id {} --peer-listen {peer_address} --shards {} --set default.replication.factor=3",
         if setup.args.moves || setup.args.steady { "127.0.0.1:0" } else { "off" },
         index + 1,
-        (setup.scale.cores / 4).max(1),
+        setup.args.tail.shards.unwrap_or((setup.scale.cores / 4).max(1)),
     )
 }

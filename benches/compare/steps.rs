@@ -8,7 +8,7 @@ use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
     Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
-    search, security, shards, steady, tiered, transactions, transfers,
+    search, security, shards, steady, tailing, tiered, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -205,3 +205,6 @@ pub const TRANSACTIONS: &[Step] = &[
     Step::new("java", Own(transactions::java::measure)),
     Step::new("plain", Own(transactions::plain::measure)),
 ];
+
+/// The step of `--tailing`.
+pub const TAILING: &[Step] = &[Step::new("java", Own(tailing::measure))];

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `drive` | loop devices |
 
-mod drive;
+pub mod drive;
 
 use std::path::PathBuf;
 use std::time::Duration;

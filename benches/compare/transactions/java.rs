@@ -1,14 +1,11 @@
 //! Transactions of Java producers on three brokers. `Loads.java` runs and times them.
 
-use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdout, Stdio};
-
+use crate::Outcome;
 use crate::generator::Topic;
+use crate::jvm::{Figures, Jvm};
 use crate::peers::Peer;
 use crate::run::{Setup, Turn};
 use crate::server::{Layout, Server};
-use crate::{Outcome, kafka};
 
 /// The rows. Each name is also a command of `Loads.java`.
 pub const ONE_PRODUCER: &str = "rate 1";
@@ -44,9 +41,8 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
 
 /// A cluster and the JVM of its clients. Dropping it kills both.
 struct Subject {
+    clients: Jvm,
     server: Server,
-    clients: Child,
-    output: BufReader<ChildStdout>,
 }
 
 impl Subject {
@@ -54,11 +50,8 @@ impl Subject {
         let server = Server::start(setup, peer, Layout::Three)?;
         let topic = Topic::new(&server, "transactions");
         topic.create(PARTITIONS, &["min.insync.replicas=2"])?;
-        let mut command = kafka::java()?;
-        command.arg(SOURCE).arg(&server.bootstrap).arg(&topic.name);
-        let mut clients = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let output = BufReader::new(clients.stdout.take().expect("it is piped"));
-        let mut subject = Subject { server, clients, output };
+        let clients = Jvm::start(&[SOURCE, &server.bootstrap, &topic.name])?;
+        let mut subject = Subject { clients, server };
         if setup.scale.is_full {
             for row in ROWS {
                 subject.run(row, warmup_seconds(peer))?;
@@ -68,25 +61,12 @@ impl Subject {
     }
 
     /// Runs a load, and returns its figures.
-    fn run(&mut self, row: &str, seconds: u64) -> Outcome<BTreeMap<String, f64>> {
-        writeln!(self.clients.stdin.as_mut().expect("it is piped"), "{row} {}", seconds * 1000)?;
-        for line in (&mut self.output).lines() {
-            let line = line?;
-            if line.starts_with('{') {
-                // Kafka's writeback must not delay Ringlog's fsyncs in the next load.
-                self.server.settle()?;
-                return Ok(serde_json::from_str(&line)?);
-            }
-            eprintln!("{line}");
-        }
-        Err(format!("the load `{row}` has failed on {}", self.server.peer.name()).into())
-    }
-}
-
-impl Drop for Subject {
-    fn drop(&mut self) {
-        // The JVM may have exited already.
-        let _ = self.clients.kill();
-        let _ = self.clients.wait();
+    fn run(&mut self, row: &str, seconds: u64) -> Outcome<Figures> {
+        self.clients.send(&format!("{row} {}", seconds * 1000))?;
+        let failed = |error| format!("the load `{row}` has failed on {}: {error}", self.server.peer.name());
+        let figures = self.clients.await_figures().map_err(failed)?;
+        // Kafka's writeback must not delay Ringlog's fsyncs in the next load.
+        self.server.settle()?;
+        Ok(figures)
     }
 }
