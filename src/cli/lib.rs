@@ -7,6 +7,7 @@
 
 mod acl;
 mod backup;
+mod bench;
 mod cluster;
 mod completions;
 #[doc(hidden)]
@@ -39,7 +40,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use ringlog_client::failure::Failure;
-use ringlog_client::{bench, check, consume, dump, output, produce, search};
+use ringlog_client::{check, consume, dump, output, produce, search};
 use ringlog_server::telemetry::stderr;
 
 const EXAMPLES: &str = "\
@@ -153,7 +154,7 @@ pub fn run() -> ExitCode {
         Command::Quota(args) => quota::run(&args),
         Command::Tls(args) => tls::run(&args),
         Command::Latency(args) => latency::run(&args),
-        Command::Bench(args) => bench::run(args),
+        Command::Bench(args) => bench::run(&args),
         Command::Check(args) => check::run(&args),
         Command::RecoverQuorum(args) => recover_quorum::run(&args),
         Command::Dump(args) => dump::run(&args),

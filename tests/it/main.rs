@@ -12,6 +12,7 @@
 //! | `backup` | backups and restores |
 //! | `balancing` | the commands that balance, drain and configure a cluster |
 //! | `batches` | large batches, and batches that expand a lot |
+//! | `bench_sweep` | `ringlog bench sweep` writes its report and removes its scratch directories |
 //! | `cli_files` | the subcommands that read a data folder |
 //! | `cli_silence` | who writes and who reads while a broker stands still |
 //! | `cli` | every subcommand as a process: exit status, JSON, one line for a failure |
@@ -93,6 +94,7 @@ mod authorization;
 mod backup;
 mod balancing;
 mod batches;
+mod bench_sweep;
 mod certificates;
 mod cli;
 mod cli_files;

@@ -14,6 +14,7 @@ const MAY: &[(&str, &str)] = &[
     ("storage/src/copy.rs", "a copy past the caches has no safe form"),
     ("storage/src/disk/", "O_DIRECT needs aligned memory, mapping and preallocation need system calls"),
     ("storage/src/prefetch.rs", "the prefetch instruction has no safe form"),
+    ("src/cli/bench/sweep/process.rs", "signals child processes, also when their parent dies"),
     ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
     (
         "src/server/host/syscalls.rs",

@@ -1,7 +1,7 @@
 //! `ringlog latency`: where the time of a running broker's requests goes, stage by stage; and pictures of it.
 
 mod describe;
-mod plot;
+pub(crate) mod plot;
 mod record;
 mod show;
 

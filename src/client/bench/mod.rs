@@ -34,20 +34,10 @@ use super::{ConnectArgs, units};
 use ringlog_machine::error::ErrorCode;
 use ringlog_server::clock::monotonic_ms;
 
-/// Options of `ringlog bench`.
-#[derive(Args, Debug)]
-#[command(
-    after_help = "The exit status is 1 if any request fails or gets no response. The report is still printed."
-)]
-pub struct BenchArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(subcommand)]
-    command: BenchCommand,
-}
-
+/// The subcommands of `ringlog bench` that generate load.
+#[doc(hidden)]
 #[derive(Subcommand, Debug)]
-enum BenchCommand {
+pub enum BenchCommand {
     /// Measure produce throughput and latency, at a fixed rate or in a closed loop
     Produce(ProduceArgs),
     /// Measure fetch throughput by reading a topic from start to end
@@ -76,7 +66,8 @@ struct CommonArgs {
 
 /// Options of `ringlog bench produce`.
 #[derive(Args, Debug)]
-struct ProduceArgs {
+#[doc(hidden)]
+pub struct ProduceArgs {
     #[command(flatten)]
     common: CommonArgs,
     /// Number of partitions to write to; a new topic is created with this many
@@ -117,7 +108,8 @@ struct ProduceArgs {
 
 /// Options of `ringlog bench consume`.
 #[derive(Args, Debug)]
-struct ConsumeArgs {
+#[doc(hidden)]
+pub struct ConsumeArgs {
     #[command(flatten)]
     common: CommonArgs,
     /// Number of times to read the topic; each pass is reported, and the last is the result
@@ -132,13 +124,13 @@ struct ConsumeArgs {
 }
 
 /// Runs one of the benchmarks.
-pub fn run(args: BenchArgs) -> Result<(), Failure> {
+pub fn run(connect: &ConnectArgs, command: &BenchCommand) -> Result<(), Failure> {
     // The fault of a huge page can take milliseconds, which would count as the broker's latency.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    match args.command {
-        BenchCommand::Produce(produce) => produce::run(&args.connect, &produce),
-        BenchCommand::Consume(consume) => consume::run(&args.connect, &consume),
-        BenchCommand::EndToEnd(produce) => e2e::run(&args.connect, &produce),
+    match command {
+        BenchCommand::Produce(produce) => produce::run(connect, produce),
+        BenchCommand::Consume(consume) => consume::run(connect, consume),
+        BenchCommand::EndToEnd(produce) => e2e::run(connect, produce),
     }
 }
 

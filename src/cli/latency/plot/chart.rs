@@ -1,4 +1,4 @@
-//! Axes and grid of a chart with latency on a logarithmic y axis.
+//! Axes and grid of a chart.
 
 use plotters::style::RGBColor;
 use plotters::style::text_anchor::HPos;
@@ -56,26 +56,43 @@ impl XAxis {
     }
 }
 
-/// A logarithmic latency axis.
+/// A logarithmic axis of nanoseconds, or a linear axis of another unit.
 pub struct YAxis {
-    /// Round numbers of nanoseconds, from the bottom of the axis to its top.
+    /// Round numbers, from the bottom of the axis to its top.
     ticks: Vec<f64>,
+    linear_unit: Option<&'static str>,
 }
 
 impl YAxis {
-    /// An axis with some room below and above all values.
+    /// A latency axis with some room below and above all values.
     pub fn around(values_ns: impl Iterator<Item = u64>) -> YAxis {
         let values_ns = values_ns.map(|ns| ns.max(LATENCY_NS_MIN));
         let (min, max) = values_ns.fold((u64::MAX, 0), |(min, max), ns| (min.min(ns), max.max(ns)));
         let bottom = round_numbers().take_while(|ns| *ns < min as f64 / 1.1).last().unwrap_or(1.0);
         let top = round_numbers().find(|ns| *ns > max as f64 * 1.2).expect("the sequence is endless");
-        YAxis { ticks: round_numbers().skip_while(|ns| *ns < bottom).take_while(|ns| *ns <= top).collect() }
+        let ticks = round_numbers().skip_while(|ns| *ns < bottom).take_while(|ns| *ns <= top).collect();
+        YAxis { ticks, linear_unit: None }
+    }
+
+    /// A linear axis from 0 to above `max`.
+    pub fn linear(unit: &'static str, max: f64) -> YAxis {
+        let step = round_numbers().find(|step| max / step < 7.0).expect("the sequence is endless");
+        let ticks = (0..=(max / step) as u32 + 1).map(|index| f64::from(index) * step).collect();
+        YAxis { ticks, linear_unit: Some(unit) }
+    }
+
+    fn label(&self, value: f64) -> String {
+        match (self.linear_unit, value) {
+            (None, _) => duration_text(value),
+            (_, 1e6..) => format!("{}M", value / 1e6),
+            _ => value.to_string(),
+        }
     }
 
     /// Where a value lies, from 0 at the bottom to 1 at the top.
-    fn fraction(&self, ns: f64) -> f64 {
+    fn fraction(&self, value: f64) -> f64 {
         let (bottom, top) = (self.ticks[0], self.ticks[self.ticks.len() - 1]);
-        (ns / bottom).ln() / (top / bottom).ln()
+        if self.linear_unit.is_some() { value / top } else { (value / bottom).ln() / (top / bottom).ln() }
     }
 }
 
@@ -97,13 +114,16 @@ impl<'a> Chart<'a> {
             canvas.line(vec![(column, top), (column, chart.bottom)], GRID);
         }
         let is_labelled = |ns: &&f64| y.ticks.len() <= Y_TICKS_MAX || ns.to_string().starts_with('1');
-        for ns in y.ticks.iter().filter(is_labelled) {
-            let row = chart.row(*ns);
+        for tick in y.ticks.iter().filter(is_labelled) {
+            let row = chart.row(*tick);
             canvas.line(vec![(LEFT, row), (canvas.width - RIGHT, row)], GRID);
-            canvas.label(&duration_text(*ns), (LEFT - 8, row), HPos::Right);
+            canvas.label(&y.label(*tick), (LEFT - 8, row), HPos::Right);
         }
         canvas.line(vec![(LEFT, top), (LEFT, chart.bottom)], AXIS);
-        canvas.vertical_label("Latency (log scale)", (MARGIN + 6, (top + chart.bottom) / 2));
+        canvas.vertical_label(
+            y.linear_unit.unwrap_or("Latency (log scale)"),
+            (MARGIN + 6, (top + chart.bottom) / 2),
+        );
         canvas.height = chart.bottom;
         x.draw(canvas);
         chart
@@ -125,8 +145,9 @@ impl<'a> Chart<'a> {
         }
     }
 
-    fn row(&self, ns: f64) -> i32 {
-        self.bottom - (self.y.fraction(ns) * f64::from(self.bottom - self.top)).round() as i32
+    /// The pixel row of a value.
+    pub fn row(&self, value: f64) -> i32 {
+        self.bottom - (self.y.fraction(value) * f64::from(self.bottom - self.top)).round() as i32
     }
 }
 

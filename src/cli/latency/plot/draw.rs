@@ -13,7 +13,7 @@ use super::read::{Interval, Percentile, Run};
 use super::text::text_width;
 use ringlog_machine::latency::Stage;
 
-const TITLE: i32 = 27;
+pub const TITLE: i32 = 27;
 const HEADING: i32 = 21;
 const BAR_HEIGHT: i32 = 28;
 
@@ -79,12 +79,12 @@ fn subtitle(runs: &[Run]) -> Vec<String> {
     }
 }
 
-fn heading(canvas: &mut Canvas, text: &str) {
+pub fn heading(canvas: &mut Canvas, text: &str) {
     canvas.height += 16;
     canvas.paragraph(text, HEADING);
 }
 
-fn run_stroke(index: usize) -> Stroke {
+pub fn run_stroke(index: usize) -> Stroke {
     Stroke { colour: RUN_COLOURS[index % RUN_COLOURS.len()], width: 2, dash: DASHES[index % DASHES.len()] }
 }
 

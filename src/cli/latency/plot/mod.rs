@@ -4,6 +4,7 @@ mod background;
 mod canvas;
 mod chart;
 mod draw;
+pub(crate) mod lines;
 mod read;
 mod text;
 
