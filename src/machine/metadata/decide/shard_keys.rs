@@ -27,6 +27,8 @@ pub(super) struct KeyChooser<'a> {
     image: &'a Image,
     /// Sorted by id.
     brokers: Vec<BrokerShards>,
+    /// The topics so far.
+    topics: usize,
 }
 
 struct BrokerShards {
@@ -56,7 +58,7 @@ impl<'a> KeyChooser<'a> {
             let leaders = broker.loads.iter().map(|load| load.leaders).sum();
             BrokerShards { id: *id, sharding: broker.sharding, leaders, shards: shards.collect() }
         });
-        KeyChooser { image, brokers: brokers.collect() }
+        KeyChooser { image, brokers: brokers.collect(), topics: image.topic_count() }
     }
 
     /// The record with the keys of a topic's next partitions, which have these replicas. It must precede their records.
@@ -66,7 +68,12 @@ impl<'a> KeyChooser<'a> {
             return None;
         }
         let first = self.count_existing(topic);
-        let keys: Vec<ShardKey> = placed.iter().map(|replicas| self.choose(replicas)).collect();
+        // A busy record key has the same partition index in topics of equal size, so each topic starts with another index.
+        let start = self.topics % placed.len().max(1);
+        self.topics += 1;
+        let mut keys: Vec<ShardKey> =
+            placed[start..].iter().chain(&placed[..start]).map(|replicas| self.choose(replicas)).collect();
+        keys.rotate_right(start);
         Some(keys::record(topic, first, &keys))
     }
 

@@ -276,3 +276,14 @@ proptest! {
         prop_assert!(pairs(&cluster.image, 1, 2) < shards[0] + shards[1]);
     }
 }
+
+#[test]
+fn equal_partition_indexes_of_equal_topics_use_different_shards() {
+    let mut cluster = keyed(&[8]);
+    let topics: Vec<Uuid> = (0..8).map(|name| cluster.topic(&name.to_string(), 8, 1)).collect();
+    for index in 0..8 {
+        let mut counts = [0; 8];
+        topics.iter().for_each(|topic| counts[shard(&cluster.image, 1, *topic, index)] += 1);
+        assert!(counts.iter().all(|count| *count <= 2), "partition {index}: {counts:?}");
+    }
+}
