@@ -82,6 +82,7 @@ pub(super) fn fetch(client: &mut Client, node: i32, fetch: &Fetch) -> Result<Rep
     let request = FetchRequest::default()
         .with_max_wait_ms(fetch.max_wait_ms)
         .with_min_bytes(1)
+        .with_isolation_level(fetch.read_committed.into())
         .with_max_bytes(fetch.max_bytes)
         .with_topics(topics.collect());
     let cap = if fetch.partitions.iter().any(|it| it.topic_id.is_nil()) { caps::FETCH } else { FETCH_BY_ID };
@@ -109,10 +110,12 @@ fn fetched(fetch: &Fetch, response: &FetchResponse) -> PerPartition<Fetched> {
         let by_name = || found.get(&(Uuid::nil(), &*wanted.at.topic, wanted.at.partition));
         let it = found.get(&(wanted.topic_id, "", wanted.at.partition)).or_else(by_name);
         let it = it.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
+        let aborted = it.aborted_transactions.iter().flatten();
         let fetched = Fetched {
             log_start: it.log_start_offset,
             last_stable: it.last_stable_offset,
             high_watermark: it.high_watermark,
+            aborted: aborted.map(|it| (it.producer_id.0, it.first_offset)).collect(),
             records: it.records.clone().unwrap_or_default(),
         };
         unless(it.error_code, fetched)
@@ -202,7 +205,8 @@ mod tests {
             let at = TopicPartition { topic: "t".into(), partition };
             kafka::FetchPartition { at, topic_id, current_leader_epoch: -1, offset: 0, max_bytes: 1 }
         });
-        let fetch = Fetch { max_wait_ms: 0, max_bytes: 1, partitions: partitions.into() };
+        let fetch =
+            Fetch { max_wait_ms: 0, max_bytes: 1, read_committed: false, partitions: partitions.into() };
         let data = [0, 2].map(|index| {
             PartitionData::default().with_partition_index(index).with_high_watermark(index.into())
         });

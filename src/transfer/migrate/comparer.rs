@@ -135,7 +135,8 @@ impl Comparer {
                     offset,
                     max_bytes,
                 }];
-                Request::Fetch { node, request: Fetch { max_wait_ms: WAIT_MS, max_bytes, partitions } }
+                let request = Fetch { max_wait_ms: WAIT_MS, max_bytes, read_committed: false, partitions };
+                Request::Fetch { node, request }
             }
         })
     }

@@ -30,6 +30,7 @@ struct Copied {
     run: Run,
     source_id: Uuid,
     tombstone_ms: Option<i64>,
+    is_tiered: bool,
     partitions: Vec<Partition>,
 }
 
@@ -102,17 +103,18 @@ impl Copier {
 
     /// Adds the next partitions of a topic, with their stored checkpoints, and applies its current settings.
     pub fn follow(&mut self, name: &Arc<str>, run: Run, found: &Topic, added: Vec<Checkpoint>) {
-        let Origin { topic_id: source_id, tombstone_ms, .. } = found.origin(name, 0);
-        let new = || Copied { name: name.clone(), run, source_id, tombstone_ms, partitions: Vec::new() };
+        let Origin { topic_id: source_id, tombstone_ms, is_tiered, .. } = found.origin(name, 0);
+        let new =
+            || Copied { name: name.clone(), run, source_id, tombstone_ms, is_tiered, partitions: Vec::new() };
         let topic = self.topics.entry(run.topic).or_insert_with(new);
-        topic.tombstone_ms = tombstone_ms;
+        (topic.tombstone_ms, topic.is_tiered) = (tombstone_ms, is_tiered);
         let known = topic.partitions.len() as i32;
         let partition = |saved| Partition { saved, staged: None, acknowledged: None, destination_epoch: -1 };
         topic.partitions.extend(added.into_iter().map(partition));
         self.writer.add(name, run, known..topic.partitions.len() as i32);
         for (partition, index) in topic.partitions.iter_mut().zip(0..) {
             let key = PartitionKey { topic: run.topic, partition: index };
-            self.reader.set_tombstone_ms(key, tombstone_ms);
+            self.reader.configure(key, tombstone_ms, is_tiered);
             // An empty append finds out whether an election has truncated an idle partition.
             if let Some(cursor) = self.reader.cursor(key)
                 && let Some(current) =
@@ -216,7 +218,8 @@ impl Copier {
                 if matches!(event, sink::Event::Ready(..)) {
                     partition.staged = None;
                     let at = TopicPartition { topic: topic.name.clone(), partition: key.partition };
-                    let origin = Origin { at, topic_id: topic.source_id, tombstone_ms: topic.tombstone_ms };
+                    let Copied { source_id: topic_id, tombstone_ms, is_tiered, .. } = *topic;
+                    let origin = Origin { at, topic_id, tombstone_ms, is_tiered };
                     self.reader.add(key, origin, Cursor::new(partition.saved, end));
                 }
             }

@@ -1,6 +1,7 @@
 //! One partition's position in the source, and the rules that keep its copy exact.
 
 use super::batches::{check_first, end_of};
+use super::markers::Markers;
 use super::mutant::{self, Mutant};
 use crate::transfer::kafka::{EpochEnd, Fetched};
 use bytes::Bytes;
@@ -52,6 +53,8 @@ pub(super) struct Cursor {
     /// An earlier high watermark with its time, because a busy partition never reaches the current one.
     target: Option<(i64, i64)>,
     doubt: Option<Box<Doubt>>,
+    /// Only if the source is tiered.
+    pub markers: Option<Box<Markers>>,
 }
 
 impl Cursor {
@@ -70,12 +73,14 @@ impl Cursor {
             log_start: 0,
             target: None,
             doubt: None,
+            markers: None,
         }
     }
 
     /// The checkpoint that may be stored.
     pub fn safe_checkpoint(&self) -> Checkpoint {
-        self.doubt.as_ref().map_or(self.checkpoint, |doubt| doubt.checkpoint)
+        let before_hole = self.doubt.as_ref().map(|doubt| doubt.checkpoint);
+        before_hole.or_else(|| self.markers.as_ref()?.checkpoint()).unwrap_or(self.checkpoint)
     }
 
     /// The error if compaction has changed a copied batch. `None` if it may do that without harm.
@@ -206,6 +211,9 @@ impl Cursor {
 
     /// Moves past a chunk that is copied, or equal to its copy.
     pub fn pass(&mut self, chunk: &Chunk) {
+        if let Some(markers) = &mut self.markers {
+            markers.pass(&chunk.records, chunk.log_start, self.checkpoint);
+        }
         self.position = chunk.offsets.end;
         self.checkpoint.relies_on.take_if(|(_, needed)| *needed <= chunk.offsets.end);
         let unchanged = (self.checkpoint.offset.max(0), self.checkpoint.source_epoch);
@@ -263,6 +271,7 @@ mod tests {
             log_start: log.start,
             last_stable: log.end,
             high_watermark: log.end,
+            aborted: Vec::new(),
             records: records.into(),
         }
     }

@@ -6,6 +6,7 @@
 //! | `survey`, `view` | reads topics, offsets, groups and ACLs from both clusters |
 //! | `reader`, `slot` | schedules the fetches from the source |
 //! | `cursor` | one partition's position, and the rules that stop it |
+//! | `markers` | detects transaction markers that a tiered source has lost |
 //! | `comparer`, `batches` | compare fetched batches with their copies |
 //! | `copier` | connects the reader to the sink, and stores checkpoints |
 //! | `clients` | copies group offsets, group settings, ACLs and quotas |
@@ -19,6 +20,7 @@ mod copier;
 mod cursor;
 mod cutover;
 mod fanout;
+mod markers;
 mod mirror;
 pub mod mutant;
 mod reader;

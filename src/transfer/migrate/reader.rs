@@ -114,8 +114,10 @@ impl Reader {
         self.slots.remove(&key);
     }
 
-    pub fn set_tombstone_ms(&mut self, key: PartitionKey, tombstone_ms: Option<i64>) {
-        self.slots.entry(key).and_modify(|slot| slot.origin.tombstone_ms = tombstone_ms);
+    pub fn configure(&mut self, key: PartitionKey, tombstone_ms: Option<i64>, is_tiered: bool) {
+        if let Some(Slot { origin, .. }) = self.slots.get_mut(&key) {
+            (origin.tombstone_ms, origin.is_tiered) = (tombstone_ms, is_tiered);
+        }
     }
 
     pub fn cursor(&self, key: PartitionKey) -> Option<&Cursor> {
@@ -190,6 +192,8 @@ impl Reader {
             (Need::Backlog, busy @ ..BACKLOG_FETCHES_MAX) => {
                 lane.waiting.len().div_ceil(BACKLOG_FETCHES_MAX - busy).min(BACKLOG_PARTITIONS_MAX)
             }
+            // Only the first partition of a fetch is certain to get a batch.
+            (Need::Outcome, 0) => 1,
             (_, 0) => PARTITIONS_MAX,
             _ => 0,
         };
@@ -204,7 +208,8 @@ impl Reader {
         let fetch = |wait_ms, bytes: usize| {
             let max_wait_ms = slots.clone().map(|slot| slot.stall.wait_ms).fold(wait_ms, i32::max);
             let partitions = slots.clone().map(|slot| slot.fetch(bytes as i32)).collect();
-            Request::Fetch { node, request: Fetch { max_wait_ms, max_bytes: bytes as i32, partitions } }
+            let request = Fetch { max_wait_ms, max_bytes: bytes as i32, read_committed: false, partitions };
+            Request::Fetch { node, request }
         };
         let (due_ms, request) = match need {
             Need::Backlog => (0, fetch(0, self.fetch_bytes)),
@@ -213,6 +218,12 @@ impl Reader {
             }
             Need::Replacements | Need::EpochEnd => {
                 (0, Request::EpochEnds { node, partitions: slots.map(|it| it.epoch_query(need)).collect() })
+            }
+            Need::Outcome => {
+                let (max_wait_ms, partitions) =
+                    (Stall::WAIT_MS_MAX, slots.map(Slot::outcome_query).collect());
+                let request = Fetch { max_wait_ms, max_bytes: 1, read_committed: true, partitions };
+                (0, Request::Fetch { node, request })
             }
             Need::LogStart => {
                 let partitions =
@@ -247,6 +258,19 @@ impl Reader {
         } else if let Some(sent) = self.sent.remove(&id) {
             self.lanes.entry(sent.lane).or_default().in_flight -= 1;
             match result {
+                Ok(Reply::Fetch(results)) if sent.lane.1 == Need::Outcome => {
+                    for (&ticket, result) in sent.tickets.iter().zip(results) {
+                        let Some(slot) = self.slot(ticket) else { continue };
+                        let checked = match result {
+                            Ok(fetched) if !fetched.records.is_empty() => Ok(slot.check_outcome(&fetched)),
+                            Ok(_) | Err(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                                Err(ErrorCode::OFFSET_NOT_AVAILABLE)
+                            }
+                            Err(code) => Err(code),
+                        };
+                        self.on_checked(now, ticket, checked, calls);
+                    }
+                }
                 Ok(Reply::Fetch(results)) => self.on_fetch(now, &sent, results, calls),
                 Ok(Reply::EpochEnds(ends)) => {
                     for (&ticket, end) in sent.tickets.iter().zip(ends) {
@@ -333,7 +357,7 @@ impl Reader {
         self.enqueue(ticket, Need::Poll);
     }
 
-    /// Returns the new cursor, unless the comparer has taken the partition.
+    /// Returns the new cursor, unless the partition waits for the comparer or for an outcome.
     fn consume(
         &mut self,
         now: Time,
@@ -349,6 +373,12 @@ impl Reader {
             slot.stall = Stall::default();
         } else if !fetched.records.is_empty() {
             slot.stall.since_ms = None;
+        }
+        if !origin.is_tiered {
+            cursor.markers = None;
+        } else if !cursor.markers.get_or_insert_default().admits(fetched, cursor.position) {
+            self.enqueue(ticket, Need::Outcome);
+            return Ok(None);
         }
         if cursor.is_comparing() {
             if let Some(chunk) =

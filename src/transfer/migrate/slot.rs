@@ -4,7 +4,7 @@ use super::batches::Compared;
 use super::cursor::Cursor;
 use super::refused;
 use super::view::may_be_same;
-use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, TopicMetadata, TopicPartition};
+use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, Fetched, TopicMetadata, TopicPartition};
 use crate::transfer::{CallError, Calls, RetryTimer};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Checkpoint;
@@ -17,6 +17,7 @@ pub(super) struct Origin {
     pub topic_id: Uuid,
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_ms: Option<i64>,
+    pub is_tiered: bool,
 }
 
 impl Origin {
@@ -48,6 +49,8 @@ pub(super) enum Need {
     Replacements,
     EpochEnd,
     LogStart,
+    /// The outcome of a transaction whose marker may be lost.
+    Outcome,
     Backlog,
     Poll,
 }
@@ -63,7 +66,7 @@ pub(super) struct Stall {
 
 impl Stall {
     const WAIT_MS_MIN: i32 = 200;
-    const WAIT_MS_MAX: i32 = 10_000;
+    pub const WAIT_MS_MAX: i32 = 10_000;
 
     /// Counts such a fetch. Returns whether they have lasted for `limit_ms`.
     pub fn extend(&mut self, now_ms: u64, limit_ms: u64) -> bool {
@@ -116,6 +119,19 @@ impl Slot {
         FetchPartition { at, topic_id, current_leader_epoch: self.cursor.leader_epoch, offset, max_bytes }
     }
 
+    /// Fetches one batch of the transaction that is checked next.
+    pub fn outcome_query(&self) -> FetchPartition {
+        let offset = self.cursor.markers.as_ref().and_then(|it| it.next_check());
+        FetchPartition { offset: offset.expect("a check is due"), ..self.fetch(1) }
+    }
+
+    /// Returns the next request.
+    pub fn check_outcome(&mut self, fetched: &Fetched) -> Result<Need, String> {
+        let markers = self.cursor.markers.as_mut().expect("a check was due");
+        markers.check(fetched)?;
+        Ok(markers.next_check().map_or(Need::Backlog, |_| Need::Outcome))
+    }
+
     pub fn epoch_query(&self, need: Need) -> EpochQuery {
         let Checkpoint { source_epoch, relies_on, .. } = self.cursor.checkpoint;
         let leader_epoch = relies_on.filter(|_| need == Need::Replacements).map_or(source_epoch, |it| it.0);
@@ -152,7 +168,7 @@ mod tests {
     #[test]
     fn an_older_leader_is_retried_with_the_reason() {
         let (id, at) = (Uuid::max(), TopicPartition { topic: "t".into(), partition: 0 });
-        let origin = Origin { at, topic_id: id, tombstone_ms: None };
+        let origin = Origin { at, topic_id: id, tombstone_ms: None, is_tiered: false };
         let partitions = vec![PartitionMetadata { leader: Some(7), leader_epoch: 2, replicas: 1 }];
         let topic =
             TopicMetadata { name: "t".into(), id, error: ErrorCode::NONE, is_internal: false, partitions };

@@ -4,7 +4,7 @@ use super::slot::Origin;
 use crate::sink::{Destination, Group};
 use crate::transfer::kafka::{TopicMetadata, TopicPartition};
 use crate::transfer::{Failure, Selection};
-use ringlog_machine::config::Settings;
+use ringlog_machine::config::{Settings, is_tiered};
 use ringlog_machine::import::request::{Checkpoint, ImportedTopic, Phase, Run};
 use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::request::QuotaChange;
@@ -130,6 +130,7 @@ impl Topic {
             at: TopicPartition { topic: name.clone(), partition },
             topic_id,
             tombstone_ms: self.tombstone_ms(),
+            is_tiered: self.source_settings.as_ref().is_some_and(|it| is_tiered(&it.own)),
         }
     }
 

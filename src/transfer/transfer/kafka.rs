@@ -51,11 +51,12 @@ pub struct PartitionMetadata {
     pub replicas: usize,
 }
 
-/// A consumer's `read_uncommitted` fetch without a session. The broker fills the partitions in order.
+/// A consumer's fetch without a session. The broker fills the partitions in order.
 #[derive(Clone, Debug)]
 pub struct Fetch {
     pub max_wait_ms: i32,
     pub max_bytes: i32,
+    pub read_committed: bool,
     pub partitions: Vec<FetchPartition>,
 }
 
@@ -76,6 +77,8 @@ pub struct Fetched {
     pub log_start: i64,
     pub last_stable: i64,
     pub high_watermark: i64,
+    /// With `read_committed`: the producer id and first offset of each aborted transaction.
+    pub aborted: Vec<(i64, i64)>,
     /// The last batch may be incomplete.
     pub records: Bytes,
 }

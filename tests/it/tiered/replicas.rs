@@ -172,4 +172,22 @@ fn an_archived_transaction_keeps_its_outcome_when_an_unclean_election_loses_its_
     run(cluster.broker(second), &format!("backup create file://{}", backup.path().display()));
     run(&copy, &format!("restore file://{} --topic t --as u", backup.path().display()));
     assert_eq!(run(&copy, &consume.replace(" t ", " u ")), "idle\ncommitted\n");
+
+    let data = folder();
+    let copy = Start::new(data.path()).shards(1).ready();
+    let source = cluster.broker(second);
+    let migrate =
+        |word| copy.cli_started(&["migrate", "--refresh", "100ms", word, "--from", &source.address]);
+    for (cause, end) in [("has lost the marker", 1), ("aborted transaction at offset 1", 2)] {
+        let _mirror = migrate("--recopy");
+        eventually("the lost marker stops the mirror", || {
+            assert!(offset(&mut copy.client(), "t", 0, -1) < Some(4), "the wrong marker is copied");
+            let status = migrate("status").end();
+            status.status == Some(1) && (status.out + &status.err).contains(cause)
+        });
+        assert_eq!(source.client().delete_records("t", 0, end), (0, end));
+    }
+    let _mirror = migrate("--recopy");
+    eventually("the rest is copied", || offset(&mut copy.client(), "t", 0, -1) >= Some(4));
+    assert_eq!(run(&copy, consume), "committed\n");
 }

@@ -146,6 +146,7 @@ impl World {
     }
 
     fn fetch_part(&mut self, id: ShardId, part: Part, request: &Fetch) -> Result<Fetched, ErrorCode> {
+        assert!(!request.read_committed, "no mirrored topic is tiered");
         self.shard(id).manager().image().topic(part.key.topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         let partition = &request.partitions[part.index];
         let params = FetchParams {
@@ -162,6 +163,7 @@ impl World {
             log_start: read.log_start_offset,
             last_stable: read.last_stable_offset,
             high_watermark: read.high_watermark,
+            aborted: Vec::new(),
             records: bytes_of(&read),
         })
     }
