@@ -302,20 +302,15 @@ fn each_side_has_its_own_certificate_authority() {
 }
 
 #[test]
-fn a_share_group_gets_the_jobs_in_new_partitions_and_an_unused_group_its_settings() {
+fn a_share_group_gets_the_jobs_in_new_partitions() {
     let pair = Pair::start();
-    cli(&pair.source, "group config set unused share.delivery.count.limit=7");
     cli(&pair.source, "group config set workers share.auto.offset.reset=earliest");
     assert_eq!(cli(&pair.source, "consume t --share-group workers --count 1"), "a\n");
     cli(&pair.source, "group config set workers share.auto.offset.reset=latest");
     cli(&pair.source, "topic alter t --partitions 3");
     (0..3).for_each(|partition| write(&pair.source, "t", partition, "job"));
 
-    let mirror = pair.spawn("");
-    pair.catch_up();
-    let settings = cli(&pair.source, "group config get unused");
-    eventually("the settings are copied", || cli(&pair.destination, "group config get unused") == settings);
-    drop(mirror);
+    pair.copy();
     _ = pair.run("cutover").done();
     let restored = start(&pair.data.path().join("restored")).ready();
     let url = format!("file://{}/backup", pair.data.path().display());
@@ -324,4 +319,13 @@ fn a_share_group_gets_the_jobs_in_new_partitions_and_an_unused_group_its_setting
     for broker in [&pair.destination, &restored] {
         assert_eq!(cli(broker, "consume t --share-group workers --count 3"), "job\n".repeat(3));
     }
+}
+
+#[test]
+fn a_group_without_offsets_keeps_its_settings() {
+    let pair = Pair::start();
+    cli(&pair.source, "group config set unused share.delivery.count.limit=7");
+    let _mirror = pair.spawn("");
+    let settings = cli(&pair.source, "group config get unused");
+    eventually("the settings are copied", || cli(&pair.destination, "group config get unused") == settings);
 }

@@ -49,6 +49,15 @@ fn pruning_keeps_the_newest_point_and_other_commands_write_nothing() {
 }
 
 #[test]
+fn keeping_minutes_warns_and_keeping_months_does_not() {
+    let backup = format_1();
+    for (keep, warns) in [("1m", true), ("1mo", false)] {
+        let ran = command("prune", &backup, &["--keep", keep, "--dry-run"]).done();
+        assert_eq!(ran.err.contains("`m` means minutes"), warns, "{ran:?}");
+    }
+}
+
+#[test]
 fn verification_names_a_damaged_or_missing_object() {
     let backup = format_1();
     let files = contents(backup.directory.path());
@@ -84,6 +93,32 @@ fn serve_role() -> String {
         write!(stream.get_mut(), "HTTP/1.0 200 OK\r\n\r\n{key}").unwrap();
     });
     url
+}
+
+#[test]
+fn a_store_may_be_unavailable_when_a_command_starts() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for (count, mut stream) in listener.incoming().flatten().enumerate() {
+            let head: String = BufReader::new(&stream)
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|it| !it.is_empty())
+                .collect();
+            let (status, body) = match count {
+                ..3 => (503, "<Error><Code>SlowDown</Code></Error>"),
+                _ if head.contains("list-type=2") => (200, "<ListBucketResult></ListBucketResult>"),
+                _ => (404, "<Error><Code>NoSuchKey</Code></Error>"),
+            };
+            write!(stream, "HTTP/1.1 {status} -\r\nconnection: close\r\n\r\n{body}").unwrap();
+        }
+    });
+    let mut list = Command::new(binary());
+    list.args(["backup", "list", "s3://bucket/a", "--endpoint", &endpoint]);
+    list.env_clear().envs([("AWS_ACCESS_KEY_ID", KEY_ID), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]);
+    let error = String::from_utf8(list.output().unwrap().stderr).unwrap();
+    assert!(error.contains("no backup"), "{error}");
 }
 
 #[test]

@@ -174,3 +174,14 @@ fn a_second_recovery_of_the_old_cluster_is_an_old_copy() {
     lab.check();
     assert_eq!((lab.pointer().end, lab.stored()), (2, stored));
 }
+
+#[test]
+fn a_rehearsed_recovery_does_not_delete_the_archive() {
+    let mut lab = Lab::new(3);
+    lab.upgrade();
+    let (old, stored) = (lab.broker.cluster.image.clone(), lab.stored());
+    recover(&mut lab, &old);
+    lab.set(&DISABLE);
+    (0..3).for_each(|_| lab.check());
+    assert_eq!(lab.stored(), stored);
+}

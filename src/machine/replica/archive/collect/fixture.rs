@@ -2,7 +2,9 @@
 
 use crate::archive::names::{self, Prefix};
 use crate::archive::pointer::Pointer;
-use crate::metadata::ConfigResource;
+use crate::levels::LEVEL_13;
+use crate::metadata::features::METADATA_LEVEL;
+use crate::metadata::{ConfigResource, Record};
 use crate::objects::{ObjectId, ObjectName, Step, StoreRequest, Walk};
 use crate::replica::fixture::{A, B, Broker, tiered_topic};
 use ringlog_storage::PartitionKey;
@@ -40,6 +42,13 @@ impl Lab {
         }
         lab.upload();
         lab
+    }
+
+    /// Raises the metadata level, so that the archives get an owner.
+    pub fn upgrade(&mut self) {
+        let level = Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_13 };
+        self.broker.cluster.record(|_, _| Ok(vec![level])).expect("a record");
+        self.broker.run_for(200);
     }
 
     pub fn restart(&mut self) {

@@ -2,6 +2,7 @@
 
 use super::fixture::{DAY_MS, Lab};
 use crate::archive::marker;
+use crate::metadata::ConfigResource;
 use crate::objects::{ObjectId, ObjectName, StoreRequest};
 use crate::replica::fixture::{Broker, Reach, tiered_topic};
 
@@ -189,4 +190,21 @@ fn jobs_of_a_disabled_archive_do_not_touch_its_successor() {
     lab.release();
     lab.check();
     assert_eq!((lab.starts(), lab.stored()), ((0, 0), lab.referenced()));
+}
+
+#[test]
+fn expired_objects_and_deleted_archives_stay_for_the_delete_delay() {
+    let deletions: [fn(&mut Lab); 2] = [|lab| lab.delete_records(4), |lab| lab.set(&DISABLE)];
+    for delete in deletions {
+        let mut lab = Lab::new(4);
+        lab.upgrade();
+        lab.broker.set(ConfigResource::Cluster, &[("ringlog.remote.delete.delay.ms", "1000")]);
+        let stored = lab.stored();
+        delete(&mut lab);
+        (0..3).for_each(|_| lab.check());
+        assert_eq!(lab.stored(), stored);
+        lab.broker.run_for(1_000);
+        lab.check();
+        assert!(lab.stored().len() <= 1, "only a manifest may stay");
+    }
 }
