@@ -38,7 +38,7 @@ impl Cost {
     pub const INITIAL: Cost = Cost { ns_per_mib: 3_000_000 };
 
     pub fn time_ns(self, bytes: u64) -> u64 {
-        (bytes + REQUEST_BYTES).saturating_mul(self.ns_per_mib) >> 20
+        charged(bytes).saturating_mul(self.ns_per_mib) >> 20
     }
 
     /// The whole blocks that take this long.
@@ -47,12 +47,31 @@ impl Cost {
     }
 
     /// Moves the estimate one step towards a sample. It settles at the samples' median, so a stall barely moves it.
-    pub fn record(&mut self, bytes: u64, took_ns: u64) {
-        let step = self.ns_per_mib / 16;
-        if took_ns > self.time_ns(bytes) {
+    ///
+    /// Pieces that overlap share their latency, so their cost approaches their bytes over the device's bandwidth.
+    pub fn record(&mut self, Sample { bytes, ahead_bytes, others_ns }: Sample, took_ns: u64) {
+        let expected_ns = self.time_ns(ahead_bytes + bytes);
+        // All pieces in flight make one step together.
+        let step = self.ns_per_mib / 16 * charged(bytes) / (ahead_bytes + charged(bytes));
+        if took_ns > expected_ns + others_ns {
             self.ns_per_mib += step.max(1);
-        } else {
+        } else if took_ns <= expected_ns {
             self.ns_per_mib -= step;
         }
     }
+}
+
+/// What was at the device when a piece started.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sample {
+    pub bytes: u64,
+    /// The [`charged`] bytes of earlier pieces of the same operation.
+    pub ahead_bytes: u64,
+    /// The cost of the other operations' pieces. The piece may or may not wait for them.
+    pub others_ns: u64,
+}
+
+/// A request's bytes and its fixed cost.
+pub(super) fn charged(bytes: u64) -> u64 {
+    bytes + REQUEST_BYTES
 }

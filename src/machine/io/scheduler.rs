@@ -14,13 +14,16 @@
 //! A piece counts as ahead until it has finished, and the foreground has then completed a write or has none in flight.
 //! Otherwise a commit's write and its cache flush could each wait for a piece.
 //!
+//! Shares protect the cores, so they grow with the number of shards, and do not apply while no shard is loaded. With such
+//! spare CPU, concurrent requests also divide a limit, so that their pieces overlap and use the device's whole bandwidth.
+//!
 //! Contract of [`Scheduler`]:
 //! - in: [`observe`](Scheduler::observe) first, then [`request`](Scheduler::request) or [`finish`](Scheduler::finish);
 //! - out: [`next_grant`](Scheduler::next_grant) until it returns `None`;
-//! - while requests wait, observe and poll again after each foreground completion, and after
-//!   [`patience_ns`](Scheduler::patience_ns).
+//! - while requests wait, observe and poll again after each foreground completion from
+//!   [`next_poll_ns`](Scheduler::next_poll_ns) on, and after [`patience_ns`](Scheduler::patience_ns).
 
-use super::cost::Cost;
+use super::cost::{Cost, Sample, charged};
 use super::{Class, Debt, Operation};
 use std::collections::VecDeque;
 
@@ -39,6 +42,10 @@ const SCAN_PART: u64 = 4;
 const COMPACTION_PART: u64 = 2;
 /// Scrubs get this fraction of the time, the smallest of all classes.
 const SCRUB_PART: f64 = 32.0;
+/// The shares of clients and of compaction are for this many shards.
+const SHARDS_PER_SHARE: usize = 2;
+/// With spare CPU, concurrent requests divide a limit into this many pieces.
+const OVERLAPPING_PIECES: u64 = 3;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -53,8 +60,22 @@ pub struct Load {
     /// Whether the writes of the last [`IDLE_AFTER_NS`] had only coordinators' records. Consumers cause those with their
     /// commits and acknowledgements, so their reads do not yield to them.
     pub is_only_coordinators: bool,
+    /// Whether the [`Pressure`](super::Pressure) of every shard is light.
+    pub is_light: bool,
+    pub shards: usize,
     /// By class.
     pub debts: [Debt; CLASSES],
+}
+
+impl Load {
+    fn shares(&self) -> usize {
+        (self.shards / SHARDS_PER_SHARE).max(1)
+    }
+
+    /// Whether the cores can afford smaller pieces, which cost more wake-ups.
+    fn has_spare_cpu(&self) -> bool {
+        self.is_light || self.shares() > 1
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,8 +105,9 @@ struct Waiting<T> {
 struct Piece {
     id: u64,
     operation: Operation,
-    /// The bytes that its duration is a sample for, if it is a usable one.
-    sampled_bytes: Option<u64>,
+    bytes: u64,
+    /// What its duration measures, if anything.
+    sample: Option<Sample>,
     started_ns: u64,
     cost_ns: u64,
 }
@@ -149,7 +171,7 @@ impl<T> Scheduler<T> {
         let ready =
             (0..CLASSES).filter(|at| self.waiting[*at].front().is_some_and(|first| self.may_start(first)));
         let at = ready.min_by_key(|at| self.served[*at])?;
-        let Waiting { request, token, .. } = self.waiting[at].pop_front()?;
+        let request = self.waiting[at].front()?.request;
         let ((bytes, cost_ns), operation) = (self.piece(&request), request.operation);
         assert!(bytes <= request.bytes && (bytes > 0 || request.bytes == 0), "every piece makes progress");
         let (flushes, sampled_bytes) = match operation {
@@ -165,18 +187,18 @@ impl<T> Scheduler<T> {
             self.resume_ns[at] = from_ns.min(self.now_ns) + (part * cost_ns as f64) as u64;
         }
         self.last_id += 1;
-        let (id, sampled_bytes) = (self.last_id, sampled_bytes.filter(|_| self.in_flight.is_empty()));
+        let (id, sample) = (self.last_id, sampled_bytes.and_then(|sampled| self.sample(&request, sampled)));
         self.served[at] = (self.now_ns, id);
-        self.in_flight.push(Piece { id, operation, sampled_bytes, started_ns: self.now_ns, cost_ns });
-        Some((token, Grant { id, bytes, flushes }))
+        self.in_flight.push(Piece { id, operation, bytes, sample, started_ns: self.now_ns, cost_ns });
+        Some((self.waiting[at].pop_front()?.token, Grant { id, bytes, flushes }))
     }
 
     /// A piece has left the device after `took_ns`.
     pub fn finish(&mut self, grant: Grant, took_ns: u64) {
         let at = self.in_flight.iter().position(|piece| piece.id == grant.id).expect("a piece finishes once");
         let piece = self.in_flight.swap_remove(at);
-        if let Some(bytes) = piece.sampled_bytes {
-            self.costs[piece.operation as usize].record(bytes, took_ns);
+        if let Some(sample) = piece.sample {
+            self.costs[piece.operation as usize].record(sample, took_ns);
         }
         if self.load.is_writing {
             self.finished_ns += piece.cost_ns;
@@ -186,6 +208,20 @@ impl<T> Scheduler<T> {
     #[must_use]
     pub fn has_waiting(&self) -> bool {
         self.waiting.iter().any(|queue| !queue.is_empty())
+    }
+
+    /// From when a foreground completion can let a waiting request start. Many shards must not all poll after every commit.
+    #[must_use]
+    pub fn next_poll_ns(&self) -> Option<u64> {
+        let classes = (0..CLASSES).filter(|at| !self.waiting[*at].is_empty());
+        let poll_ns = classes.map(|at| match self.resume_ns[at] {
+            // A single share depends on the time that each completion adds to it.
+            _ if self.finished_ns > 0 || !self.load.has_spare_cpu() => 0,
+            resume_ns if resume_ns > self.now_ns => resume_ns,
+            // The request waits for a piece to finish.
+            _ => self.now_ns + self.patience_ns(),
+        });
+        poll_ns.min()
     }
 
     /// Half of a foreground write's time, because that time includes its wait for a slice.
@@ -210,8 +246,6 @@ impl<T> Scheduler<T> {
             assert!(piece.id <= self.last_id && piece.started_ns <= self.now_ns);
             assert!(self.in_flight[..at].iter().all(|other| other.id != piece.id), "a piece starts once");
         }
-        let samples = self.in_flight.iter().filter(|piece| piece.sampled_bytes.is_some()).count();
-        assert!(samples <= 1, "only a piece that started alone measures the device");
         assert!(self.unflushed_bytes < Operation::Write.piece_bytes().1 / 2, "a flush is overdue");
         assert!(self.foreground_ns <= 4 * SLICE_NS_MAX, "a stall has raised the average");
     }
@@ -226,6 +260,20 @@ impl<T> Scheduler<T> {
         self.foreground_ns = (31 * self.foreground_ns + sample_ns.min(4 * self.slice_ns())) / 32;
     }
 
+    /// What a piece that starts now measures. Overlapping pieces count only while the limit is divided among such pieces.
+    fn sample(&self, request: &Request, bytes: u64) -> Option<Sample> {
+        let mut sample = Sample { bytes, ..Sample::default() };
+        for piece in &self.in_flight {
+            if piece.operation == request.operation {
+                sample.ahead_bytes += charged(piece.bytes);
+            } else {
+                sample.others_ns += piece.cost_ns;
+            }
+        }
+        let may_overlap = self.load.has_spare_cpu() && !self.is_idle_for(request.class);
+        (self.in_flight.is_empty() || may_overlap).then_some(sample)
+    }
+
     fn is_idle_for(&self, class: Class) -> bool {
         let is_quiet = self.load.completed_ns.is_none_or(|ns| self.now_ns >= ns + IDLE_AFTER_NS);
         (is_quiet && !self.load.is_writing)
@@ -234,7 +282,7 @@ impl<T> Scheduler<T> {
 
     fn limit_ns(&self, class: Class) -> u64 {
         let limit_ns = self.limit_with(self.load.debts[class as usize]);
-        if matches!(class, Class::Search | Class::Upload | Class::Scrub) {
+        if matches!(class, Class::Search | Class::Upload | Class::Scrub) && !self.load.is_light {
             limit_ns / SCAN_PART
         } else {
             limit_ns
@@ -247,15 +295,15 @@ impl<T> Scheduler<T> {
 
     /// The fraction of the time that such requests get, if they have a share.
     fn read_part(&self, request: &Request) -> Option<f64> {
-        match (request.class, request.operation) {
+        let part = match (request.class, request.operation) {
+            _ if self.load.is_light => return None,
             (Class::Compaction, Operation::Read) => {
-                let part =
-                    (COMPACTION_PART * self.slice_ns()) as f64 / self.limit_ns(Class::Compaction) as f64;
-                (part > 1.0).then_some(part)
+                (COMPACTION_PART * self.slice_ns()) as f64 / self.limit_ns(Class::Compaction) as f64
             }
-            (Class::Scrub, _) => Some(SCRUB_PART),
-            (class, _) => client_part(class).map(|part| part as f64),
-        }
+            (Class::Scrub, _) => return Some(SCRUB_PART),
+            (class, _) => client_part(class)? as f64,
+        };
+        Some(part / self.load.shares() as f64).filter(|part| *part > 1.0)
     }
 
     fn may_start(&self, Waiting { request, since_ns, .. }: &Waiting<T>) -> bool {
@@ -270,13 +318,15 @@ impl<T> Scheduler<T> {
             || is_overdue(self.served[request.class as usize].0.max(*since_ns))
     }
 
-    /// The size of a full piece for this request.
+    /// The size of a full piece for a waiting request.
     fn piece_bytes_max(&self, request: &Request) -> u64 {
         let (min, max) = request.operation.piece_bytes();
         if self.is_idle_for(request.class) {
             return max;
         }
-        self.costs[request.operation as usize].bytes_in(self.limit_ns(request.class)).clamp(min, max)
+        let is_concurrent = !self.in_flight.is_empty() || self.waiting[request.class as usize].len() > 1;
+        let pieces = if is_concurrent && self.load.has_spare_cpu() { OVERLAPPING_PIECES } else { 1 };
+        self.costs[request.operation as usize].bytes_in(self.limit_ns(request.class) / pieces).clamp(min, max)
     }
 
     /// The bytes and the cost of a request's next piece.
@@ -313,6 +363,8 @@ mod tests {
         completed_ns: None,
         took_ns: 0,
         is_only_coordinators: false,
+        is_light: false,
+        shards: 1,
         debts: [Debt::NONE; CLASSES],
     };
 
@@ -412,6 +464,17 @@ mod tests {
             }
             assert!(std::iter::from_fn(|| scheduler.next_grant()).map(|(_, grant)| grant.bytes).eq(expected));
         }
+    }
+
+    #[test]
+    fn many_shards_poll_only_if_a_request_waits_for_their_commits() {
+        let load = Load { shards: 32, ..WRITING };
+        assert_eq!(with_writes(load, &[], 0).next_poll_ns(), None);
+        let mut scheduler = with_writes(load, &[Class::Flush; 2], 1 << 20);
+        let (_, grant) = scheduler.next_grant().unwrap();
+        assert_eq!(scheduler.next_poll_ns(), Some(scheduler.patience_ns()));
+        scheduler.finish(grant, SLICE_NS_MIN);
+        assert_eq!(scheduler.next_poll_ns(), Some(0));
     }
 
     #[test]

@@ -15,18 +15,27 @@ pub(crate) use disk::{ScheduledDisk, with_class};
 pub(crate) use trash::Trash;
 
 use crate::clock::monotonic_ns;
-use ringlog_machine::io::{Class, ClassSet, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Request, Scheduler};
+use ringlog_machine::io::{
+    Class, ClassSet, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler,
+};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+const NEVER: u64 = u64::MAX;
+
+/// A number on cache lines of its own.
+#[derive(Default)]
+#[repr(align(128))]
+pub(crate) struct Padded(pub AtomicU64);
+
 #[doc(hidden)]
 pub struct Device {
     scheduler: Mutex<Scheduler<Arc<Waiter>>>,
-    /// Whether a foreground completion may let a request start.
-    has_waiting: AtomicBool,
+    /// [`Scheduler::next_poll_ns`], or [`NEVER`]. Every commit reads it.
+    next_poll_ns: Padded,
     /// When a producer's records last became durable.
     produced_ms: AtomicU64,
     shards: Vec<ShardLoad>,
@@ -41,6 +50,7 @@ struct ShardLoad {
     /// 0 before the first write.
     completed_ns: AtomicU64,
     took_ns: AtomicU64,
+    pressure: AtomicU64,
     debts: [AtomicU8; Class::ALL.len()],
 }
 
@@ -81,7 +91,7 @@ impl Device {
     pub fn new(shards: usize) -> Device {
         Device {
             scheduler: Mutex::default(),
-            has_waiting: AtomicBool::new(false),
+            next_poll_ns: Padded(NEVER.into()),
             produced_ms: AtomicU64::new(0),
             shards: (0..shards).map(|_| ShardLoad::default()).collect(),
             classes: Default::default(),
@@ -93,12 +103,16 @@ impl Device {
         self.shards[shard].writes.fetch_add(1, Relaxed);
     }
 
-    pub fn end_foreground(&self, shard: usize, began_ns: u64, now_ns: u64) {
-        let load = &self.shards[shard];
-        load.took_ns.store(now_ns.saturating_sub(began_ns), Relaxed);
+    pub fn end_foreground(&self, shard: usize, bytes: u64, began_ns: u64, now_ns: u64) {
+        let (load, took_ns) = (&self.shards[shard], now_ns.saturating_sub(began_ns));
+        let pressure = Pressure(load.pressure.load(Relaxed)).with_write(now_ns, bytes, took_ns);
+        load.pressure.store(pressure.0, Relaxed);
+        load.took_ns.store(took_ns, Relaxed);
         load.completed_ns.store(now_ns, Relaxed);
         load.writes.fetch_sub(1, SeqCst);
-        self.poll();
+        if now_ns >= self.next_poll_ns.0.load(SeqCst) {
+            self.poll();
+        }
     }
 
     /// A producer's records have become durable, on a leader or a follower.
@@ -147,7 +161,7 @@ impl Device {
             bytes: counters.bytes.load(Relaxed),
             wait_ns: counters.wait_ns.load(Relaxed),
             busy_ns: counters.busy_ns.load(Relaxed),
-            debt: self.load().debts[class as usize],
+            debt: self.load(monotonic_ns()).debts[class as usize],
         }
     }
 
@@ -180,7 +194,7 @@ impl Device {
     /// Starts the requests that a change of the load allows, without blocking. If a worker holds the lock and misses
     /// the change, they start at the next completion or at their timeout.
     fn poll(&self) {
-        if self.has_waiting.load(SeqCst)
+        if self.next_poll_ns.0.load(SeqCst) != NEVER
             && let Ok(scheduler) = self.scheduler.try_lock()
         {
             self.step(scheduler, |_| {});
@@ -193,10 +207,11 @@ impl Device {
         mut scheduler: MutexGuard<'_, Scheduler<Arc<Waiter>>>,
         input: impl FnOnce(&mut Scheduler<Arc<Waiter>>),
     ) -> Duration {
-        scheduler.observe(monotonic_ns(), self.load());
+        let now_ns = monotonic_ns();
+        scheduler.observe(now_ns, self.load(now_ns));
         input(&mut scheduler);
         let granted: Vec<_> = std::iter::from_fn(|| scheduler.next_grant()).collect();
-        self.has_waiting.store(scheduler.has_waiting(), SeqCst);
+        self.next_poll_ns.0.store(scheduler.next_poll_ns().unwrap_or(NEVER), SeqCst);
         let patience = Duration::from_nanos(scheduler.patience_ns());
         drop(scheduler);
         for (waiter, grant) in granted {
@@ -206,10 +221,11 @@ impl Device {
         patience
     }
 
-    fn load(&self) -> Load {
-        let mut load = Load::default();
+    fn load(&self, now_ns: u64) -> Load {
+        let mut load = Load { is_light: true, shards: self.shards.len(), ..Load::default() };
         for shard in &self.shards {
             load.is_writing |= shard.writes.load(SeqCst) > 0;
+            load.is_light &= Pressure(shard.pressure.load(Relaxed)).is_light(now_ns);
             let completed_ns = shard.completed_ns.load(Relaxed);
             if completed_ns > load.completed_ns.unwrap_or(0) {
                 (load.completed_ns, load.took_ns) = (Some(completed_ns), shard.took_ns.load(Relaxed));

@@ -123,8 +123,8 @@ async fn write_commit(
             return shard.shared.fail_directory(volume, &format!("opening {} failed: {error}", path()));
         }
     };
-    let buffer = Rc::new(buffer);
-    shard.counters().wal_bytes.add(buffer.len() as u64);
+    let (bytes, buffer) = (buffer.len() as u64, Rc::new(buffer));
+    shard.counters().wal_bytes.add(bytes);
     dir.written_bytes.fetch_add(buffer.len() as u64, Ordering::Relaxed);
     wait_for_segments(&shard, volume).await;
     pause(Step::Commit).await;
@@ -154,7 +154,7 @@ async fn write_commit(
     }
     halt_if_failed(dir).await;
     let now = shard.timing.read_time();
-    device.end_foreground(shard.id, began_ns, now.monotonic_ns);
+    device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
     count_stall(dir, io.progress_ms.replace(now.ms()), now.ms());
     dir.committed_ms.store(now.ms(), Ordering::Relaxed);
     shard.input().replicas.on_commit(now, volume, commit);

@@ -10,20 +10,39 @@ pub struct Model {
     pub channels: usize,
     /// With a cache, most of a write's cost falls on the next flush.
     pub has_cache: bool,
+    /// The channels overlap only the fixed time of requests. Their bytes pass through one queue.
+    pub shares_bandwidth: bool,
     pub request_ns: u64,
+    read_ns_per_kib: u64,
     write_ns_per_kib: u64,
     free_ns_per_kib: u64,
 }
 
 impl Model {
+    /// Reads 7 GB/s and writes 4 GB/s.
+    pub const FAST: Model = Model {
+        channels: 32,
+        has_cache: false,
+        shares_bandwidth: true,
+        request_ns: 80_000,
+        read_ns_per_kib: 146,
+        write_ns_per_kib: 256,
+        free_ns_per_kib: 8,
+    };
+
     pub fn random(rng: &mut Rng) -> Model {
+        if rng.percent(15) {
+            return Model { has_cache: rng.percent(50), ..Model::FAST };
+        }
         // NVMe, a virtual disk, a network volume and a hard disk.
         let (request_ns, write_ns_per_kib) =
             rng.pick(&[(20_000, 500), (70_000, 1_600), (600_000, 6_000), (4_000_000, 7_000)]);
         Model {
             channels: rng.pick(&[1, 1, 4]),
             has_cache: rng.percent(50),
+            shares_bandwidth: false,
             request_ns,
+            read_ns_per_kib: write_ns_per_kib / 2,
             write_ns_per_kib,
             free_ns_per_kib: write_ns_per_kib / rng.pick(&[3, 30]),
         }
@@ -34,7 +53,7 @@ impl Model {
         let kib = bytes >> 10;
         self.request_ns
             + match operation {
-                Operation::Read => kib * self.write_ns_per_kib / 2,
+                Operation::Read => kib * self.read_ns_per_kib,
                 Operation::Write => kib * self.write_ns_per_kib + u64::from(self.has_cache) * self.request_ns,
                 Operation::Free => kib * self.free_ns_per_kib,
                 Operation::Metadata => self.request_ns,
@@ -53,6 +72,8 @@ pub struct Queued {
 pub struct Device {
     pub model: Model,
     channels: Vec<VecDeque<Queued>>,
+    /// The queue for shared bandwidth.
+    bus: VecDeque<Queued>,
     /// What the next flush pays for foreground and for background writes.
     cached_ns: [u64; 2],
     rng: Rng,
@@ -60,7 +81,13 @@ pub struct Device {
 
 impl Device {
     pub fn new(model: Model, rng: Rng) -> Device {
-        Device { model, channels: vec![VecDeque::new(); model.channels], cached_ns: [0; 2], rng }
+        Device {
+            model,
+            channels: vec![VecDeque::new(); model.channels],
+            bus: VecDeque::new(),
+            cached_ns: [0; 2],
+            rng,
+        }
     }
 
     pub fn submit(&mut self, now_ns: u64, operation: Operation, bytes: u64, is_background: bool) -> Queued {
@@ -90,13 +117,24 @@ impl Device {
     fn enqueue(&mut self, now_ns: u64, time_ns: u64, background_ns: u64) -> Queued {
         let channel =
             self.channels.iter_mut().min_by_key(|channel| free_at(channel)).expect("it has a channel");
-        while channel.pop_front_if(|first| first.end_ns <= now_ns).is_some() {}
-        let end_ns = free_at(channel).max(now_ns) + time_ns;
-        channel.push_back(Queued { end_ns, background_ns });
-        let background_ns =
-            channel.iter().map(|queued| queued.background_ns.min(queued.end_ns - now_ns)).sum();
-        Queued { end_ns, background_ns }
+        if !self.model.shares_bandwidth {
+            return push(channel, now_ns, time_ns, background_ns);
+        }
+        let (start_ns, fixed_ns) = (free_at(channel).max(now_ns), time_ns.min(self.model.request_ns));
+        let transfer =
+            push(&mut self.bus, start_ns, time_ns - fixed_ns, background_ns.min(time_ns - fixed_ns));
+        let held_ns = transfer.end_ns + fixed_ns - start_ns;
+        let queued = push(channel, now_ns, held_ns, if background_ns == time_ns { held_ns } else { 0 });
+        Queued { background_ns: queued.background_ns + transfer.background_ns, ..queued }
     }
+}
+
+fn push(channel: &mut VecDeque<Queued>, now_ns: u64, time_ns: u64, background_ns: u64) -> Queued {
+    while channel.pop_front_if(|first| first.end_ns <= now_ns).is_some() {}
+    let end_ns = free_at(channel).max(now_ns) + time_ns;
+    channel.push_back(Queued { end_ns, background_ns });
+    let background_ns = channel.iter().map(|queued| queued.background_ns.min(queued.end_ns - now_ns)).sum();
+    Queued { end_ns, background_ns }
 }
 
 fn free_at(channel: &VecDeque<Queued>) -> u64 {

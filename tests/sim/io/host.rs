@@ -5,7 +5,7 @@ use super::mutants::{Bug, has};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use ringlog_machine::io::trash::TrashQueue;
-use ringlog_machine::io::{Class, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Request, Scheduler};
+use ringlog_machine::io::{Class, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -25,6 +25,8 @@ enum Event {
 struct Worker {
     /// What is left of its job.
     request: Request,
+    /// The job that it repeats, instead of random ones.
+    job: Option<Request>,
     /// Its piece, and when that started.
     piece: Option<(Grant, u64)>,
 }
@@ -49,11 +51,14 @@ pub struct Host {
     pub ahead_ns: Vec<u64>,
     pub measured_from_ns: u64,
     pub idle_pieces: u64,
+    pub finished_bytes: u64,
     pub trace: Trace,
     scheduler: Scheduler<usize>,
     events: BinaryHeap<Reverse<(u64, Event)>>,
     workers: Vec<Worker>,
     commits_in_flight: usize,
+    /// By shard.
+    pressures: Vec<Pressure>,
     /// By class: the waiting requests, and since when none has started.
     waiting: [(usize, u64); CLASSES],
     patience_ns_max: u64,
@@ -65,26 +70,35 @@ impl Host {
         let mut workers = Vec::new();
         for &class in classes {
             let request = Request { class, operation: Operation::Metadata, bytes: 0 };
-            workers.extend((0..rng.between(1, 3)).map(|_| Worker { request, piece: None }));
+            workers.extend((0..rng.between(1, 3)).map(|_| Worker { request, job: None, piece: None }));
         }
         let first = (0..workers.len()).map(|worker| Event::Request { worker }).chain([Event::Timeout]);
         Host {
             now_ns: 0,
             device: Device::new(model, rng.fork()),
             commits,
-            load: Load::default(),
+            load: Load { shards: commits.shards, ..Load::default() },
             fills: Vec::new(),
             ahead_ns: Vec::new(),
             measured_from_ns: 0,
             idle_pieces: 0,
+            finished_bytes: 0,
             trace: Trace::default(),
             scheduler: Scheduler::default(),
             events: first.map(|event| Reverse((0, event))).collect(),
             workers,
             commits_in_flight: 0,
+            pressures: vec![Pressure::default(); commits.shards],
             waiting: Default::default(),
             patience_ns_max: 0,
             rng,
+        }
+    }
+
+    pub fn add_workers(&mut self, job: Request, count: usize) {
+        for _ in 0..count {
+            self.at(self.now_ns, Event::Request { worker: self.workers.len() });
+            self.workers.push(Worker { request: job, job: Some(job), piece: None });
         }
     }
 
@@ -107,8 +121,12 @@ impl Host {
                 self.commits_in_flight -= 1;
                 (self.load.completed_ns, self.load.took_ns) = (Some(now_ns), now_ns - began_ns);
                 self.ahead_ns.extend((began_ns >= self.measured_from_ns).then_some(ahead_ns));
+                self.pressures[shard] =
+                    self.pressures[shard].with_write(now_ns, self.commits.bytes, self.load.took_ns);
                 self.plan_commit(shard);
-                self.poll();
+                if self.scheduler.next_poll_ns().is_some_and(|ns| ns <= now_ns) {
+                    self.poll();
+                }
             }
             Event::Request { worker } => self.request(worker),
             Event::PieceDone { worker, needs_flush: true } => {
@@ -159,9 +177,9 @@ impl Host {
 
     fn request(&mut self, worker: usize) {
         self.observe();
-        let request = &mut self.workers[worker].request;
+        let Worker { request, job, .. } = &mut self.workers[worker];
         if request.bytes == 0 {
-            *request = random_job(request.class, &mut self.rng);
+            *request = job.unwrap_or_else(|| random_job(request.class, &mut self.rng));
         }
         let (requests, since_ns) = &mut self.waiting[request.class as usize];
         if *requests == 0 {
@@ -173,9 +191,10 @@ impl Host {
     }
 
     fn finish(&mut self, worker: usize) {
-        let Worker { request, piece } = &mut self.workers[worker];
+        let Worker { request, piece, .. } = &mut self.workers[worker];
         let (grant, started_ns) = piece.take().expect("the worker has a piece");
         request.bytes -= grant.bytes;
+        self.finished_bytes += grant.bytes;
         for (_, used) in self.fills.iter_mut().filter(|(class, _)| *class == request.class) {
             *used = used.saturating_sub(grant.bytes);
         }
@@ -197,6 +216,7 @@ impl Host {
         for &(class, used) in self.fills.iter().filter(|_| !has(Bug::DebtUnpublished)) {
             self.load.debts[class as usize] = debt(class, used);
         }
+        self.load.is_light = self.pressures.iter().all(|pressure| pressure.is_light(self.now_ns));
         self.load.is_writing = self.commits_in_flight > 0 || has(Bug::CommitNeverEnds);
         self.scheduler
             .observe(self.now_ns, if has(Bug::CommitsUnpublished) { Load::default() } else { self.load });

@@ -6,6 +6,7 @@
 mod device;
 mod host;
 mod mutants;
+mod throughput;
 
 use crate::counts::Counts;
 use crate::rng::Rng;
@@ -26,14 +27,21 @@ struct Scheduling;
 
 impl Simulated for Scheduling {
     const SEEDS: u64 = 200;
-    const EXPECTED: &'static [&'static str] =
-        &["serial devices", "parallel devices", "write caches", "full WALs", "full disks"];
+    const EXPECTED: &'static [&'static str] = &[
+        "serial devices",
+        "parallel devices",
+        "shared bandwidth",
+        "write caches",
+        "full WALs",
+        "full disks",
+    ];
     const REPEAT: &'static str = "cargo test --workspace --test sim io::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);
         let model = Model::random(&mut rng);
         counts.note(if model.channels == 1 { "serial devices" } else { "parallel devices" });
+        counts.add("shared bandwidth", model.shares_bandwidth.into());
         counts.add("write caches", model.has_cache.into());
         let full =
             rng.pick::<&[Class]>(&[&[Class::Flush], &[Class::Deletion], &[Class::Flush, Class::Deletion]]);
@@ -44,8 +52,8 @@ impl Simulated for Scheduling {
             Class::ALL.into_iter().filter(|class| full.contains(class) || rng.percent(percent)).collect();
         let (shards, bytes) = (rng.pick(&[1, 2, 4]), rng.pick(&[4 << 10, 64 << 10, 256 << 10]));
         let round_ns = shards as u64 * model.time_ns(Operation::Write, bytes);
-        // From saturation to a light load, but the device never counts as idle.
-        let pause_ns = (round_ns * rng.pick(&[0, 1, 4])).clamp(10_000, IDLE_AFTER_NS / 2);
+        // From saturation to a trickle, but the device never counts as idle.
+        let pause_ns = (round_ns * rng.pick(&[0, 1, 4, 40])).clamp(10_000, IDLE_AFTER_NS / 2);
         let mut host =
             Host::new(model, Commits { shards, bytes, pause_ns: Some(pause_ns) }, &classes, rng.fork());
 

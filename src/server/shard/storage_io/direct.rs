@@ -38,7 +38,9 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     let volume = VolumeIx::of_job(id);
     let (device, began_ns) = (&shard.shared.data_dirs[volume].device, monotonic_ns());
     device.begin_foreground(shard.id);
-    shard.counters().direct_write_bytes.set_total(shard.store().direct_bytes());
+    // The first run of a turn counts for all of them.
+    let bytes = shard.store().direct_bytes().saturating_sub(shard.counters().direct_write_bytes.get());
+    shard.counters().direct_write_bytes.add(bytes);
     shard.storage.jobs_in_flight.update(|count| count + 1);
     let result = submit(&shard, volume, job).await;
     shard.storage.jobs_in_flight.update(|count| count - 1);
@@ -50,7 +52,7 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     halt_if_failed(&shard.shared.data_dirs[volume]).await;
     let now = shard.timing.read_time();
     shard.input().replicas.on_job(now, id, output);
-    device.end_foreground(shard.id, began_ns, now.monotonic_ns);
+    device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
     shard.storage[volume].progress_ms.set(now.ms());
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);

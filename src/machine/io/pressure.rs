@@ -1,0 +1,57 @@
+//! Whether a shard's foreground writes are a load, or only a trickle.
+
+use super::IDLE_AFTER_NS;
+
+/// A shard is loaded above this rate. That is a few percent of a core.
+const LIGHT_BYTES_PER_S: u64 = 10 << 20;
+/// A write counts as this many bytes more, so 300 tiny writes a second are a load too.
+const WRITE_BYTES: u64 = 32 << 10;
+/// A burst is no load if the light rate covers it in this time.
+const BURST_NS: u64 = 50_000_000;
+
+/// A leaky bucket of one shard's writes. The value is the time at which it is empty.
+///
+/// It counts writes instead of the shard's CPU time, which includes the sending of backlogs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pressure(pub u64);
+
+impl Pressure {
+    /// The time in which the light rate covers a write.
+    #[inline]
+    pub(crate) fn weight_ns(bytes: u64) -> u64 {
+        (bytes + WRITE_BYTES) * (1_000_000_000 / LIGHT_BYTES_PER_S)
+    }
+
+    /// Adds a completed write. On a slow device, writes that take half of the time are a load at any rate.
+    #[must_use]
+    #[inline]
+    pub fn with_write(self, now_ns: u64, bytes: u64, took_ns: u64) -> Pressure {
+        let weight_ns = Pressure::weight_ns(bytes).max(2 * took_ns);
+        Pressure((self.0.max(now_ns) + weight_ns).min(now_ns + BURST_NS + IDLE_AFTER_NS))
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn is_light(self, now_ns: u64) -> bool {
+        self.0 <= now_ns + BURST_NS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frequent_large_or_slow_writes_are_a_load_until_they_end() {
+        const SECOND_NS: u64 = 1_000_000_000;
+        for (per_s, kib, took_ms, is_light) in
+            [(100, 4, 1, true), (1_000, 4, 0, false), (20, 1_024, 1, false), (100, 4, 8, false)]
+        {
+            let pressure = (1..=per_s).fold(Pressure::default(), |pressure, write| {
+                pressure.with_write(write * SECOND_NS / per_s, kib << 10, took_ms * 1_000_000)
+            });
+            assert_eq!(pressure.is_light(SECOND_NS), is_light, "{per_s} writes of {kib} KiB");
+            assert!(pressure.is_light(SECOND_NS + IDLE_AFTER_NS));
+        }
+    }
+}
