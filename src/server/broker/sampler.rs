@@ -167,7 +167,7 @@ fn directory_samples(node: &NodeState, image: &Image) -> Vec<DirectorySample> {
         let usage = Usage {
             total_bytes: dir.room.bytes.get(),
             free_bytes: dir.room.free_bytes.get(),
-            written_bytes: dir.written_bytes.load(Ordering::Relaxed),
+            written_bytes: dir.written_bytes(),
             stalled_ms: dir.stalls.total_ms(),
             is_full: dir.is_full(),
             is_stalled: dir.is_stalled(),

@@ -36,8 +36,6 @@ pub struct Device {
     scheduler: Mutex<Scheduler<Arc<Waiter>>>,
     /// [`Scheduler::next_poll_ns`], or [`NEVER`]. Every commit reads it.
     next_poll_ns: Padded,
-    /// When a producer's records last became durable.
-    produced_ms: AtomicU64,
     shards: Vec<ShardLoad>,
     classes: [ClassCounters; Class::ALL.len()],
 }
@@ -51,6 +49,8 @@ struct ShardLoad {
     completed_ns: AtomicU64,
     took_ns: AtomicU64,
     pressure: AtomicU64,
+    /// When a producer's records last became durable.
+    produced_ms: AtomicU64,
     debts: [AtomicU8; Class::ALL.len()],
 }
 
@@ -92,7 +92,6 @@ impl Device {
         Device {
             scheduler: Mutex::default(),
             next_poll_ns: Padded(NEVER.into()),
-            produced_ms: AtomicU64::new(0),
             shards: (0..shards).map(|_| ShardLoad::default()).collect(),
             classes: Default::default(),
         }
@@ -116,11 +115,8 @@ impl Device {
     }
 
     /// A producer's records have become durable, on a leader or a follower.
-    pub fn on_produced(&self, now_ms: u64) {
-        // All shards share this cache line, so it is written only once a millisecond.
-        if self.produced_ms.load(Relaxed) < now_ms {
-            self.produced_ms.store(now_ms, Relaxed);
-        }
+    pub fn on_produced(&self, shard: usize, now_ms: u64) {
+        self.shards[shard].produced_ms.store(now_ms, Relaxed);
     }
 
     /// Of the shards' debts for a class, the highest counts.
@@ -223,7 +219,9 @@ impl Device {
 
     fn load(&self, now_ns: u64) -> Load {
         let mut load = Load { is_light: true, shards: self.shards.len(), ..Load::default() };
+        let mut produced_ms = 0;
         for shard in &self.shards {
+            produced_ms = produced_ms.max(shard.produced_ms.load(Relaxed));
             load.is_writing |= shard.writes.load(SeqCst) > 0;
             load.is_light &= Pressure(shard.pressure.load(Relaxed)).is_light(now_ns);
             let completed_ns = shard.completed_ns.load(Relaxed);
@@ -234,7 +232,7 @@ impl Device {
                 *highest = Debt(debt.load(Relaxed)).max(*highest);
             }
         }
-        let expiry_ns = self.produced_ms.load(Relaxed) * 1_000_000 + IDLE_AFTER_NS;
+        let expiry_ns = produced_ms * 1_000_000 + IDLE_AFTER_NS;
         load.is_only_coordinators = load.completed_ns >= Some(expiry_ns);
         load
     }

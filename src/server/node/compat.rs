@@ -242,7 +242,7 @@ fn borrow(node: &Arc<Node>) -> NodeState {
         is_low: Slot::borrowed(node, |node| &node.disk_low),
         stores_full: Slot::borrowed(node, |node| &node.stores_full),
         stores_stalled: Slot::borrowed(node, |node| &node.stores_stuck),
-        committed_ms: Slot::borrowed(node, |node| &node.committed_ms),
+        committed_ms: Some(Slot::borrowed(node, |node| &node.committed_ms)),
         // A single directory has no entry in the metadata, so its id is not used.
         ..data_dirs.open(Uuid::nil(), node.data_dir.clone(), Arc::clone(&node.disk), 1)
     };

@@ -2,7 +2,7 @@
 
 use super::slot::Slot;
 use super::{IndexList, per_shard};
-use crate::device::{Device, ScheduledDisk, Trash};
+use crate::device::{Device, Padded, ScheduledDisk, Trash};
 use crate::host;
 use crate::runtime::stalls::Stalls;
 use crate::telemetry::metrics::DiskRoom;
@@ -43,11 +43,11 @@ pub(crate) struct DataDir {
     pub stores_full: Slot<Vec<AtomicBool>>,
     /// Whether a commit of each shard has been pending for longer than `replica.lag.time.max.ms`.
     pub stores_stalled: Slot<Vec<AtomicBool>>,
-    /// When the last commit of any shard completed.
-    pub committed_ms: Slot<AtomicU64>,
+    /// When the last commit of any shard completed. Only the released `Node` has this.
+    pub committed_ms: Option<Slot<AtomicU64>>,
     pub stalls: Stalls,
-    /// Through `disk` and through the shards' rings.
-    pub written_bytes: Arc<AtomicU64>,
+    /// The bytes written through `disk`, and through each shard's ring.
+    pub(super) written_bytes: (Arc<AtomicU64>, Vec<Padded>),
     /// Set from a failed write until the process has ended.
     pub has_failed: AtomicBool,
     pub index_list: IndexList,
@@ -81,7 +81,10 @@ impl DataDir {
             path,
             device: Arc::clone(&disk.device),
             trash: Arc::clone(&disk.trash),
-            written_bytes: Arc::clone(&disk.written_bytes),
+            written_bytes: (
+                Arc::clone(&disk.written_bytes),
+                (0..shards).map(|_| Padded::default()).collect(),
+            ),
             disk: Arc::new(disk),
             files: Arc::new(Files::new(files_max.max(1))),
             segments: Arc::new(Segments::divided(READ_FILES_MAX, directory_count)),
@@ -91,7 +94,7 @@ impl DataDir {
             shares: (0..shards).map(unlimited).collect(),
             stores_full: per_shard(shards).into(),
             stores_stalled: per_shard(shards).into(),
-            committed_ms: Slot::default(),
+            committed_ms: None,
             stalls: Stalls::default(),
             index_list: IndexList::default(),
             has_failed: AtomicBool::new(false),
@@ -108,11 +111,22 @@ impl DataDir {
         is_any_set(&self.stores_stalled)
     }
 
+    /// Counts a write through a shard's ring.
+    pub fn add_written(&self, shard: usize, bytes: u64) {
+        let (_, rings) = &self.written_bytes;
+        rings[shard].0.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn written_bytes(&self) -> u64 {
+        let (disk, rings) = &self.written_bytes;
+        disk.load(Ordering::Relaxed) + rings.iter().map(|ring| ring.0.load(Ordering::Relaxed)).sum::<u64>()
+    }
+
     pub fn sample(&self) -> DriveSample {
         DriveSample {
             directory: self.id,
             stalled_ms: self.stalls.total_ms(),
-            written_bytes: self.written_bytes.load(Ordering::Relaxed),
+            written_bytes: self.written_bytes(),
             hangs: self.is_stalled(),
         }
     }

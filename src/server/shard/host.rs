@@ -50,13 +50,18 @@ pub enum RequestToken {
 
 pub struct ShardHost {
     node: Arc<NodeState>,
+    shard: usize,
     /// By volume, as of the last tick.
     pub(super) stalled_ms: Vec<Cell<u64>>,
 }
 
 impl ShardHost {
-    pub(super) fn new(node: &Arc<NodeState>) -> ShardHost {
-        ShardHost { node: Arc::clone(node), stalled_ms: vec![Cell::new(0); node.data_dirs.online().len()] }
+    pub(super) fn new(node: &Arc<NodeState>, shard: usize) -> ShardHost {
+        ShardHost {
+            node: Arc::clone(node),
+            shard,
+            stalled_ms: vec![Cell::new(0); node.data_dirs.online().len()],
+        }
     }
 }
 
@@ -117,7 +122,7 @@ impl Host for ShardHost {
     }
 
     fn on_produced(&self, now: Time, volume: VolumeIx) {
-        self.node.data_dirs[volume].device.on_produced(now.ms());
+        self.node.data_dirs[volume].device.on_produced(self.shard, now.ms());
     }
 
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {

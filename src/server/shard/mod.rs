@@ -260,7 +260,7 @@ impl Shard {
             static_settings: node.settings.file.clone(),
         };
         let replicas =
-            ReplicaManager::new(timing.read_time(), ShardHost::new(&node), identity, config, store);
+            ReplicaManager::new(timing.read_time(), ShardHost::new(&node, id), identity, config, store);
         Shard {
             id,
             node: Arc::new((&*node).into()),

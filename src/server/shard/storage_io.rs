@@ -125,7 +125,7 @@ async fn write_commit(
     };
     let (bytes, buffer) = (buffer.len() as u64, Rc::new(buffer));
     shard.counters().wal_bytes.add(bytes);
-    dir.written_bytes.fetch_add(buffer.len() as u64, Ordering::Relaxed);
+    dir.add_written(shard.id, bytes);
     wait_for_segments(&shard, volume).await;
     pause(Step::Commit).await;
     let (device, began_ns) = (&dir.device, monotonic_ns());
@@ -156,7 +156,9 @@ async fn write_commit(
     let now = shard.timing.read_time();
     device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
     count_stall(dir, io.progress_ms.replace(now.ms()), now.ms());
-    dir.committed_ms.store(now.ms(), Ordering::Relaxed);
+    if let Some(committed_ms) = &dir.committed_ms {
+        committed_ms.store(now.ms(), Ordering::Relaxed);
+    }
     shard.input().replicas.on_commit(now, volume, commit);
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);

@@ -11,7 +11,6 @@ use ringlog_machine::fetch_session::FetchPartition;
 use ringlog_machine::replica::{Consumer, PartitionRead};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 /// Returns the result of each partition, and the memory that they hold.
 pub(in crate::shard) async fn export(
@@ -66,8 +65,7 @@ pub(in crate::shard) async fn export(
 }
 
 fn paced_bytes(shard: &Shard, partitions: usize) -> u64 {
-    let total: u64 =
-        shard.shared.data_dirs.iter().map(|(_, dir)| dir.written_bytes.load(Ordering::Relaxed)).sum();
+    let total: u64 = shard.shared.data_dirs.iter().map(|(_, dir)| dir.written_bytes()).sum();
     let limit = shard.requests.export_size.borrow_mut().limit(monotonic_ms(), total, partitions);
     if file_reads::is_disk_busy(shard) { limit } else { u64::MAX }
 }

@@ -16,7 +16,6 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 struct Run {
     file: Arc<dyn File>,
@@ -75,7 +74,7 @@ async fn submit(shard: &Shard, volume: VolumeIx, job: Job) -> io::Result<Output>
         let named = |error| io::Error::other(format!("{} at byte {}: {error}", write.path, write.position));
         let bytes: usize = write.parts.iter().map(ChunkSlice::len).sum();
         if is_written(result, bytes).map_err(named)? {
-            data_dir.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+            data_dir.add_written(shard.id, bytes as u64);
             return Ok(Output::Done);
         }
     }
