@@ -342,7 +342,7 @@ settings! {
         => budget_response_bytes: u64,
     new("ringlog.budget.peer.bytes", Long, "67108864",
         "Memory per shard for records in flight to followers, and for replicated records not yet on disk. Each \
-         connection gets 1 to 8 MiB of it.")
+         connection gets 1 to 8 MiB of it, or up to an equal share on a long link.")
         .unit(Bytes).at_least(1024 * 1024)
         => budget_peer_bytes: u64,
     new("ringlog.budget.request.bytes", Long, "33554432",

@@ -94,6 +94,7 @@ impl Replication {
                     return Err(Broken);
                 }
                 source.taken = taken;
+                source.path.on_message(now_ms, source.sent, taken);
                 self.ready.insert(number);
                 for DurableEnd { slot, end } in ends {
                     self.take_end(now_ms, number, slot, end, store, out)?;
@@ -183,6 +184,7 @@ impl Replication {
         }
 
         let source = self.sources.get_mut(&number).expect("looked at by the caller");
+        source.path.on_message(now_ms, source.sent, source.taken);
         source.open_slot(fetch, ix, epoch, store.end_offset(ix));
         self.ready.insert(number);
         if let offset @ 1.. = store.compaction_state(ix).purge_offset {

@@ -33,6 +33,7 @@
 //! | `roles` | how this broker begins to lead or to follow a partition, and how that ends |
 //! | `handover` | lets a successor catch up before a planned change of leader |
 //! | `leading`, `source` | what followers ask, and what each of their connections is sent |
+//! | `path` | a connection's rate times its round trip, which sizes its window |
 //! | `leadership` | who is in sync with a led partition, and its watermarks |
 //! | `following`, `link`, `intake` | what leaders are asked for, what comes of it, and how much is taken at a time |
 //! | `throttle`, `throttle_settings`, `quota` | replication throttles: which replicas wait, and the broker's token buckets |
@@ -67,6 +68,7 @@ mod message;
 pub mod mutant;
 mod pacing;
 mod parting;
+mod path;
 mod policy;
 mod position;
 #[doc(hidden)]

@@ -5,6 +5,9 @@
 //! - A leader sends a follower the next piece once the last one is acknowledged, after all other records of the connection.
 //! - A follower appends the next piece once the last one is durable. It holds the rest, which closes the leader's window.
 //!
+//! On a long link, the leader adds the connection's rate times its round trip. Beside a mere trickle, pieces grow with
+//! the rate too.
+//!
 //! More pieces are in flight if that is slower than a [`MinimumRate`], so a copy always gains on its leader.
 //!
 //! Partitions under min ISR are never paced. Nor is a replica that has nearly caught up: the high watermark may wait for it.
@@ -13,14 +16,18 @@ use super::action::{Actions, Lane};
 use super::following::Following;
 use super::quota::Quotas;
 use super::replication::{Place, Replication};
-use super::source::Slot;
-use crate::io::Debt;
+use super::source::{Slot, Source};
+use crate::io::{Debt, Pressure};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
 
 /// The size of a piece. Producers' records wait for one piece on the network and at the follower's disk.
 const PIECE_BYTES: u64 = 256 << 10;
+/// While no shard is loaded, a piece grows to the bytes that are copied in this time.
+const LIGHT_PIECE_MS: u64 = 4;
+/// A paced copy may queue for this part of the round trip. Without a queue, its rate could not grow.
+const QUEUED_PART: u64 = 4;
 /// The minimum rate without ingest.
 const PIECES_PER_S_MIN: u64 = 64;
 /// Pacing ends this long after the last write of a producer.
@@ -48,6 +55,8 @@ pub(super) struct MinimumRate {
     /// ... and their moving average, in bytes a second.
     ingest_per_s: u64,
     copied_bytes: u64,
+    /// The size to which pieces have grown; 0 while a shard is loaded.
+    light_piece: u64,
 }
 
 impl MinimumRate {
@@ -70,7 +79,8 @@ impl MinimumRate {
     }
 
     /// Ends an interval, and returns the bytes that were copied in it.
-    fn report(&mut self, elapsed_ms: u64) -> u64 {
+    fn report(&mut self, elapsed_ms: u64, light_piece_max: u64) -> u64 {
+        self.light_piece = (self.copied_bytes * LIGHT_PIECE_MS / elapsed_ms).min(light_piece_max);
         let ingest_per_s = std::mem::take(&mut self.ingest_bytes) * 1_000 / elapsed_ms;
         self.ingest_per_s = (3 * self.ingest_per_s + ingest_per_s) / 4;
         std::mem::take(&mut self.copied_bytes)
@@ -80,7 +90,7 @@ impl MinimumRate {
 /// The pacing state of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
-    /// The size of a piece; none while copies are not paced.
+    /// The smallest size of a piece; none while copies are not paced.
     piece: Option<u64>,
     pub sent: MinimumRate,
     pub received: MinimumRate,
@@ -98,8 +108,8 @@ pub(super) struct Pacing {
     read_shortfall: u64,
     /// A copy's read has finished since the last refill.
     has_read: bool,
-    /// These describe the time since the last report...
-    has_producers: bool,
+    /// These describe the time since the last report: the [`Pressure`] of producers' writes, and whether a copy has waited...
+    produced_ns: u64,
     has_waited: bool,
     /// ... and these the interval before it.
     was_copying: bool,
@@ -108,9 +118,40 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
+    fn report<'a>(
+        &mut self,
+        now_ms: u64,
+        quotas: &mut Quotas,
+        window_bytes: u64,
+        sources: impl Iterator<Item = &'a mut Source>,
+    ) {
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.reported_ms, now_ms);
+        let produced_ns = std::mem::take(&mut self.produced_ns);
+        if produced_ns > 0 {
+            quotas.paced_until_ms = now_ms + IDLE_MS;
+        }
+        if produced_ns / 1_000_000 > elapsed_ms {
+            quotas.loaded_until_ms = now_ms + IDLE_MS;
+        }
+        let (is_paced, piece_max) = (now_ms < quotas.paced_until_ms, window_bytes / RESERVED_PART);
+        if is_paced && self.piece.is_none() {
+            // Drains the queues, which all round trips so far may have included.
+            sources.for_each(|source| source.path.product_bytes = 0);
+        }
+        let piece = piece_max.clamp(1, PIECE_BYTES);
+        self.piece = is_paced.then_some(piece);
+        let light_max = if now_ms < quotas.loaded_until_ms { 0 } else { piece_max };
+        let bytes = self.sent.report(elapsed_ms, light_max) + self.received.report(elapsed_ms, light_max);
+        let rate = (bytes * 1_000 / elapsed_ms).max(PIECES_PER_S_MIN * piece);
+        self.limited_rate = std::mem::take(&mut self.has_waited).then_some(rate);
+        self.was_copying = bytes > 0 || self.limited_rate.is_some();
+        self.copied_bytes_total += bytes;
+    }
+
     /// The most bytes to send of a copy at once.
     pub fn piece_bytes(&self) -> usize {
-        self.piece.map_or(usize::MAX, |bytes| bytes as usize)
+        // A power of two changes rarely. Each decrease discards what was read ahead.
+        self.piece.map_or(usize::MAX, |bytes| bytes.max(1 << self.sent.light_piece.max(1).ilog2()) as usize)
     }
 
     /// A file is read for a follower that producers wait for.
@@ -134,7 +175,9 @@ impl Pacing {
     }
 
     fn may_append(&self, unwritten_bytes: u64) -> bool {
-        self.piece.is_none_or(|piece| unwritten_bytes < piece || self.received.credit > 0)
+        self.piece.is_none_or(|piece| {
+            unwritten_bytes < piece.max(self.received.light_piece) || self.received.credit > 0
+        })
     }
 
     /// Whether a partition must hold its copy, while so many copied bytes are not durable. It is then resumed later.
@@ -151,8 +194,8 @@ impl Pacing {
 impl Replication {
     /// A leader or an in-sync follower has appended records.
     #[inline]
-    pub(crate) fn note_producer_write(&mut self) {
-        self.pacing.has_producers = true;
+    pub(crate) fn note_producer_write(&mut self, bytes: usize) {
+        self.pacing.produced_ns += Pressure::weight_ns(bytes as u64);
     }
 
     /// Appends the next piece of the held copies, if the last one is durable.
@@ -206,18 +249,7 @@ impl Replication {
 
     /// Reports this shard's producers to the broker, and learns whether any shard has some.
     pub(crate) fn report_copies(&mut self, now_ms: u64, quotas: &mut Quotas) {
-        let pacing = &mut self.pacing;
-        if std::mem::take(&mut pacing.has_producers) {
-            quotas.paced_until_ms = now_ms + IDLE_MS;
-        }
-        let piece = (self.settings.window_bytes / RESERVED_PART).clamp(1, PIECE_BYTES);
-        pacing.piece = (now_ms < quotas.paced_until_ms).then_some(piece);
-        let elapsed_ms = now_ms - std::mem::replace(&mut pacing.reported_ms, now_ms);
-        let bytes = pacing.sent.report(elapsed_ms) + pacing.received.report(elapsed_ms);
-        let rate = (bytes * 1_000 / elapsed_ms).max(PIECES_PER_S_MIN * piece);
-        pacing.limited_rate = std::mem::take(&mut pacing.has_waited).then_some(rate);
-        pacing.was_copying = bytes > 0 || pacing.limited_rate.is_some();
-        pacing.copied_bytes_total += bytes;
+        self.pacing.report(now_ms, quotas, self.settings.window_bytes, self.sources.values_mut());
     }
 
     /// Grants the credit for the time since the last call, if there are copies.
@@ -292,16 +324,19 @@ impl Replication {
     /// Sends pieces of copies: connections in turn, and the partitions of each in turn.
     pub(super) fn send_copies<B: CommitBuffer>(&mut self, store: &Store<B>, out: &mut Actions) {
         while !self.pacing.turns.is_empty() {
-            let window = self.window() - self.window() / RESERVED_PART;
-            let first_within = |window: u64| {
-                let can_copy =
-                    |number| self.sources.get(number).is_some_and(|source| source.can_copy(window));
-                self.pacing.turns.iter().position(can_copy)
+            let first_within = |piece: Option<u64>| {
+                let can_copy = |source: &Source| {
+                    let (window, product) = (source.window_bytes(self.window()), source.path.product_bytes);
+                    // A piece has whole batches, so it can be much smaller than its limit.
+                    let paced = piece.map_or(u64::MAX, |piece| piece / 2 + product + product / QUEUED_PART);
+                    source.can_copy(paced.min(window - window / RESERVED_PART))
+                };
+                self.pacing.turns.iter().position(|number| self.sources.get(number).is_some_and(can_copy))
             };
-            // A piece has whole batches, so it can be much smaller than its limit.
-            let paced = self.pacing.piece.filter(|_| self.pacing.sent.credit <= 0).map(|piece| piece / 2);
-            let Some(at) = first_within(paced.unwrap_or(window).min(window)) else {
-                self.pacing.has_waited |= first_within(window).is_some();
+            let Pacing { piece, sent, .. } = &self.pacing;
+            let piece = piece.filter(|_| sent.credit <= 0).map(|piece| piece.max(sent.light_piece));
+            let Some(at) = first_within(piece) else {
+                self.pacing.has_waited |= first_within(None).is_some();
                 return;
             };
             let number = self.pacing.turns.remove(at).expect("it was found above");

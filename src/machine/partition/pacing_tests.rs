@@ -15,6 +15,8 @@ const BACKLOG: u64 = 100;
 const LEADER: Leader = Leader { node: 2, shard: 0, lane: Lane::CatchUp };
 /// Where the fixture's logs end.
 const END: i64 = 250;
+const LOAD: Option<usize> = Some(6_000_000);
+const TRICKLE: Option<usize> = Some(100);
 
 /// A shard with two partitions, whose slots are their indexes.
 struct Shard {
@@ -23,7 +25,8 @@ struct Shard {
     partitions: Vec<PartitionIx>,
     quotas: Quotas,
     now_ms: u64,
-    has_producers: bool,
+    /// What producers write in each interval.
+    produced_bytes: Option<usize>,
     out: Actions,
 }
 
@@ -44,8 +47,15 @@ impl Shard {
             ..replication.settings
         });
         let quotas = Quotas::default();
-        let mut shard =
-            Shard { replication, store, partitions, quotas, now_ms: 0, has_producers: true, out: Vec::new() };
+        let mut shard = Shard {
+            replication,
+            store,
+            partitions,
+            quotas,
+            now_ms: 0,
+            produced_bytes: LOAD,
+            out: Vec::new(),
+        };
         shard.run(INTERVAL_MS);
         shard
     }
@@ -129,8 +139,8 @@ impl Shard {
         for _ in 0..ms / REFILL_MS {
             *now_ms += REFILL_MS;
             if replication.is_copy_report_due(*now_ms) {
-                if self.has_producers {
-                    replication.note_producer_write();
+                if let Some(bytes) = self.produced_bytes {
+                    replication.note_producer_write(bytes);
                 }
                 replication.look(*now_ms, |_| None, store, out);
                 replication.report_copies(*now_ms, quotas);
@@ -277,7 +287,7 @@ fn a_follower_holds_nothing_under_min_isr_at_the_high_watermark_or_without_produ
         [(true, 1_000, true), (false, END, true), (false, 1_000, false)]
     {
         let mut shard = Shard::follower();
-        shard.has_producers = has_producers;
+        shard.produced_bytes = LOAD.filter(|_| has_producers);
         shard.run(IDLE_MS);
         shard.replication.set_urgent(shard.partitions[0], is_urgent);
         shard.receive(0, BACKLOG, high_watermark);
@@ -295,4 +305,75 @@ fn dropping_a_moved_replica_gives_flushes_no_debt() {
     assert_eq!(shard.store.volume(Default::default()).flush_debt(), Debt::NONE);
     shard.store.restart_at(other, END);
     assert_eq!(shard.store.volume(Default::default()).flush_debt(), Debt::FULL);
+}
+
+#[test]
+fn a_followers_pieces_follow_its_rate_only_beside_a_trickle() {
+    for (produced_bytes, batches) in [(LOAD, PIECE), (TRICKLE, 80)] {
+        let mut shard = Shard { produced_bytes, ..Shard::follower() };
+        shard.run(IDLE_MS);
+        shard.replication.pacing.received.charge(80 * BATCH_BYTES * INTERVAL_MS / LIGHT_PIECE_MS);
+        shard.run(INTERVAL_MS);
+        shard.receive(0, BACKLOG, 1_000);
+        assert_eq!(shard.appended(), [batches, 0]);
+    }
+}
+
+const BUDGET_BYTES: u64 = 64 << 20;
+
+/// Copies an endless file over a link. Returns the MB/s of the third second, and its longest queueing delay in µs.
+fn copy_over(round_trip_us: u64, mb_per_s: u64, produced_bytes: Option<usize>) -> (u64, u64) {
+    let mut shard = Shard { produced_bytes, ..Shard::leader(&[1, 4], &[2]) };
+    let settings = shard.replication.settings;
+    shard.replication.configure(Settings {
+        read_bytes: 1 << 20,
+        all_windows_bytes: BUDGET_BYTES,
+        ..settings
+    });
+    shard.replication.sources.get_mut(&2).unwrap().slots.values_mut().for_each(|slot| slot.next = 0);
+    let mut acks = VecDeque::<(u64, u64, u64)>::new();
+    let [mut sent, mut free_us, mut bytes, mut queued_us] = [0_u64; 4];
+    let start_us = shard.now_ms * 1_000;
+    for now_us in (start_us..start_us + 3_000_000).step_by(100) {
+        if now_us == start_us + 2_000_000 {
+            (bytes, queued_us) = (0, 0);
+        }
+        while let Some((_, taken, size)) = acks.pop_front_if(|(at_us, ..)| *at_us <= now_us) {
+            assert!(sent - taken <= BUDGET_BYTES);
+            let (at, ask) = ((now_us / 1_000, 2), Ask::Ends { taken, ends: Vec::new() });
+            shard.replication.take_asked(at, ask, |_| None, &shard.store, &mut shard.out).unwrap();
+            bytes += size;
+        }
+        for action in shard.run(now_us / 1_000 - shard.now_ms) {
+            let Action::ReadFile { head, max_bytes, .. } = action else { continue };
+            let size = max_bytes as u64;
+            shard.replication.file_read(2, head, Some((0, size)), &shard.store);
+            (sent, free_us) = (sent + size, now_us.max(free_us) + size / mb_per_s);
+            queued_us = queued_us.max(free_us - now_us);
+            // The follower acknowledges with its commit, which takes 0.3 to 1.2 ms.
+            acks.push_back((free_us + round_trip_us + 300 + sent % 907, sent, size));
+        }
+    }
+    println!("{round_trip_us} µs, {mb_per_s} MB/s, {produced_bytes:?}: {bytes} bytes, {queued_us} µs");
+    (bytes / 1_000_000, queued_us)
+}
+
+#[test]
+fn a_copy_fills_a_long_link_and_queues_little_beside_producers() {
+    for mb_per_s in [54, 125, 1_250] {
+        let [alone, trickle, load] = [None, TRICKLE, LOAD].map(|bytes| copy_over(30_000, mb_per_s, bytes));
+        assert!([alone, trickle, load].iter().all(|(rate, _)| 10 * rate >= 9 * mb_per_s));
+        assert!(trickle.1.max(load.1) <= 30_000 / QUEUED_PART + 4_000 + 3 * PIECE_BYTES / mb_per_s);
+    }
+}
+
+#[test]
+fn the_budget_bounds_the_window() {
+    let (mb_per_s, _) = copy_over(100_000, 5_000, None);
+    assert!((BUDGET_BYTES / 2..BUDGET_BYTES).contains(&(mb_per_s * 100_000)));
+}
+
+#[test]
+fn a_short_link_has_one_piece_in_flight_beside_a_load() {
+    assert_eq!(copy_over(100, 1_250, LOAD).1, PIECE_BYTES / 1_250);
 }

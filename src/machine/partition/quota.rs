@@ -17,6 +17,8 @@ pub struct Quotas {
     moves: Bucket,
     /// Copies are paced until this time, because producers write to some shard.
     pub(super) paced_until_ms: u64,
+    /// The same for producers that write more than a trickle.
+    pub(super) loaded_until_ms: u64,
 }
 
 impl Quotas {

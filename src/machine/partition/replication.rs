@@ -12,7 +12,7 @@ use super::policy::Policy;
 use super::position::WalPosition;
 use super::repair::Lost;
 use super::seed::{Archived, Presence};
-use super::source::Source;
+use super::source::{Source, Window};
 use super::throttle::Throttle;
 use crate::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
@@ -30,8 +30,8 @@ const LEAST_PART: u64 = 8;
 pub struct Settings {
     /// `replica.lag.time.max.ms`: who has not reached for so long what the log had is not in sync.
     pub lag_ms: u64,
-    /// Most bytes of records under way to one follower. So many that replicas out of sync copied may wait for this broker's disk
-    /// before their leaders send no more.
+    /// Most bytes of records under way to one follower, unless a long link needs more. So many that replicas out of sync copied
+    /// may wait for this broker's disk before their leaders send no more.
     pub window_bytes: u64,
     /// Bytes of records under way to all of them, where each then has an eighth of its window at least. So many may wait for
     /// this broker's disk before its leaders send no more.
@@ -178,10 +178,11 @@ impl Replication {
 
     /// Bytes of records under way to each follower.
     #[inline]
-    pub(super) fn window(&self) -> u64 {
+    pub(super) fn window(&self) -> Window {
         let most = self.settings.window_bytes;
         let share = self.settings.all_windows_bytes / (self.sources.len() as u64).max(1);
-        share.clamp(most / LEAST_PART, most)
+        let max = share.max(most / LEAST_PART);
+        Window { min: max.min(most), max }
     }
 
     /// Settings have changed.

@@ -2,9 +2,17 @@
 
 use super::message::FetchFrom;
 use super::message::Mark;
+use super::path::Path;
 use super::quota::Traffic;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
+
+/// The bounds of a connection's window, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Window {
+    pub min: u64,
+    pub max: u64,
+}
 
 /// A partition that is sent.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +54,7 @@ pub(super) struct Source {
     /// Bytes of records sent, and taken by the follower.
     pub sent: u64,
     pub taken: u64,
+    pub path: Path,
     /// A file is read for it: one at a time, so that what lies far back never keeps the tail from being sent.
     pub is_reading: bool,
     /// How the bytes of that read count towards the quota.
@@ -92,6 +101,7 @@ impl Source {
             marks: Vec::new(),
             sent: 0,
             taken: 0,
+            path: Path::default(),
             is_reading: false,
             read_traffic: Traffic::Unthrottled,
             is_reading_copy: false,
@@ -162,6 +172,12 @@ impl Source {
         taken.collect()
     }
 
+    /// Twice the rate times the round trip, so that the rate can grow.
+    #[inline]
+    pub fn window_bytes(&self, window: Window) -> u64 {
+        (2 * self.path.product_bytes).clamp(window.min, window.max)
+    }
+
     /// Whether the window allows more records.
     pub fn has_room(&self, window_bytes: u64) -> bool {
         self.sent - self.taken < window_bytes
@@ -170,8 +186,8 @@ impl Source {
     /// The next partition to send of, while the window allows more: one that waits for a file whenever none is read, and those in
     /// memory meanwhile.
     #[inline]
-    pub fn next(&mut self, window_bytes: u64) -> Option<u64> {
-        if !self.has_room(window_bytes) {
+    pub fn next(&mut self, window: Window) -> Option<u64> {
+        if !self.has_room(self.window_bytes(window)) {
             return None;
         }
         let waiting = if self.is_reading { None } else { self.waiting.pop_front() };

@@ -143,7 +143,7 @@ impl Replication {
             let Some(known) = source.slots.get_mut(&slot) else { continue };
             known.is_queued = false;
             self.ready.insert(number);
-            if source.has_room(window) {
+            if source.has_room(source.window_bytes(window)) {
                 // A copy had its turn before it was parked.
                 self.send_records((number, slot), true, store, out);
             } else {

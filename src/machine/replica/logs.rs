@@ -17,7 +17,7 @@ use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
-/// The most bytes of records in flight on one replication connection.
+/// The most bytes of records in flight on one replication connection, unless a long link needs more.
 const WINDOW_BYTES: u64 = 8 << 20;
 
 pub(super) fn settings(config: &BrokerConfig) -> Settings {
@@ -229,7 +229,7 @@ impl<B: CommitBuffer> Logs<B> {
         let appended = self.store.append(partition.ix, batch, partition.leader_epoch, now.wall_ms);
         assert_eq!(appended.base_offset, end_offset, "a leader's offsets have no gap or overlap");
         assert_eq!(appended.last_offset + 1, self.store.end_offset(partition.ix), "the batch ends the log");
-        self.replication.note_producer_write();
+        self.replication.note_producer_write(batch.info.size);
         if partition.is_replicated {
             self.replication.note_append(partition.ix, &self.store, &mut self.actions);
             self.replication.note_ingest(partition.ix, batch.info.size as u64);

@@ -35,7 +35,7 @@ impl<H: Host> ReplicaManager<H> {
         let Logs { store, replication, actions, .. } = &mut self.logs;
         replication.take_records(leader, head, records, (store, now.wall_ms), actions);
         if leader.lane == Lane::Tail {
-            replication.note_producer_write();
+            replication.note_producer_write(records.len());
         }
     }
 
