@@ -36,7 +36,7 @@ const FREE_FAIL_BYTES: u64 = 512 << 20;
 const FREE_WARN_BYTES: u64 = 10 << 30;
 /// Open files that a broker with many partitions and clients wants.
 const FILES_WANTED: u64 = 65_536;
-/// Mappings that are plenty, for at most 512 segments are kept mapped: the kernel's own default.
+/// Mappings that are plenty, for at most half as many segments are kept mapped: the kernel's own default.
 const MAPPINGS_WANTED: u64 = 65_530;
 /// The oldest kernel with all that a broker uses: MADV_POPULATE_READ came last.
 const KERNEL_MIN: (u32, u32) = (5, 14);

@@ -371,7 +371,9 @@ fn make_node(
     };
     let identity =
         Identity { incarnation: control::usable_id(), peer_address, rack: options.rack.clone(), capacity };
-    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards);
+    let wal = executors::store_settings(&settings.broker).wal;
+    let wal_files = wal.max_bytes.div_ceil(wal.file_bytes) as usize;
+    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards).sized(wal_files);
     NodeState::new(options.node_id, shards, identity, settings, data_dirs, security)
 }
 

@@ -1,6 +1,7 @@
 //! What a broker needs of its host, checked at start: each finding is one line that says what to change.
 
 mod cgroup;
+pub(crate) mod descriptors;
 pub(crate) mod drives;
 #[doc(hidden)]
 pub mod file_system;
@@ -28,8 +29,7 @@ use std::path::Path;
 
 /// File descriptors that a broker must be able to have.
 pub const FILES_MIN: u64 = 2048;
-/// Those that clients never get: 1,024 segments being written and read, files of the WAL, connections of other brokers. A
-/// broker that cannot open a file of its own ends.
+/// Those that clients never get. [`descriptors`] reserves more where shards and peers need them.
 const FILES_KEPT: u64 = 1536;
 const _: () = assert!(FILES_KEPT < FILES_MIN);
 /// Magic numbers of file systems that keep nothing.
@@ -73,6 +73,11 @@ fn ram_bytes() -> u64 {
 /// What the system says of the limit.
 pub fn clients_max() -> io::Result<u64> {
     raise(libc::RLIMIT_NOFILE).map(clients_of)
+}
+
+/// The limit on open files.
+pub(crate) fn files_max() -> usize {
+    raise(libc::RLIMIT_NOFILE).unwrap_or(FILES_MIN) as usize
 }
 
 /// Of so many file descriptors. A large broker has more of everything: a quarter is kept at the least.

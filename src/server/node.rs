@@ -29,6 +29,7 @@ pub(crate) use data_dir::{DataDir, DiskShare};
 pub(crate) use data_dirs::{DataDirs, offline_directories};
 pub(crate) use index_list::IndexList;
 
+use crate::host::descriptors::peer_sockets;
 use crate::remote::Remote;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;
@@ -42,7 +43,8 @@ use connections::Connections;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
 use ringlog_machine::files::directories::is_open_file_limit;
-use ringlog_machine::metadata::Capacity;
+use ringlog_machine::metadata::sharding::Sharding;
+use ringlog_machine::metadata::{Capacity, Image};
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::CleanerLimits;
 use ringlog_machine::replica::archive::ArchiveRates;
@@ -178,6 +180,13 @@ impl<M> SharedState<M> {
             lifecycle: Lifecycle::default(),
             perturb: Source::current().into(),
         }
+    }
+
+    /// Reserves descriptors for the connections with the other brokers of this image.
+    pub fn reserve_descriptors(&self, image: &Image) {
+        let peers = image.brokers().filter(|broker| broker.id != self.node_id);
+        let sockets = peers.map(|peer| peer_sockets(self.shards, Sharding::of(peer).shards())).sum();
+        self.connections.reserve(&self.data_dirs.descriptors(self.data_dirs.online().len()), sockets);
     }
 
     /// Whether produce requests for a directory are refused for lack of disk space.

@@ -49,17 +49,19 @@ fn connections_of_one_address_beyond_the_limit_are_closed() {
 #[test]
 fn clients_leave_the_broker_the_files_that_it_needs() {
     const FILES: u64 = 2048;
-    const CLIENTS: usize = 512;
-    let data = folder();
-    let mut start = Start::new(data.path());
-    confine::limit(start.command(), libc::RLIMIT_NOFILE, FILES);
-    let broker = start.ready();
-    let mut clients: Vec<Client> = (0..CLIENTS).map(|_| broker.client()).collect();
-    clients.iter_mut().for_each(Client::ping);
-    assert!(broker.client().is_closed());
-    clients[0].create_topic("t", 4, &[]);
-    assert_eq!(clients[0].produce("t", 3, record(b"x")), (0, 0));
-    broker.stop();
+    // The larger WAL can have 512 files.
+    for (wal_bytes, clients_max) in [(1u64 << 30, 512), (32 << 30, 371)] {
+        let data = folder();
+        let mut start = Start::new(data.path()).shards(1).set("wal.max.bytes", wal_bytes);
+        confine::limit(start.command(), libc::RLIMIT_NOFILE, FILES);
+        let broker = start.ready();
+        let mut clients: Vec<Client> = (0..clients_max).map(|_| broker.client()).collect();
+        clients.iter_mut().for_each(Client::ping);
+        assert!(broker.client().is_closed());
+        clients[0].create_topic("t", 4, &[]);
+        assert_eq!(clients[0].produce("t", 3, record(b"x")), (0, 0));
+        broker.stop();
+    }
 }
 
 #[test]

@@ -334,11 +334,9 @@ impl Executor {
                 Effect::UpdatePeers(view) => self.update_peers(*view),
                 Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
                 Effect::StartShards(image) => {
-                    self.node.control_plane.image_changes.prepare(&image);
-                    notify(self.waiters.registered.take(), Ok(image));
-                }
-                Effect::PublishImage(image) => {
-                    self.node.control_plane.image_changes.prepare(&image);
+self.before_publication(&image);
+notify(self.waiters.registered.take(), Ok(image)); }
+Effect::PublishImage(image) => { self.before_publication(&image);
                     for mailbox in self.node.mailboxes.iter() {
                         mailbox.send(Message::Image(Arc::clone(&image)));
                     }
@@ -366,7 +364,9 @@ impl Executor {
         }
     }
 
-    /// Encodes on a helper thread, which is safe because an image never changes.
+    fn before_publication(&self, image: &Arc<Image>) { self.node.reserve_descriptors(image); self.node.control_plane.image_changes.prepare(image); }
+
+/// Encodes on a helper thread, which is safe because an image never changes.
     fn spawn_snapshot(&mut self, point: SnapshotPoint, image: Arc<Image>) {
         self.metrics.on_snapshot_begun();
         let finished = Rc::clone(&self.finished);

@@ -3,10 +3,12 @@
 use super::per_shard;
 use super::slot::Slot;
 use crate::host;
+use crate::host::descriptors::Descriptors;
+use crate::logging;
 use ringlog_machine::config::BrokerConfig;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// `max.connections` and `max.connections.per.ip`.
@@ -18,6 +20,9 @@ pub(crate) struct Connections {
     pub by_shard: Slot<Vec<AtomicUsize>>,
     pub(super) by_address: Slot<ByAddress>,
     pub(super) limits: Slot<Limits>,
+    /// The descriptors that storage and peers leave to clients.
+    descriptors_max: AtomicUsize,
+    is_overcommitted: AtomicBool,
 }
 
 impl Connections {
@@ -27,6 +32,8 @@ impl Connections {
             by_shard: per_shard(shards).into(),
             by_address: Slot::default(),
             limits: Slot::default(),
+            descriptors_max: AtomicUsize::new(usize::MAX),
+            is_overcommitted: AtomicBool::new(false),
         }
     }
 
@@ -35,9 +42,30 @@ impl Connections {
         set_limits(&self.limits, config.max_connections, config.max_connections_per_ip);
     }
 
+    /// Keeps new connections within what storage and so many sockets of peers leave.
+    pub(super) fn reserve(&self, descriptors: &Descriptors, peer_sockets: usize) {
+        let clients_max = descriptors.clients_max(peer_sockets);
+        self.descriptors_max.store(clients_max, Ordering::Relaxed);
+        let is_overcommitted = descriptors.is_overcommitted(peer_sockets);
+        if !self.is_overcommitted.swap(is_overcommitted, Ordering::Relaxed) && is_overcommitted {
+            logging::warn!(
+                limit = host::files_max(),
+                peer_sockets,
+                clients_max,
+                "the broker may run out of file descriptors: raise `ulimit -n` or LimitNOFILE= in the service unit"
+            );
+        }
+    }
+
     /// Counts a new connection from this address. At a limit, returns the total count and that of the address instead.
     pub fn admit(&self, address: IpAddr) -> Result<(), (usize, usize)> {
-        admit(&self.limits, &self.by_shard, &self.by_address, address)
+        admit(
+            &self.limits,
+            self.descriptors_max.load(Ordering::Relaxed),
+            &self.by_shard,
+            &self.by_address,
+            address,
+        )
     }
 
     /// Undoes [`admit`](Self::admit).
@@ -55,6 +83,7 @@ pub(super) fn set_limits(limits: &Limits, total: u32, per_address: u32) {
 
 pub(super) fn admit(
     limits: &Limits,
+    descriptors_max: usize,
     by_shard: &[AtomicUsize],
     by_address: &ByAddress,
     address: IpAddr,
@@ -63,7 +92,7 @@ pub(super) fn admit(
     let total = by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum();
     let mut by_address = by_address.lock().unwrap_or_else(PoisonError::into_inner);
     let of_address = by_address.get(&address).copied().unwrap_or(0);
-    if total >= total_max || of_address >= of_address_max {
+    if total >= total_max.min(descriptors_max) || of_address >= of_address_max {
         return Err((total, of_address));
     }
     by_address.insert(address, of_address + 1);

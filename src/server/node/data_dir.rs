@@ -15,9 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use uuid::Uuid;
 
-/// The most segments that are open for reading, in all directories together.
-const READ_FILES_MAX: usize = 512;
-
 pub(crate) struct DataDir {
     pub id: Uuid,
     pub path: PathBuf,
@@ -71,10 +68,10 @@ impl DataDir {
         path: PathBuf,
         disk: ScheduledDisk,
         shards: usize,
-        directory_count: usize,
+        files: Files,
+        segments: Segments,
     ) -> DataDir {
         let unlimited = |_| DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() };
-        let files_max = written_files_max(host::clients_max().unwrap_or(0)) / directory_count;
         DataDir {
             id,
             file_system: host::drives::file_system_of(&path),
@@ -86,8 +83,8 @@ impl DataDir {
                 (0..shards).map(|_| Padded::default()).collect(),
             ),
             disk: Arc::new(disk),
-            files: Arc::new(Files::new(files_max.max(1))),
-            segments: Arc::new(Segments::divided(READ_FILES_MAX, directory_count)),
+            files: Arc::new(files),
+            segments: Arc::new(segments),
             room: Arc::default(),
             is_low: Slot::default(),
             headroom: AtomicU64::new(u64::MAX),
@@ -134,20 +131,4 @@ impl DataDir {
 
 pub(super) fn is_any_set(flags: &[AtomicBool]) -> bool {
     flags.iter().any(|flag| flag.load(Ordering::Relaxed))
-}
-
-/// The most segments that are open for writing, given the limit on client connections. The broker keeps at least a third as
-/// many descriptors for itself, and a quarter of those are for these segments.
-fn written_files_max(clients: u64) -> usize {
-    (clients / 3 / 4).clamp(512, 4096) as usize
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn more_segments_are_open_for_writing_where_more_files_may_be() {
-        assert_eq!([512, 12_288, 49_152, u64::MAX].map(written_files_max), [512, 1024, 4096, 4096]);
-    }
 }

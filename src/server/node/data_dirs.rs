@@ -2,13 +2,16 @@
 
 use super::DataDir;
 use crate::device::{Device, ScheduledDisk, Trash};
-use crate::host::drives;
+use crate::host::descriptors::Descriptors;
+use crate::host::{self, drives};
 use crate::logging;
 use crate::telemetry::metrics::DiskRoom;
 use ringlog_machine::files::directories;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::directories::{Directory, DirectoryState};
 use ringlog_storage::disk::Disk;
+use ringlog_storage::job::Files;
+use ringlog_storage::reader::Segments;
 use ringlog_storage::store::VolumeIx;
 use std::collections::BTreeMap;
 use std::ops::Index;
@@ -31,6 +34,10 @@ pub(crate) struct DataDirs {
     /// The paths of the directories that are offline in the metadata. Shard 0 sets them.
     pub offline_paths: Mutex<Vec<String>>,
     shards: usize,
+    /// The limit on open files.
+    files_max: usize,
+    /// The number of files in one full WAL.
+    wal_files: usize,
     /// By [`drives::drive_of`].
     devices: Mutex<BTreeMap<PathBuf, Arc<Device>>>,
     online: OnceLock<Vec<DataDir>>,
@@ -48,8 +55,19 @@ impl DataDirs {
             room: Arc::default(),
             offline_paths: Mutex::default(),
             shards,
+            files_max: host::files_max(),
+            wal_files: 0,
             online: OnceLock::new(),
         }
+    }
+
+    /// Sets what the caches of the directories are sized by.
+    pub fn sized(self, wal_files: usize) -> DataDirs {
+        DataDirs { wal_files, ..self }
+    }
+
+    pub(super) fn descriptors(&self, directory_count: usize) -> Descriptors {
+        Descriptors::new(self.files_max, self.shards, directory_count, self.wal_files)
     }
 
     /// Opens one of `directory_count` directories. Those on one drive share a scheduler.
@@ -62,7 +80,10 @@ impl DataDirs {
             true => Arc::clone(&self.home_trash),
             false => Arc::new(Trash::new(path.clone(), Arc::clone(&disk))),
         };
-        DataDir::new(id, path, ScheduledDisk::new(disk, device, trash), self.shards, directory_count)
+        let descriptors = self.descriptors(directory_count);
+        let files = Files::new((descriptors.written_segments / directory_count).max(1));
+        let segments = Segments::divided(descriptors.read_segments, directory_count);
+        DataDir::new(id, path, ScheduledDisk::new(disk, device, trash), self.shards, files, segments)
     }
 
     /// Sets the recovered directories, in the order of their volumes.

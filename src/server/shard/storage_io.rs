@@ -11,6 +11,7 @@ use super::Shard;
 use super::timing::{self, Doing};
 use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::device::with_class;
+use crate::host::descriptors::OPEN_WAL_FILES_MAX;
 use crate::logging;
 use crate::node::DataDir;
 use crate::runtime::blocking::{Lane, blocking_in_set};
@@ -30,8 +31,6 @@ use std::sync::atomic::Ordering;
 
 /// How long a store counts as full after it found no room. It retries several times within that.
 const FULL_HOLD_MS: u64 = 1_000;
-/// The WAL files that a shard keeps open in several directories together. A single directory keeps all of its own open.
-const OPEN_WAL_FILES_MAX: usize = 16;
 /// The unused bytes that a shard's commits in flight may hold in several directories together: as many as in a single one.
 const SLACK_BYTES_MAX: usize = 4 * COMMIT_BYTES;
 
