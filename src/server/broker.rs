@@ -373,7 +373,8 @@ fn make_node(
         Identity { incarnation: control::usable_id(), peer_address, rack: options.rack.clone(), capacity };
     let wal = executors::store_settings(&settings.broker).wal;
     let wal_files = wal.max_bytes.div_ceil(wal.file_bytes) as usize;
-    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards).sized(wal_files);
+    let reads = host::memory::read_limits(&settings.file, shards);
+    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards).sized(wal_files, reads);
     NodeState::new(options.node_id, shards, identity, settings, data_dirs, security)
 }
 

@@ -8,11 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Larger sizes are multiples of this, so that nearly equal reads share their buffers.
 const STEP: usize = 64 << 10;
-/// Bytes that are kept for the next reads; what comes back beyond is freed.
-pub(crate) const KEPT_BYTES_MAX: usize = 32 << 20;
 
 /// A pool of buffers.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Buffers {
     free: Arc<Mutex<Free>>,
 }
@@ -22,7 +20,9 @@ struct Free {
     /// The last one that came back is at the end: its memory is the warmest.
     buffers: Vec<AlignedBuffer>,
     bytes: usize,
-    /// Bytes that read-ahead and the pools of other directories hold. They count against [`KEPT_BYTES_MAX`].
+    /// Bytes that are kept for the next reads; what comes back beyond is freed.
+    bytes_max: usize,
+    /// Bytes that read-ahead holds. They count against `bytes_max`.
     lent: usize,
     /// Bytes that are kept on top, out of the budget of uploads.
     extra: usize,
@@ -39,7 +39,7 @@ impl Free {
     fn keep(&mut self, buffer: AlignedBuffer) {
         self.bytes += buffer.len();
         self.buffers.push(buffer);
-        while self.bytes > KEPT_BYTES_MAX + self.extra - self.lent {
+        while self.bytes > self.bytes_max + self.extra - self.lent {
             // Of a size that is asked for no more, or at least not lately.
             let oldest = self.buffers.remove(0);
             self.bytes -= oldest.len();
@@ -54,6 +54,10 @@ pub(crate) fn size_for(len: usize) -> usize {
 }
 
 impl Buffers {
+    pub fn new(bytes_max: usize) -> Buffers {
+        Buffers { free: Arc::new(Mutex::new(Free { bytes_max, ..Free::default() })) }
+    }
+
     /// A buffer of `len` bytes, rounded up to whole blocks. What it holds is left from former uses.
     pub fn get(&self, len: usize) -> Buffer {
         let used = block_ceil(len.max(1) as u64) as usize;
@@ -65,8 +69,9 @@ impl Buffers {
 
     /// Keeps `bytes` less from now on, because that much is held elsewhere.
     pub fn set_lent(&self, bytes: usize) {
-        assert!(bytes <= KEPT_BYTES_MAX);
-        self.lock().lent = bytes;
+        let mut free = self.lock();
+        assert!(bytes <= free.bytes_max);
+        free.lent = bytes;
     }
 
     /// Keeps `bytes` more from now on.
@@ -121,15 +126,17 @@ mod tests {
     use super::*;
     use crate::disk::BLOCK;
 
+    const KEPT_BYTES_MAX: usize = 32 << 20;
+
     #[test]
     fn buffers_are_whole_aligned_blocks() {
-        let buffer = Buffers::default().get(BLOCK + 1);
+        let buffer = Buffers::new(KEPT_BYTES_MAX).get(BLOCK + 1);
         assert_eq!((buffer.len(), buffer.as_ptr() as usize % BLOCK), (2 * BLOCK, 0));
     }
 
     #[test]
     fn what_comes_back_is_used_again_for_reads_of_about_its_size() {
-        let pool = Buffers::default();
+        let pool = Buffers::new(KEPT_BYTES_MAX);
         let address = pool.get(2 * STEP).as_ptr();
         let again = pool.get(2 * STEP - 5);
         assert_eq!(again.as_ptr(), address);
@@ -148,7 +155,7 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_bounded() {
-        let pool = Buffers::default();
+        let pool = Buffers::new(KEPT_BYTES_MAX);
         let many: Vec<Buffer> = (0..40).map(|_| pool.get(1 << 20)).collect();
         drop(many);
         assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX);

@@ -5,17 +5,19 @@
 //! open is read around the page cache, into memory of its own. So is a sealed one if the plan is [`ColdRead::direct`].
 
 mod ahead;
+mod cache;
 mod reading;
 mod search;
 mod segment;
 mod window;
 
-use crate::buffers::{Buffer, Buffers, KEPT_BYTES_MAX};
+use crate::buffers::{Buffer, Buffers};
 pub use crate::compat::read::find_in_batch;
 use crate::disk::{Disk, Shared, parent};
 use crate::mutant::{self, Mutant};
 use crate::read_plan::ColdRead;
 use ahead::ReadAhead;
+use cache::Cache;
 use hashbrown::HashMap;
 pub use reading::Reading;
 #[doc(hidden)]
@@ -88,23 +90,83 @@ pub struct Found {
     pub leader_epoch: i32,
 }
 
+/// The memory that a pool of buffers needs to read ahead for a few consumers. Shards share a pool rather than have smaller
+/// ones.
+#[doc(hidden)]
+pub const POOL_BYTES: usize = 32 << 20;
+
+/// What reads of segments may hold.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct ReadLimits {
+    /// Open segments.
+    pub files: usize,
+    /// Their indexes.
+    pub index_bytes: usize,
+    /// Their mappings, which cost page tables.
+    pub mapped_bytes: usize,
+    /// Unused buffers and read-ahead.
+    pub buffer_bytes: usize,
+}
+
+impl Default for ReadLimits {
+    fn default() -> ReadLimits {
+        ReadLimits {
+            files: usize::MAX,
+            index_bytes: usize::MAX,
+            mapped_bytes: usize::MAX,
+            buffer_bytes: POOL_BYTES,
+        }
+    }
+}
+
+impl ReadLimits {
+    /// One of so many equal parts.
+    #[must_use]
+    pub fn divided(self, parts: usize) -> ReadLimits {
+        ReadLimits {
+            files: (self.files / parts).max(1),
+            index_bytes: self.index_bytes / parts,
+            mapped_bytes: self.mapped_bytes / parts,
+            buffer_bytes: self.buffer_bytes / parts,
+        }
+    }
+}
+
 /// Open segments, at most a stated number, and what was read ahead in them. Files are used on helper threads only.
 pub struct Segments {
     open: Mutex<Opened>,
-    limit: usize,
+    limits: ReadLimits,
+    shards: usize,
+    /// The first one also serves the reads that bypass the read-ahead.
+    pools: Box<[Pool]>,
+}
+
+/// The buffers and the read-ahead of one shard, or of a few neighbours.
+struct Pool {
     buffers: Buffers,
-    /// The part of the buffer memory that belongs to other directories.
-    withheld_bytes: usize,
     /// Shards take this lock too, so no I/O happens under it.
     ahead: Mutex<ReadAhead>,
 }
 
+impl Pool {
+    fn new(bytes: usize) -> Pool {
+        Pool { buffers: Buffers::new(bytes), ahead: Mutex::new(ReadAhead::new(bytes / 4 * 3)) }
+    }
+
+    fn with_ahead<T>(&self, change: impl FnOnce(&mut ReadAhead) -> T) -> T {
+        let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut ahead);
+        self.buffers.set_lent(ahead.memory());
+        result
+    }
+}
+
 #[derive(Default)]
 struct Opened {
-    /// By path and [`ColdRead::is_cached`]. A sealed segment can be open both ways, because a disk alternates between
-    /// busy and idle.
-    by_path: HashMap<(String, bool), (Arc<Segment>, u64), foldhash::fast::RandomState>,
-    clock: u64,
+    cache: Cache,
+    /// How many segments have been opened.
+    opens: u64,
     /// Truncations of the partitions whose logs were cut, by folder: see [`ColdRead::cuts`].
     cuts: HashMap<String, u64, foldhash::fast::RandomState>,
     /// How often files were let go of because they were cut or removed.
@@ -129,125 +191,133 @@ impl Segments {
     /// A cache of at most `limit` open segments.
     #[must_use]
     pub fn new(limit: usize) -> Segments {
-        Segments::divided(limit, 1)
+        Segments::within(ReadLimits { files: limit, ..ReadLimits::default() }, 1)
     }
 
-    /// The cache of one of `parts` directories, which divide `limit` and the memory for buffers equally.
+    /// The cache of one directory, which so many shards read.
     #[doc(hidden)]
     #[must_use]
-    pub fn divided(limit: usize, parts: usize) -> Segments {
-        assert!(limit > 0);
-        let (buffers, withheld_bytes) = (Buffers::default(), KEPT_BYTES_MAX - KEPT_BYTES_MAX / parts);
-        buffers.set_lent(withheld_bytes);
-        let ahead = Mutex::new(ReadAhead::divided(parts));
-        Segments { open: Mutex::default(), limit: (limit / parts).max(1), buffers, withheld_bytes, ahead }
+    pub fn within(limits: ReadLimits, shards: usize) -> Segments {
+        assert!(limits.files > 0);
+        let count = (limits.buffer_bytes / POOL_BYTES).min(shards).max(1);
+        let pools = (0..count).map(|_| Pool::new(limits.buffer_bytes / count)).collect();
+        Segments { open: Mutex::default(), limits, shards, pools }
+    }
+
+    /// How many segments have been opened.
+    #[doc(hidden)]
+    pub fn opens(&self) -> u64 {
+        self.lock().opens
     }
 
     /// Keeps `bytes` more of unused buffers. An upload returns those of a whole object at once.
     #[doc(hidden)]
     pub fn keep_extra_buffers(&self, bytes: usize) {
-        self.buffers.set_extra(bytes);
+        self.pools[0].buffers.set_extra(bytes);
     }
 
     /// A pooled buffer of at least `len` bytes, with arbitrary contents.
     #[doc(hidden)]
     #[must_use]
     pub fn buffer(&self, len: usize) -> Buffer {
-        self.buffers.get(len)
+        self.pools[0].buffers.get(len)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Opened> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn with_ahead<T>(&self, change: impl FnOnce(&mut ReadAhead) -> T) -> T {
-        let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = change(&mut ahead);
-        self.buffers.set_lent(self.withheld_bytes + ahead.memory());
-        result
+    fn pool(&self, shard: usize) -> &Pool {
+        // `Segments::new` does not know the number of shards.
+        &self.pools[shard % self.shards * self.pools.len() / self.shards]
+    }
+
+    /// Discards what was read ahead in some files, and closes the segments that `remove` returns.
+    fn purge<T>(&self, is_gone: impl Fn(&str) -> bool, remove: impl FnOnce(&mut Opened) -> T) {
+        self.pools.iter().for_each(|pool| pool.with_ahead(|ahead| ahead.purge(&is_gone)));
+        let mut opened = self.lock();
+        opened.purges += 1;
+        let _removed = remove(&mut opened);
+        drop(opened);
     }
 
     /// Returns the result of a new read if it was read ahead, and is pending while that is in progress. With `None` the
     /// caller reads, and then calls [`finished`](Self::finished). Does not block.
     #[doc(hidden)]
-    pub fn take_ahead(&self, reading: &mut Reading, waker: &Waker) -> Poll<Option<(ColdRecords, i64)>> {
-        self.with_ahead(|ahead| ahead.take(reading, waker))
+    pub fn take_ahead(
+        &self,
+        shard: usize,
+        reading: &mut Reading,
+        waker: &Waker,
+    ) -> Poll<Option<(ColdRecords, i64)>> {
+        reading.shard = shard;
+        self.pool(shard).with_ahead(|ahead| ahead.take(reading, waker))
     }
 
     /// A read to make in advance, for a shard that has `in_progress` reads. The caller must run it and call
     /// [`finished`](Self::finished). Does not block.
     #[doc(hidden)]
-    pub fn next_ahead(&self, in_progress: usize, is_disk_busy: bool) -> Option<Reading> {
-        self.with_ahead(|ahead| ahead.next(in_progress, is_disk_busy))
+    pub fn next_ahead(&self, shard: usize, in_progress: usize, is_disk_busy: bool) -> Option<Reading> {
+        let mut reading = self.pool(shard).with_ahead(|ahead| ahead.next(in_progress, is_disk_busy))?;
+        reading.shard = shard;
+        Some(reading)
     }
 
     /// Reports the records of a read to the read-ahead, or `None` if it has failed. Does not block.
     #[doc(hidden)]
     pub fn finished(&self, reading: &Reading, records: Option<&ColdRecords>) {
-        self.with_ahead(|ahead| ahead.finished(reading, records));
+        self.pool(reading.shard).with_ahead(|ahead| ahead.finished(reading, records));
     }
 
     /// Lets go of a removed segment's file, so that its space is free.
     pub fn forget(&self, path: &str) {
-        self.with_ahead(|ahead| ahead.purge(|log| log == path));
-        let mut opened = self.lock();
-        opened.purges += 1;
-        for is_cached in [false, true] {
-            opened.by_path.remove(&(path.to_owned(), is_cached));
-        }
+        let keys = [false, true].map(|is_mapped| (path.to_owned(), is_mapped));
+        self.purge(|log| log == path, |opened| keys.map(|key| opened.cache.remove(&key)));
     }
 
     /// Lets go of all files of a partition whose log was cut, and refuses what was planned before: it was cut `cuts`
     /// times in all. Said between the cut of the files and [`job_done`](crate::store::Store::job_done), after which they
     /// are written to again.
     pub fn cut(&self, dir: &str, cuts: u64) {
-        self.with_ahead(|ahead| ahead.purge(|log| parent(log) == dir));
-        let mut opened = self.lock();
-        opened.cuts.insert(dir.to_owned(), cuts);
-        opened.purges += 1;
-        if !mutant::on(Mutant::StaleIndex) {
-            opened.by_path.retain(|(path, _), _| parent(path) != dir);
-        }
+        let inside = |log: &str| parent(log) == dir;
+        self.purge(inside, |opened| {
+            opened.cuts.insert(dir.to_owned(), cuts);
+            (!mutant::on(Mutant::StaleIndex)).then(|| opened.cache.remove_below(dir))
+        });
     }
 
     /// Lets go of all files of a removed folder.
     pub fn forget_below(&self, dir: &str) {
         let below = |path: &str| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'));
-        self.with_ahead(|ahead| ahead.purge(below));
-        let mut opened = self.lock();
-        opened.purges += 1;
-        opened.by_path.retain(|(path, _), _| !below(path));
-        opened.cuts.remove(dir);
+        self.purge(below, |opened| {
+            opened.cuts.remove(dir);
+            opened.cache.remove_below(dir)
+        });
     }
 
     fn get(&self, disk: &dyn Disk, read: &ColdRead) -> io::Result<Arc<Segment>> {
+        self.get_with(disk, read, &self.pools[0].buffers)
+    }
+
+    fn get_with(&self, disk: &dyn Disk, read: &ColdRead, buffers: &Buffers) -> io::Result<Arc<Segment>> {
+        let key = (read.location.log_path().to_owned(), read.is_cached());
         let mut opened = self.lock();
         opened.check(read)?;
-        opened.clock += 1;
-        let (clock, purges) = (opened.clock, opened.purges);
-        let key = (read.location.log_path().to_owned(), read.is_cached());
-        let known = opened.by_path.get_mut(&key).map(|(segment, used)| {
-            *used = clock;
-            Arc::clone(segment)
-        });
+        let (known, purges) = (opened.cache.get(&key), opened.purges);
         drop(opened);
         let segment = match known {
             Some(segment) if segment.serves(read) => return Ok(segment),
-            _ => Arc::new(Segment::open(disk, read, &self.buffers)?),
+            _ => Arc::new(Segment::open(disk, read, buffers)?),
         };
         let mut opened = self.lock();
+        opened.opens += 1;
         opened.check(read)?;
         if opened.purges != purges {
             // It may be a file that was cut or removed since it was opened: good for this read, not for later ones.
             return Ok(segment);
         }
-        if opened.by_path.len() >= self.limit {
-            let oldest = opened.by_path.iter().min_by_key(|(_, (_, used))| *used);
-            if let Some(path) = oldest.map(|(path, _)| path.clone()) {
-                opened.by_path.remove(&path);
-            }
-        }
-        opened.by_path.insert(key, (Arc::clone(&segment), clock));
+        let _removed = opened.cache.insert(key, Arc::clone(&segment), &self.limits);
+        drop(opened);
         Ok(segment)
     }
 
@@ -266,7 +336,7 @@ impl Segments {
         max_bytes: usize,
     ) -> io::Result<(ColdRecords, i64)> {
         let segment = self.get(disk, read)?;
-        Reading::planned(read.clone(), offset, limit, max_bytes).finish(&segment)
+        Reading::planned(read.clone(), offset, limit, max_bytes).finish(&segment, &self.pools[0].buffers)
     }
 
     /// Goes on with a read by at most `piece_bytes`, which are whole blocks. Gives what [`read`](Self::read) does once all of
@@ -280,14 +350,15 @@ impl Segments {
         reading: &mut Reading,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
+        let buffers = &self.pool(reading.shard).buffers;
         let segment = match reading.opened.take() {
             Some(segment) => {
                 self.lock().check(reading.segment())?;
                 segment
             }
-            None => self.get(disk, reading.segment())?,
+            None => self.get_with(disk, reading.segment(), buffers)?,
         };
-        let found = reading.go_on(&segment, piece_bytes)?;
+        let found = reading.go_on(&segment, buffers, piece_bytes)?;
         reading.opened = found.is_none().then_some(segment);
         Ok(found)
     }

@@ -232,3 +232,29 @@ fn a_scan_reads_nothing_twice_and_continues_after_a_bad_sector() {
     disk.broken(&[Broken::sector("topics/0.log", 110_000..110_001)]);
     assert!(scan().0 == [&batches[..5], &batches[6..]].concat());
 }
+
+#[test]
+fn each_limit_closes_the_least_recently_used_segment() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let reads: Vec<ColdRead> = (0..3).map(|n| segment(&disk, n..n + 1, &batch(n, 1, b"value"))).collect();
+    let index_bytes = Segments::new(1).get(&disk, &reads[0]).unwrap().index_bytes();
+    let unlimited = ReadLimits::default();
+    for (limits, opens, open) in [
+        (unlimited, 3, 3),
+        (ReadLimits { files: 2, ..unlimited }, 4, 2),
+        (ReadLimits { index_bytes: 2 * index_bytes, ..unlimited }, 4, 2),
+        (ReadLimits { mapped_bytes: 2 * reads[0].bytes as usize, ..unlimited }, 4, 2),
+        (ReadLimits { index_bytes: 1, ..unlimited }, 6, 1),
+    ] {
+        let segments = Segments::within(limits, 1);
+        for round in 1..=2 {
+            for n in [0, 1, 0, 2, 0, 1, 1] {
+                segments.get(&disk, &reads[n]).unwrap();
+            }
+            segments.forget_below("topic");
+            assert_eq!((segments.opens(), disk.files_open()), (round * opens, open), "{limits:?}");
+            segments.forget_below("topics");
+        }
+    }
+}

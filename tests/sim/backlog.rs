@@ -36,7 +36,7 @@ pub fn resize_cache(shard: &mut Shard, rng: &mut Rng, counts: &mut Counts) {
 /// Starts a read ahead, and continues one by a piece.
 fn read_ahead(shard: &mut Shard, disk: &SimDisk, rng: &mut Rng) {
     let ahead = &mut shard.backlog.ahead;
-    ahead.extend(shard.segments.next_ahead(ahead.len(), rng.percent(30)));
+    ahead.extend(shard.segments.next_ahead(0, ahead.len(), rng.percent(30)));
     if ahead.is_empty() {
         return;
     }
@@ -62,7 +62,7 @@ pub fn consume(
         let offset = known.copied().unwrap_or(start);
         if let ReadPlan::Cold(plan) = shard.store.plan_read(shard.parts[&key], offset, end, MAX_BYTES) {
             let mut reading = Reading::planned(plan, offset, end, MAX_BYTES);
-            match shard.segments.take_ahead(&mut reading, Waker::noop()) {
+            match shard.segments.take_ahead(0, &mut reading, Waker::noop()) {
                 Poll::Pending => counts.note("reads that wait for a read ahead"),
                 Poll::Ready(Some((records, next))) => {
                     model.get(&key).check_read(offset, end, MAX_BYTES, records.as_bytes(), next);

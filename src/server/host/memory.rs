@@ -8,10 +8,11 @@
 //!
 //! A part that the operator has set keeps its value. The others get their defaults if those fit, and otherwise shrink
 //! together towards their minimums. The backlog cache gets what is left after all defaults, up to a quarter of the total.
-//! Tiered storage, if it is enabled, takes its cache and its upload budget before the shards.
+//! Tiered storage, if it is enabled, takes its cache and its upload budget before the shards. So do the read buffers.
 
 use super::cgroup::Groups;
 use ringlog_machine::config::{Settings, broker_option};
+use ringlog_storage::reader::{POOL_BYTES, ReadLimits};
 use std::fmt;
 use std::sync::OnceLock;
 
@@ -27,7 +28,7 @@ const REMOTE_ENABLED: &str = "remote.log.storage.system.enable";
 const REMOTE_CACHE: &str = "ringlog.remote.cache.bytes";
 
 const MIB: u64 = 1 << 20;
-/// Used once: 32 MiB of read buffers, the control executor, metadata, code and stacks.
+/// Used once: the first pool of read buffers, the control executor, metadata, code and stacks.
 const PROCESS_BYTES: u64 = 64 * MIB;
 /// Used by each shard whatever its settings: 16 MiB of spare chunks, 8 MiB of commit buffers, rings and statistics.
 const SHARD_BYTES: u64 = 28 * MIB;
@@ -95,6 +96,24 @@ fn remote_bytes_of(total_bytes: u64, settings: &Settings) -> u64 {
         return 0;
     }
     number(settings, REMOTE_CACHE).filter(|bytes| *bytes > 0).unwrap_or(total_bytes / 16)
+}
+
+/// The memory for reads of segments in all directories, once a [`Plan`] has been applied.
+pub(crate) fn read_limits(settings: &Settings, shards: usize) -> ReadLimits {
+    let total_bytes = value(settings, TOTAL);
+    ReadLimits {
+        buffer_bytes: POOL_BYTES + further_pools_bytes(total_bytes, shards) as usize,
+        index_bytes: (total_bytes / 16) as usize,
+        // Page tables use up to 1/512 of this, but only for what has been read.
+        mapped_bytes: total_bytes.saturating_mul(16).max(512 << 30) as usize,
+        ..ReadLimits::default()
+    }
+}
+
+/// The read buffers beyond those in [`PROCESS_BYTES`]: a pool for each shard, within 1/64 of the total.
+fn further_pools_bytes(total_bytes: u64, shards: usize) -> u64 {
+    let pool = POOL_BYTES as u64;
+    (total_bytes / 64 / pool).min(shards as u64).saturating_sub(1) * pool
 }
 
 /// The memory that a backlog cache of this size can use: the allocator rounds chunks up by at most a quarter.
@@ -255,7 +274,7 @@ impl Plan {
         }
         let ranges = PARTS.each_ref().map(|part| part.range(settings));
         let (smallest, largest) = (shard_bytes(ranges.map(|r| r.0)), shard_bytes(ranges.map(|r| r.1)));
-        let shared = total.shared(settings);
+        let shared = total.shared(settings).saturating_add(further_pools_bytes(total.bytes, shards));
         let room =
             total.room_for_each(shards, shared).saturating_sub(with_rounding(backlog_cache_bytes(settings)));
         let parts = ranges.map(|(min, max)| match room {
@@ -292,10 +311,11 @@ impl Plan {
     /// A warning if the plan leaves less than a quarter of the total free, with its fix.
     pub fn warning(&self) -> Option<String> {
         let is_above_min = PARTS.iter().zip(self.parts).any(|(part, bytes)| bytes > part.min_bytes);
+        let has_remote = self.shared > PROCESS_BYTES + further_pools_bytes(self.total.bytes, self.shards);
         let lower = match (self.backlog_cache, is_above_min) {
             (1.., _) => "lower ringlog.cache.backlog.bytes, or ",
             (0, true) => "lower ringlog.memory.bytes and ringlog.budget.*, or ",
-            (0, false) if self.shared > PROCESS_BYTES => "lower ringlog.remote.cache.bytes, or ",
+            (0, false) if has_remote => "lower ringlog.remote.cache.bytes, or ",
             (0, false) => "",
         };
         (self.planned_bytes() > self.total.usable()).then(|| {
@@ -390,6 +410,12 @@ mod tests {
         assert_eq!(planned(Settings::new(), true), [128, 92]);
         assert_eq!(planned(settings(&[(REMOTE_CACHE, 400)]), true), [400, 0]);
         assert_eq!(planned(settings(&[(REMOTE_CACHE, 400)]), false), [0, 297]);
+    }
+
+    #[test]
+    fn each_shard_gets_read_buffers_if_the_total_allows() {
+        let pools = |(mib, shards)| read_limits(&settings(&[(TOTAL, mib)]), shards).buffer_bytes / POOL_BYTES;
+        assert_eq!([(512, 2), (24 << 10, 1), (16 << 10, 31), (256 << 10, 63)].map(pools), [1, 1, 8, 63]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::directories::{Directory, DirectoryState};
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;
-use ringlog_storage::reader::Segments;
+use ringlog_storage::reader::{ReadLimits, Segments};
 use ringlog_storage::store::VolumeIx;
 use std::collections::BTreeMap;
 use std::ops::Index;
@@ -38,6 +38,8 @@ pub(crate) struct DataDirs {
     files_max: usize,
     /// The number of files in one full WAL.
     wal_files: usize,
+    /// The memory for reads, in all directories together.
+    reads: ReadLimits,
     /// By [`drives::drive_of`].
     devices: Mutex<BTreeMap<PathBuf, Arc<Device>>>,
     online: OnceLock<Vec<DataDir>>,
@@ -57,13 +59,14 @@ impl DataDirs {
             shards,
             files_max: host::files_max(),
             wal_files: 0,
+            reads: ReadLimits::default(),
             online: OnceLock::new(),
         }
     }
 
     /// Sets what the caches of the directories are sized by.
-    pub fn sized(self, wal_files: usize) -> DataDirs {
-        DataDirs { wal_files, ..self }
+    pub fn sized(self, wal_files: usize, reads: ReadLimits) -> DataDirs {
+        DataDirs { wal_files, reads, ..self }
     }
 
     pub(super) fn descriptors(&self, directory_count: usize) -> Descriptors {
@@ -82,7 +85,8 @@ impl DataDirs {
         };
         let descriptors = self.descriptors(directory_count);
         let files = Files::new((descriptors.written_segments / directory_count).max(1));
-        let segments = Segments::divided(descriptors.read_segments, directory_count);
+        let reads = ReadLimits { files: descriptors.read_segments, ..self.reads };
+        let segments = Segments::within(reads.divided(directory_count), self.shards);
         DataDir::new(id, path, ScheduledDisk::new(disk, device, trash), self.shards, files, segments)
     }
 

@@ -140,7 +140,9 @@ pub(super) async fn read(
     is_wanted: impl Fn() -> bool,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
     let volume = reading.segment().location.volume();
-    let ahead = poll_remote(|waker| shard.shared.data_dirs[volume].segments.take_ahead(&mut reading, waker));
+    let ahead = poll_remote(|waker| {
+        shard.shared.data_dirs[volume].segments.take_ahead(shard.id, &mut reading, waker)
+    });
     let result = match ahead.await {
         Some(found) => Some(Ok(found)),
         None => read_file(shard, reading, reader, is_wanted, InProgress::new(shard, volume)).await,
@@ -190,7 +192,7 @@ pub(super) async fn load_aborted(
 /// Starts reads ahead for as long as this shard has room for them.
 fn start_read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader) {
     let (segments, reads) = (&shard.shared.data_dirs[volume].segments, shard.file_reads.of(volume));
-    let next = || segments.next_ahead(reads.in_progress.get(), is_volume_busy(shard, volume));
+    let next = || segments.next_ahead(shard.id, reads.in_progress.get(), is_volume_busy(shard, volume));
     while let Some(reading) = next() {
         let (shard, in_progress) = (Rc::clone(shard), InProgress::new(shard, volume));
         begin_later(async move {

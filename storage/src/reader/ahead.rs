@@ -12,8 +12,6 @@ use crate::read_plan::ColdRead;
 use std::collections::VecDeque;
 use std::task::{Poll, Waker};
 
-/// Memory for all results that wait or are being read. The buffer pool keeps that much less meanwhile.
-const BYTES_MAX: usize = 24 << 20;
 /// The most reads by which one stream is ahead...
 const DEPTH_MAX: usize = 8;
 /// ... and the memory from which it starts no further one.
@@ -26,8 +24,6 @@ const IDLE_TICKS_MAX: u64 = 512;
 const IN_PROGRESS_MAX: usize = 2;
 /// The depth while the disk is busy. Reads take turns then, so a deeper stream would only touch more new memory.
 const BUSY_DEPTH_MAX: usize = 2;
-
-const _: () = assert!(BYTES_MAX < crate::buffers::KEPT_BYTES_MAX && STREAM_BYTES_MAX <= BYTES_MAX);
 
 /// Records, and the offset after them.
 type Records = (ColdRecords, i64);
@@ -78,7 +74,7 @@ impl Stream {
     }
 }
 
-/// The streams of all shards.
+/// The streams of the shards that share a buffer pool.
 #[derive(Default)]
 pub(super) struct ReadAhead {
     streams: Vec<Stream>,
@@ -88,14 +84,13 @@ pub(super) struct ReadAhead {
     purges: u64,
     /// The budget of the reads ahead that are in progress.
     reading_bytes: usize,
-    /// The part of [`BYTES_MAX`] that belongs to other directories.
-    withheld_bytes: usize,
+    /// Memory for all results that wait or are being read. The buffer pool keeps that much less meanwhile.
+    bytes_max: usize,
 }
 
 impl ReadAhead {
-    /// With one of so many equal parts of the memory.
-    pub fn divided(parts: usize) -> ReadAhead {
-        ReadAhead { withheld_bytes: BYTES_MAX - BYTES_MAX / parts, ..ReadAhead::default() }
+    pub fn new(bytes_max: usize) -> ReadAhead {
+        ReadAhead { bytes_max, ..ReadAhead::default() }
     }
 
     /// Bytes of memory in use.
@@ -156,7 +151,7 @@ impl ReadAhead {
             return None;
         }
         let depth_max = if is_disk_busy { BUSY_DEPTH_MAX } else { DEPTH_MAX };
-        let room = BYTES_MAX - self.withheld_bytes - self.memory();
+        let room = self.bytes_max - self.memory();
         let cost = |stream: &Stream| stream.segment.memory_for(stream.max_bytes);
         let wanting =
             self.streams.iter_mut().filter(|stream| stream.wants_more(depth_max) && cost(stream) <= room);

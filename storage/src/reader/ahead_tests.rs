@@ -6,13 +6,14 @@ use crate::compression::Codec;
 use crate::disk::faulty::{Broken, FaultyDisk};
 use crate::disk::{BLOCK, Disk, Open};
 use crate::read_plan::SegmentLocation;
-use crate::reader::Segments;
+use crate::reader::{POOL_BYTES, ReadLimits, Segments};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Wake;
 
 const LOG: &str = "topics/t/0.log";
+const BYTES_MAX: usize = POOL_BYTES / 4 * 3;
 const BATCHES: i64 = 100;
 /// Two batches fit.
 const MAX_BYTES: usize = 100_000;
@@ -87,7 +88,7 @@ impl Lab {
     /// A demand read, whose records are checked. Returns their end offset, and whether they were read ahead.
     fn read_within(&self, offset: i64, limit: i64, max_bytes: usize) -> io::Result<(i64, bool)> {
         let mut reading = self.reading(offset, limit, max_bytes);
-        let Poll::Ready(found) = self.segments.take_ahead(&mut reading, Waker::noop()) else {
+        let Poll::Ready(found) = self.segments.take_ahead(0, &mut reading, Waker::noop()) else {
             panic!("no read ahead is in progress")
         };
         let was_ahead = found.is_some();
@@ -104,7 +105,7 @@ impl Lab {
     /// Makes all reads ahead that are due, and returns their number.
     fn read_ahead(&self) -> usize {
         let mut count = 0;
-        while let Some(reading) = self.segments.next_ahead(0, false) {
+        while let Some(reading) = self.segments.next_ahead(0, 0, false) {
             let _ = self.run(reading);
             count += 1;
         }
@@ -117,7 +118,7 @@ impl Lab {
     }
 
     fn memory(&self) -> usize {
-        self.segments.with_ahead(|ahead| ahead.memory())
+        self.segments.pool(0).with_ahead(|ahead| ahead.memory())
     }
 }
 
@@ -135,8 +136,8 @@ fn the_window_doubles_for_a_sequential_reader_and_stays_shut_for_others() {
 fn demand_reads_go_first() {
     let lab = Lab::new();
     lab.become_sequential();
-    assert!(lab.segments.next_ahead(IN_PROGRESS_MAX, false).is_none());
-    assert!(lab.segments.next_ahead(1, false).is_some());
+    assert!(lab.segments.next_ahead(0, IN_PROGRESS_MAX, false).is_none());
+    assert!(lab.segments.next_ahead(0, 1, false).is_some());
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn it_passes_neither_the_written_part_nor_the_limit() {
         while offset < written.min(limit) {
             offset = lab.read_within(offset, limit, MAX_BYTES).unwrap().0;
             lab.read_ahead();
-            let end = lab.segments.with_ahead(|ahead| ahead.streams[0].end.offset);
+            let end = lab.segments.pool(0).with_ahead(|ahead| ahead.streams[0].end.offset);
             assert!(end <= written.min(limit));
         }
         assert_eq!(lab.memory(), 0);
@@ -181,9 +182,9 @@ fn nothing_survives_a_truncation_or_a_removal() {
         lab.become_sequential();
         lab.read_ahead();
         assert_eq!(lab.read(4), (6, true));
-        let ready = lab.segments.next_ahead(0, false).unwrap();
+        let ready = lab.segments.next_ahead(0, 0, false).unwrap();
         lab.run(ready).unwrap();
-        let mut late = lab.segments.next_ahead(0, false).unwrap();
+        let mut late = lab.segments.next_ahead(0, 0, false).unwrap();
         let (records, _) = lab.segments.read_on(&lab.disk, &mut late, usize::MAX).unwrap().unwrap();
         purge(&mut lab);
         lab.segments.finished(&late, Some(&records));
@@ -198,10 +199,10 @@ fn a_reader_waits_for_its_read_ahead_and_never_gets_its_error() {
     for fails in [false, true] {
         let lab = Lab::new();
         lab.become_sequential();
-        let ahead = lab.segments.next_ahead(0, false).unwrap();
+        let ahead = lab.segments.next_ahead(0, 0, false).unwrap();
         let woken = Arc::new(Flag::default());
         let waker = Waker::from(Arc::clone(&woken));
-        assert!(lab.segments.take_ahead(&mut lab.reading(4, BATCHES, MAX_BYTES), &waker).is_pending());
+        assert!(lab.segments.take_ahead(0, &mut lab.reading(4, BATCHES, MAX_BYTES), &waker).is_pending());
         assert_eq!(lab.read(4), (6, false), "a second reader does not take the first one's place");
         // The sector is in the batch after the first.
         let bad = lab.position(5) + 3 * BLOCK as u64;
@@ -232,11 +233,13 @@ fn many_readers_share_one_budget_and_those_that_leave_return_their_part() {
         reading.role = Role::Demand { depth: DEPTH_MAX, purges: 0 };
         lab.run(reading).unwrap();
         lab.read_ahead();
-        assert!(lab.memory() <= BYTES_MAX && lab.segments.with_ahead(|a| a.streams.len()) <= STREAMS_MAX);
+        assert!(
+            lab.memory() <= BYTES_MAX && lab.segments.pool(0).with_ahead(|a| a.streams.len()) <= STREAMS_MAX
+        );
     }
     assert!(lab.memory() > BYTES_MAX - (2 << 20));
     (0..=IDLE_TICKS_MAX)
-        .for_each(|_| drop(lab.segments.take_ahead(&mut lab.reading(1, 2, 1), Waker::noop())));
+        .for_each(|_| drop(lab.segments.take_ahead(0, &mut lab.reading(1, 2, 1), Waker::noop())));
     assert_eq!(lab.memory(), 0);
 }
 
@@ -246,10 +249,10 @@ fn a_sealed_segment_has_a_shallow_stream_until_it_is_mapped_again() {
     (lab.plan.sealed, lab.plan.direct) = (true, true);
     lab.become_sequential();
     for offset in [4, 6, 8, 10] {
-        while let Some(reading) = lab.segments.next_ahead(0, true) {
+        while let Some(reading) = lab.segments.next_ahead(0, 0, true) {
             lab.run(reading).unwrap();
         }
-        assert!(lab.segments.with_ahead(|ahead| ahead.streams[0].ready.len()) <= BUSY_DEPTH_MAX);
+        assert!(lab.segments.pool(0).with_ahead(|ahead| ahead.streams[0].ready.len()) <= BUSY_DEPTH_MAX);
         assert_eq!(lab.read(offset), (offset + 2, true));
     }
     assert!(lab.memory() > 0);
@@ -264,9 +267,26 @@ fn a_sequential_reader_needs_no_index() {
         let max_bytes = if offset == 4 { MAX_BYTES / 2 } else { MAX_BYTES };
         let plan = ColdRead { unindexed: lab.plan.bytes, ..lab.plan.clone() };
         let mut reading = Reading::planned(plan, offset, BATCHES, max_bytes);
-        assert!(matches!(lab.segments.take_ahead(&mut reading, Waker::noop()), Poll::Ready(None)));
+        assert!(matches!(lab.segments.take_ahead(0, &mut reading, Waker::noop()), Poll::Ready(None)));
         assert_eq!(reading.read.start.map_or(0, |start| start.position), lab.position(offset));
         assert!(lab.run(reading).unwrap().0.as_bytes().starts_with(&lab.batches[offset as usize]));
         assert!(!ahead || lab.read_ahead() > 0);
     }
+}
+
+#[test]
+fn only_neighbouring_shards_share_a_pool_and_a_removal_reaches_every_pool() {
+    let limits = ReadLimits { buffer_bytes: 2 * POOL_BYTES, ..ReadLimits::default() };
+    let lab = Lab { segments: Segments::within(limits, 4), ..Lab::new() };
+    for offset in [0, 2] {
+        let mut reading = lab.reading(offset, BATCHES, MAX_BYTES);
+        assert!(lab.segments.take_ahead(3, &mut reading, Waker::noop()).is_ready());
+        lab.run(reading).unwrap();
+    }
+    assert!(lab.segments.next_ahead(1, 0, false).is_none());
+    lab.run(lab.segments.next_ahead(3, 0, false).unwrap()).unwrap();
+    let holds = |shard| lab.segments.pool(shard).with_ahead(|ahead| ahead.memory() > 0);
+    assert_eq!([0, 1, 2, 3].map(holds), [false, false, true, true]);
+    lab.segments.forget(LOG);
+    assert!(!holds(3));
 }

@@ -24,6 +24,8 @@ pub struct Reading {
     pub(super) limit: i64,
     pub(super) max_bytes: usize,
     pub(super) role: Role,
+    /// Selects the buffers and the read-ahead.
+    pub(super) shard: usize,
     /// Where the records end, once they have been read from an open segment.
     pub(super) end: Option<Place>,
     /// Bytes of an open segment that are looked at together.
@@ -83,6 +85,7 @@ impl Reading {
             limit,
             max_bytes,
             role: Role::default(),
+            shard: 0,
             end: None,
             wanted,
             is_narrow: false,
@@ -127,9 +130,9 @@ impl Reading {
     }
 
     /// Reads all that is left. Returns the records and the offset after them.
-    pub(super) fn finish(mut self, segment: &Segment) -> io::Result<(ColdRecords, i64)> {
+    pub(super) fn finish(mut self, segment: &Segment, buffers: &Buffers) -> io::Result<(ColdRecords, i64)> {
         loop {
-            if let Some(found) = self.go_on(segment, usize::MAX)? {
+            if let Some(found) = self.go_on(segment, buffers, usize::MAX)? {
                 return Ok(found);
             }
         }
@@ -139,11 +142,12 @@ impl Reading {
     pub(super) fn go_on(
         &mut self,
         segment: &Segment,
+        buffers: &Buffers,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
         match &segment.shared {
-            Some(shared) => self.go_on_sealed(segment, shared, piece_bytes),
-            None => self.go_on_around(segment, piece_bytes),
+            Some(shared) => self.go_on_sealed(segment, buffers, shared, piece_bytes),
+            None => self.go_on_around(segment, buffers, piece_bytes),
         }
     }
 
@@ -151,6 +155,7 @@ impl Reading {
     fn go_on_sealed(
         &mut self,
         segment: &Segment,
+        buffers: &Buffers,
         shared: &Shared,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
@@ -160,7 +165,7 @@ impl Reading {
                 let most = if self.is_narrow { 1 } else { self.max_bytes };
                 let (start, end, end_offset) =
                     segment.range(&self.read, self.offset, self.limit, most, self.skips_empty)?;
-                let copy = self.is_copied.then(|| segment.buffers.get((end - start) as usize));
+                let copy = self.is_copied.then(|| buffers.get((end - start) as usize));
                 Sealed { copy, start, end, intact: Place { offset: end_offset, position: start }, at: start }
             }
         };
@@ -195,6 +200,7 @@ impl Reading {
     fn go_on_around(
         &mut self,
         segment: &Segment,
+        buffers: &Buffers,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
         let from = *self.read.start.get_or_insert_with(|| segment.floor(self.offset));
@@ -205,7 +211,7 @@ impl Reading {
                 if from.position + HEADER_BYTES as u64 > to {
                     return Err(segment.too_short(from.position));
                 }
-                Window::new(&segment.buffers, from.position, to)
+                Window::new(buffers, from.position, to)
             }
         };
         match window.read_on(segment, piece_bytes) {
@@ -229,7 +235,7 @@ impl Reading {
             Cut::Batches { start, end, end_offset } => {
                 let found = part.start + start..part.start + end;
                 self.end = Some(Place { offset: end_offset, position: from.position + end as u64 });
-                Ok(Some((segment.fitted(buffer, found), end_offset)))
+                Ok(Some((fitted(buffers, buffer, found), end_offset)))
             }
             Cut::Needs { .. } if self.is_ahead() => {
                 Err(io::Error::other("the batch is larger than the memory reserved for read-ahead"))
@@ -245,6 +251,16 @@ impl Reading {
             }
         }
     }
+}
+
+/// Records in a buffer that is not much larger than they are: they keep it for as long as a client takes to read them.
+fn fitted(buffers: &Buffers, buffer: Buffer, found: Range<usize>) -> ColdRecords {
+    if 2 * size_for(found.len()) > buffer.memory() {
+        return ColdRecords::Read(Arc::new(buffer), found);
+    }
+    let mut small = buffers.get(found.len());
+    small[..found.len()].copy_from_slice(&buffer[found.clone()]);
+    ColdRecords::Read(Arc::new(small), 0..found.len())
 }
 
 fn read_exact(segment: &Segment, at: u64, buffer: &mut [u8]) -> io::Result<()> {

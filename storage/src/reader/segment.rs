@@ -2,11 +2,11 @@
 
 use super::reading::{Reading, Window};
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
-use crate::buffers::{Buffer, Buffers, size_for};
+use crate::buffers::{Buffer, Buffers};
 use crate::disk::{Disk, File, Open, Shared, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::read_plan::ColdRead;
-use crate::reader::{ColdRecords, Searcher};
+use crate::reader::Searcher;
 use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
@@ -31,7 +31,8 @@ pub(super) struct Segment {
     is_sealed: bool,
     /// The mapping, unless the file is open for direct I/O.
     pub shared: Option<Shared>,
-    pub buffers: Buffers,
+    /// For scans of headers. Records go into the buffers of the shard that reads them.
+    buffers: Buffers,
 }
 
 impl Segment {
@@ -69,6 +70,14 @@ impl Segment {
         } else {
             self.completed.get_or_init(|| self.scanned(self.index.clone()))
         }
+    }
+
+    pub fn index_bytes(&self) -> usize {
+        self.index.encoded_bytes() + self.completed.get().map_or(0, SegmentIndex::encoded_bytes)
+    }
+
+    pub fn mapped_bytes(&self) -> usize {
+        if self.shared.is_some() { self.indexed as usize } else { 0 }
     }
 
     /// Whether this is what a read needs: the segment may have been sealed, or cut, since it was opened.
@@ -214,17 +223,6 @@ impl Segment {
         Err(self.too_short(at.position))
     }
 
-    /// Records in a buffer that is not much larger than they are: they keep it for as long as a client takes to
-    /// read them.
-    pub fn fitted(&self, buffer: Buffer, found: Range<usize>) -> ColdRecords {
-        if 2 * size_for(found.len()) > buffer.memory() {
-            return ColdRecords::Read(Arc::new(buffer), found);
-        }
-        let mut small = self.buffers.get(found.len());
-        small[..found.len()].copy_from_slice(&buffer[found.clone()]);
-        ColdRecords::Read(Arc::new(small), 0..found.len())
-    }
-
     /// See [`Segments::copy_records`](crate::reader::Segments::copy_records).
     pub fn read_copy(
         &self,
@@ -235,7 +233,7 @@ impl Segment {
     ) -> io::Result<Vec<u8>> {
         if self.shared.is_none() {
             let reading = Reading::planned(read.clone(), offset, limit, max_bytes);
-            return Ok(reading.finish(self)?.0.as_bytes().to_vec());
+            return Ok(reading.finish(self, &self.buffers)?.0.as_bytes().to_vec());
         }
         let (start, end, _) = self.range(read, offset, limit, max_bytes, false)?;
         self.bytes(start, (end - start) as usize)

@@ -1,0 +1,75 @@
+//! The open segments of one directory. The least recently used ones are closed at any of the [`ReadLimits`].
+//!
+//! Methods return the segments that they remove, so that the caller can close and unmap them outside its lock.
+
+use super::ReadLimits;
+use super::segment::Segment;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The path, and whether the segment is mapped. A sealed segment can be open both ways, because a disk alternates between
+/// busy and idle.
+pub(super) type Key = (String, bool);
+
+struct Entry {
+    segment: Arc<Segment>,
+    last_used: u64,
+    /// As of the last use: a read can complete the index.
+    index_bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Cache {
+    entries: BTreeMap<Key, Entry>,
+    by_use: BTreeMap<u64, Key>,
+    clock: u64,
+    index_bytes: usize,
+    mapped_bytes: usize,
+}
+
+impl Cache {
+    pub fn get(&mut self, key: &Key) -> Option<Arc<Segment>> {
+        let entry = self.entries.get_mut(key)?;
+        let key = self.by_use.remove(&entry.last_used).expect("every entry is in the order of use");
+        self.clock += 1;
+        self.by_use.insert(self.clock, key);
+        self.index_bytes -= entry.index_bytes;
+        (entry.last_used, entry.index_bytes) = (self.clock, entry.segment.index_bytes());
+        self.index_bytes += entry.index_bytes;
+        Some(Arc::clone(&entry.segment))
+    }
+
+    /// The new segment stays even if it exceeds a limit alone.
+    pub fn insert(&mut self, key: Key, segment: Arc<Segment>, limits: &ReadLimits) -> Vec<Arc<Segment>> {
+        let mut removed = Vec::from_iter(self.remove(&key));
+        let index_bytes = segment.index_bytes();
+        self.index_bytes += index_bytes;
+        self.mapped_bytes += segment.mapped_bytes();
+        while (self.entries.len() >= limits.files
+            || self.index_bytes > limits.index_bytes
+            || self.mapped_bytes > limits.mapped_bytes)
+            && let Some((_, oldest)) = self.by_use.pop_first()
+        {
+            removed.extend(self.remove(&oldest));
+        }
+        self.clock += 1;
+        self.by_use.insert(self.clock, key.clone());
+        self.entries.insert(key, Entry { segment, last_used: self.clock, index_bytes });
+        removed
+    }
+
+    pub fn remove(&mut self, key: &Key) -> Option<Arc<Segment>> {
+        let entry = self.entries.remove(key)?;
+        self.by_use.remove(&entry.last_used);
+        self.index_bytes -= entry.index_bytes;
+        self.mapped_bytes -= entry.segment.mapped_bytes();
+        Some(entry.segment)
+    }
+
+    pub fn remove_below(&mut self, dir: &str) -> Vec<Arc<Segment>> {
+        let first = (format!("{dir}/"), false);
+        let keys = self.entries.range(&first..).map(|(key, _)| key);
+        let keys: Vec<Key> = keys.take_while(|(path, _)| path.starts_with(&first.0)).cloned().collect();
+        keys.iter().filter_map(|key| self.remove(key)).collect()
+    }
+}
