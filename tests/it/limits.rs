@@ -342,3 +342,23 @@ fn a_metadata_request_that_takes_most_of_its_class_gets_through() {
     assert_eq!(response.topics.len(), 50_000);
     broker.stop();
 }
+
+#[test]
+fn a_segment_that_is_read_twice_is_opened_once() {
+    const PARTITIONS: i32 = 4;
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", PARTITIONS, &[]);
+    (0..PARTITIONS).for_each(|index| assert_eq!(client.produce("t", index, record(&[7; 9_000])), (0, 0)));
+    broker.stop();
+
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    let opens = [(); 2].map(|()| {
+        (0..PARTITIONS).for_each(|index| assert_eq!(client.read_all("t", index, 0).len(), 1));
+        broker.metric("ringlog_directory_segment_opens_total") as i32
+    });
+    assert_eq!(opens, [PARTITIONS; 2]);
+    broker.stop();
+}

@@ -169,6 +169,7 @@ fn directory_samples(node: &NodeState, image: &Image) -> Vec<DirectorySample> {
             free_bytes: dir.room.free_bytes.get(),
             written_bytes: dir.written_bytes(),
             stalled_ms: dir.stalls.total_ms(),
+            segment_opens: dir.segments.opens(),
             is_full: dir.is_full(),
             is_stalled: dir.is_stalled(),
         };

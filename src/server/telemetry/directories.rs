@@ -21,6 +21,7 @@ pub(crate) struct Usage {
     pub free_bytes: u64,
     pub written_bytes: u64,
     pub stalled_ms: u64,
+    pub segment_opens: u64,
     pub is_full: bool,
     pub is_stalled: bool,
 }
@@ -45,6 +46,15 @@ const GAUGES: [(&str, &str, Value); 7] = [
     }),
 ];
 
+const COUNTERS: [(&str, &str, Value); 2] = [
+    ("directory_written_bytes", "Bytes written to the directory's WALs, segments and checkpoints.", |dir| {
+        Some(dir.usage?.written_bytes)
+    }),
+    ("directory_segment_opens", "Segments that were opened for reading.", |dir| {
+        Some(dir.usage?.segment_opens)
+    }),
+];
+
 impl DirectorySample {
     fn labels(&self) -> [(&'static str, String); 2] {
         [("directory", path_label(&self.path)), ("id", self.id.to_string())]
@@ -63,12 +73,11 @@ pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, dirs: &[DirectorySampl
             family.encode_family(&dir.labels())?.encode_gauge(&value)?;
         }
     }
-    let help = "Bytes written to the directory's WALs, segments and checkpoints.";
-    let mut family = encoder.encode_descriptor("directory_written_bytes", help, None, MetricType::Counter)?;
-    for (dir, usage) in dirs.iter().filter_map(|dir| Some((dir, dir.usage?))) {
-        family
-            .encode_family(&dir.labels())?
-            .encode_counter::<NoLabelSet, _, u64>(&usage.written_bytes, None)?;
+    for (name, help, value) in COUNTERS {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (dir, value) in dirs.iter().filter_map(|dir| Some((dir, value(dir)?))) {
+            family.encode_family(&dir.labels())?.encode_counter::<NoLabelSet, _, u64>(&value, None)?;
+        }
     }
     let help = "Time in which WAL writes to the directory made no progress, including pauses of the process.";
     let mut family =
