@@ -1,58 +1,44 @@
 //! Threads for TLS handshakes and password hashing. They are separate from the helper threads, on which the WAL waits.
 
 use super::oneshot;
-use crate::logging;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
-
-/// A pool has one thread for this many cores, within [`THREADS_MIN`] and [`THREADS_MAX`].
-const CORES_PER_THREAD: usize = 4;
-const THREADS_MIN: usize = 1;
-const THREADS_MAX: usize = 4;
-
-type Job = Box<dyn FnOnce() + Send>;
+use crate::host::workers::Pool;
 
 /// Runs jobs in the order of their arrival. The threads end when the pool is dropped.
 ///
 /// Callers bound the queue: a connection has one job at a time, and the number of unauthenticated connections is limited.
 pub(crate) struct CryptoPool {
-    jobs: mpsc::Sender<Job>,
+    workers: Pool,
 }
 
 impl CryptoPool {
-    /// A pool for client logins. It has no threads unless it `is_needed`.
-    pub(crate) fn new(is_needed: bool) -> CryptoPool {
+    /// A pool for client logins.
+    pub(crate) fn for_clients() -> CryptoPool {
+        CryptoPool::new("crypto", 4)
+    }
+
+    /// A pool for the handshakes of peers, whose number grows with the shards.
+    pub(crate) fn for_peers() -> CryptoPool {
+        CryptoPool::new("peer-tls", 8)
+    }
+
+    /// Threads start when jobs would wait.
+    fn new(name: &'static str, cores_per_thread: usize) -> CryptoPool {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = (cores / CORES_PER_THREAD).clamp(THREADS_MIN, THREADS_MAX);
-        CryptoPool::with_threads("crypto", if is_needed { threads } else { 0 })
+        CryptoPool { workers: Pool::limited(name, (cores / cores_per_thread).max(1)) }
     }
 
-    pub(crate) fn with_threads(name: &str, threads: usize) -> CryptoPool {
-        let (jobs, queue) = mpsc::channel::<Job>();
-        let queue = Arc::new(Mutex::new(queue));
-        for number in 0..threads {
-            let queue = Arc::clone(&queue);
-            let next = move || queue.lock().unwrap_or_else(PoisonError::into_inner).recv().ok();
-            let thread = std::thread::Builder::new().name(format!("{name}-{number}"));
-            if let Err(error) = thread.spawn(move || std::iter::from_fn(next).for_each(|job| job())) {
-                logging::error!(%error, "cannot start a thread for logins; raise the limit on tasks");
-            }
-        }
-        CryptoPool { jobs }
-    }
-
-    /// Queues `work`, and resolves to its result, or to `None` if the pool has no thread. Dropping the future skips work
-    /// that has not started.
+    /// Queues `work`, and resolves to its result, or to `None` if it panics. Dropping the future skips work that has not
+    /// started.
     pub(crate) fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
         work: F,
     ) -> impl Future<Output = Option<T>> + use<T, F> {
         let (sender, result) = oneshot::channel();
-        // Without a thread the job is dropped, and its sender with it.
-        let _ = self.jobs.send(Box::new(move || {
+        self.workers.submit(move || {
             if !sender.is_canceled() {
                 let _ = sender.send(work());
             }
-        }));
+        });
         async move { result.await.ok() }
     }
 }
@@ -61,10 +47,11 @@ impl CryptoPool {
 mod tests {
     use super::*;
     use futures_lite::future::block_on;
+    use std::sync::mpsc;
 
     #[test]
     fn abandoned_work_is_skipped() {
-        let pool = CryptoPool::with_threads("test", 1);
+        let pool = CryptoPool::new("test", usize::MAX);
         let ((open, gate), (report, reports)) = (mpsc::channel(), mpsc::channel());
         let first = pool.run(move || gate.recv().unwrap());
         drop(pool.run(move || report.send(()).unwrap()));
@@ -72,10 +59,5 @@ mod tests {
         open.send(1).unwrap();
         assert_eq!((block_on(first), block_on(last)), (Some(1), Some(3)));
         assert!(reports.try_recv().is_err());
-    }
-
-    #[test]
-    fn a_pool_without_threads_runs_nothing() {
-        assert_eq!(block_on(CryptoPool::new(false).run(|| 1)), None);
     }
 }

@@ -49,7 +49,7 @@ impl Security {
         let peer_tls = config.peer_tls.as_ref().map(|peer| PeerTls::load(peer, node_id)).transpose()?;
         Ok(Security {
             http_tls: config.http_tls.as_ref().map(ServerTls::load).transpose()?,
-            pool: CryptoPool::new(config.authenticates() || peer_tls.is_some()),
+            pool: CryptoPool::for_clients(),
             admission: admission::Admission::new(config.login_connections_max),
             audit: audit::AuditLog::disabled(),
             quotas: quotas::SharedQuotas::new(config.quota_windows),

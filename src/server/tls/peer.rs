@@ -54,7 +54,7 @@ impl PeerTls {
         Ok(Arc::new(PeerTls {
             mode,
             configs: Reloadable::load(sources, build)?,
-            pool: CryptoPool::with_threads("peer-tls", 1),
+            pool: CryptoPool::for_peers(),
             in_transit: Mutex::default(),
         }))
     }

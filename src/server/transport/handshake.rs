@@ -102,7 +102,10 @@ mod tests {
                 stream.write_all(b"abcdef").unwrap();
                 stream
             });
-            assert_eq!(transport.accept_tls(&server, &CryptoPool::new(true), &pulse).await.unwrap(), None);
+            assert_eq!(
+                transport.accept_tls(&server, &CryptoPool::for_clients(), &pulse).await.unwrap(),
+                None
+            );
             let (_open, mut buffer) = (client.join().unwrap(), Vec::with_capacity(2));
             while transport.read_spare(&mut buffer).is_err() {
                 transport.readable(&pulse).await.unwrap();

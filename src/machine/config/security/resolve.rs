@@ -78,11 +78,6 @@ impl SecurityConfig {
         if errors.is_empty() { Ok(config) } else { Err(errors) }
     }
 
-    /// Whether any listener has TLS or SASL.
-    pub fn authenticates(&self) -> bool {
-        self.listeners.iter().any(|listener| listener.protocol != Protocol::Plaintext)
-    }
-
     /// Whether ACLs may be enforced: other hosts cannot use the peer port to bypass them, or the operator accepts that.
     pub fn secures_peers(&self, has_open_peer_port: bool) -> bool {
         let requires_tls = self.peer_tls.as_ref().is_some_and(|tls| tls.mode == PeerTlsMode::Require);
