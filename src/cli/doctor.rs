@@ -21,6 +21,7 @@ pub(super) use read_only::read_only_document;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{self, Table};
 use ringlog_machine::config::Settings;
+use ringlog_server::broker::shards_by_cores;
 use ringlog_server::clock::monotonic_us;
 use ringlog_server::host;
 use ringlog_server::host::sizing::Limits;
@@ -160,8 +161,7 @@ fn print(findings: &[Finding], fails: usize, args: &DoctorArgs) -> Result<(), Fa
 fn host_findings() -> Vec<Finding> {
     let limits = read("/proc/self/limits").unwrap_or_default();
     let host = Limits::of_host();
-    // A shard for each core but one, and at least one.
-    let (shards, _) = host.default_shards(cores().max(2) as usize - 1, &Settings::new());
+    let (shards, _) = host.default_shards(shards_by_cores(), &Settings::new());
     vec![
         kernel(&read("/proc/sys/kernel/osrelease").unwrap_or_default()),
         io_uring(),

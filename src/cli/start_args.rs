@@ -41,7 +41,7 @@ pub struct StartArgs {
     /// Rack of this broker, for replica placement and fetching from the nearest replica
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
-    /// Number of shards, the threads that own partitions [default: cores minus one]
+    /// Number of shards, the threads that own partitions [default: cores minus one physical core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub shards: Option<u32>,
     /// Cores to run on, such as 0-3,6; threads are pinned if there are 4 or more [default: all allowed cores]

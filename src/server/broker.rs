@@ -43,6 +43,8 @@ use crate::telemetry::metrics::Metrics;
 use crate::tls::Reloader;
 use acceptor::accept_clients;
 use data_dir::Directories;
+#[doc(hidden)]
+pub use executors::shards_by_cores;
 use executors::{Placements, not_started, start_control, start_shards, wait_for_shards, watched};
 use futures_lite::future::block_on;
 use ringlog_api::table::slot_name;
@@ -371,7 +373,7 @@ fn make_node(
     };
     let identity =
         Identity { incarnation: control::usable_id(), peer_address, rack: options.rack.clone(), capacity };
-    let wal = executors::store_settings(&settings.broker).wal;
+    let wal = executors::store_settings(&settings.broker, shards).wal;
     let wal_files = wal.max_bytes.div_ceil(wal.file_bytes) as usize;
     let reads = host::memory::read_limits(&settings.file, shards);
     let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards).sized(wal_files, reads);

@@ -13,6 +13,8 @@ pub mod sizing;
 pub mod syscalls;
 #[doc(hidden)]
 pub mod tasks;
+#[doc(hidden)]
+pub mod topology;
 pub(crate) mod workers;
 pub(crate) mod write_lock;
 

@@ -6,20 +6,23 @@ use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
+use crate::host::topology::{PINNED_CPUS_MIN, Topology};
 use crate::host::write_lock;
 use crate::logging;
 use crate::runtime::cancel::cancel_all;
 use crate::runtime::executor::{self, Builder, ExecutorError, ExecutorJoinHandle, Placement};
 use crate::runtime::watchdog::{Pulse, Watched};
-use crate::runtime::{reactor, timer};
+use crate::runtime::{blocking, reactor, timer};
 use crate::shard::{self, Commit, NodeState, Shard};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::sharding::ShardMap;
-use ringlog_storage::disk::block_floor;
+use ringlog_storage::disk::{RealDisk, block_floor};
+use ringlog_storage::layout::read_current;
 use ringlog_storage::recovery::{Recovered, reused_wal_files};
 use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
+use std::path::Path;
 use std::sync::{Arc, mpsc};
 use uuid::Uuid;
 
@@ -31,13 +34,13 @@ const WAL_FILE_BYTES: u64 = 64 << 20;
 const FULL_WALS_MAX: u64 = 16;
 /// The lowest value of `wal.max.bytes`. A smaller WAL would make produce wait for checkpoints all the time.
 const WAL_BYTES_MIN: u64 = 16 << 20;
-/// Cores from which on executors are pinned.
-const PINNED_FROM: usize = 4;
 
 /// Where executors run: pinned where there are cores enough, and the broker takes all of them or was told which.
 pub(super) struct Placements {
     pub shards: Vec<Placement>,
     control: Placement,
+    /// The CPUs of each shard's workers. Empty if they may run anywhere.
+    workers: Vec<Vec<usize>>,
 }
 
 impl Placements {
@@ -50,7 +53,10 @@ impl Placements {
             Some(own) => (own.clone(), 0),
             None => (host::cores()?, host::allowed_cores()?.len()),
         };
-        Ok(Placements::on(&cores, shared, options.shards, options.control_core))
+        // Recovery reports a file that cannot be read.
+        let current = read_current(&RealDisk::new(&options.data_dir)).ok().flatten();
+        let stored = current.map(|current| current.shards as usize);
+        Ok(Placements::on(Path::new("/"), &cores, shared, stored, options.shards, options.control_core))
     }
 
     /// Whether any executor is pinned to a core.
@@ -59,24 +65,44 @@ impl Placements {
     }
 
     /// One data shard a core, but for one core, which is left to the control executor, the helper threads and the
-    /// kernel's own work. From [`PINNED_FROM`] cores on all are pinned, unless they take a part only of so many `shared`
+    /// kernel's own work. From [`PINNED_CPUS_MIN`] cores on all are pinned, unless they take a part only of so many `shared`
     /// ones: other brokers on the host would choose the same part.
     ///
     /// A second shard on a machine of two cores makes every kind of work dearer, and most of it slower: half of the
     /// requests are for the other shard then, and two executors with little to do each are woken and put to sleep
     /// where one would go on.
-    fn on(cores: &[usize], shared: usize, shards: Option<usize>, control_core: Option<usize>) -> Placements {
-        let taken = shards.map_or(cores.len(), |shards| shards + 1);
-        if cores.len() < PINNED_FROM || taken < shared {
-            let shards = vec![Placement::Unbound; shards.unwrap_or(cores.len().saturating_sub(1).max(1))];
-            return Placements { shards, control: control_core.map_or(Placement::Unbound, Placement::Fixed) };
+    fn on(
+        root: &Path,
+        cores: &[usize],
+        shared: usize,
+        stored: Option<usize>,
+        shards: Option<usize>,
+        control_core: Option<usize>,
+    ) -> Placements {
+        let topology = Topology::read(root, cores, control_core);
+        let taken = match shards {
+            Some(shards) if shards < topology.default_shards(None) || shards >= cores.len() => shards + 1,
+            _ => cores.len(),
+        };
+        if cores.len() < PINNED_CPUS_MIN || taken < shared {
+            let count = shards.unwrap_or(cores.len().saturating_sub(1).max(1));
+            let control = control_core.map_or(Placement::Unbound, Placement::Fixed);
+            return Placements { shards: vec![Placement::Unbound; count], control, workers: Vec::new() };
         }
-        let control = control_core.unwrap_or(cores[cores.len() - 1]);
-        let free: Vec<usize> = cores.iter().copied().filter(|core| *core != control).collect();
-        let shards = shards.unwrap_or(free.len());
-        let shards = (0..shards).map(|i| Placement::Fixed(free[i % free.len()])).collect();
-        Placements { shards, control: Placement::Fixed(control) }
+        let cpus = topology.shards(shards.unwrap_or_else(|| topology.default_shards(stored)));
+        Placements {
+            workers: cpus.iter().map_while(|cpu| topology.workers(*cpu)).collect(),
+            shards: cpus.into_iter().map(Placement::Fixed).collect(),
+            control: Placement::Fixed(topology.control()),
+        }
     }
+}
+
+/// The default shard count of a new broker on this host, before the limits on memory and tasks.
+#[doc(hidden)]
+pub fn shards_by_cores() -> usize {
+    let shared = host::allowed_cores().map_or(0, |allowed| allowed.len());
+    Placements::on(Path::new("/"), &host::cores().unwrap_or_default(), shared, None, None, None).shards.len()
 }
 
 impl Options {
@@ -87,9 +113,7 @@ impl Options {
     pub(super) fn fit_to_host(&mut self) -> Result<Sizing, String> {
         let by_cores = Placements::of(self)?.shards.len();
         let sizing = Sizing::new(self.shards, by_cores, &self.settings)?;
-        if sizing.shards < by_cores {
-            self.shards = Some(sizing.shards);
-        }
+        self.shards = Some(sizing.shards);
         host::check_process(sizing.shards as u64 + 1)?;
         if Placements::of(self)?.pins() {
             host::syscalls::check_pinning()?;
@@ -204,6 +228,7 @@ pub(super) fn start_shards(
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
         let shard = Builder::new(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
+        let worker_cpus = placements.workers.get(id).cloned();
         let run = move || {
             let mut states = states.into_iter();
             let mut store =
@@ -217,6 +242,9 @@ pub(super) fn start_shards(
             }
             let reactor = start_reactor(&node, id);
             async move {
+                if let Some(cpus) = worker_cpus {
+                    blocking::keep_workers_on(&cpus);
+                }
                 let pulse = Arc::clone(&node.pulses[id]);
                 let is_written = shard::serve(Shard::new(id, node, store, &image, map), image, ready).await;
                 drop(reactor);
@@ -293,7 +321,11 @@ mod tests {
                 .run(&*node.data_dirs.home_disk, &options.data_dir, &version, false)
                 .unwrap();
         let gone = executor::missing_core();
-        let placements = Placements { shards: vec![Placement::Unbound, gone], control: Placement::Unbound };
+        let placements = Placements {
+            shards: vec![Placement::Unbound, gone],
+            control: Placement::Unbound,
+            workers: Vec::new(),
+        };
         let watched = Watched::new(Arc::clone(&node.pulses[0]), || true);
         let watchdog = Watchdog::start(vec![watched]).unwrap();
         let (ready, is_ready) = mpsc::channel();
@@ -319,11 +351,15 @@ mod tests {
         }
     }
 
+    fn without_sysfs(cores: &[usize], shared: usize, shards: Option<usize>) -> Placements {
+        Placements::on(Path::new("/nowhere"), cores, shared, None, shards, None)
+    }
+
     #[test]
     fn a_core_is_left_to_control() {
         let shards = |cores: usize, asked| {
             let all: Vec<usize> = (0..cores).collect();
-            Placements::on(&all, cores, asked, None).shards.len()
+            without_sysfs(&all, cores, asked).shards.len()
         };
         assert_eq!([1, 2, 3, 4, 8].map(|cores| shards(cores, None)), [1, 1, 2, 3, 7]);
         assert_eq!([1, 2, 8].map(|cores| shards(cores, Some(2))), [2, 2, 2]);
@@ -333,7 +369,7 @@ mod tests {
     fn who_shares_cores_and_takes_a_part_of_them_is_pinned_to_none() {
         let first_of = |cores: usize, shared, asked| {
             let cores: Vec<usize> = (0..cores).collect();
-            Placements::on(&cores, shared, asked, None).shards.remove(0)
+            without_sysfs(&cores, shared, asked).shards.remove(0)
         };
         for asked in [None, Some(7)] {
             assert_eq!(first_of(8, 8, asked), Placement::Fixed(0), "it takes all");

@@ -334,9 +334,11 @@ impl Executor {
                 Effect::UpdatePeers(view) => self.update_peers(*view),
                 Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
                 Effect::StartShards(image) => {
-self.before_publication(&image);
-notify(self.waiters.registered.take(), Ok(image)); }
-Effect::PublishImage(image) => { self.before_publication(&image);
+                    self.before_publication(&image);
+                    notify(self.waiters.registered.take(), Ok(image));
+                }
+                Effect::PublishImage(image) => {
+                    self.before_publication(&image);
                     for mailbox in self.node.mailboxes.iter() {
                         mailbox.send(Message::Image(Arc::clone(&image)));
                     }
@@ -364,9 +366,12 @@ Effect::PublishImage(image) => { self.before_publication(&image);
         }
     }
 
-    fn before_publication(&self, image: &Arc<Image>) { self.node.reserve_descriptors(image); self.node.control_plane.image_changes.prepare(image); }
+    fn before_publication(&self, image: &Arc<Image>) {
+        self.node.reserve_descriptors(image);
+        self.node.control_plane.image_changes.prepare(image);
+    }
 
-/// Encodes on a helper thread, which is safe because an image never changes.
+    /// Encodes on a helper thread, which is safe because an image never changes.
     fn spawn_snapshot(&mut self, point: SnapshotPoint, image: Arc<Image>) {
         self.metrics.on_snapshot_begun();
         let finished = Rc::clone(&self.finished);

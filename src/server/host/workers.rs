@@ -9,6 +9,8 @@
 
 use crate::clock::monotonic_ms;
 use crate::logging;
+use rustix::thread::{CpuSet, sched_setaffinity};
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,6 +26,26 @@ const SHARED_THREADS_MAX: usize = 16;
 const IDLE_MS: u64 = 5_000;
 
 type Job = Box<dyn FnOnce() + Send>;
+
+thread_local! {
+    /// The CPUs for the workers of the pools that this thread creates.
+    static WORKER_CPUS: Cell<Option<CpuSet>> = const { Cell::new(None) };
+}
+
+/// Keeps the workers of this thread's future pools on these CPUs.
+pub(crate) fn keep_on(cpus: &[usize]) -> CpuSet {
+    let mut set = CpuSet::new();
+    cpus.iter().for_each(|cpu| set.set(*cpu));
+    WORKER_CPUS.set(Some(set));
+    set
+}
+
+/// Moves the calling worker. It stays where it is if the process has lost those CPUs.
+pub(crate) fn move_to(cpus: &CpuSet) {
+    if let Err(error) = sched_setaffinity(None, cpus) {
+        logging::debug!(%error, "cannot set the CPU affinity of a worker thread");
+    }
+}
 
 /// How many threads the pools may have.
 struct Allowance {
@@ -116,6 +138,7 @@ struct Shared {
     name: &'static str,
     own_max: usize,
     allowance: &'static Allowance,
+    cpus: Option<CpuSet>,
     state: Mutex<State>,
 }
 
@@ -139,12 +162,12 @@ impl Pool {
     /// A pool of at most so many threads, which borrows none.
     pub(crate) fn limited(name: &'static str, own_max: usize) -> Pool {
         static NONE: Allowance = Allowance::new(0, 0);
-        Pool(Arc::new(Shared { name, own_max, allowance: &NONE, state: Mutex::default() }))
+        Pool(Arc::new(Shared { name, own_max, allowance: &NONE, cpus: None, state: Mutex::default() }))
     }
 
     fn within(name: &'static str, allowance: &'static Allowance) -> Pool {
         let own_max = allowance.own_max.load(Ordering::Relaxed);
-        Pool(Arc::new(Shared { name, own_max, allowance, state: Mutex::default() }))
+        Pool(Arc::new(Shared { name, own_max, allowance, cpus: WORKER_CPUS.get(), state: Mutex::default() }))
     }
 
     pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
@@ -184,6 +207,7 @@ impl Shared {
 
     /// The loop of a worker.
     fn work(&self) {
+        self.cpus.iter().for_each(move_to);
         let me = thread::current();
         let mut is_expired = false;
         loop {

@@ -4,7 +4,7 @@
 //! also if its caller has given up, and an executor ends with [`finish`]: glommio's worker thread panics if its executor
 //! has ended first, and no job may touch the data directory after a stop.
 
-use crate::host::workers::Pool;
+use crate::host::workers::{self, Pool};
 use crate::runtime::task::{spawn, spawn_detached};
 use crate::runtime::{oneshot, timer};
 use std::cell::{Cell, RefCell};
@@ -38,6 +38,14 @@ pub(crate) enum Lane {
     Read,
     /// Everything else, such as lookups and decompression.
     General,
+}
+
+/// Keeps this executor's workers on these CPUs. The memory that they touch first is then on the same NUMA node. Call it
+/// before the first job.
+pub(crate) fn keep_workers_on(cpus: &[usize]) {
+    let cpus = workers::keep_on(cpus);
+    // This lane's thread is running already.
+    spawn(blocking_in(Lane::Wal, move || workers::move_to(&cpus)));
 }
 
 /// Runs work on a worker thread of this executor. The work is done even if the caller stops waiting.
@@ -153,6 +161,20 @@ mod tests {
         for lane in [Lane::Wal, Lane::Store] {
             passes(2, lane, [Lane::Wal, Lane::Store]);
         }
+    }
+
+    #[test]
+    fn workers_stay_on_the_cpus_of_their_executor() {
+        use crate::host::allowed_cores;
+        let run = || async {
+            let cpu = allowed_cores().unwrap()[0];
+            keep_workers_on(&[cpu]);
+            for lane in [Lane::Read, Lane::Wal] {
+                assert_eq!(blocking_in(lane, allowed_cores).await, Ok(vec![cpu]));
+            }
+            finish().await;
+        };
+        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
     }
 
     /// Runs a job in one lane while all threads of two lanes of set 0 are blocked.
