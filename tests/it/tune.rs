@@ -318,6 +318,24 @@ fn interrupts_are_left_to_a_running_irqbalance() {
 }
 
 #[test]
+fn interrupts_avoid_the_executors_if_there_are_enough_other_cores() {
+    let host = Host::new();
+    for cpu in 0..64 {
+        let siblings = format!("{}-{}", cpu & !1, cpu | 1);
+        host.put(&format!("sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list"), &siblings);
+    }
+    let affinities = |online: &str, args: &[&str]| {
+        host.put("sys/devices/system/cpu/online", online);
+        let _ = host.tune(&[&["--apply"], args].concat()).done();
+        [30, 99, 100].map(|irq| host.get(&format!("proc/irq/{irq}/smp_affinity_list")))
+    };
+    assert_eq!(affinities("0-7", &[]), ["6"; 3], "the control executor's sibling");
+    assert_eq!(affinities("0-63", &[]), ["0", "3", "2"], "one core is too few");
+    assert_eq!(affinities("0-63", &["--cores", "3-63"]), ["0", "2", "2"]);
+    assert!(host.tune(&["--cores", "64"]).misused().contains("--cores: core 64"));
+}
+
+#[test]
 fn irq_cores_chooses_the_cores() {
     let host = Host::new();
     assert!(host.tune(&["--apply", "--irq-cores", "3-4"]).misused().contains("core 4"));

@@ -38,7 +38,11 @@ pub(super) struct TuneArgs {
     /// The broker's data directory, whose disks are tuned; it need not exist yet; repeatable
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
     data_dir: Vec<PathBuf>,
-    /// Cores that handle disk and network interrupts, such as 0-3,6 [default: each device's NUMA node]
+    /// The broker's --cores, which interrupts avoid if there are enough others [default: all cores]
+    #[arg(long, value_name = "LIST", value_parser = units::core_list)]
+    cores: Option<CoreList>,
+    /// Cores that handle disk and network interrupts, such as 0-3,6 [default: those that the broker leaves free, or else each
+    /// device's NUMA node]
     #[arg(long, value_name = "LIST", value_parser = units::core_list)]
     irq_cores: Option<CoreList>,
     /// Look for /sys, /proc, /run and the data directory below this directory
@@ -83,10 +87,12 @@ pub(super) fn disk_names(dir: &Path) -> Vec<String> {
 }
 
 fn make_plan(tree: &Tree, args: &TuneArgs) -> Result<Vec<Item>, Failure> {
-    let host = survey::host(tree, &args.data_dir);
-    let irq_cores = args.irq_cores.as_ref().map(|list| list.0.as_slice());
-    if let Some(core) = irq_cores.into_iter().flatten().find(|core| !host.cores.contains(core)) {
-        return Err(Failure::usage(format!("--irq-cores: core {core} does not exist or is offline")));
+    let [cores, irq_cores] = [&args.cores, &args.irq_cores].map(|list| Some(list.as_ref()?.0.as_slice()));
+    let host = survey::host(tree, &args.data_dir, cores);
+    for (flag, list) in [("--cores", cores), ("--irq-cores", irq_cores)] {
+        if let Some(core) = list.into_iter().flatten().find(|core| !host.cores.contains(core)) {
+            return Err(Failure::usage(format!("{flag}: core {core} does not exist or is offline")));
+        }
     }
     Ok(plan::plan(&host, irq_cores))
 }

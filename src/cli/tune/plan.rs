@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
+use ringlog_server::host::topology::PINNED_CPUS_MIN;
 use serde::{Deserialize, Serialize};
 
 /// A limit that is already better than its bound stays.
@@ -20,8 +21,8 @@ pub(super) const SYSCTLS: [(&str, Bound); 6] = [
     ("vm.swappiness", Bound::AtMost(1)),
 ];
 
-/// A broker pins its threads from this many cores on.
-const PINNED_CORES_MIN: usize = 4;
+/// A core handles the interrupts for at most this many cores, so that it does not limit the network.
+const CORES_PER_IRQ_CORE: usize = 16;
 const MANAGED: &str = "the kernel manages the affinity and allows no change; nothing to do";
 
 #[derive(Clone, Copy)]
@@ -34,6 +35,8 @@ pub(super) enum Bound {
 pub(super) struct Host {
     /// The online cores.
     pub cores: Vec<u32>,
+    /// Those of the shards and the control executor.
+    pub executor_cores: Vec<u32>,
     pub governors: Vec<Governor>,
     /// The disks that hold the data directories.
     pub disks: Vec<Disk>,
@@ -219,7 +222,7 @@ fn schedulers(disks: &[Disk], diskless_dirs: &[PathBuf]) -> Vec<Item> {
 /// Pins each interrupt to one core, round-robin, so that no shard handles all of them.
 fn interrupts(host: &Host, irq_cores: Option<&[u32]>) -> Vec<Item> {
     let skip_all = |reason| vec![Item::skip(Tuner::IrqAffinity, "all", reason)];
-    if irq_cores.is_none() && host.cores.len() < PINNED_CORES_MIN {
+    if irq_cores.is_none() && host.cores.len() < PINNED_CPUS_MIN {
         return skip_all(
             "fewer than 4 cores: the broker pins no threads, so interrupts are not pinned either",
         );
@@ -234,9 +237,7 @@ fn interrupts(host: &Host, irq_cores: Option<&[u32]>) -> Vec<Item> {
     let mut seen = BTreeSet::new();
     let mut pinned = 0;
     for device in &host.devices {
-        let local: Vec<u32> =
-            device.local_cores.iter().copied().filter(|core| host.cores.contains(core)).collect();
-        let cores = irq_cores.unwrap_or(if local.is_empty() { &host.cores } else { &local });
+        let cores = irq_cores.map_or_else(|| default_irq_cores(host, device), <[u32]>::to_vec);
         for irq in device.irqs.iter().filter(|irq| seen.insert(irq.number)) {
             let target = format!("{} irq {}", device.name, irq.number);
             if irq.is_managed {
@@ -249,6 +250,19 @@ fn interrupts(host: &Host, irq_cores: Option<&[u32]>) -> Vec<Item> {
         }
     }
     if items.is_empty() { skip_all("found no interrupts of the disks or network interfaces") } else { items }
+}
+
+/// The cores without an executor if there are enough, preferably on the device's NUMA node. Otherwise all of that node.
+fn default_irq_cores(host: &Host, device: &Device) -> Vec<u32> {
+    let local: Vec<u32> =
+        device.local_cores.iter().copied().filter(|core| host.cores.contains(core)).collect();
+    let local = if local.is_empty() { &host.cores } else { &local };
+    let enough_free = |cores: &[u32]| {
+        let free: Vec<u32> =
+            cores.iter().copied().filter(|core| !host.executor_cores.contains(core)).collect();
+        (free.len() * CORES_PER_IRQ_CORE >= cores.len()).then_some(free)
+    };
+    enough_free(local).or_else(|| enough_free(&host.cores)).unwrap_or_else(|| local.clone())
 }
 
 /// With `always`, any page fault can wait for memory compaction. `never` avoids that too, and stays.

@@ -6,16 +6,19 @@ use std::path::{Path, PathBuf};
 use super::plan::{Device, Disk, Governor, Host, Irq, SYSCTLS, Setting};
 use super::tree::Tree;
 use ringlog_client::units;
+use ringlog_server::host::topology::{Topology, stored_shards};
 
 const CPUFREQ: &str = "/sys/devices/system/cpu/cpufreq";
 
-pub(super) fn host(tree: &Tree, data_dirs: &[PathBuf]) -> Host {
+pub(super) fn host(tree: &Tree, data_dirs: &[PathBuf], broker_cores: Option<&[u32]>) -> Host {
+    let cores = core_list(tree, "/sys/devices/system/cpu/online");
     let disks: BTreeSet<PathBuf> = data_dirs.iter().flat_map(|dir| disks_of(tree, dir)).collect();
     let diskless = data_dirs.iter().filter(|dir| disks_of(tree, dir).is_empty());
     let devices = disks.iter().cloned().chain(network_interfaces(tree));
     let sysctl = |name: &str| setting(tree, format!("/proc/sys/{}", name.replace('.', "/")));
     Host {
-        cores: core_list(tree, "/sys/devices/system/cpu/online"),
+        executor_cores: executor_cores(tree, broker_cores.unwrap_or(&cores), data_dirs),
+        cores,
         governors: governors(tree),
         disks: disks.iter().map(|dir| disk(tree, dir)).collect(),
         diskless_dirs: diskless.cloned().collect(),
@@ -24,6 +27,15 @@ pub(super) fn host(tree: &Tree, data_dirs: &[PathBuf]) -> Host {
         huge_pages: setting(tree, "/sys/kernel/mm/transparent_hugepage/enabled"),
         sysctls: SYSCTLS.iter().filter_map(|(name, _)| Some((*name, sysctl(name)?))).collect(),
     }
+}
+
+fn executor_cores(tree: &Tree, broker_cores: &[u32], data_dirs: &[PathBuf]) -> Vec<u32> {
+    let cpus: Vec<usize> = broker_cores.iter().map(|core| *core as usize).collect();
+    let topology = Topology::read(&tree.locate("/"), &cpus, None);
+    let dir = data_dirs.first().and_then(|dir| std::path::absolute(dir).ok());
+    let stored = dir.and_then(|dir| stored_shards(&tree.locate(dir)));
+    let shards = topology.shards(topology.default_shards(stored));
+    shards.into_iter().chain([topology.control()]).map(|cpu| cpu as u32).collect()
 }
 
 fn setting(tree: &Tree, path: impl Into<PathBuf>) -> Option<Setting> {

@@ -6,7 +6,7 @@ use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
-use crate::host::topology::{PINNED_CPUS_MIN, Topology};
+use crate::host::topology::{PINNED_CPUS_MIN, Topology, stored_shards};
 use crate::host::write_lock;
 use crate::logging;
 use crate::runtime::cancel::cancel_all;
@@ -17,8 +17,7 @@ use crate::shard::{self, Commit, NodeState, Shard};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::sharding::ShardMap;
-use ringlog_storage::disk::{RealDisk, block_floor};
-use ringlog_storage::layout::read_current;
+use ringlog_storage::disk::block_floor;
 use ringlog_storage::recovery::{Recovered, reused_wal_files};
 use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
@@ -53,9 +52,7 @@ impl Placements {
             Some(own) => (own.clone(), 0),
             None => (host::cores()?, host::allowed_cores()?.len()),
         };
-        // Recovery reports a file that cannot be read.
-        let current = read_current(&RealDisk::new(&options.data_dir)).ok().flatten();
-        let stored = current.map(|current| current.shards as usize);
+        let stored = stored_shards(&options.data_dir);
         Ok(Placements::on(Path::new("/"), &cores, shared, stored, options.shards, options.control_core))
     }
 

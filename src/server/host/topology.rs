@@ -1,7 +1,9 @@
 //! Which CPU each executor runs on. A *CPU* is a hardware thread, and with SMT a *core* has several.
 //!
-//! [`Topology::read`] reads sysfs. Everything else is pure.
+//! [`Topology::read`] reads sysfs. The other methods are pure.
 
+use ringlog_storage::disk::RealDisk;
+use ringlog_storage::layout::read_current;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -80,6 +82,11 @@ impl Topology {
         let local: Vec<usize> = self.cpus.iter().filter(|cpu| cpu.node == node).map(|cpu| cpu.id).collect();
         (local.len() < self.cpus.len()).then_some(local)
     }
+}
+
+/// The shard count that a data directory last ran with, if it can be read.
+pub fn stored_shards(data_dir: &Path) -> Option<usize> {
+    Some(read_current(&RealDisk::new(data_dir)).ok()??.shards as usize)
 }
 
 #[cfg(test)]
