@@ -237,7 +237,7 @@ mod tests {
 
     /// Takes a batch that is larger than the window from a leader. Returns its size.
     fn take(replication: &mut Replication, store: &mut Store<Vec<u8>>, leader: Leader) -> u64 {
-        let (slot, ix) = replication.links[&leader].slots.first_key_value().unwrap();
+        let (slot, ix) = replication.links[&leader].slots.iter().min().unwrap();
         let head = Head { slot: *slot, mark: Mark { high_watermark: 0, log_start: 0 } };
         let batch = fixture::batch(store.end_offset(*ix), 5_000);
         replication.take_records(leader, head, &batch, (store, 1), &mut Actions::new());

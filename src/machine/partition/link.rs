@@ -1,5 +1,6 @@
 //! A connection to a leader, at the follower: what is to be said on it.
 
+use super::Map;
 use super::message::{Ask, DurableEnd, FetchFrom};
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ pub(super) struct Link {
     pub is_up: bool,
     /// Partitions that are followed over it.
     pub parts: BTreeSet<PartitionIx>,
-    pub slots: BTreeMap<u64, PartitionIx>,
+    pub slots: Map<u64, PartitionIx>,
     /// What is to be asked for, by slot.
     pub fetches: BTreeMap<u64, FetchFrom>,
     leaves: Vec<u64>,

@@ -118,3 +118,6 @@ use ringlog_storage::PartitionKey;
 pub fn shard_of(key: &PartitionKey, shards: usize) -> usize {
     (sharding::hash(key) >> 32) as usize % shards
 }
+
+/// For look-ups on the path of every batch. Its iteration order depends only on its history, so the simulator is repeatable.
+pub(crate) type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;

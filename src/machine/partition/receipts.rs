@@ -1,6 +1,7 @@
 //! With the durability `quorum`, a follower whose commit is late sends *receipts*: the ends of the records in its memory.
 //! A follower with a healthy disk sends none.
 
+use super::Map;
 use super::action::{Action, Actions, Broken, Leader};
 use super::following::Stage;
 use super::position::WalPosition;
@@ -110,7 +111,7 @@ impl Receipts {
     #[inline]
     pub(super) fn flush<B: CommitBuffer>(
         &mut self,
-        replicas: &BTreeMap<PartitionIx, Replica>,
+        replicas: &Map<PartitionIx, Replica>,
         settings: &Settings,
         store: &Store<B>,
         out: &mut Actions,

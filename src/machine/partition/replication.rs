@@ -1,5 +1,6 @@
 //! All replicas of a shard, as one machine.
 
+use super::Map;
 use super::action::{Action, Actions, Leader};
 use super::following::{Following, Stage};
 use super::intake::{Intake, Space};
@@ -119,7 +120,7 @@ impl Replica {
 pub struct Replication {
     pub(super) me: i32,
     pub(super) settings: Settings,
-    pub(super) replicas: BTreeMap<PartitionIx, Replica>,
+    pub(super) replicas: Map<PartitionIx, Replica>,
     pub(super) links: BTreeMap<Leader, Link>,
     pub(super) next_slot: u64,
     pub(super) sources: BTreeMap<u64, Source>,
@@ -155,7 +156,7 @@ impl Replication {
         Replication {
             me,
             settings,
-            replicas: BTreeMap::new(),
+            replicas: Map::default(),
             links: BTreeMap::new(),
             next_slot: 0,
             sources: BTreeMap::new(),

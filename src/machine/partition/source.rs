@@ -1,11 +1,12 @@
 //! A follower's connection, at the leader: what was sent on it, and what is to be.
 
+use super::Map;
 use super::message::FetchFrom;
 use super::message::Mark;
 use super::path::Path;
 use super::quota::Traffic;
 use ringlog_storage::store::PartitionIx;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// The bounds of a connection's window, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +43,7 @@ pub(super) struct Source {
     /// The registration of its process.
     pub broker_epoch: i64,
     /// By the number that the follower gave each. It is that number which the methods take, not a connection's.
-    pub slots: BTreeMap<u64, Slot>,
+    pub slots: Map<u64, Slot>,
     /// Partitions that have something to be sent, each once, in turn.
     pub queue: VecDeque<u64>,
     /// Those of them whose next records lie in a file, while one is read for another partition: in turn, too.
@@ -94,7 +95,7 @@ impl Source {
         Source {
             node,
             broker_epoch,
-            slots: BTreeMap::new(),
+            slots: Map::default(),
             queue: VecDeque::new(),
             waiting: VecDeque::new(),
             copies: VecDeque::new(),

@@ -88,7 +88,7 @@ pub use waits::Until;
 
 use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
 use crate::metadata::{Image, Topic};
-use crate::partition::Replication;
+use crate::partition::{Map, Replication};
 use archive::{Archive, ArchiveOutput, Uploads};
 use effect::Outbox;
 use logs::Logs;
@@ -106,9 +106,6 @@ use schedule::{SECOND_MS, Schedule};
 use std::rc::Rc;
 use std::sync::Arc;
 use waits::Waits;
-
-/// A hash map whose iteration order depends only on its history, so that the simulator is repeatable.
-type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// The replicas of one shard.
 ///

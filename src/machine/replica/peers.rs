@@ -18,6 +18,9 @@ use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::io;
 
+/// The largest queue of actions that is kept for reuse.
+const ACTIONS_KEPT_MAX: usize = 1024;
+
 impl<H: Host> ReplicaManager<H> {
     /// The broker epoch that connections to leaders must carry.
     pub fn broker_epoch(&self) -> Option<i64> {
@@ -188,7 +191,8 @@ impl<H: Host> ReplicaManager<H> {
             return false;
         }
         let mut isr_changes = Vec::new();
-        for action in std::mem::take(&mut self.logs.actions) {
+        let mut actions = std::mem::take(&mut self.logs.actions);
+        for action in actions.drain(..) {
             let effect = match action {
                 Action::Dial(leader) => PeerEffect::Connect(leader),
                 Action::HangUp(leader) => PeerEffect::Disconnect(leader),
@@ -238,6 +242,9 @@ impl<H: Host> ReplicaManager<H> {
                 }
             };
             self.out.push(Effect::Peer(effect));
+        }
+        if self.logs.actions.is_empty() && actions.capacity() <= ACTIONS_KEPT_MAX {
+            self.logs.actions = actions;
         }
         self.propose_isr_changes(isr_changes);
         true
