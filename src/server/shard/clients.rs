@@ -121,6 +121,7 @@ fn open(
 pub(super) fn remove(shard: &Shard, conn: &Conn) {
     shard.clients.connections.borrow_mut().remove(&conn.id);
     shard.memory.forget(conn);
+    shard.requests.fetches.close_connection(conn.id);
     super::share::close_connection(shard, conn.id);
     shard.counters().connections.set(shard.clients.connections.borrow().len() as u64);
     release_slot(shard, conn.peer.ip(), conn.listener.as_ref());

@@ -106,6 +106,10 @@ impl Fetches {
         }
     }
 
+    pub fn close_connection(&self, connection: u64) {
+        self.subscribers.borrow_mut().remove(&connection);
+    }
+
     pub fn expire_subscribers(&self, now_ms: u64) {
         self.subscribers.borrow_mut().retain(|_, subscriber| !subscriber.is_expired(now_ms));
     }

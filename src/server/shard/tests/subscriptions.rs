@@ -87,10 +87,8 @@ fn no_record_is_missed_after_seeks_pauses_and_full_responses() {
         for _ in 0..150 {
             // Partition 0 is never paused, so every fetch ends.
             match (draw(4), 1 + draw(5)) {
-                (0, partition) => drop(positions.next.remove(&partition)),
-                (1, partition) => {
-                    drop(positions.next.insert(partition, (ends[partition as usize] - 2).max(0)))
-                }
+                (0, partition) => _ = positions.next.remove(&partition),
+                (1, partition) => _ = positions.next.insert(partition, (ends[partition as usize] - 2).max(0)),
                 _ => {}
             }
             let max_bytes = [1, 1 << 20][draw(2) as usize];
@@ -105,7 +103,8 @@ fn no_record_is_missed_after_seeks_pauses_and_full_responses() {
             let mut fetches = 0;
             while positions.next.iter().any(|(partition, next)| *next < ends[*partition as usize]) {
                 assert!(fetches == 0 || max_bytes == 1, "a fetch returns all acknowledged records");
-                positions.advance(&consumer.call(&positions.request().with_max_bytes(max_bytes), FETCH));
+                let request = positions.request().with_max_bytes(max_bytes);
+                positions.advance(&consumer.call(&request, FETCH));
                 fetches += 1;
             }
         }
