@@ -53,8 +53,13 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
         log_not_created(&auto_create(call, topics).await);
         image = call.shard.image();
     }
-    let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
     let is_large = is_large(&wanted, &image);
+    let _turn = if is_large { Some(call.shard.requests.metadata_worker.acquire().await) } else { None };
+    // The wait can be long. A topic id that was unknown has not been authorized, so it must stay unknown.
+    if is_large && !matches!(wanted, Wanted::Ids(_)) {
+        image = call.shard.image();
+    }
+    let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
     let build = move |view: ClientView<'_>| {
         let mut response = metadata::reply_to(version, &wanted, &request, view, &fenced);
         response.topics.extend(denied);
@@ -86,8 +91,6 @@ async fn encode_on_worker(
     image: Arc<Image>,
     build: impl FnOnce(ClientView<'_>) -> MetadataResponse + Send + 'static,
 ) {
-    let _turn = call.shard.requests.metadata_worker.acquire().await;
-
     let (node, listener, access) =
         (Arc::clone(&call.shard.shared), Arc::clone(&call.session.listener), ListAccess::of(call));
     let (controller, throttle_ms) = (call.view(&image).controller, quotas::response_throttle_ms(call));
