@@ -2,7 +2,7 @@
 //! metadata.
 //!
 //! Only this module uses glommio. Its channels, timers and I/O cooperate with the `reactor`; an executor would
-//! notice the raw ones up to 250 ms late, so `clippy.toml` bans them.
+//! notice the raw ones up to 500 ms late, so `clippy.toml` bans them.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -7,7 +7,7 @@
 //! and wakes the tasks whose operations have completed.
 //!
 //! glommio's reactor then runs only when its preemption timer fires. Two kinds of future depend on that reactor, and the
-//! runtime wraps them. Without the wrapper they still complete, but up to [`SLEEP_MAX`] plus a preemption period late.
+//! runtime wraps them. Without the wrapper they still complete, but up to twice [`SLEEP_MAX`] late.
 //!
 //! | future | wrapper | effect |
 //! |---|---|---|

@@ -60,6 +60,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
             // The WAL has no room, and has asked for a new file.
             drain(&shard, shard.timing.time());
         }
+        if !shard.timers.is_active()
+            && shard.driver.machine().next_deadline().is_some_and(|at_ms| shard.timing.ticks_after(at_ms))
+        {
+            shard.timers.note_activity();
+        }
     }
 }
 

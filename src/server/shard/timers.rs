@@ -60,11 +60,15 @@ impl Timers {
         due.iter().filter_map(Weak::upgrade).for_each(|signal| signal.set());
     }
 
-    /// Makes the shard tick often for a while.
+    /// Makes the shard tick soon.
     pub fn note_activity(&self) {
         if !self.is_active.replace(true) {
             self.wake_up.set();
         }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.is_active.get()
     }
 
     /// Whether there was activity since the last call.

@@ -17,7 +17,7 @@ use ringlog_machine::io::ClassSet;
 use ringlog_machine::latency::{
     Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace,
 };
-use ringlog_machine::replica::{AppendTiming, Time, Until};
+use ringlog_machine::replica::{AppendTiming, TIMEOUT_RESOLUTION_MS, Time, Until};
 use ringlog_net::TopicRef;
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::Lsn;
@@ -197,6 +197,12 @@ impl Timing {
     /// Housekeeping goes to sleep until `due_ns`.
     pub(super) fn set_tick_due(&self, due_ns: u64) {
         self.tick_due_ns.set(due_ns);
+    }
+
+    /// Whether the next tick comes too late for a deadline.
+    pub(super) fn ticks_after(&self, deadline_ms: u64) -> bool {
+        self.tick_due_ns.get() / 1_000_000
+            > deadline_ms.max(self.now_ms()).saturating_add(TIMEOUT_RESOLUTION_MS)
     }
 
     /// The latest time at which the shard was responsive, as far as its ticks show.
