@@ -373,10 +373,9 @@ fn make_node(
     };
     let identity =
         Identity { incarnation: control::usable_id(), peer_address, rack: options.rack.clone(), capacity };
-    let wal = executors::store_settings(&settings.broker, shards).wal;
-    let wal_files = wal.max_bytes.div_ceil(wal.file_bytes) as usize;
+
     let reads = host::memory::read_limits(&settings.file, shards);
-    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards).sized(wal_files, reads);
+    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards).sized(reads);
     NodeState::new(options.node_id, shards, identity, settings, data_dirs, security)
 }
 

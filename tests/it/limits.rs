@@ -49,10 +49,10 @@ fn connections_of_one_address_beyond_the_limit_are_closed() {
 #[test]
 fn clients_leave_the_broker_the_files_that_it_needs() {
     const FILES: u64 = 2048;
-    // The larger WAL can have 512 files.
-    for (wal_bytes, clients_max) in [(1u64 << 30, 512), (32 << 30, 371)] {
+    // Many shards need more than the least that storage gets.
+    for (shards, clients_max) in [(1, 512), (16, 465)] {
         let data = folder();
-        let mut start = Start::new(data.path()).shards(1).set("wal.max.bytes", wal_bytes);
+        let mut start = Start::new(data.path()).shards(shards);
         confine::limit(start.command(), libc::RLIMIT_NOFILE, FILES);
         let broker = start.ready();
         let mut clients: Vec<Client> = (0..clients_max).map(|_| broker.client()).collect();

@@ -9,9 +9,9 @@
 
 /// The control executor, the Raft log, listeners, HTTP, the audit log, searches and the object store.
 const PROCESS: usize = 128;
-/// Each shard's rings, eventfds and timer, and the files that its jobs open briefly.
+/// Each shard's rings and eventfds, and the files that its jobs open briefly.
 const SHARD: usize = 12;
-/// The WAL files that a shard keeps open in several directories together. A single directory keeps all of its own open.
+/// The WAL files that a shard keeps open in all directories together.
 pub(crate) const OPEN_WAL_FILES_MAX: usize = 16;
 /// The control plane's connections with one peer.
 const PEER_CONTROL: usize = 8;
@@ -35,9 +35,8 @@ pub(crate) struct Descriptors {
 }
 
 impl Descriptors {
-    /// `wal_files` is the number of files in one full WAL.
-    pub fn new(limit: usize, shards: usize, directories: usize, wal_files: usize) -> Descriptors {
-        let open_wal_files = if directories > 1 { OPEN_WAL_FILES_MAX.max(directories) } else { wal_files };
+    pub fn new(limit: usize, shards: usize, directories: usize) -> Descriptors {
+        let open_wal_files = OPEN_WAL_FILES_MAX.max(directories);
         let fixed = PROCESS + directories + shards * (SHARD + open_wal_files);
         let room = limit.saturating_sub(fixed + 2 * peer_sockets(shards, shards) + CLIENTS_WANTED);
         let fitted = |wanted: usize| wanted.min(room / 2).max(PART_MIN);
@@ -79,7 +78,7 @@ mod tests {
     #[test]
     fn open_segments_follow_the_limit_and_make_room_for_shards() {
         let segments = |(limit, shards)| {
-            let budget = Descriptors::new(limit, shards, 1, 16);
+            let budget = Descriptors::new(limit, shards, 1);
             [budget.written_segments, budget.read_segments]
         };
         assert_eq!(
@@ -91,7 +90,7 @@ mod tests {
     #[test]
     fn peers_take_from_clients_until_the_limit_is_too_low() {
         let clients = |limit, shards, directories, peers: usize| {
-            let budget = Descriptors::new(limit, shards, directories, 16);
+            let budget = Descriptors::new(limit, shards, directories);
             let sockets = peers * peer_sockets(shards, shards);
             (budget.clients_max(sockets), budget.is_overcommitted(sockets))
         };

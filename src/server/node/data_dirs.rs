@@ -36,8 +36,7 @@ pub(crate) struct DataDirs {
     shards: usize,
     /// The limit on open files.
     files_max: usize,
-    /// The number of files in one full WAL.
-    wal_files: usize,
+
     /// The memory for reads, in all directories together.
     reads: ReadLimits,
     /// By [`drives::drive_of`].
@@ -58,19 +57,19 @@ impl DataDirs {
             offline_paths: Mutex::default(),
             shards,
             files_max: host::files_max(),
-            wal_files: 0,
+
             reads: ReadLimits::default(),
             online: OnceLock::new(),
         }
     }
 
     /// Sets what the caches of the directories are sized by.
-    pub fn sized(self, wal_files: usize, reads: ReadLimits) -> DataDirs {
-        DataDirs { wal_files, reads, ..self }
+    pub fn sized(self, reads: ReadLimits) -> DataDirs {
+        DataDirs { reads, ..self }
     }
 
     pub(super) fn descriptors(&self, directory_count: usize) -> Descriptors {
-        Descriptors::new(self.files_max, self.shards, directory_count, self.wal_files)
+        Descriptors::new(self.files_max, self.shards, directory_count)
     }
 
     /// Opens one of `directory_count` directories. Those on one drive share a scheduler.

@@ -192,8 +192,7 @@ async fn open_wal_file(shard: &Shard, volume: VolumeIx, file: u32) -> Result<Dir
     let path = shard.shared.data_dirs[volume].path.join(shard.store().volume(volume).wal_path(file));
     let opened = DirectFile::open(&path, flags).await?;
     let mut files = shard.storage[volume].files.borrow_mut();
-    let is_at_limit =
-        !shard.storage.has_one_volume() && files.len() >= OPEN_WAL_FILES_MAX / shard.storage.volumes().len();
+    let is_at_limit = files.len() >= OPEN_WAL_FILES_MAX / shard.storage.volumes().len();
     if is_at_limit
         && !files.contains_key(&file)
         && let Some((evicted, handle)) = files.pop_last()
