@@ -77,10 +77,7 @@ impl Placements {
         control_core: Option<usize>,
     ) -> Placements {
         let topology = Topology::read(root, cores, control_core);
-        let taken = match shards {
-            Some(shards) if shards < topology.default_shards(None) || shards >= cores.len() => shards + 1,
-            _ => cores.len(),
-        };
+        let taken = shards.map_or(cores.len(), |shards| shards + 1);
         if cores.len() < PINNED_CPUS_MIN || taken < shared {
             let count = shards.unwrap_or(cores.len().saturating_sub(1).max(1));
             let control = control_core.map_or(Placement::Unbound, Placement::Fixed);
@@ -108,8 +105,16 @@ impl Options {
     /// # Errors
     /// What the host lacks, and the fix.
     pub(super) fn fit_to_host(&mut self) -> Result<Sizing, String> {
-        let by_cores = Placements::of(self)?.shards.len();
+        let wanted = Placements::of(self)?;
+        let by_cores = wanted.shards.len();
         let sizing = Sizing::new(self.shards, by_cores, &self.settings)?;
+        if self.cores.is_none()
+            && sizing.shards == by_cores
+            && wanted.shards.iter().any(|it| *it != Placement::Unbound)
+        {
+            // The default takes all cores, although the same count from the operator may not.
+            self.cores = Some(host::cores()?);
+        }
         self.shards = Some(sizing.shards);
         host::check_process(sizing.shards as u64 + 1)?;
         if Placements::of(self)?.pins() {
