@@ -354,7 +354,8 @@ settings! {
         .unit(Bytes).at_least(1024 * 1024)
         => budget_decompression_bytes: u64,
     new("wal.max.bytes", Long, "1073741824",
-        "Maximum size of each shard's write-ahead log. It bounds recovery time; produce requests wait when it is full.")
+        "Maximum size of each shard's write-ahead log. It bounds recovery time; produce requests wait when it is full. \
+         More than 16 shards divide 16 times this size.")
         .unit(Bytes).at_least(16 * 1024 * 1024)
         => wal_max_bytes: u64,
     new("wal.commits.in.flight", Int, "4", "Maximum concurrent writes (group commits) to a shard's write-ahead log.")
