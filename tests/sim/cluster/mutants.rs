@@ -43,21 +43,21 @@ bugs! { World:
     ends_before_durable: partition EndsBeforeDurable, "is acknowledged and durable on", from 2;
     joins_too_early: partition JoinsTooEarly, "is in sync without what was acknowledged", from 3;
     cuts_at_watermark: partition CutsAtWatermark, "is in sync without what was acknowledged", from 2;
-    asked_ignored: partition AskedIgnored, "is in sync without what was acknowledged", from 7;
+    asked_ignored: partition AskedIgnored, "is in sync without what was acknowledged", from 13;
     acts_on_what_it_asks: partition ActsOnWhatItAsks, "is in sync without what was acknowledged", from 2;
     ends_told_early: partition EndsToldEarly, "the end went back for a client", from 58;
-    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged", from 12;
+    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged", from 16;
     eligible_for_ever: metadata EligibleForEver, "is in sync without what was acknowledged";
-    restarts_at_end: partition RestartsAtEnd, "leads without what was acknowledged", from 6;
+    restarts_at_end: partition RestartsAtEnd, "leads without what was acknowledged", from 9;
     deleted_alone: partition DeletedAlone, "may lead with deleted records";
     follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged", from 3;
-    late_stays: partition LateStays, "does nothing, 5 s after", from 4;
+    late_stays: partition LateStays, "does nothing, 5 s after", from 5;
     stopping_leads: metadata StoppingLeads, "does nothing, 5 s after", from 14;
     state_goes_too: coordinator StateGoesToo, "is committed where", from 8;
-    truncation_forgotten: storage TruncationForgotten, "batches follow one another", from 7;
+    truncation_forgotten: storage TruncationForgotten, "batches follow one another", from 8;
     recovery_ignores_keys: sharding RecoveryIgnoresKeys, "without what was acknowledged", from 6;
-    keys_not_in_snapshot: sharding KeysNotInSnapshot, "its shard key has changed", from 39;
-    key_modulo_shards: sharding KeyModuloShards, "do not overlap", from 3;
+    keys_not_in_snapshot: sharding KeysNotInSnapshot, "its shard key has changed", from 47;
+    key_modulo_shards: sharding KeyModuloShards, "do not overlap", from 6;
 }
 
 bugs! { OnlyLosses:
@@ -69,11 +69,11 @@ bugs! { OnlyLosses:
 bugs! { Elastic:
     completes_before_catch_up: balance CompletesBeforeCatchUp, "before it is in the ISR";
     completes_under_min_isr: balance CompletesUnderMinIsr, "a move leaves it under its min ISR", from 3;
-    moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 8;
+    moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 10;
     moves_manual: balance MovesManual, "changes a manual assignment";
     ignores_racks: balance IgnoresRacks, "onto fewer racks", from 3;
-    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 8;
-    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 21;
+    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 15;
+    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 23;
     dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }
 
@@ -81,8 +81,8 @@ bugs! {
     Compacted:
     tombstones_removed_early: compaction TombstonesRemovedEarly, "a deleted key is back", from 3;
     producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number", from 4;
-    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 32;
-    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable", from 11;
+    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 39;
+    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable", from 15;
 }
 
 bugs! {
@@ -90,8 +90,8 @@ bugs! {
     aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic", from 15;
     cleaner_keeps_aborted: transactions CleanerKeepsAborted, "a deleted key is back";
     late_marker_accepted: transactions LateMarkerAccepted, "is not atomic", from 16;
-    late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs", from 9;
-    markers_not_resent: transactions MarkersNotResent, "a transaction hangs", from 2;
+    late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs", from 16;
+    markers_not_resent: transactions MarkersNotResent, "a transaction hangs", from 3;
     pending_offsets_ignored: transactions PendingOffsetsIgnored, "does not emit each input";
 }
 
@@ -113,7 +113,7 @@ bugs! { OnlyAnew:
 }
 
 bugs! { OnlyUnclean:
-    copies_from_own_start: partition CopiesFromOwnStart, "leads without what was acknowledged", from 17;
+    copies_from_own_start: partition CopiesFromOwnStart, "leads without what was acknowledged", from 21;
     old_start_stays: partition OldStartStays, "leads without what was acknowledged";
 }
 
@@ -207,9 +207,9 @@ mod groups {
         forgets_accepted: share ForgetsAccepted, "a finished record is delivered again", from 2;
         start_passes_released: share StartPassesReleased, "the start offset passes an unfinished record";
         delivers_aborted: share DeliversAborted, "is not atomic", from 6;
-        archives_early: share ArchivesEarly, "a failed record has no dead letter", from 20;
-        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 27;
-        ignores_sequence: share_state IgnoresSequence, "the start offset goes back", from 3;
+        archives_early: share ArchivesEarly, "a failed record has no dead letter", from 34;
+        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 29;
+        ignores_sequence: share_state IgnoresSequence, "the start offset goes back", from 4;
     }
 
     directed! { group_histories:
@@ -268,7 +268,7 @@ mod transfers {
 
     bugs! { WithBackups:
         skips_holds: backup SkipsHolds, "a point splits a transaction";
-        prepared_not_awaited: export PreparedNotAwaited, "a point splits a transaction", from 4;
+        prepared_not_awaited: export PreparedNotAwaited, "a point splits a transaction", from 5;
     }
 
     directed! { transfer_histories:
@@ -279,7 +279,7 @@ mod transfers {
             ignores_lost_commit: backup IgnoresLostCommit, "a backup succeeds without a point";
         }
         clients_commit_during_a_slow_cut {
-            commits_during_hold: export CommitsDuringHold, "a point splits a transaction";
+            commits_during_hold: export CommitsDuringHold, "a point splits a transaction", from 2;
             ignores_broken_hold: backup IgnoresBrokenHold, "a point splits a transaction";
             cuts_offsets_last: backup CutsOffsetsLast, "is beyond the end of output", from 3;
             producer_ids_kept: import ProducerIdsKept, "an id that this cluster can issue";
