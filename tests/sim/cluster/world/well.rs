@@ -82,7 +82,8 @@ impl World {
     pub(super) fn until_well(&mut self) {
         let is_throttled = self.settings.contains_key("leader.replication.throttled.rate");
         let limit_us = if is_throttled { 2 * CALM_US } else { CALM_US };
-        let is_well = self.until(limit_us, World::is_well);
+        let is_well = self.until(limit_us, World::is_well)
+            || (self.elect_without_witness() && self.until(limit_us, World::is_well));
         assert!(is_well, "after {} s the cluster is not well: {}", limit_us / 1_000_000, self.ails());
     }
 

@@ -6,6 +6,7 @@ use super::{Event, Promise, ShardId, World, directories, tiering};
 use crate::cluster::history::Batch;
 use crate::counts::Counts;
 use crate::rng::Rng;
+use ringlog_machine::metadata::Command;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::ReadPlan;
 
@@ -111,6 +112,23 @@ impl World {
                 replica.partition.key
             );
         }
+    }
+
+    /// After a reassignment to two replicas, one can crash before its disk records the end of `quorum`, and the other can lose
+    /// its disk. The operator then elects the first, which must have every acknowledged record. Returns whether there was one.
+    pub(super) fn elect_without_witness(&mut self) -> bool {
+        let health = self.image.health();
+        let stuck = health.awaiting_comparison().filter(|(key, node, _)| {
+            let replicas = &self.record(key).replicas;
+            replicas.len() == 2 && replicas.iter().all(|id| id == node || !health.is_witness(*id, key))
+        });
+        let partitions: Vec<_> =
+            stuck.map(|(key, ..)| (self.topic_name(&key), vec![key.partition])).collect();
+        if partitions.is_empty() {
+            return false;
+        }
+        self.command(Command::ElectLeaders { unclean: true, partitions: Some(partitions) });
+        true
     }
 
     /// Whether the other replicas can do without a broker's disk even if all of them lose power.
