@@ -272,7 +272,10 @@ impl World {
         for at in
             record.isr.iter().chain(&record.elr).map(|id| *id as usize).filter(|at| self.is_registered(*at))
         {
-            let start = self.nodes[at].replica(&key).map(Replica::start);
+            // A single tiered replica serves from its pointer's log start, even while a move keeps it from deleting.
+            let start = self.nodes[at]
+                .replica(&key)
+                .map(|it| if it.partition.is_replicated { it.start() } else { it.log_start() });
             let is_gone = start.is_none_or(|start| start >= offset);
             assert!(
                 is_gone,
