@@ -205,10 +205,14 @@ impl Sessions {
         let in_maintenance =
             image.stored_modes().iter().filter(|(_, mode)| **mode == StoredMode::Maintenance);
         behind.extend(in_maintenance.map(|(id, _)| *id).chain(image.health().demoted_brokers()));
+        // A new process reports its disk late. Among nearly full brokers it would get every new replica until then.
+        let is_crowded =
+            |session: &Session| session.load.filter(|it| it.disk_bytes > 0).map(|it| it.is_crowded());
+        let are_all_crowded = self.sessions.values().filter_map(is_crowded).min() == Some(true);
         Reports {
             alive: those(&|session| session.ends_ms > now_ms),
             behind,
-            crowded: those(&|session| session.load.is_some_and(|load| load.is_crowded())),
+            crowded: those(&|session| is_crowded(session).unwrap_or(are_all_crowded)),
             hanging: those(&hangs),
         }
     }

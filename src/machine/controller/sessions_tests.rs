@@ -317,6 +317,15 @@ fn what_brokers_carry_is_known_from_their_heartbeats() {
     };
     let (none, it) = (BTreeSet::new(), BTreeSet::from([2]));
     assert_eq!(says(&mut leader, 100, true), (none.clone(), it.clone()));
+    assert_eq!(
+        says(&mut leader, 99, false),
+        ([1, 2].into(), none.clone()),
+        "an unknown disk is not preferred"
+    );
+    let load = BrokerLoad { disk_bytes: 1_000, disk_free_bytes: 500, ..BrokerLoad::default() };
+    let (epoch, metadata_offset) = (leader.epoch(1), leader.newest());
+    let heartbeat = Heartbeat { id: 1, epoch, metadata_offset, wants: Wants::Serve, disk_hangs: false, load };
+    leader.sessions.heartbeat(0, &heartbeat, &leader.image, &mut Vec::new());
     assert_eq!(says(&mut leader, 99, false), (it, none));
     assert_eq!(leader.sessions.load(SESSION_MS, 2), None, "it may be gone");
 }
