@@ -94,9 +94,8 @@ fn check_copies(
         let is_quorum = partition.replicas.len() >= QUORUM_REPLICAS_MIN
             && context.topic_config(image, topic).durability == Durability::Quorum;
         let witnesses = partition.replicas.iter().filter(|id| image.health().is_witness(**id, key)).count();
-        // An eligible replica may have crashed. It is then complete only together with a witness.
-        let is_last_witness =
-            is_quorum && partition.leader.is_none() && witnesses <= 2 && image.health().is_witness(node, key);
+        // The other replica may have acknowledged records from memory. After a crash it is complete only with a witness.
+        let is_last_witness = is_quorum && witnesses <= 2 && image.health().is_witness(node, key);
         if has_sole_copy(partition, node) || may_be_best || is_last_witness {
             last.push((is_internal(&topic.name), &topic.name, key.partition));
         }
@@ -109,8 +108,8 @@ fn check_copies(
         last.iter().take(NAMED_MAX).map(|(_, name, index)| format!("{name}-{index}")).collect();
     named.extend((last.len() > NAMED_MAX).then(|| "...".to_owned()));
     invalid(format!(
-        "Data directory {path} of broker {node} holds the last complete copy of {} partition(s) ({}): bring it back, or \
-         give up their records with --accept-data-loss.",
+        "Data directory {path} of broker {node} holds the last complete copy of {} partition(s) ({}): bring it back, wait \
+         for replicas that are catching up, or give up their records with --accept-data-loss.",
         last.len(),
         named.join(", ")
     ))

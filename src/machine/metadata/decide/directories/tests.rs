@@ -281,6 +281,16 @@ fn a_leftover_copy_does_not_count_after_a_drop() {
 }
 
 #[test]
+fn the_last_witness_is_kept_although_a_replica_leads() {
+    let (mut cluster, topic) = cluster_with(&[3, 1, 2]);
+    set(&mut cluster, ConfigResource::Topic("t".into()), "ringlog.durability", "quorum");
+    (1..=2).for_each(|node| cluster.restart(node, &[1]));
+    cluster.alter(drop_of(1, 0, false)).unwrap();
+    assert_eq!(cluster.led(topic).0, Some(3));
+    assert!(refused(&mut cluster, drop_of(2, 0, false)).message.contains("catching up"));
+}
+
+#[test]
 fn dropping_the_last_complete_copy_needs_consent_and_the_partition_serves_again() {
     for (replicas, waits, leader) in
         [(&[1][..], false, 1), (&[1, 2], false, 2), (&[1, 2], true, 2), (&[1, 2], true, 1)]
