@@ -118,7 +118,13 @@ impl World {
                 self.counts.note("partitions led alone that got followers");
             }
             match is.led_epoch {
-                Some(epoch) if was.led_epoch != is.led_epoch => self.on_elected(id, key, epoch),
+                Some(epoch) if was.led_epoch != is.led_epoch => {
+                    // A deferred deletion survives into the next epoch, and may run in the same input.
+                    if was.led_epoch == Some(epoch - 1) && is.start > was.start {
+                        self.on_leader_progress(id, key, was, is);
+                    }
+                    self.on_elected(id, key, epoch);
+                }
                 Some(_) => self.on_leader_progress(id, key, was, is),
                 None => {}
             }
