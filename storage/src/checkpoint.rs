@@ -35,6 +35,8 @@ pub const PRODUCERS_MAX: u32 = 20_000;
 
 /// The LSN of an [`Entry::Deleted`] that stands for the incomplete target of a move. Recovery removes its files. No frame has it.
 pub(crate) const INCOMPLETE: Lsn = 0;
+/// The LSN of one for a log that has moved to another shard, and has no frames left to replay. Its files stay.
+pub(crate) const FORGOTTEN: Lsn = Lsn::MAX;
 
 const MAGIC: &[u8; 8] = b"RLCHKPNT";
 /// Version 1 had no high watermarks, version 2 did not say of segments when they were written, and version 3 not where

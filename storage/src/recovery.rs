@@ -20,7 +20,7 @@ pub mod space;
 mod uncovered;
 mod wal_reuse;
 
-use crate::checkpoint::{Bad, Checkpoint, Entry, INCOMPLETE, Kind, PartitionState};
+use crate::checkpoint::{Bad, Checkpoint, Entry, FORGOTTEN, INCOMPLETE, Kind, PartitionState};
 use crate::disk::{
     Disk, Open, block_floor, in_parallel, make_dirs_durably, read_file, remove_tree, replace_file,
 };
@@ -323,8 +323,13 @@ fn drain_shard(
     for mut state in replay.finish()? {
         // The new generation says so, too: this start may end before anybody is told.
         state.in_memory |= may_lack;
-        let twice = partitions.insert(state.key, state);
-        assert!(twice.is_none(), "a partition belongs to one shard");
+        // A move between shards was interrupted.
+        if let Some(twin) = partitions.remove(&state.key) {
+            state.in_memory |= twin.in_memory;
+            let twin = PartitionState { applied: state.applied, in_memory: state.in_memory, ..twin };
+            assert!(twin == state, "{}: two shards have different logs", state.key);
+        }
+        partitions.insert(state.key, state);
     }
     Ok(verdict.end)
 }
@@ -432,7 +437,7 @@ impl Checkpoints {
                 Entry::Deleted { key, applied } => {
                     self.incomplete.remove(&key);
                     self.states.remove(&key);
-                    self.deleted.insert(key, applied);
+                    self.deleted.insert(key, if applied == FORGOTTEN { self.covered } else { applied });
                 }
             }
         }

@@ -19,6 +19,10 @@ pub enum Mutant {
     PausedLogChanges,
     /// A move is ready although the files in its target are not synced.
     ReadyBeforeDurable,
+    /// A log changes its shard although its active segment is not synced.
+    MovedLogNotSynced,
+    /// The shard that a log has left deletes it instead of forgetting it.
+    SourceDeletesMovedLog,
 }
 
 crate::mutant_switch!();

@@ -1,6 +1,6 @@
-//! The jobs that copy a log to another volume. Each touches one disk.
+//! The jobs that move a log to another volume or shard. Each touches one disk.
 
-use super::{FOLDER_TRIES, remove_if_there};
+use super::{FOLDER_TRIES, remove_if_there, unless_gone};
 use crate::batch::Verifier;
 use crate::checkpoint::Checkpoint;
 use crate::chunk::AlignedBuffer;
@@ -32,6 +32,13 @@ pub(crate) enum MoveWork {
         path: String,
         checkpoint: Checkpoint,
         dir: String,
+    },
+    /// Sync the segment and those directories that exist, then write the checkpoint.
+    ChangeShard {
+        path: String,
+        checkpoint: Checkpoint,
+        segment: Option<String>,
+        dirs: Vec<String>,
     },
 }
 
@@ -123,6 +130,7 @@ impl MoveWork {
             MoveWork::Write(_) => "write for move",
             MoveWork::Remove(_) => "remove stale copies",
             MoveWork::Complete { .. } => "checkpoint move",
+            MoveWork::ChangeShard { .. } => "checkpoint shard move",
         }
     }
 
@@ -133,6 +141,14 @@ impl MoveWork {
             MoveWork::Read(transfer) => transfer.read(disk),
             MoveWork::Write(transfer) => transfer.write(disk),
             MoveWork::Remove(paths) => paths.iter().try_for_each(|path| remove_if_there(disk, path)),
+            MoveWork::ChangeShard { path, checkpoint, segment, dirs } => {
+                if let Some(segment) = segment {
+                    unless_gone(disk.open(&segment, Open::ReadDirect).and_then(|file| file.sync()))
+                        .map_err(sync_failed)?;
+                }
+                dirs.iter().try_for_each(|dir| unless_gone(disk.sync_dir(dir)).map_err(sync_failed))?;
+                replace_file(disk, &path, &checkpoint.encode())
+            }
             MoveWork::Complete { path, checkpoint, dir } => {
                 disk.sync_dir(&dir).map_err(sync_failed)?;
                 replace_file(disk, &path, &checkpoint.encode())

@@ -125,6 +125,13 @@ impl PartitionLog {
         }
     }
 
+    /// The checkpoint entry for this log itself, which is written out.
+    pub fn closed_state(&self) -> PartitionState {
+        let mut state = self.copied_state(self.coverage.last_lsn);
+        state.segments.splice(..0, self.dropped.iter().copied());
+        PartitionState { epochs: self.state.encode_epochs(&self.state.compaction), ..state }
+    }
+
     /// Continues the log in its `copy`, which a checkpoint of `target` holds. Returns a log that stands for the files and the
     /// frames in the old volume.
     pub fn switch_volume(&mut self, target: VolumeIx, copy: &PartitionState) -> PartitionLog {

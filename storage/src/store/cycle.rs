@@ -106,7 +106,8 @@ pub(super) struct Cycle {
     pub expects_reopening: bool,
     /// Partitions that recovery found and that are not open. Every base names them.
     unopened: BTreeMap<PartitionKey, PartitionState>,
-    /// The targets of moves, each with its state once it is complete. Every base names them.
+    /// The targets of moves, each with its state once it is complete, and the logs that are changing their shard. Every
+    /// base names them.
     incoming: BTreeMap<PartitionKey, Option<PartitionState>>,
     kind: Kind,
     chain: Chain,

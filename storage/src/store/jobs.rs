@@ -3,6 +3,7 @@
 use super::flush::Write;
 use super::removal::Step;
 use super::{FLUSHES_MAX, PartitionIx, REMOVALS_MAX, RETRY_FULL_AFTER_MS, VolumeIx};
+use crate::PartitionKey;
 use crate::job::moving::MoveWork;
 use crate::job::{Job, JobId, Output, Work};
 use crate::partition::SpareFile;
@@ -45,6 +46,7 @@ pub(super) enum Out {
     Cut(PartitionIx),
     RemoveWal(u32),
     Move,
+    ShardMove(PartitionKey),
 }
 
 impl Out {

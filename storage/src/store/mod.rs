@@ -17,7 +17,7 @@
 //! |---|---|---|
 //! | shard | `logs` | the open partitions and their handles |
 //! | | `memory`, `cache` | tail memory and its eviction; the backlog cache |
-//! | | `moves` | moves of logs between volumes |
+//! | | `moves`, `shard_moves` | moves of logs between volumes, and between shards |
 //! | data directory | `volume` | the WAL, the appends in flight, and all parts below |
 //! | | `jobs` | blocking jobs and their limits; the pause after a full disk |
 //! | | `flush`, `direct` | background and direct writes of segments |
@@ -52,6 +52,7 @@ mod read;
 mod removal;
 mod reuse;
 mod search;
+mod shard_moves;
 mod space;
 mod transactions;
 mod truncate;
@@ -88,10 +89,14 @@ pub use reuse::StartCause;
 pub use search::SearchError;
 pub use search::TimeSearch;
 #[doc(hidden)]
+pub use shard_moves::MovingLogs;
+#[doc(hidden)]
 pub use space::DiskUsage;
 use std::collections::{BTreeSet, VecDeque};
 #[doc(hidden)]
 pub use view::{VolumeMut, VolumeRef};
+#[doc(hidden)]
+pub use volume::ClosedLog;
 use volume::Volume;
 
 /// Jobs that write, seal, index or cut segments and may be out at once.

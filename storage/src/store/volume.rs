@@ -4,6 +4,9 @@
 
 mod completion;
 mod handover;
+mod shard_moves;
+
+pub use shard_moves::ClosedLog;
 
 use super::cycle::Cycle;
 use super::direct::DirectWrites;
@@ -28,6 +31,7 @@ use crate::partition::{Appended, DirectLimits, LogSettings, PartitionLog};
 use crate::random::SplitMix;
 use crate::wal::writer::{CommitBuffer, FileRequest, Submission, WalWriter};
 use crate::wal::{Frame, Lsn, mutant as wal_mutant};
+use shard_moves::ShardMoves;
 use std::collections::VecDeque;
 
 /// Bytes of a segment of which nothing is left to be read, from which on its room is given back at once. Less can wait for the next
@@ -66,6 +70,7 @@ pub(super) struct Volume<B> {
     pub removals: Removals,
     pub reuse: Reuse,
     pub last_blocks: LastBlocks,
+    pub shard_moves: ShardMoves,
     /// A paused log waits for this volume's segment writes or for its checkpoint file.
     pub delays_move: bool,
 }
@@ -89,6 +94,7 @@ impl<B: CommitBuffer> Volume<B> {
             removals: Removals::default(),
             reuse: Reuse::default(),
             last_blocks: LastBlocks::default(),
+            shard_moves: ShardMoves::default(),
             delays_move: false,
         }
     }
@@ -125,10 +131,11 @@ impl<B: CommitBuffer> Volume<B> {
         let fresh = || PartitionState { applied: self.cycle.covered(), ..PartitionState::fresh(key) };
         let state = stored.unwrap_or_else(fresh);
         let mut log = PartitionLog::new(self.ix, &state, settings, SplitMix::new(shard.random.draw()));
-        log.coverage.last_lsn = state.applied.min(self.cycle.covered());
+        log.coverage.last_lsn = state.applied.min(self.wal.durable());
         let ix = shard.logs.insert(log);
         self.log_count += 1;
         if is_stored {
+            self.reopen(ix, &mut shard.logs[ix]);
             self.cycle.capture_opened(ix, &mut shard.logs[ix]);
         }
         ix
@@ -263,6 +270,9 @@ impl<B: CommitBuffer> Volume<B> {
         while let Some((capacity, count)) = shard.memory.spares.ask() {
             self.jobs.start(Work::PrepareChunks { capacity, count }, Out::PrepareChunks);
         }
+        if !self.shard_moves.is_idle() {
+            self.plan_shard_moves(shard);
+        }
         self.plan_flushes(shard);
         self.cycle.plan(&mut shard.logs, &mut self.wal, &mut self.jobs, self.truncations.partitions());
         // There is one at a time.
@@ -308,7 +318,11 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// A flush that a commit, an urgent truncation or a paused log waits for has full debt.
     pub fn flush_debt(&self, shard: &ShardState) -> Debt {
-        if self.direct.waits_for_flush() || self.delays_move || self.truncations.has_urgent() {
+        if self.direct.waits_for_flush()
+            || self.delays_move
+            || !self.shard_moves.is_idle()
+            || self.truncations.has_urgent()
+        {
             return Debt::FULL;
         }
         let space = self.space.flush_debt(&self.wal, self.cycle.dirty().len());
@@ -338,7 +352,10 @@ impl<B: CommitBuffer> Volume<B> {
         // Urgent or not: no checkpoint covers a log that waits for its truncation, so it holds the WAL.
         let blocks_truncation =
             self.truncations.partitions().iter().any(|ix| self.removals.has_segments_of(*ix));
-        if blocks_truncation || (self.jobs.is_disk_full() && !self.removals.is_empty()) {
+        if blocks_truncation
+            || !self.shard_moves.is_idle()
+            || (self.jobs.is_disk_full() && !self.removals.is_empty())
+        {
             return Debt::FULL;
         }
         let due_bytes = self.checkpoint_due_bytes();

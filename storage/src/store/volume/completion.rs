@@ -82,6 +82,7 @@ impl<B: CommitBuffer> Volume<B> {
             }
             // A move spans two volumes, so the store passes the result on.
             Out::Move => {}
+            Out::ShardMove(key) => self.on_shard_move_job(shard, key, done),
             Out::Cycle => self.on_cycle_job_done(shard, done),
             Out::Remove(step) => self.on_removal_done(logs, step, output),
             Out::ReadBlock { partition, base } => self.on_block_read(shard, partition, base, output),
