@@ -43,7 +43,7 @@ use connections::Connections;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
 use ringlog_machine::files::directories::is_open_file_limit;
-use ringlog_machine::metadata::sharding::Sharding;
+use ringlog_machine::metadata::sharding::{Holders, Sharding};
 use ringlog_machine::metadata::{Capacity, Image};
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::CleanerLimits;
@@ -52,7 +52,7 @@ use ringlog_storage::compaction::KeyMap;
 use ringlog_storage::store::VolumeIx;
 use slot::Slot;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use uuid::Uuid;
 
 /// No node: ids are not negative.
@@ -134,6 +134,14 @@ pub(crate) struct Replicas {
     pub archive_rates: Mutex<ArchiveRates>,
     /// The key map of the last pass, until the next one begins or the disk is idle.
     pub spare_key_map: Mutex<Option<KeyMap>>,
+    /// Locked when a partition is opened, or changes its shard.
+    pub holders: Mutex<Holders>,
+}
+
+impl Replicas {
+    pub fn holders(&self) -> MutexGuard<'_, Holders> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The progress of startup and shutdown.

@@ -140,7 +140,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     fn locate(replicas: &ReplicaManager<H>, partition: i32) -> Option<PartitionIx> {
         match replicas.table().topic_by_name(M::TOPIC)?.place(partition)? {
             Place::Local(ix) => Some(ix),
-            Place::Shard(_) | Place::OtherBrokers | Place::Offline => None,
+            Place::Shard(_) | Place::OtherBrokers | Place::Offline | Place::Arriving => None,
         }
     }
 

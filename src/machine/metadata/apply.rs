@@ -85,6 +85,14 @@ impl Image {
                 assert!(*first >= existing, "an existing partition keeps its shard");
                 self.shards.add_keys(*topic, *first, keys);
             }
+            Record::ShardKeyChanged(key, shard_key) => {
+                let replicas = self
+                    .partition(key.topic, key.partition)
+                    .expect("only a partition has a key")
+                    .replicas
+                    .clone();
+                self.shards.change_key(key, &replicas, *shard_key);
+            }
             Record::ReplacedDirectory { node, directory, claims } => {
                 self.health.replaced.set(*node, *directory, claims)
             }

@@ -10,6 +10,7 @@ use super::directories::{DirectoryChange, DirectoryReport};
 use super::durability::LogReport;
 use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
 use super::record::{Capacity, Endpoint};
+use super::sharding::ShardMove;
 use crate::archive::pointer::ArchiveChange;
 use crate::balance::{Change, PlannedMoves, Step};
 use crate::config::Settings;
@@ -359,6 +360,8 @@ pub enum Command {
         /// At most one for each partition.
         reports: Vec<LogReport>,
     },
+    /// Moves partitions between the shards of their brokers.
+    MoveShards(Vec<ShardMove>),
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -404,7 +407,7 @@ impl Command {
             Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
             Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
             Command::AlterArchives(_) => Some(LEVEL_12),
-            Command::SetHealth(_) | Command::CompareLogs { .. } => Some(LEVEL_13),
+            Command::SetHealth(_) | Command::CompareLogs { .. } | Command::MoveShards(_) => Some(LEVEL_13),
             _ => None,
         }
     }
@@ -517,6 +520,8 @@ pub enum Reply {
     ArchivesAltered(Vec<Result<(), ErrorCode>>),
     /// To [`Command::CompareLogs`].
     LogsCompared(Result<(), ApiError>),
+    /// To [`Command::MoveShards`].
+    ShardsMoved,
     /// To [`Command::SetHealth`].
     HealthSet(Result<(), ApiError>),
 }

@@ -3,10 +3,12 @@
 //! It is found by comparing the two images, skipping all that they share, so it is right by construction for a
 //! batch, for several, and for a snapshot that replaces the image.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::image::Image;
 use super::record::{Partition, Topic};
+use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
 /// A partition that is new or differs.
@@ -87,14 +89,27 @@ pub struct ImageChange {
     pub(crate) roles_only: Vec<usize>,
     /// ... and the other topics.
     pub(crate) structural: Vec<usize>,
+    /// The partitions with another shard key, by topic.
+    pub(crate) moved: BTreeMap<Uuid, Vec<i32>>,
 }
 
 impl ImageChange {
     pub fn between(before: &Arc<Image>, after: &Arc<Image>) -> Arc<ImageChange> {
         let delta = Delta::between(before, after);
+        let mut moved: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+        for topic in before.shards.keys.changed_keys(&after.shards.keys) {
+            let count =
+                before.topic(*topic).zip(after.topic(*topic)).map_or(0, |(old, _)| old.partitions.len());
+            for key in (0..).take(count).map(|partition| PartitionKey { topic: *topic, partition }) {
+                if before.shard_key(&key) != after.shard_key(&key) {
+                    moved.entry(*topic).or_default().push(key.partition);
+                }
+            }
+        }
         let (structural, roles_only) = (0..delta.changed.len()).partition(|at| {
             let change @ TopicDelta { topic, .. } = &delta.changed[*at];
             change.settings
+                || moved.contains_key(&topic.id)
                 || change.is_reassigned()
                 || super::is_internal(&topic.name)
                 || before.importing(topic.id) != after.importing(topic.id)
@@ -105,6 +120,7 @@ impl ImageChange {
             delta,
             roles_only,
             structural,
+            moved,
         })
     }
 }
@@ -130,10 +146,7 @@ impl TopicDelta {
     }
 }
 
-fn differing<V: PartialEq>(
-    before: &std::collections::BTreeMap<i32, V>,
-    after: &std::collections::BTreeMap<i32, V>,
-) -> Vec<i32> {
+fn differing<V: PartialEq>(before: &BTreeMap<i32, V>, after: &BTreeMap<i32, V>) -> Vec<i32> {
     let mut ids: Vec<i32> = before.keys().chain(after.keys()).copied().collect();
     ids.sort_unstable();
     ids.dedup();

@@ -53,6 +53,8 @@ pub enum Effect<H: Host> {
     Peer(PeerEffect),
     /// Deliver a message about a transaction or a share group to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
     Call(Address, Box<Call>),
+    /// Deliver a message to another shard of this process, by [`on_message`](super::shard_moves::on_message).
+    ShardMove(usize, Box<super::shard_moves::Message>),
     /// `next_deadline` may have moved forward: do not sleep through it.
     Reschedule,
     /// Write a log message.
@@ -209,6 +211,8 @@ pub enum LogEvent {
     },
     /// A move between data directories has started or ended.
     Move(Box<MoveLog>),
+    /// A replica has moved to the shard `target`.
+    ShardMove { topic: Rc<str>, partition: i32, target: usize },
     /// A replica cannot be read from an offset on.
     CorruptReplica {
         /// The topic.

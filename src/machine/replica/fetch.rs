@@ -213,7 +213,10 @@ impl<H: Host> ReplicaManager<H> {
         segment: &ColdRead,
         is_corrupt: bool,
     ) -> ErrorCode {
-        let Ok(partition) = self.table.find(key) else { return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
+        let partition = match self.table.find(key) {
+            Ok(partition) => partition,
+            Err(error) => return error,
+        };
         let ix = partition.ix;
         if offset < self.logs.log_start(partition) {
             // The records were deleted after the read was planned.

@@ -10,7 +10,7 @@ use crate::error::ErrorCode;
 use crate::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
 use crate::metadata::features::{LEVEL_9, METADATA_LEVEL, supported_features};
 use crate::metadata::fixture::{Cluster, registration};
-use crate::metadata::sharding::ShardMap;
+use crate::metadata::sharding::{Holders, ShardMap};
 use crate::metadata::{BrokerFeatures, Command, Record, Registration, Reply};
 use crate::partition::{Ask, Leader, Quotas, fixture};
 pub use disk::MemoryDisk;
@@ -56,6 +56,9 @@ impl Host for TestHost {
         1 << 30
     }
     fn take_disk_headroom(&self, _: VolumeIx, _: u64) {}
+    fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T {
+        access(&mut Holders::default())
+    }
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
         access(&mut Awaited::default())
     }

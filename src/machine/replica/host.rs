@@ -3,6 +3,7 @@
 use super::CleanerLimits;
 use super::archive::{ArchiveOptions, ArchiveRates};
 use crate::awaited::Awaited;
+use crate::metadata::sharding::Holders;
 use crate::partition::{Quotas, Settings};
 use crate::time::Time;
 use ringlog_storage::store::{LogSettings, VolumeIx};
@@ -30,6 +31,9 @@ pub trait Host {
 
     /// Lends the rejected batches that idempotent producers will retry. Any shard may have rejected one.
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T;
+
+    /// Lends the shards that have each partition's logs.
+    fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T;
 
     /// Lends the state of the replication throttles, if it exists yet.
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas));

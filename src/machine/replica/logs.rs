@@ -13,7 +13,7 @@ use crate::partition::{
     Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, Role, Settings,
 };
 use ringlog_storage::batch::Checked;
-use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
+use ringlog_storage::store::{Appended, Event, MovingLogs, PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -276,13 +276,21 @@ impl<B: CommitBuffer> Logs<B> {
         single.filter(|it| self.is_corrupt(it)).count() + self.replication.corrupt_count()
     }
 
-    pub fn delete(&mut self, partition: &Partition) {
+    /// Deletes a log, unless it is kept for another shard.
+    pub fn close(&mut self, partition: &Partition, is_kept: bool) {
+        if is_kept && partition.is_replicated && !self.store.is_truncating(partition.ix) {
+            self.store.note_high_watermark(partition.ix, self.offset(partition, Until::HighWatermark));
+        }
         self.replication.close(partition.ix, &mut self.actions);
         self.index.close(&partition.key);
         self.archives.remove(&partition.ix);
         self.handovers.on_closed(partition.ix);
         self.corrupt.remove(&partition.ix);
-        self.store.delete(partition.ix);
+        if is_kept {
+            MovingLogs::close(&mut self.store, partition.ix);
+        } else {
+            self.store.delete(partition.ix);
+        }
     }
 
     #[inline]

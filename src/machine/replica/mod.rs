@@ -10,6 +10,7 @@
 //! | `logs` | the store and replication; the only place that treats a single replica specially |
 //! | `roles`, `image_work` | applies an image: opens and closes partitions, and changes leaders |
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
+//! | `shard_moves` | hands replicas to other shards |
 //! | `append`, `sequences`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
 //! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
 //! | `fetch`, `record_handle`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
@@ -58,6 +59,7 @@ mod roles;
 mod schedule;
 pub mod scrub;
 mod sequences;
+pub mod shard_moves;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -102,6 +104,7 @@ use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::Submission;
 use schedule::{SECOND_MS, Schedule};
+use shard_moves::ShardMoves;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -129,6 +132,7 @@ pub struct ReplicaManager<H: Host> {
     proposals: Proposals<H>,
     cleaner: Cleaner,
     moves: Moves,
+    shard_moves: ShardMoves,
     archive: Archive,
     schedule: Schedule,
     out: Outbox<H>,
@@ -154,6 +158,7 @@ impl<H: Host> ReplicaManager<H> {
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
             moves: Moves::default(),
+            shard_moves: ShardMoves::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),
             schedule: Schedule { retention_ms, ..Schedule::default() },
@@ -173,7 +178,8 @@ impl<H: Host> ReplicaManager<H> {
             while let Some((change, result)) = self.proposals.archive.next_result() {
                 self.with_archive(now, |archive, cx| archive.on_proposal(cx, change, result));
             }
-            let had_events = self.process_store_events(now);
+            let had_events = self.process_store_events(now)
+                || (self.shard_moves.has_work() && shard_moves::advance(self, now));
             self.logs.flush(now);
             if !(self.process_replication_actions(now) || had_events) {
                 // Last, so that no records of a replaced segment are sent after a higher purge offset.
@@ -394,6 +400,7 @@ impl<H: Host> ReplicaManager<H> {
         self.schedule.isr_check_ms = u64::MAX;
         self.schedule.high_watermarks_ms = u64::MAX;
         self.cleaner.stop();
+        self.shard_moves.is_stopped = true;
         self.moves.stop::<H>(&mut self.logs.store);
         self.checkpoint_high_watermarks();
     }

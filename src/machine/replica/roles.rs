@@ -1,6 +1,5 @@
 //! Applies metadata images: opens and closes partitions, and changes their leaders and settings.
 
-use super::image_work;
 use super::moves::Moves;
 use super::retention::reuse_policy;
 use super::table::log_settings;
@@ -8,6 +7,7 @@ use super::{
     CoordinatorEvent, Effect, Host, LogEvent, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView,
     Until, logs,
 };
+use super::{image_work, shard_moves};
 use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_9;
 use crate::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
@@ -34,7 +34,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Applies a newer image, except for what [`image_work`] leaves to later steps.
     pub(crate) fn begin_image(&mut self, now: Time, change: &Arc<ImageChange>) {
-        let ImageChange { after: image, delta, .. } = &**change;
+        let ImageChange { after: image, delta, moved, .. } = &**change;
         if image.metadata_level() >= LEVEL_9 {
             self.logs.store.allow_overlap();
         }
@@ -48,6 +48,7 @@ impl<H: Host> ReplicaManager<H> {
         for topic in &delta.deleted {
             self.close_topic(now, topic);
         }
+        shard_moves::on_image(self, change);
         if self.metadata.has_assignments() {
             self.apply_assignments(now, &before, delta);
         }
@@ -55,7 +56,7 @@ impl<H: Host> ReplicaManager<H> {
             self.open_topic(now, topic).local().for_each(|ix| self.update_role(now, ix));
         }
         for change in change.structural.iter().map(|at| &delta.changed[*at]) {
-            if change.is_reassigned() {
+            if change.is_reassigned() || moved.contains_key(&change.topic.id) {
                 self.open_topic(now, &change.topic);
             }
             for partition in &change.partitions {
@@ -154,22 +155,8 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.replication.set_throttle_rates(self.metadata.throttle_rates());
     }
 
-    /// The volume in which a partition of this shard is opened now, if any.
-    fn volume_to_open(&mut self, key: &PartitionKey, is_replica: bool) -> Option<VolumeIx> {
-        if !self.metadata.has_assignments() {
-            // A replica that was moved away while the broker was down is opened too, so that its log is deleted.
-            return (is_replica || self.logs.store.holds(key)).then_some(VolumeIx::FIRST);
-        }
-        let volume = self.metadata.assigned_volume(key)?;
-        if !self.logs.store.volume(volume).can_open(key) {
-            self.table.opening.insert(key.topic);
-            return None;
-        }
-        Some(volume)
-    }
-
     /// Locates a topic's partitions, and opens those of this shard. A partition stays open until its topic is deleted, or
-    /// it is assigned to another directory without a move.
+    /// it is assigned to another shard, or to another directory without a move.
     fn open_topic(&mut self, now: Time, topic: &Topic) -> Rc<TopicView> {
         let config = self.metadata.shared_topic_config(topic.id);
         let compaction = self.metadata.compaction_config(&config);
@@ -191,12 +178,25 @@ impl<H: Host> ReplicaManager<H> {
             let shard = self.shard_of(&key);
             let is_replica = record.replicas.contains(&me.node);
             if let Place::Local(ix) = view.places[index] {
-                if !self.metadata.is_misplaced(&key, self.logs.store.volume_of(ix)) {
+                let is_kept = !self.metadata.is_misplaced(&key, self.logs.store.volume_of(ix));
+                // A move between directories outlasts its end in the image while the broker is not registered.
+                if is_kept && (shard == me.shard || self.logs.store.move_status(ix).is_some()) {
                     continue;
                 }
-                self.close(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                if shard != me.shard {
+                    self.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                    self.table.shard_moves.hold(key);
+                }
+                self.close(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER, is_kept);
             }
-            let volume = if shard == me.shard { self.volume_to_open(&key, is_replica) } else { None };
+            if shard == me.shard
+                && (is_replica || self.logs.store.holds(&key))
+                && !self.table.shard_moves.claim(&self.host, &key, shard)
+            {
+                view.places[index] = Place::Arriving;
+                continue;
+            }
+            let volume = if shard == me.shard { volume_to_open(self, &key, is_replica) } else { None };
             view.places[index] = match volume {
                 Some(volume) => {
                     let ix = self
@@ -207,6 +207,7 @@ impl<H: Host> ReplicaManager<H> {
                     self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
                     let mut partition = Partition::new(key, ix, &view, &config, compaction);
                     partition.set_import(self.metadata.image.importing(topic.id));
+                    partition.elected_ms = matches!(view.places[index], Place::Arriving).then_some(now.ms());
                     self.table.insert(partition);
                     Place::Local(ix)
                 }
@@ -224,11 +225,11 @@ impl<H: Host> ReplicaManager<H> {
         if &*topic.name == TRANSACTION_TOPIC {
             self.queues.fence.forget_coordinators();
         }
-        view.local().for_each(|ix| self.close(now, ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        view.local().for_each(|ix| self.close(now, ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, false));
     }
 
-    /// Fails a partition's requests, and deletes its log.
-    fn close(&mut self, now: Time, ix: PartitionIx, error: ErrorCode) {
+    /// Fails a partition's requests, and deletes its log unless it is kept for another shard.
+    fn close(&mut self, now: Time, ix: PartitionIx, error: ErrorCode, is_kept: bool) {
         if self.table.leader(ix).is_ok_and(Partition::has_coordinator) {
             self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
         }
@@ -238,7 +239,7 @@ impl<H: Host> ReplicaManager<H> {
         self.fail_queue_of_deleted(now, &partition, error);
         self.wake_polls(ix);
         self.waits.remove(ix);
-        self.logs.delete(&partition);
+        self.logs.close(&partition, is_kept);
         self.with_archive(now, |archive, cx| archive.on_partition(cx, ix));
     }
 
@@ -343,4 +344,22 @@ impl<H: Host> ReplicaManager<H> {
             self.out.notify_coordinator(ix, CoordinatorEvent::UnderMinIsr);
         }
     }
+}
+
+/// The volume in which a partition of this shard is opened now, if any.
+fn volume_to_open<H: Host>(
+    manager: &mut ReplicaManager<H>,
+    key: &PartitionKey,
+    is_replica: bool,
+) -> Option<VolumeIx> {
+    if !manager.metadata.has_assignments() {
+        // A replica that was moved away while the broker was down is opened too, so that its log is deleted.
+        return (is_replica || manager.logs.store.holds(key)).then_some(VolumeIx::FIRST);
+    }
+    let volume = manager.metadata.assigned_volume(key)?;
+    if !manager.logs.store.volume(volume).can_open(key) {
+        manager.table.opening.insert(key.topic);
+        return None;
+    }
+    Some(volume)
 }

@@ -1,6 +1,7 @@
 //! Where each partition is, and the settings and leader epoch of those on this shard.
 
 use super::Map;
+use super::shard_moves::ShardMoves;
 use crate::config::{CleanupPolicy, CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
 use crate::error::ErrorCode;
 use crate::import::request::Kind;
@@ -44,7 +45,7 @@ pub struct Partition {
     pub compaction: Option<CompactionConfig>,
     /// Whether a coordinator is replaying the log.
     pub(super) is_loading: bool,
-    /// When this broker last took over the leadership from another replica.
+    /// When this broker last took over the leadership from another replica or shard.
     pub(super) elected_ms: Option<u64>,
     /// Set until the topic's import is finished.
     pub(super) import: Option<Kind>,
@@ -195,7 +196,7 @@ impl TopicView {
     pub fn local(&self) -> impl Iterator<Item = PartitionIx> {
         self.places.iter().filter_map(|place| match place {
             Place::Local(ix) => Some(*ix),
-            Place::Shard(_) | Place::OtherBrokers | Place::Offline => None,
+            Place::Shard(_) | Place::OtherBrokers | Place::Offline | Place::Arriving => None,
         })
     }
 }
@@ -209,6 +210,8 @@ pub enum Place {
     Shard(usize),
     /// This shard's, but not open: its directory is offline, or an earlier copy there is still being deleted.
     Offline,
+    /// This shard's, once another shard has handed it over.
+    Arriving,
     /// Only on other brokers.
     OtherBrokers,
 }
@@ -233,6 +236,7 @@ pub struct PartitionTable {
     open: Map<PartitionIx, Partition>,
     /// The topics with a replica that opens once an earlier copy in its volume is deleted.
     pub(super) opening: BTreeSet<Uuid>,
+    pub(super) shard_moves: ShardMoves,
 }
 
 impl PartitionTable {
@@ -279,15 +283,17 @@ impl PartitionTable {
     /// The open partition with this key.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER if only other brokers have it, KAFKA_STORAGE_ERROR if it is offline, else
+    /// NOT_LEADER_OR_FOLLOWER if other brokers or shards have it, KAFKA_STORAGE_ERROR if it is offline, else
     /// UNKNOWN_TOPIC_OR_PARTITION.
     #[inline]
     pub fn find(&self, key: &PartitionKey) -> Result<&Partition, ErrorCode> {
         match self.topic(key.topic).and_then(|topic| topic.place(key.partition)) {
             Some(Place::Local(ix)) => Ok(&self.open[&ix]),
             Some(Place::Offline) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-            Some(Place::OtherBrokers) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-            Some(Place::Shard(_)) | None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            Some(Place::OtherBrokers | Place::Shard(_) | Place::Arriving) => {
+                Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            }
+            None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
     }
 

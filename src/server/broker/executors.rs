@@ -211,6 +211,7 @@ pub(super) fn start_shards(
     let settings = store_settings(&node.settings.broker, node.shards);
     let logs = recovered.iter().flat_map(|volume| volume.shards.iter().enumerate());
     let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
+    node.replicas.holders().add_recovered(logs.clone());
     let map = Arc::new(ShardMap::new(image, node.node_id, node.shards, logs));
     let mut handles = Vec::new();
     let mut states: Vec<_> = recovered.into_iter().map(|volume| volume.shards.into_iter()).collect();

@@ -22,7 +22,7 @@ pub(super) fn route(shard: &Shard, topic: &str, partition: i32) -> Result<usize,
             shard.counters().requests_forwarded.increment();
             Ok(owner)
         }
-        Some(Place::OtherBrokers | Place::Offline) => Err(ErrorCode::NOT_COORDINATOR),
+        Some(Place::OtherBrokers | Place::Arriving | Place::Offline) => Err(ErrorCode::NOT_COORDINATOR),
         None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
     }
 }

@@ -11,7 +11,7 @@ use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
 use ringlog_machine::io::{Class, Debt};
-use ringlog_machine::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Validation};
+use ringlog_machine::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Validation, shard_moves};
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::writer::WalWriter;
@@ -156,6 +156,9 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Clean(pass, budget) => begin_later(cleaner::run_step(Rc::clone(shard), pass, budget)),
         Effect::Archive(id, job) => begin_later(archive::run_job(Rc::clone(shard), id, job)),
         Effect::Call(to, call) => transactions::send_call(shard, to, call),
+        Effect::ShardMove(to, message) => {
+            shard.send(to, |target| shard_moves::on_message(&mut target.input().replicas, *message))
+        }
         Effect::Peer(effect) => peers::carry_out(shard, effect),
         Effect::Validate(Validation { ix, id, records, rules }) => {
             let shard = Rc::clone(shard);
@@ -182,6 +185,10 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         }
         Effect::Log(LogEvent::Archive { topic, partition, message }) => {
             logging::warn!(%topic, partition, reason = message, "tiered storage has a problem");
+        }
+        Effect::Log(LogEvent::ShardMove { topic, partition, target }) => {
+            shard.counters().shard_moves.increment();
+            logging::info!(%topic, partition, source = shard.id, target, "moved the replica to another shard");
         }
         Effect::Log(LogEvent::Move(entry)) => log_move(*entry),
         Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => logging::error!(

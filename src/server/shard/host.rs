@@ -12,6 +12,7 @@ use ringlog_machine::awaited::Awaited;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Imported;
 use ringlog_machine::metadata::ApiError;
+use ringlog_machine::metadata::sharding::Holders;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
 use ringlog_machine::replica::{CleanerLimits, Host, PartitionFetch, Time};
@@ -82,6 +83,10 @@ impl Host for ShardHost {
     fn take_disk_headroom(&self, volume: VolumeIx, bytes: u64) {
         let take = |left: u64| Some(left.saturating_sub(bytes));
         let _ = self.node.data_dirs[volume].headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+    }
+
+    fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T {
+        access(&mut self.node.replicas.holders())
     }
 
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {

@@ -86,6 +86,12 @@ fn publish_debts(shard: &Shard) {
     }
 }
 
+pub(super) fn publish_partition_count(shard: &Shard) {
+    let (gauge, open) = (&shard.counters().partitions, shard.replicas().table().partitions().len());
+    shard.shared.replicas.partitions.fetch_add(open.wrapping_sub(gauge.get() as usize), Ordering::Relaxed);
+    gauge.set(open as u64);
+}
+
 fn publish_gauges(shard: &Shard) {
     let (counters, budget, store) = (shard.counters(), shard.memory.budget(), shard.store());
     counters.budget_produce_bytes.set(budget.used(Class::Produce) as u64);
@@ -98,7 +104,7 @@ fn publish_gauges(shard: &Shard) {
     counters.replica_copy_limit_bytes_per_second.set(copy_rate.unwrap_or(0));
     counters.wal_used_bytes.set(store.volumes().map(|volume| store.volume(volume).wal().used_bytes()).sum());
     counters.interruptions_useful.set_total(shard.pulse().useful_interruptions());
-    counters.partitions.set(shard.replicas().table().partitions().len() as u64);
+    publish_partition_count(shard);
     counters.partitions_offline.set(store.offline() as u64);
     counters.fetch_sessions_evicted.set_total(shard.requests.fetches.sessions.borrow().evictions());
 }

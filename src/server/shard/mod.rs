@@ -118,7 +118,6 @@ use ringlog_storage::store::Store;
 use std::cell::{Ref, RefCell, RefMut};
 use std::net::TcpStream;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use storage_io::StorageIo;
 use timers::Timers;
@@ -302,8 +301,6 @@ impl Shard {
     fn install_image(&self, image: &Arc<Image>) -> Arc<ImageChange> {
         let session_ms = self.shared.settings.quorum.broker_session_ms;
         self.requests.recently_fenced.borrow_mut().on_image(monotonic_ms(), session_ms, &self.image(), image);
-        let open = || self.replicas().table().partitions().len();
-        let open_before = open();
         let credentials_before = Arc::clone(self.image().credentials());
         let change = self.shared.control_plane.image_changes.between(&self.image(), image);
         self.input().begin_image(self.timing.read_time(), &change);
@@ -312,8 +309,7 @@ impl Shard {
         if !Arc::ptr_eq(&credentials_before, image.credentials()) {
             connection::sasl::close_deleted_users(self);
         }
-        self.shared.replicas.partitions.fetch_add(open(), Ordering::Relaxed);
-        self.shared.replicas.partitions.fetch_sub(open_before, Ordering::Relaxed);
+        housekeeping::publish_partition_count(self);
         if self.id == 0 {
             let paths = offline_directories(image, self.shared.node_id).map(|dir| dir.path.clone()).collect();
             *self.shared.data_dirs.offline_paths.lock().unwrap_or_else(PoisonError::into_inner) = paths;

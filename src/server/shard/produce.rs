@@ -259,7 +259,7 @@ fn route<'a>(
             let message = "Clients cannot append to an internal topic.";
             return Err(AppendError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
         }
-        Place::OtherBrokers => return Err(retriable(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+        Place::OtherBrokers | Place::Arriving => return Err(retriable(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
         Place::Offline => return Err(retriable(ErrorCode::KAFKA_STORAGE_ERROR)),
         Place::Local(_) => shard.id,
         Place::Shard(owner) => owner,

@@ -163,7 +163,7 @@ impl Client<'_> {
         match topic.place(key.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)? {
             Place::Local(_) => Ok(shard.id),
             Place::Shard(owner) => Ok(owner),
-            Place::OtherBrokers => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Place::OtherBrokers | Place::Arriving => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Place::Offline => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }

@@ -82,6 +82,7 @@ shard_counters! {
     search_bytes: Counter = "Bytes of record batches that searches and index builds have read.",
     search_gaps: Counter = "Offset ranges that searches could not examine.",
     fetch_partition_reads: Counter = "Reads of partitions planned for fetches. Partitions that are known to be idle need none.",
+    shard_moves: Counter = "Replicas that have moved to another shard.",
     shard_messages: Counter = "Messages from other shards and threads.",
 }
 

@@ -10,6 +10,7 @@ use ringlog_machine::control::Token;
 use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
+use ringlog_machine::metadata::sharding::Holders;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
 use ringlog_machine::replica::scrub::{ScrubJob, Scrubber};
@@ -42,6 +43,7 @@ pub struct Sizes {
 pub struct SimHost {
     sizes: Sizes,
     awaited: Rc<RefCell<Awaited>>,
+    pub holders: Rc<RefCell<Holders>>,
     quotas: Rc<RefCell<Quotas>>,
     cleaner_limits: Rc<RefCell<CleanerLimits>>,
     archive_rates: Rc<RefCell<ArchiveRates>>,
@@ -54,6 +56,7 @@ impl SimHost {
         SimHost {
             sizes,
             awaited: Rc::default(),
+            holders: Rc::default(),
             quotas: Rc::default(),
             cleaner_limits: Rc::default(),
             archive_rates: Rc::default(),
@@ -78,6 +81,10 @@ impl Host for SimHost {
     }
 
     fn take_disk_headroom(&self, _: VolumeIx, _: u64) {}
+
+    fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T {
+        access(&mut self.holders.borrow_mut())
+    }
 
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
         access(&mut self.awaited.borrow_mut())
@@ -144,17 +151,26 @@ pub struct Process {
 pub struct Volume {
     pub directory: Uuid,
     pub disk: SimDisk,
-    pub files: Files,
+    pub files: Rc<Files>,
     pub segments: Rc<Segments>,
     pub commits: Commits,
 }
 
 impl Volume {
+    /// For another shard. It shares the caches, as in a broker.
+    pub fn share(&self) -> Volume {
+        Volume {
+            files: Rc::clone(&self.files),
+            segments: Rc::clone(&self.segments),
+            ..Volume::new(self.directory, self.disk.clone())
+        }
+    }
+
     pub fn new(directory: Uuid, disk: SimDisk) -> Volume {
         Volume {
             directory,
             disk,
-            files: Files::new(4),
+            files: Rc::new(Files::new(4)),
             segments: Rc::new(Segments::new(4)),
             commits: Commits::default(),
         }

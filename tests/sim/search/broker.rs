@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::config::Settings;
 use ringlog_machine::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
-use ringlog_machine::metadata::sharding::ShardMap;
+use ringlog_machine::metadata::sharding::{Holders, ShardMap};
 use ringlog_machine::metadata::{
     Batch, Capacity, Command, ConfigResource, Context, Endpoint, GivenSettings, Image, LEVEL_MAX,
     METADATA_LEVEL, NewTopic, Record, Registration, Reply, Reports, decide, supported_features,
@@ -58,6 +58,9 @@ impl Host for SimHost {
         1 << 30
     }
     fn take_disk_headroom(&self, _: VolumeIx, _: u64) {}
+    fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T {
+        access(&mut Holders::default())
+    }
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
         access(&mut Awaited::default())
     }

@@ -172,6 +172,10 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         Command::CompareLogs { broker, epoch, reports } => {
             Reply::LogsCompared(durability::compare(image, context, (*broker, *epoch), reports, records))
         }
+        Command::MoveShards(moves) => {
+            super::sharding::moves::decide(image, moves, records);
+            Reply::ShardsMoved
+        }
         Command::SetHealth(change) => Reply::HealthSet(life::set_health(image, context, *change, records)),
         Command::StartMoves(moves) => {
             Reply::MovesStarted(balance::start_moves(image, context, moves, records))

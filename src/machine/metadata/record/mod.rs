@@ -39,6 +39,7 @@ use crate::security::credential::{Credential, LoginSecret, ScramHash};
 use crate::security::quota::{Entity, QuotaKey};
 use broker::{broker_json, has_start, read_broker, write_broker};
 use bytes::Bytes;
+use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 use topic::{partition_json, read_partition, write_partition};
 use uuid::Uuid;
@@ -226,6 +227,8 @@ pub enum Record {
     Durability(DurabilityRecord),
     /// A broker or directory is degraded, or healthy again. Level 13.
     Health(HealthChange),
+    /// A partition has another shard key. Its record follows, with new epochs. Level 13.
+    ShardKeyChanged(PartitionKey, ShardKey),
 }
 
 const CLUSTER: u8 = 1;
@@ -242,7 +245,8 @@ const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
 const HEALTH: u8 = 31;
-const KIND_MAX: u8 = HEALTH;
+const SHARD_KEY_CHANGED: u8 = 32;
+const KIND_MAX: u8 = SHARD_KEY_CHANGED;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -335,6 +339,12 @@ impl Record {
             Record::Transfer(record) => record.write(w),
             Record::Archive(record) => record.write(w),
             Record::Durability(record) => record.write(w),
+            Record::ShardKeyChanged(key, shard_key) => {
+                start(w, SHARD_KEY_CHANGED);
+                w.id(key.topic);
+                w.signed(key.partition.into());
+                w.signed((*shard_key).into());
+            }
             Record::Health(change) => {
                 start(w, HEALTH);
                 change.write(w);
@@ -401,6 +411,9 @@ impl Record {
                 Record::Durability(DurabilityRecord::read(r, kind)?)
             }
             HEALTH => Record::Health(HealthChange::read(r)?),
+            SHARD_KEY_CHANGED => {
+                Record::ShardKeyChanged(PartitionKey { topic: r.id()?, partition: index(r)? }, r.small()?)
+            }
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -436,6 +449,9 @@ impl Record {
             Record::Transfer(record) => record.to_json(),
             Record::Archive(record) => record.to_json(),
             Record::Durability(record) => record.to_json(),
+            Record::ShardKeyChanged(key, shard_key) => {
+                json!({ "kind": "shard_key", "topic_id": key.topic, "partition": key.partition, "key": shard_key })
+            }
             Record::Health(change) => {
                 json!({ "kind": "health", "subject": change.subject, "degradation": change.degradation })
             }

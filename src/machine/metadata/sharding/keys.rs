@@ -11,7 +11,7 @@ use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A partition's position in the range that a broker's shards divide among them. It never changes.
+/// A partition's position in the range that a broker's shards divide among them.
 pub type ShardKey = u16;
 
 /// The keys of one topic. The metadata level never falls, so the partitions without a key are the first ones.
@@ -41,6 +41,13 @@ impl ShardState {
             }
             None => drop(self.keys.insert(topic, Arc::new(TopicKeys { first, keys: keys.to_vec() }))),
         }
+    }
+
+    pub fn change_key(&mut self, partition: &PartitionKey, replicas: &[i32], key: ShardKey) {
+        self.count_replicas(partition, replicas, -1);
+        let topic = Arc::make_mut(self.keys.get_mut(&partition.topic).expect("only a key changes"));
+        topic.keys[partition.partition as usize - topic.first] = key;
+        self.count_replicas(partition, replicas, 1);
     }
 
     /// The record that restores a topic's keys from a snapshot.

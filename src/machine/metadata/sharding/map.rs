@@ -1,22 +1,21 @@
 //! The owner of each partition in a running process.
 //!
-//! A partition must be opened on the shard to which recovery gave its log. Any other shard would open an empty log over
-//! acknowledged records. Two rules ensure that:
+//! A partition must be opened on the shard that has its log. Any other shard would open an empty log over acknowledged
+//! records. So the image names the *owner*, which should have the log, and [`Holders`] names the shard that has it.
 //!
-//! 1. A broker recovers only after it has caught up with the controller. Its image then has every partition that an earlier
-//!    process opened, and with it the partition's shard key, which never changes.
-//! 2. If the metadata were restored from an older copy, the disk can hold partitions that the image lacks. Each is *pinned*
-//!    to the shard that has its log until the process ends, whatever key it gets if it is created again.
+//! Below metadata level 13 logs cannot move. If the metadata were restored from an older copy, a log may be on another shard than
+//! that of its key. It is then *pinned* there until the process ends.
 
 use super::Sharding;
 use super::mutant::{self, Mutant};
 use crate::cold::ColdCollect;
+use crate::metadata::features::LEVEL_13;
 use crate::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
+use uuid::Uuid;
 
-/// The same on all shards of a process, and constant. Shards that hold different images therefore agree on the owner of
-/// every partition that both of them know.
+/// The same on all shards of a process, and constant.
 #[derive(Clone, Debug)]
 pub struct ShardMap {
     sharding: Sharding,
@@ -38,7 +37,9 @@ impl ShardMap {
         let needs_pin = |(key, shard): &(PartitionKey, usize)| {
             image.partition(key.topic, key.partition).is_none() || sharding.shard_of(image, key) != *shard
         };
-        let recovered = recovered.into_iter().filter(|_| !mutant::on(Mutant::RecoveryIgnoresKeys));
+        let recovered = recovered
+            .into_iter()
+            .filter(|_| image.metadata_level() < LEVEL_13 && !mutant::on(Mutant::RecoveryIgnoresKeys));
         ShardMap { sharding, pinned: recovered.filter(needs_pin).cold_collect() }
     }
 
@@ -46,6 +47,41 @@ impl ShardMap {
     #[must_use]
     pub fn owner(&self, image: &Image, partition: &PartitionKey) -> usize {
         self.pinned.get(partition).copied().unwrap_or_else(|| self.sharding.shard_of(image, partition))
+    }
+}
+
+/// The shard that has each partition's logs, shared by all shards of a process. Their images cannot tell: each shard applies
+/// an image in its own time, and a move may outlast several.
+#[derive(Debug, Default)]
+pub struct Holders(BTreeMap<Uuid, BTreeMap<i32, Option<usize>>>);
+
+impl Holders {
+    /// Registers the logs that recovery found, before any shard starts.
+    pub fn add_recovered(&mut self, logs: impl IntoIterator<Item = (PartitionKey, usize)>) {
+        for (key, shard) in logs.into_iter().filter(|_| !mutant::on(Mutant::RecoveryIgnoresKeys)) {
+            assert!(self.claim(&key, shard), "recovery gives all copies of {key} to one shard");
+        }
+    }
+
+    /// Returns whether `shard` holds the partition. The first shard to claim a new one does.
+    pub(crate) fn claim(&mut self, key: &PartitionKey, shard: usize) -> bool {
+        *self.0.entry(key.topic).or_default().entry(key.partition).or_insert(Some(shard)) == Some(shard)
+    }
+
+    pub(crate) fn get(&self, key: &PartitionKey) -> Option<usize> {
+        *self.0.get(&key.topic)?.get(&key.partition)?
+    }
+
+    /// With `None` the logs are between two shards, and no claim succeeds.
+    pub(crate) fn set(&mut self, key: &PartitionKey, shard: Option<usize>) {
+        if let Some(topic) = self.0.get_mut(&key.topic) {
+            topic.insert(key.partition, shard);
+        }
+    }
+
+    /// Every shard must know that the topic is deleted.
+    pub(crate) fn remove_topic(&mut self, topic: Uuid) {
+        self.0.remove(&topic);
     }
 }
 

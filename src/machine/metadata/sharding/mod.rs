@@ -26,18 +26,21 @@
 //! | `keys` | shard keys in the image and in the metadata log |
 //! | `loads` | the number of replicas and preferred leaders on each shard of each broker |
 //! | `map` | [`ShardMap`]: the owner of each partition in a running process |
+//! | `moves` | changes of shard keys |
 //! | `mutant` | deliberate bugs for the simulator |
 
 pub(super) mod keys;
 pub(super) mod loads;
 mod map;
+pub(crate) mod moves;
 #[doc(hidden)]
 pub mod mutant;
 #[cfg(test)]
 mod tests;
 
 pub use keys::ShardKey;
-pub use map::ShardMap;
+pub use map::{Holders, ShardMap};
+pub use moves::ShardMove;
 
 use super::cow::CowMap;
 use super::features::LEVEL_4;
@@ -136,7 +139,7 @@ impl Sharding {
         key.map_or_else(|| self.shard_by_hash(partition), |key| self.shard_by_key(key))
     }
 
-    pub(super) fn shard_by_key(self, key: ShardKey) -> usize {
+    pub(crate) fn shard_by_key(self, key: ShardKey) -> usize {
         if mutant::on(Mutant::KeyModuloShards) {
             return usize::from(key) % self.shards;
         }
@@ -146,6 +149,11 @@ impl Sharding {
     /// The first position after those of a shard.
     pub(super) fn end_of(self, shard: usize) -> usize {
         ((shard + 1) * POSITIONS).div_ceil(self.shards)
+    }
+
+    /// The key in the middle of a shard's range.
+    pub(crate) fn middle_of(self, shard: usize) -> ShardKey {
+        ((2 * shard + 1) * POSITIONS / (2 * self.shards)) as ShardKey
     }
 
     fn shard_by_hash(self, partition: &PartitionKey) -> usize {

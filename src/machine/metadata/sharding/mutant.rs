@@ -9,6 +9,8 @@ pub enum Mutant {
     KeysNotInSnapshot,
     /// A key's shard is the remainder of a division, so that any two shards can share partitions.
     KeyModuloShards,
+    /// The target of a move opens the log before the source has forgotten it.
+    OpensBeforeRelease,
 }
 
 ringlog_storage::mutant_switch!();

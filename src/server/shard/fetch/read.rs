@@ -175,7 +175,9 @@ impl Fetch {
             let located = match topic.as_ref().map(|topic| (topic.id, topic.place(wanted.partition))) {
                 Some((topic, Some(Place::Local(_)))) => Ok((topic, self.shard.id)),
                 Some((topic, Some(Place::Shard(owner)))) => Ok((topic, owner)),
-                Some((_, Some(Place::OtherBrokers))) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                Some((_, Some(Place::OtherBrokers | Place::Arriving))) => {
+                    Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+                }
                 Some((_, Some(Place::Offline))) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
                 None if matches!(wanted.topic, TopicKey::Id(_)) => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 None | Some((_, None)) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),

@@ -394,6 +394,9 @@ impl World {
         let shards = states[0].len();
         let logs = states.iter().flat_map(|volume| volume.iter().enumerate());
         let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
+        host.holders.borrow_mut().add_recovered(logs.clone());
+        let volumes: Vec<_> =
+            drives.iter().map(|drive| Volume::new(drive.directory, drive.disk.clone())).collect();
         let map = Arc::new(ShardMap::new(image, node_id, shards, logs));
         for shard in 0..shards {
             let directories = drives.iter().map(|drive| drive.directory).collect();
@@ -413,7 +416,7 @@ impl World {
             let replicas = ReplicaManager::new(now, host.clone(), identity, config, store);
             let started = Shard::new(
                 ShardMachine::new(replicas, self.sizes.snapshots),
-                drives.iter().map(|drive| Volume::new(drive.directory, drive.disk.clone())).collect(),
+                volumes.iter().map(Volume::share).collect(),
                 Rc::clone(&self.originals),
             );
             self.process(at).shards.push(started);

@@ -15,6 +15,7 @@ use ringlog_machine::partition::Leader;
 use ringlog_machine::replica::archive::{ArchiveJob, ArchiveOutput};
 use ringlog_machine::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
+    shard_moves,
 };
 use ringlog_machine::shard::ShardEffect;
 use ringlog_machine::share::ShareEffect;
@@ -55,6 +56,7 @@ pub(super) enum ShardEvent {
     Load(LoadId, Option<Box<SegmentRead>>),
     Clean(Box<Pass>, Budget),
     Call(Box<Call>),
+    ShardMove(Box<shard_moves::Message>),
     GroupJob(Box<JobResult>),
     ShareWork(Box<ShareEffect<u64>>),
     Connect(Leader),
@@ -87,6 +89,7 @@ impl World {
                     self.counts.note("reads of the scrub");
                 }
             }
+            ShardEvent::ShardMove(message) => shard_moves::on_message(replicas, *message),
             ShardEvent::Call(call) => shard.machine.on_call(now, *call),
             ShardEvent::GroupJob(result) => {
                 shard.machine.with_groups(now, |groups, replicas| groups.on_job(now, replicas, *result))
@@ -273,6 +276,11 @@ impl World {
             Effect::Log(LogEvent::Archive { topic, partition, message }) => {
                 self.log(|| format!("{id:?}, {topic}-{partition}: {message}"))
             }
+            Effect::ShardMove(shard, message) => {
+                let delay_us = self.rng.pick(&[10, 10, 1_000, 50_000]);
+                self.on_shard(ShardId { shard, ..id }, delay_us, ShardEvent::ShardMove(message));
+            }
+            Effect::Log(LogEvent::ShardMove { .. }) => self.counts.note("replicas moved between shards"),
             Effect::Call(to, call) => self.send_call(id, to, &call),
             Effect::Peer(effect) => self.carry_out_peer(id, effect),
             // `pump` always does.
