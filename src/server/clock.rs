@@ -32,6 +32,12 @@ pub fn monotonic_ns() -> u64 {
     START.elapsed().as_nanos() as u64
 }
 
+/// The CPU time of the calling thread.
+pub(crate) fn thread_cpu_ms() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    (time.tv_sec * 1_000 + time.tv_nsec / 1_000_000) as u64
+}
+
 /// Blocks the thread until [`monotonic_ns`] reaches `deadline_ns`; returns at once when it has.
 pub fn sleep_until_ns(deadline_ns: u64) {
     let now = monotonic_ns();

@@ -1,6 +1,8 @@
 //! The sizes and traffic of partitions, from the brokers' reports. They are not stored.
 
 use super::PartitionId;
+use super::shards::ShardId;
+use crate::config::BalanceConfig;
 use crate::metadata::Image;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,6 +29,20 @@ pub struct LogSample {
 impl LogSample {
     /// Stands for a data directory. Earlier releases skip it as an unknown partition.
     const DIRECTORY: i32 = -1;
+    /// The same for a shard.
+    const SHARD: i32 = -2;
+
+    /// The CPU time of a shard's thread since it started.
+    #[must_use]
+    pub fn of_shard(shard: usize, cpu_ms: u64) -> LogSample {
+        LogSample {
+            topic: Uuid::nil(),
+            partition: LogSample::SHARD,
+            bytes: cpu_ms,
+            start_offset: shard as i64,
+            end_offset: 0,
+        }
+    }
 
     /// The bytes of a directory's file system that are used, but not by logs.
     #[must_use]
@@ -65,6 +81,14 @@ impl LogLoad {
     }
 }
 
+/// A shard's last sample, and its CPU usage since the one before.
+#[derive(Clone, Copy, Debug)]
+struct ShardCpu {
+    at_ms: u64,
+    cpu_ms: u64,
+    percent: Option<u64>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Loads {
     /// By topic and partition index, as the leaders report them.
@@ -73,6 +97,7 @@ pub(crate) struct Loads {
     copies: BTreeMap<(PartitionId, i32), LogLoad>,
     /// See [`LogSample::of_other_files`].
     pub other_bytes: BTreeMap<Uuid, u64>,
+    shards: BTreeMap<ShardId, ShardCpu>,
 }
 
 impl Loads {
@@ -89,6 +114,13 @@ impl Loads {
             self.leaders.retain(|topic, _| image.topic(*topic).is_some());
         }
         for sample in samples {
+            if sample.partition == LogSample::SHARD {
+                let (shard, cpu_ms) = ((from, sample.start_offset as usize), sample.bytes);
+                let percent = self.shards.get(&shard).and_then(|last| {
+                    cpu_ms.checked_sub(last.cpu_ms)?.saturating_mul(100).checked_div(now_ms - last.at_ms)
+                });
+                self.shards.insert(shard, ShardCpu { at_ms: now_ms, cpu_ms, percent });
+            }
             if sample.partition == LogSample::DIRECTORY && image.directory(from, sample.topic).is_some() {
                 self.other_bytes.insert(sample.topic, sample.bytes);
             }
@@ -103,6 +135,20 @@ impl Loads {
                 copy.update(now_ms, sample, COPY_WINDOW_MS);
             }
         }
+    }
+
+    pub fn cpu_percent(&self, shard: ShardId) -> Option<u64> {
+        self.shards.get(&shard)?.percent
+    }
+
+    pub fn busy_shards(&self, config: &BalanceConfig) -> impl Iterator<Item = ShardId> {
+        let is_busy =
+            |cpu: &ShardCpu| cpu.percent.is_some_and(|percent| percent.min(100) > config.shard_cpu_percent);
+        self.shards.iter().filter(move |(_, cpu)| is_busy(cpu)).map(|(shard, _)| *shard)
+    }
+
+    pub fn forget_cpu(&mut self) {
+        self.shards.clear();
     }
 
     pub fn forget_ended_copies(&mut self, image: &Image) {

@@ -14,6 +14,7 @@
 //! | `model` | the assignment that the goals change |
 //! | `goals/` | one file for each goal |
 //! | `directories/` | moves between the data directories of one broker |
+//! | `shards` | moves between the shards of brokers |
 //! | `observations` | what the active controller knows besides the image |
 //! | `presence` | how long each broker has been up or down |
 //! | `topology` | racks and capacities that are probably temporary |
@@ -38,6 +39,7 @@ mod plan;
 mod presence;
 mod request;
 pub(crate) mod retire;
+mod shards;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;

@@ -58,6 +58,10 @@ impl Moves {
         if self.in_progress.get(&id).is_some_and(|it| step.to.iter().all(|node| it.original.contains(node))) {
             self.reverted.insert(id);
         }
+        self.rest(now_ms, id);
+    }
+
+    pub fn rest(&mut self, now_ms: u64, id: PartitionId) {
         self.rests.insert(id, (Rest::Moved, now_ms));
     }
 

@@ -10,6 +10,7 @@ use super::{Event, LogSample, MoveStatus, Situation};
 use crate::config::BalanceConfig;
 use crate::controller::Sessions;
 use crate::metadata::Image;
+use crate::metadata::sharding::ShardMove;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -72,6 +73,16 @@ impl Observations {
             self.config.traffic_window_ms(),
         );
         self.reported.iter_mut().for_each(|reported| _ = reported.insert(from));
+    }
+
+    pub fn has_busy_shard(&self) -> bool {
+        self.loads.busy_shards(&self.config).next().is_some()
+    }
+
+    /// The balancer is about to propose these moves. The next ones wait until CPU usage has been measured again.
+    pub fn on_shard_moves(&mut self, now_ms: u64, moves: &[ShardMove]) {
+        moves.iter().for_each(|it| self.moves.rest(now_ms, (it.topic, it.index)));
+        Arc::make_mut(&mut self.loads).forget_cpu();
     }
 
     /// Whether the loads are known well enough to plan: every broker in service has reported, or has had the time to.

@@ -8,6 +8,7 @@
 //! | 3 | no disk over its limit | the same |
 //! | 4 | replica counts, then leader counts, in proportion to capacity: each in total, then per topic | in the mode full, while no broker comes or goes |
 //! | 5 | even bytes and traffic | the same, when nothing else moves |
+//! | 6 | even traffic on the shards of each broker | the same |
 //!
 //! An operator's rebalance pursues them all. Every move or swap of goals 4 and 5 strictly reduces one imbalance and raises
 //! none that comes before it, so under constant load the plan ends empty.
@@ -22,6 +23,7 @@ use super::topology::{self, RecentChanges, Wait};
 use super::{BalanceMode, BrokerMode, PartitionId, PlanSummary, Reason};
 use crate::config::{BalanceConfig, Settings};
 use crate::metadata::Image;
+use crate::metadata::sharding::ShardMove;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -277,6 +279,7 @@ pub struct Plan {
     pub(crate) directory_steps: Vec<DirectoryStep>,
     /// Their number, with those in progress.
     pub(crate) directory_moves: u64,
+    pub(crate) shard_moves: Vec<ShardMove>,
     /// Whether moves of the balancer are in progress.
     pub(crate) has_own_moves: bool,
     /// Topics that have reached their requested replication factor.
@@ -356,10 +359,12 @@ pub fn plan(situation: &Situation) -> Plan {
     local.steps.truncate(STARTED_MAX);
     model.blocked.directories = local.blocked;
     let Model { blocked, has_own_moves, .. } = model;
+    let is_settled = optimizes && ready.is_empty() && !has_own_moves && local.moves == 0;
     Plan {
         ready,
         queued,
         blocked,
+        shard_moves: if is_settled { super::shards::plan(situation) } else { Vec::new() },
         directory_steps: local.steps,
         directory_moves: local.moves,
         has_own_moves,

@@ -34,6 +34,7 @@ pub(crate) struct BalanceConfig {
     pub dead_timeout_ms: u64,
     pub disk_percent_max: u64,
     pub rest_ms: u64,
+    pub shard_cpu_percent: u64,
     /// `offsets.topic.replication.factor`, if it is set.
     offsets_factor: Option<usize>,
     /// `transaction.state.log.replication.factor`, if it is set.
@@ -50,6 +51,7 @@ impl BalanceConfig {
             dead_timeout_ms: BrokerConfig::balance_dead_timeout_ms(layers),
             disk_percent_max: BrokerConfig::balance_disk_percent_max(layers),
             rest_ms: BrokerConfig::balance_rest_ms(layers),
+            shard_cpu_percent: BrokerConfig::balance_shard_cpu_percent(layers),
             offsets_factor: BrokerConfig::offsets_topic_replication_factor(layers).map(|n| n as usize),
             transactions_factor: TransactionLogConfig::replication_factor(layers).map(|n| n as usize),
         }

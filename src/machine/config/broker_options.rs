@@ -317,6 +317,10 @@ settings! {
          averaged over a sixth of this time. Balancing also waits this long for a rolling change of racks or capacities.")
         .unit(Milliseconds).at_least(0).dynamic().since_level(5)
         => balance_rest_ms: u64,
+    new("ringlog.balance.shard.cpu.percent", Int, "10",
+        "Partitions move off a shard with more than its part of the traffic if it uses more CPU than this. 100 turns that off.")
+        .between(0, 100).dynamic().since_level(13)
+        => balance_shard_cpu_percent: u64,
     // Memory and the write-ahead log of each shard.
     new("ringlog.memory.total.bytes", Long, "0",
         "Memory of the whole broker; 0 means the lower of the host's RAM and the cgroup limit. The defaults of \

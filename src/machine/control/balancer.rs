@@ -169,11 +169,15 @@ impl Balancer {
                 balancer.into_iter().for_each(|balancer| balancer.planning.has_dry_run = false);
                 return Some(Output::Respond(sender, Ok(Response::Plan(summary))));
             }
-            (Some(balancer), Outcome::Act(Actions { generation, moves }, outlook)) => {
+            (Some(balancer), Outcome::Act(Actions { generation, moves, shard_moves }, outlook)) => {
                 if outlook.blocked != balancer.planning.outlook.blocked {
                     report(cx, balance::Event::Blocked(outlook.blocked.messages()));
                 }
                 balancer.planning.end(cx.now_ms, generation, *outlook);
+                if !shard_moves.is_empty() && generation == balancer.planning.generation {
+                    balancer.observations.on_shard_moves(cx.now_ms, &shard_moves);
+                    balancer.outputs.push(Output::Submit(Command::MoveShards(shard_moves)));
+                }
                 if moves != PlannedMoves::default() {
                     assert!(balancer.submitted_plan.is_none(), "one plan at a time");
                     balancer.submitted_plan = Some(generation);
@@ -198,7 +202,10 @@ impl Balancer {
         // A plan must see the result of the one before.
         let is_idle = self.submitted_plan.is_none() && self.proposed.is_none();
         let is_due = is_idle && self.planning.is_due(cx.now_ms, self.observations.config().interval_ms());
-        if is_due && needs_plans(cx.image()) && self.observations.has_loads(cx.now_ms, cx.image()) {
+        if is_due
+            && (needs_plans(cx.image()) || self.observations.has_busy_shard())
+            && self.observations.has_loads(cx.now_ms, cx.image())
+        {
             let situation = self.observations.situation(
                 cx.now_ms,
                 cx.image(),

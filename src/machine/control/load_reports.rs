@@ -3,6 +3,7 @@
 use super::Effect;
 use super::context::Context;
 use crate::balance::can_move_replicas;
+use crate::levels::LEVEL_13;
 
 /// The interval for the logs that are being moved.
 const MOVING_INTERVAL_MS: u64 = 1_000;
@@ -27,7 +28,7 @@ impl LoadReports {
             return;
         }
         if !(image.has_balancer()
-            && can_move_replicas(image)
+            && (can_move_replicas(image) || (cx.config.shards > 1 && image.metadata_level() >= LEVEL_13))
             && role.leader.is_some()
             && cx.loader.has_shards())
         {

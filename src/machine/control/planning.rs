@@ -4,6 +4,7 @@ use super::Effect;
 use super::context::Context;
 use super::queries::Sender;
 use crate::balance::{self, Blocked, Overloaded, PlanSummary, PlannedMoves, Presence, Situation};
+use crate::metadata::sharding::ShardMove;
 
 /// The shortest pause between two plans. A plan that takes longer is followed by a pause of its own length.
 const PAUSE_MS_MIN: u64 = 100;
@@ -41,6 +42,7 @@ pub(super) struct Actions {
     /// The plan is void once an operator has changed anything since.
     pub generation: u64,
     pub moves: PlannedMoves,
+    pub shard_moves: Vec<ShardMove>,
 }
 
 /// What is kept of the last plan.
@@ -75,6 +77,7 @@ impl PlanJob {
                     directory_steps,
                     directory_moves,
                     resized_topics,
+                    shard_moves,
                     blocked,
                     imbalance,
                     overloaded,
@@ -82,7 +85,7 @@ impl PlanJob {
                 } = plan;
                 let moves = PlannedMoves { steps: ready, directory_steps, resized_topics, ends_rebalance };
                 Outcome::Act(
-                    Actions { generation, moves },
+                    Actions { generation, moves, shard_moves },
                     Box::new(Outlook {
                         steps,
                         bytes,

@@ -1,6 +1,7 @@
 //! Samples the shards' logs for the balancer.
 
 use super::{Message, NodeState, Shard};
+use crate::clock::thread_cpu_ms;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot;
 use crate::runtime::task::{self, begin_later};
@@ -70,6 +71,7 @@ async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {
         keys.extend(shard.replicas().table().partitions().filter(|it| it.is_leader).map(|it| it.key));
     }
     let mut samples = Vec::with_capacity(keys.len());
+    samples.extend((!only_moving).then(|| LogSample::of_shard(shard.id, thread_cpu_ms())));
     for key in keys {
         let ix = shard.replicas().table().find(&key).map(|partition| partition.ix);
         samples.extend(ix.ok().map(|ix| {
