@@ -500,3 +500,22 @@ impl Simulated for WithStalls {
 fn seeds_with_stalls() {
     seeds::run_all::<WithStalls>();
 }
+
+/// All faults, while partitions move between shards.
+struct WithShardMoves;
+
+impl Simulated for WithShardMoves {
+    const SEEDS: u64 = 44;
+    const EXPECTED: &'static [&'static str] = world::shard_moves::EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_shard_moves";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::shard_moves::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_shard_moves() {
+    seeds::run_all::<WithShardMoves>();
+}

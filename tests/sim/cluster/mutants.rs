@@ -5,7 +5,8 @@ use super::world::members::histories as group_histories;
 use super::world::stalls::histories as stall_histories;
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
 use super::{
-    Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups, WithStalls,
+    Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups, WithShardMoves,
+    WithStalls,
 };
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
@@ -93,6 +94,13 @@ bugs! {
     late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs", from 16;
     markers_not_resent: transactions MarkersNotResent, "a transaction hangs", from 3;
     pending_offsets_ignored: transactions PendingOffsetsIgnored, "does not emit each input";
+}
+
+bugs! {
+    WithShardMoves:
+    moved_log_not_synced: disk MovedLogNotSynced, "a segment is unreadable";
+    source_deletes_moved_log: disk SourceDeletesMovedLog, "a segment is unreadable";
+    opens_before_release: sharding OpensBeforeRelease, "two shards have different logs";
 }
 
 /// A log begins anew, and its leader's is empty.

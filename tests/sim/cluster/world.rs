@@ -17,6 +17,7 @@
 //! | `transfers` | backs a cluster up, and restores or migrates it into a second one |
 //! | `tiering` | archives topics in a faulty object store, and checks both tiers |
 //! | `stalls` | stalls drives with the durability `quorum`; handovers and demotion |
+//! | `shard_moves` | moves partitions between shards, and aims faults at that |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -41,6 +42,7 @@ mod producers;
 mod safety;
 mod scenarios;
 mod security;
+pub mod shard_moves;
 mod sharding;
 pub mod stalls;
 pub mod tiering;
@@ -123,6 +125,8 @@ enum Event {
     Worker(u64),
     Fault,
     Stall,
+    MoveShards,
+    DisturbShardMove(ShardId),
     Client,
     Admin,
     /// Retries a write that must succeed.
@@ -195,6 +199,7 @@ pub struct World {
     members: Members,
     server: transfers::Server,
     tiering: Tiering,
+    shard_moves: shard_moves::ShardMoves,
     has_stalls: bool,
     is_traced: bool,
 }
@@ -293,6 +298,7 @@ impl World {
             members: Members::default(),
             server: transfers::Server::default(),
             tiering: Tiering::default(),
+            shard_moves: shard_moves::ShardMoves::default(),
             has_stalls: false,
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
@@ -330,7 +336,9 @@ impl World {
     fn set_up(&mut self) {
         self.form();
         // The topics that come before the raise have no shard keys. It may also come later, or never.
-        let raise_before = self.rng.below(if self.is_compacted() || self.has_stalls { 2 } else { 4 });
+        let raise_before = self
+            .rng
+            .below(if self.is_compacted() || self.has_stalls || self.shard_moves.is_enabled { 2 } else { 4 });
         for topic in 0..2 {
             if topic == raise_before {
                 self.raise_level();
@@ -351,6 +359,9 @@ impl World {
         self.is_calm = false;
         self.after(1_000, Event::Client);
         self.after(500_000, Event::Fault);
+        if self.shard_moves.is_enabled {
+            self.after(100_000, Event::MoveShards);
+        }
         if self.has_stalls {
             self.after(100_000, Event::Stall);
         }
@@ -480,6 +491,8 @@ impl World {
             Event::Worker(ticket) => self.work(ticket),
             Event::Fault => self.fault(),
             Event::Stall => self.random_stall(),
+            Event::MoveShards => self.move_shards(),
+            Event::DisturbShardMove(id) => self.disturb_shard_move(id),
             Event::Client => self.client(),
             Event::Admin => self.submit_command(),
             Event::Write(key) => self.write(key),

@@ -96,9 +96,9 @@ impl World {
             node.was_killed = is_kill;
             node.disks().for_each(|disk| disk.power_on(survives));
         }
-        let ends: Vec<_> =
-            node.replicas().map(|it| (it.partition.key, it.durable(), it.counted_end())).collect();
-        for (key, durable, counted) in ends {
+        let mut ends = std::mem::take(&mut node.closed);
+        ends.extend(node.replicas().map(|it| (it.partition.key, (it.durable(), it.counted_end()))));
+        for (key, (durable, counted)) in ends {
             node.durable.insert(key, durable);
             if self.promise == Promise::Memory {
                 node.note_gone(key, counted);

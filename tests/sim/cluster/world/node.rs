@@ -53,6 +53,8 @@ pub struct Node {
     pub filler_bytes: u64,
     /// What was durable when its last process ended.
     pub durable: BTreeMap<PartitionKey, i64>,
+    /// The durable and the counted end of logs when this process closed them for another shard.
+    pub closed: BTreeMap<PartitionKey, (i64, i64)>,
     /// What counted on a previous disk, in memory, or in a log that was truncated or removed. A leader may have been told of
     /// it, and cannot know that it is gone.
     gone: BTreeMap<PartitionKey, i64>,
@@ -103,6 +105,7 @@ impl Node {
                 rack: None,
                 filler_bytes: 0,
                 durable: BTreeMap::new(),
+                closed: BTreeMap::new(),
                 gone: BTreeMap::new(),
                 forgotten: BTreeMap::new(),
             }
@@ -168,7 +171,7 @@ impl Node {
 
     /// The end of the records that count. Until a process opens the partition, that is what the previous one left.
     pub fn end(&self, key: &PartitionKey) -> i64 {
-        let end = self.replica(key).map(Replica::counted_end);
+        let end = self.replica(key).map(Replica::counted_end).or_else(|| Some(self.closed.get(key)?.1));
         end.or_else(|| self.durable.get(key).copied()).unwrap_or(0)
     }
 

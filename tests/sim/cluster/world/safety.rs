@@ -82,6 +82,9 @@ impl World {
 
     /// A shard is about to apply an image, after which it may truncate corrupt logs and delete those that have moved away.
     pub(super) fn before_image(&mut self, id: ShardId, image: &Image) {
+        if self.shard_moves.is_enabled {
+            self.before_shard_moves(id, image);
+        }
         let stays = |key: PartitionKey| {
             image.partition(key.topic, key.partition).is_some_and(|it| it.replicas.contains(&(id.at as i32)))
         };
@@ -105,6 +108,9 @@ impl World {
     /// Checks what an input has changed in a shard's replicas.
     pub(super) fn observe(&mut self, id: ShardId) {
         self.observe_directories(id);
+        if self.shard_moves.is_enabled {
+            self.observe_shard_moves(id);
+        }
         let shard = self.shard(id);
         let change = |replica: Replica<'_>| {
             let (key, is) = (replica.partition.key, replica.observe());

@@ -6,9 +6,13 @@ use ringlog_machine::metadata::sharding::Sharding;
 use ringlog_storage::PartitionKey;
 
 impl World {
-    /// No image changes the key of a partition, whether the image comes from the log or from a snapshot.
+    /// Only a move changes the key of a partition, whether the image comes from the log or from a snapshot.
     pub(super) fn check_keys_are_kept(&self, before: &Image) {
         for key in self.keys.iter().filter(|key| self.image.topic(key.topic).is_some()) {
+            let epoch = |image: &Image| image.partition(key.topic, key.partition).map(|it| it.leader_epoch);
+            if self.shard_moves.is_enabled && epoch(&self.image) > epoch(before) {
+                continue;
+            }
             assert_eq!(self.image.shard_key(key), before.shard_key(key), "{key}: its shard key has changed");
         }
     }

@@ -64,6 +64,7 @@ impl World {
     pub(super) fn is_well(&self) -> bool {
         (0..self.nodes.len()).all(|at| self.is_serving(at))
             && self.commands.is_empty()
+            && !self.has_shard_moves()
             && self.is_quorum_whole()
             && self.keys.iter().all(|key| self.ail(key).is_none())
     }

@@ -159,7 +159,11 @@ impl Members {
 
 /// Runs a seed with a group of each type, and all faults.
 pub fn run(seed: u64, counts: &mut Counts) -> u64 {
-    let mut world = World::new(seed).with_members();
+    run_in(World::new(seed), counts)
+}
+
+pub(super) fn run_in(world: World, counts: &mut Counts) -> u64 {
+    let mut world = world.with_members();
     world = match world.rng.below(4) {
         0 => world.compacted(),
         1 => world.transactional(),

@@ -40,7 +40,7 @@ pub fn run(seed: u64, counts: &mut Counts) -> u64 {
 }
 
 impl World {
-    fn with_stalls(mut self) -> World {
+    pub(super) fn with_stalls(mut self) -> World {
         self.has_stalls = true;
         self.settings.insert("ringlog.durability".to_owned(), "quorum".to_owned());
         self.sizes.replication.all_windows_bytes = self.rng.pick(&[64 << 10, 1 << 20, 1 << 20]);
