@@ -224,7 +224,12 @@ impl Replication {
         store: &mut Store<B>,
         out: &mut Actions,
     ) {
-        translate(out, |out| self.0.look(now_ms, serving, store, out));
+        translate(out, |out| {
+            self.0.look(now_ms, &serving, store, out);
+            while self.0.has_steps() {
+                super::steps::step(&mut self.0, now_ms, &serving, store, out);
+            }
+        });
     }
 
     /// See [`is_restless`](Current::is_restless).

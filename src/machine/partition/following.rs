@@ -524,7 +524,7 @@ impl Replication {
             self.talkative.insert(following.leader);
         }
         if stage == Stage::Later {
-            self.later.insert(ix);
+            self.steps.later.insert(ix);
         }
         following.stage = stage;
     }

@@ -1,10 +1,12 @@
 //! How far followers are behind, for people.
 
 use super::replication::{LOOK_MS, Place, Replication};
+use super::steps::STEP_PARTITIONS;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::BTreeMap;
+use std::ops::Bound::{self, Included, Unbounded};
 
 /// A follower that lacks records, or is not in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +64,23 @@ impl Replication {
     /// What is lacking now. Partitions whose followers have everything cost nothing.
     #[must_use]
     pub fn lags<B: CommitBuffer>(&self, now_ms: u64, store: &Store<B>) -> Lags {
-        let mut all = Lags::default();
-        for ix in &self.restless {
+        let (mut all, mut next) = (Lags::default(), Some(Unbounded));
+        while let Some(first) = next {
+            next = self.add_lags(&mut all, first, now_ms, store);
+        }
+        all
+    }
+
+    /// One step of that. Returns where the next one starts.
+    pub fn add_lags<B: CommitBuffer>(
+        &self,
+        all: &mut Lags,
+        first: Bound<PartitionIx>,
+        now_ms: u64,
+        store: &Store<B>,
+    ) -> Option<Bound<PartitionIx>> {
+        let mut rest = self.restless.range((first, Unbounded));
+        for ix in rest.by_ref().take(STEP_PARTITIONS) {
             let Some(replica) = self.replicas.get(ix) else { continue };
             let Place::Leading(led) = &replica.place else { continue };
             let end = store.end_offset(*ix);
@@ -81,6 +98,6 @@ impl Replication {
             all.under_replicated += usize::from(!is_whole);
             all.under_min_isr += usize::from(!led.leads.has_enough());
         }
-        all
+        rest.next().copied().map(Included)
     }
 }

@@ -12,6 +12,7 @@ use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
 use super::seed::{self, Rejection, SeedResponse};
 use super::source::Source;
+use super::steps::STEP_PARTITIONS;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::store::{PartitionIx, Store};
@@ -27,12 +28,16 @@ impl Replication {
 
     /// A follower's connection has ended. What it told stays true.
     pub fn ended(&mut self, now_ms: u64, number: u64) {
-        let Some(source) = self.sources.remove(&number) else { return };
-        for slot in source.slots.values() {
+        let Some(mut source) = self.sources.remove(&number) else { return };
+        for (_, slot) in source.slots.extract_if(|_, _| true).take(STEP_PARTITIONS) {
             if let Some(led) = self.led(slot.ix) {
                 led.followers.retain(|(connection, _)| *connection != number);
                 led.leads.note_broken(source.node, Some(now_ms));
             }
+        }
+        if !source.slots.is_empty() {
+            self.sources.insert(number, source);
+            self.steps.closed.insert(number, now_ms);
         }
     }
 

@@ -47,6 +47,7 @@
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
 //! | `compat` | legacy: the released views of `Action` and `Replication` |
+//! | `steps` | divides the periodic checks, and the work after a lost connection |
 //! | `mutant`, `directory_mutant`, `seed_mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
@@ -82,6 +83,7 @@ mod seed;
 #[doc(hidden)]
 pub mod seed_mutant;
 mod source;
+pub(crate) mod steps;
 mod throttle;
 mod throttle_settings;
 

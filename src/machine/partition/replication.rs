@@ -1,7 +1,7 @@
 //! All replicas of a shard, as one machine.
 
 use super::Map;
-use super::action::{Action, Actions, Leader};
+use super::action::{Actions, Leader};
 use super::following::{Following, Stage};
 use super::intake::{Intake, Space};
 use super::lag::Delays;
@@ -14,8 +14,8 @@ use super::position::WalPosition;
 use super::repair::Lost;
 use super::seed::{Archived, Presence};
 use super::source::{Source, Window};
+use super::steps::{self, STEP_PARTITIONS, Steps};
 use super::throttle::Throttle;
-use crate::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
@@ -131,11 +131,10 @@ pub struct Replication {
     pub(super) restless: BTreeSet<PartitionIx>,
     /// Partitions whose watermark has moved since it was noted in their log.
     pub(super) moved: Vec<PartitionIx>,
-    /// Followed partitions that are asked for again at the next look.
-    pub(super) later: BTreeSet<PartitionIx>,
+    pub(super) steps: Steps,
     /// Partitions of which records cannot be read.
     pub(super) lost: BTreeMap<PartitionIx, Lost>,
-    /// The results of [`Action::CheckArchive`]. The caller removes them before they are stale.
+    /// The results of [`CheckArchive`](super::Action::CheckArchive). The caller removes them before they are stale.
     pub(crate) presences: BTreeMap<PartitionIx, Presence>,
     /// Watermarks that went with no records are told with this flush.
     pub(super) are_marks_due: bool,
@@ -164,7 +163,7 @@ impl Replication {
             ready: BTreeSet::new(),
             restless: BTreeSet::new(),
             moved: Vec::new(),
-            later: BTreeSet::new(),
+            steps: Steps::default(),
             lost: BTreeMap::new(),
             presences: BTreeMap::new(),
             are_marks_due: false,
@@ -268,12 +267,17 @@ impl Replication {
     pub fn connected<B: CommitBuffer>(&mut self, leader: Leader, is_up: bool, store: &Store<B>) {
         let Some(link) = self.links.get_mut(&leader) else { return };
         link.reset(is_up);
-        for ix in link.parts.clone() {
-            if let Some(Place::Following(following)) = self.replicas.get_mut(&ix).map(|r| &mut r.place) {
+        let mut parts = Vec::from_iter(link.parts.iter().copied());
+        for (at, ix) in parts.iter().enumerate() {
+            if let Some(Place::Following(following)) = self.replicas.get_mut(ix).map(|r| &mut r.place) {
                 following.begin_again();
+                if at >= STEP_PARTITIONS {
+                    following.stage = Stage::Later;
+                }
             }
-            self.ask_for(ix, store);
         }
+        self.steps.due.extend(parts.drain(parts.len().min(STEP_PARTITIONS)..));
+        parts.into_iter().for_each(|ix| self.ask_for(ix, store));
     }
 
     /// Whether a connection to this leader is wanted.
@@ -417,37 +421,14 @@ impl Replication {
         self.review_copies();
         self.intake.look(now_ms, self.settings.catch_up_bytes_per_s);
         self.talkative.append(&mut self.intake.held_back);
-        self.are_marks_due = true;
-        self.ready.extend(
-            self.sources.iter().filter(|(_, source)| !source.marks.is_empty()).map(|(number, _)| number),
-        );
-        for ix in std::mem::take(&mut self.later) {
-            let place = self.replicas.get(&ix).map(|replica| &replica.place);
-            if matches!(place, Some(Place::Following(following)) if following.stage == Stage::Later) {
-                self.ask_for(ix, store);
-            }
-        }
-        for ix in std::mem::take(&mut self.restless) {
-            let Some(replica) = self.replicas.get_mut(&ix) else { continue };
-            let Place::Leading(led) = &mut replica.place else { continue };
-            let was_waiting = led.leads.is_waiting();
-            if let Some(isr) = led.leads.look(now_ms, self.settings.lag_ms, &serving) {
-                out.push(Action::ChangeIsr(IsrChange {
-                    topic: replica.key.topic,
-                    index: replica.key.partition,
-                    leader_epoch: led.leads.epoch(),
-                    partition_epoch: led.leads.partition_epoch(),
-                    isr,
-                }));
-            }
-            if led.leads.is_restless() {
-                self.restless.insert(ix);
-            }
-            if was_waiting {
-                // Perhaps in vain, and nothing else may happen that moves the watermark on.
-                self.move_watermark(ix, store, out);
-            }
-        }
+        self.steps.begin_check();
+        steps::step(self, now_ms, serving, store, out);
+    }
+
+    /// Whether a [step](steps::step) is due.
+    #[inline]
+    pub(crate) fn has_steps(&self) -> bool {
+        self.steps.is_pending()
     }
 
     /// Whether anything is to be looked at.
@@ -456,7 +437,8 @@ impl Replication {
     pub fn is_restless(&self) -> bool {
         let has_marks = || self.sources.values().any(|source| !source.marks.is_empty());
         !self.restless.is_empty()
-            || !self.later.is_empty()
+            || !self.steps.later.is_empty()
+            || self.has_steps()
             || !self.intake.held_back.is_empty()
             || !self.lost.is_empty()
             || !self.removed.is_empty()

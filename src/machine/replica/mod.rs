@@ -104,7 +104,6 @@ use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::Submission;
 use schedule::{SECOND_MS, Schedule};
-use shard_moves::ShardMoves;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -132,7 +131,6 @@ pub struct ReplicaManager<H: Host> {
     proposals: Proposals<H>,
     cleaner: Cleaner,
     moves: Moves,
-    shard_moves: ShardMoves,
     archive: Archive,
     schedule: Schedule,
     out: Outbox<H>,
@@ -158,7 +156,6 @@ impl<H: Host> ReplicaManager<H> {
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
             moves: Moves::default(),
-            shard_moves: ShardMoves::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),
             schedule: Schedule { retention_ms, ..Schedule::default() },
@@ -179,7 +176,7 @@ impl<H: Host> ReplicaManager<H> {
                 self.with_archive(now, |archive, cx| archive.on_proposal(cx, change, result));
             }
             let had_events = self.process_store_events(now)
-                || (self.shard_moves.has_work() && shard_moves::advance(self, now));
+                || (self.table.shard_moves.has_work() && shard_moves::advance(self, now));
             self.logs.flush(now);
             if !(self.process_replication_actions(now) || had_events) {
                 // Last, so that no records of a replaced segment are sent after a higher purge offset.
@@ -378,6 +375,7 @@ impl<H: Host> ReplicaManager<H> {
         let deadlines = [
             self.logs.store.next_deadline(),
             self.replication().is_restless().then_some(self.schedule.isr_check_ms),
+            self.replication().has_steps().then_some(self.schedule.last_tick_ms),
             self.replication().next_refill_ms(),
             self.logs.needs_ticks().then_some(earliest_timeout_ms),
             self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
@@ -400,7 +398,7 @@ impl<H: Host> ReplicaManager<H> {
         self.schedule.isr_check_ms = u64::MAX;
         self.schedule.high_watermarks_ms = u64::MAX;
         self.cleaner.stop();
-        self.shard_moves.is_stopped = true;
+        self.table.shard_moves.is_stopped = true;
         self.moves.stop::<H>(&mut self.logs.store);
         self.checkpoint_high_watermarks();
     }

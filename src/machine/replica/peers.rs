@@ -9,7 +9,7 @@ use super::{
 use crate::metadata::BrokerState;
 use crate::partition::{
     Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,
-    receipts,
+    receipts, steps,
 };
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
@@ -152,15 +152,18 @@ impl<H: Host> ReplicaManager<H> {
             replication.set_room(volume, has_room, (store, now.wall_ms), actions);
         }
         let Logs { store, replication, actions, .. } = &mut self.logs;
-        if !replication.is_restless() || now.ms() < self.schedule.isr_check_ms {
-            return;
-        }
-        self.schedule.isr_check_ms = now.ms() + LOOK_MS;
         let unfenced_epoch = |id: i32| {
             let broker =
                 self.metadata.image.broker(id).filter(|broker| broker.state == BrokerState::Unfenced)?;
             Some(broker.epoch)
         };
+        if !replication.is_restless() || now.ms() < self.schedule.isr_check_ms {
+            if replication.has_steps() {
+                steps::step(replication, now.ms(), unfenced_epoch, store, actions);
+            }
+            return;
+        }
+        self.schedule.isr_check_ms = now.ms() + LOOK_MS;
         replication.look(now.ms(), unfenced_epoch, store, actions);
         if replication.uses_quotas() {
             self.host.with_quotas(|quotas| replication.settle_quotas(now.ms(), quotas));

@@ -11,8 +11,10 @@ use futures_lite::FutureExt;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::io;
+use ringlog_machine::partition::Lags;
 use ringlog_machine::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
 use std::cmp::Reverse;
+use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -50,7 +52,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             index_tasks.start_due(&shard, now_ms);
             scrub_due.set();
             publish_gauges(&shard);
-            publish_lags(&shard, now_ms);
+            task::spawn(publish_lags(Rc::clone(&shard), now_ms));
             shard.timing.publish();
         }
         timing::check_stall(&shard, Doing::Upkeep, began_ns);
@@ -110,24 +112,28 @@ fn publish_gauges(shard: &Shard) {
 }
 
 /// Publishes how far followers are behind.
-fn publish_lags(shard: &Shard, now_ms: u64) {
+async fn publish_lags(shard: Rc<Shard>, now_ms: u64) {
     let counters = shard.counters();
     for (ms, count) in shard.input().replicas.take_replication_delays() {
         counters.replication_delay_seconds.record_many(ms * 1_000, count);
     }
+    let (mut lags, mut next, mut slice) = (Lags::default(), Some(Bound::Unbounded), task::TimeSlice::start());
+    while let Some(first) = next {
+        slice.yield_if_over().await;
+        next = shard.replicas().replication().add_lags(&mut lags, first, now_ms, &shard.store());
+        if lags.followers.len() > NAMED_MAX {
+            lags.followers.select_nth_unstable_by_key(NAMED_MAX, |lag| Reverse((lag.ms, lag.records)));
+            lags.followers.truncate(NAMED_MAX);
+        }
+    }
     let (replicas, store) = (shard.replicas(), shard.store());
-    let mut lags = replicas.replication().lags(now_ms, &store);
     counters.partitions_under_replicated.set(lags.under_replicated as u64);
     counters.partitions_under_min_isr.set(lags.under_min_isr as u64);
-    let followers = &mut lags.followers;
-    if followers.len() > NAMED_MAX {
-        followers.select_nth_unstable_by_key(NAMED_MAX, |lag| Reverse((lag.ms, lag.records)));
-        followers.truncate(NAMED_MAX);
-    }
-    let named = followers.iter().filter_map(|lag| {
+    let named = lags.followers.iter().filter_map(|lag| {
+        let topic = replicas.table().leader(lag.ix).ok()?.topic.to_string();
         let from = store.end_offset(lag.ix) - i64::try_from(lag.records).ok()?;
         Some(ReplicaLag {
-            topic: replicas.table().get(lag.ix)?.topic.to_string(),
+            topic,
             partition: lag.key.partition,
             follower: lag.follower,
             records: lag.records,

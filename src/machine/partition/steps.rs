@@ -1,0 +1,131 @@
+//! Periodic work that grows with the number of partitions while a broker is down. It is done in steps, so that requests can run
+//! in between.
+
+use super::action::{Action, Actions};
+use super::following::Stage;
+use super::replication::{Place, Replication};
+use crate::metadata::IsrChange;
+use ringlog_storage::store::{PartitionIx, Store};
+use ringlog_storage::wal::writer::CommitBuffer;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{self, Included, Unbounded};
+
+/// The most partitions in one step. Each takes about a microsecond.
+pub(super) const STEP_PARTITIONS: usize = 512;
+
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    /// Followed partitions that are fetched again at the next check...
+    pub later: BTreeSet<PartitionIx>,
+    /// ... and in the next steps.
+    pub due: VecDeque<PartitionIx>,
+    /// Closed connections that still have slots, and when they closed. For those slots it is as if that were noticed late.
+    pub closed: BTreeMap<u64, u64>,
+    /// Where the check of the led partitions continues.
+    next_led: Option<Bound<PartitionIx>>,
+}
+
+impl Steps {
+    /// A check that is still in progress continues instead.
+    pub fn begin_check(&mut self) {
+        self.due.extend(std::mem::take(&mut self.later));
+        self.next_led.get_or_insert(Unbounded);
+    }
+
+    #[inline]
+    pub fn is_pending(&self) -> bool {
+        self.next_led.is_some() || !self.due.is_empty() || !self.closed.is_empty()
+    }
+}
+
+/// Does the next step. `serving` returns the epoch of a broker that is in service.
+pub(crate) fn step<B: CommitBuffer>(
+    replication: &mut Replication,
+    now_ms: u64,
+    serving: impl Fn(i32) -> Option<i64>,
+    store: &Store<B>,
+    out: &mut Actions,
+) {
+    if let Some((connection, closed_ms)) = replication.steps.closed.pop_first() {
+        replication.ended(closed_ms, connection);
+    }
+    replication.are_marks_due = true;
+    replication.ready.extend(
+        replication.sources.iter().filter(|(_, source)| !source.marks.is_empty()).map(|(number, _)| number),
+    );
+    for _ in 0..STEP_PARTITIONS {
+        let Some(ix) = replication.steps.due.pop_front() else { break };
+        let place = replication.replicas.get(&ix).map(|replica| &replica.place);
+        if matches!(place, Some(Place::Following(following)) if following.stage == Stage::Later) {
+            replication.ask_for(ix, store);
+        }
+    }
+    let Some(first) = replication.steps.next_led else { return };
+    let mut rest = replication.restless.range((first, Unbounded)).copied();
+    let checked: Vec<PartitionIx> = rest.by_ref().take(STEP_PARTITIONS).collect();
+    replication.steps.next_led = rest.next().map(Included);
+    for ix in checked {
+        let replica = replication.replicas.get_mut(&ix).expect("a closed partition is not checked");
+        let Place::Leading(led) = &mut replica.place else { unreachable!("only a leader checks followers") };
+        let was_waiting = led.leads.is_waiting();
+        if let Some(isr) = led.leads.look(now_ms, replication.settings.lag_ms, &serving) {
+            out.push(Action::ChangeIsr(IsrChange {
+                topic: replica.key.topic,
+                index: replica.key.partition,
+                leader_epoch: led.leads.epoch(),
+                partition_epoch: led.leads.partition_epoch(),
+                isr,
+            }));
+        }
+        if !led.leads.is_restless() {
+            replication.restless.remove(&ix);
+        }
+        if was_waiting {
+            // The wait for a joining follower may have ended, and nothing else would move the high watermark.
+            replication.move_watermark(ix, store, out);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::{Ask, FetchFrom};
+    use crate::replica::fixture::Broker;
+    use ringlog_storage::PartitionKey;
+
+    #[test]
+    fn steps_reach_every_partition() {
+        let (mut broker, count) = (Broker::new(), 2 * STEP_PARTITIONS + 1);
+        broker.cluster.topic("t", 2 * count as i32, 2);
+        broker.run_for(200);
+        let fetches = broker.sent.iter().filter_map(|(_, ask)| match ask {
+            Ask::Fetch(all) => Some(all.len()),
+            _ => None,
+        });
+        assert_eq!(fetches.collect::<Vec<_>>(), [STEP_PARTITIONS, STEP_PARTITIONS, 1]);
+
+        // The follower has not connected, so its end is unknown.
+        let keys: Vec<PartitionKey> = broker
+            .manager
+            .replication()
+            .lags(0, broker.manager.store())
+            .followers
+            .iter()
+            .map(|lag| lag.key)
+            .collect();
+        assert_eq!(keys.len(), count);
+        let fetch =
+            |(slot, key)| FetchFrom { slot, key, leader_epoch: 0, offset: 0, last_epoch: -1, durable_end: 0 };
+        broker.manager.on_follower_connected(1, 2, broker.cluster.epoch(2));
+        broker
+            .manager
+            .on_follower_message(broker.now, 1, Ask::Fetch((0..).zip(keys).map(fetch).collect()))
+            .unwrap();
+        broker.run_until(|broker| !broker.manager.replication().is_restless());
+
+        broker.manager.on_follower_disconnected(broker.now, 1);
+        assert_eq!(broker.manager.replication().sources[&1].slots.len(), count - STEP_PARTITIONS);
+        broker.run_until(|broker| broker.manager.replication().sources.is_empty());
+    }
+}
