@@ -299,7 +299,8 @@ impl World {
         let (max_records, max_bytes) = (self.rng.pick(&[3, 20, 500]), self.rng.pick(&[1, 20_000, 1 << 20]));
         let (is_strict, poll) = (self.rng.percent(50), Poll { shard: 0, number: self.session(id).ticket });
         let (mut quota, mut offsets, mut is_done) = (Quota::new(max_records, max_bytes, is_strict), 0, false);
-        fetch.is_asleep = true;
+        // A broker would respond with an error for a partition that is not open.
+        fetch.is_asleep = fetch.plan.partitions().all(|key| self.nodes[id.at].replica(&key).is_some());
         for shard in self.shards_of(id.at) {
             let (member, keys) = (&fetch.plan.member, self.keys_on(shard, fetch.plan.partitions()));
             let machine = &mut self.shard_mut(shard).machine;
