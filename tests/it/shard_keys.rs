@@ -9,7 +9,7 @@ use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
 use ringlog_tests::released::fixture::CLUSTER;
-use ringlog_tests::requests::{record, topic};
+use ringlog_tests::requests::{batch, record, topic};
 use std::collections::BTreeSet;
 
 const SHARDS: [usize; 3] = [4, 5, 7];
@@ -44,6 +44,49 @@ fn eight_partitions_use_eight_shards_and_keep_their_records_when_the_count_chang
         assert_eq!(client.list_offset("t", index, -1).2, 3);
     }
     broker.stop();
+}
+
+#[test]
+fn busy_partitions_of_one_shard_spread_out_and_keep_their_records() {
+    const COUNT: usize = 3;
+    let cluster = Cluster::start_sharded(&[COUNT; 3]);
+    let address = cluster.broker(1).address.clone();
+    let (contents, mut client) = (Contents(&address), cluster.client(1));
+    let appended = |cluster: &Cluster| of_each_shard(cluster.broker(1), "ringlog_produce_records_total");
+    let (id, epoch) = client.producer_id();
+    let write = |partition, offset: i32| {
+        let batch = batch(&[&[offset as u8; 100]], ringlog::clock::wall_ms(), Some((id, epoch, offset)));
+        assert_eq!(contents.produce("t", partition, &batch), i64::from(offset));
+    };
+    let partitions = (3 * COUNT * COUNT) as i32;
+    contents.create_topic("t", partitions, &[]);
+    contents.wait_in_sync(3);
+    let is_on_first_shard = |partition: &i32| {
+        let before = appended(&cluster)[0];
+        write(*partition, 0);
+        appended(&cluster)[0] > before
+    };
+    let busy: Vec<i32> = (0..partitions).filter(is_on_first_shard).collect();
+    assert_eq!(busy.len(), COUNT);
+
+    for setting in ["delay.ms=0", "rest.ms=6000", "shard.cpu.percent=0"] {
+        let _ = cluster
+            .broker(1)
+            .cli(&["cluster", "config", "set", &format!("ringlog.balance.{setting}")])
+            .done();
+    }
+    let mut end = 1;
+    eventually("every shard has a busy partition", || {
+        let before = appended(&cluster);
+        for _ in 0..50 {
+            busy.iter().for_each(|partition| write(*partition, end));
+            end += 1;
+        }
+        appended(&cluster).iter().zip(before).all(|(after, before)| after - before == 50)
+    });
+    assert!((1..=3).all(|id| cluster.broker(id).metric("ringlog_shard_moves_total") >= 2.0));
+
+    busy.iter().for_each(|partition| assert_eq!(client.read_all("t", *partition, 0).len(), end as usize));
 }
 
 /// The sockets that a broker has open.

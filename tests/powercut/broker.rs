@@ -26,7 +26,7 @@ impl Binary {
         let output = output.expect("the binary runs");
         let failed = |_| format!("ringlog check fails: {}", String::from_utf8_lossy(&output.stderr));
         let report: Value = serde_json::from_slice(&output.stdout).map_err(failed)?;
-        let dirs = report["directories"].as_array().expect("there are several directories");
+        let dirs = report["directories"].as_array().map_or(std::slice::from_ref(&report), Vec::as_slice);
         let mut findings = dirs.iter().flat_map(|dir| dir["findings"].as_array().expect("a list"));
         let damage = findings.find(|it| it["repair"] != "remove_index" && it["path"] != ".direct-io-probe");
         damage.map_or(Ok(()), |finding| Err(format!("ringlog check finds {finding}")))

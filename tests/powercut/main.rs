@@ -7,6 +7,7 @@
 //! | `broker` | the broker's process |
 //! | `load` | producers |
 //! | `mover` | moves between two data directories |
+//! | `shard_moves` | moves between shards |
 //! | `model` | what the broker must still have, and the check |
 //! | `compacted` | the same for a compacted topic |
 //! | `rig` | the scenarios |
@@ -19,6 +20,7 @@ mod model;
 mod mount;
 mod mover;
 mod rig;
+mod shard_moves;
 
 use broker::Binary;
 use disk::{Disk, Image, Survivors};
@@ -78,6 +80,24 @@ fn moves_between_two_devices_survive_on_xfs() {
 }
 
 #[test]
+fn moves_between_shards_survive_on_ext4() {
+    if is_available(EXT4) {
+        let binary = Binary { path: binary().to_owned(), mutant: None };
+        Run {
+            file_system: EXT4,
+            devices: 1,
+            binary,
+            first_binary: None,
+            scenarios: &[Scenario::ShardMove],
+            mixes: &[ONLY_LARGE],
+            cuts: cuts(MOVING_CUTS_DEFAULT),
+            seed: seed(),
+        }
+        .expect_success();
+    }
+}
+
+#[test]
 fn catches_a_wal_without_o_dsync() {
     let Some(run) = Run::with_mutant(EXT4, "WalNotSynced", &[Idle]) else { return };
     run.expect_failure();
@@ -125,7 +145,6 @@ fn survives(file_system: FileSystem, devices: usize, mixes: &'static [Mix], cuts
     if !is_available(file_system) {
         return;
     }
-    let cuts = env::var("RINGLOG_POWERCUT_CUTS").map(|cuts| cuts.parse().expect("a number of cuts"));
     let run = Run {
         file_system,
         devices,
@@ -136,7 +155,7 @@ fn survives(file_system: FileSystem, devices: usize, mixes: &'static [Mix], cuts
             .map(|path| Binary { path: path.into(), mutant: None }),
         scenarios: SCENARIOS,
         mixes,
-        cuts: cuts.unwrap_or(cuts_default),
+        cuts: cuts(cuts_default),
         seed: seed(),
     };
     run.expect_success();
@@ -147,6 +166,10 @@ fn is_available(file_system: FileSystem) -> bool {
     let disk = Disk::new(Image::zeroed(), Survivors::All, 0);
     let mount = Mount::new(&disk, file_system, file_system.mkfs, Duration::ZERO);
     mount.inspect_err(|reason| skip(&format!("cannot mount the disk, which needs root: {reason}"))).is_ok()
+}
+
+fn cuts(default: usize) -> usize {
+    env::var("RINGLOG_POWERCUT_CUTS").map_or(default, |cuts| cuts.parse().expect("a number of cuts"))
 }
 
 fn seed() -> u64 {
@@ -234,9 +257,13 @@ impl Run {
             return result.map_err(|error| format!("{error} ({context})"));
         }
         if self.binary.mutant.is_none() && self.cuts >= CUTS_PER_DISK {
-            assert!(stats.has_lost_sectors_and_direct_writes(), "the run proves too little: {stats}");
+            let moves_shards = self.scenarios.contains(&Scenario::ShardMove);
             assert!(
-                self.devices == 1 || stats.has_completed_and_interrupted_moves(),
+                moves_shards || stats.has_lost_sectors_and_direct_writes(),
+                "the run proves too little: {stats}"
+            );
+            assert!(
+                (self.devices == 1 && !moves_shards) || stats.has_completed_and_interrupted_moves(),
                 "too few moves: {stats}"
             );
         }

@@ -4,9 +4,10 @@ use crate::broker::{Binary, Broker};
 use crate::compacted::Compacted;
 use crate::disk::{Disk, Image, Survivors, Trigger};
 use crate::load::{Load, Mix, is_keyed, is_reusing, produce_for_reuse};
-use crate::model::{COMPACTED, Model, REUSING, record_count};
+use crate::model::{COMPACTED, Model, REUSING, Sent, record_count};
 use crate::mount::{FileSystem, Mount};
 use crate::mover::placement;
+use crate::shard_moves;
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::client::Client;
@@ -47,6 +48,8 @@ pub enum Scenario {
     KillReady,
     /// After `kill -9` under load and the recovery, the cut interrupts appends.
     KillLoad,
+    /// The cut interrupts a move between shards, or follows it closely.
+    ShardMove,
 }
 
 /// Totals of a run.
@@ -129,6 +132,7 @@ pub struct Rig<'a> {
     compacted: Option<Compacted>,
     has_topics: bool,
     has_reused: bool,
+    moves_shards: bool,
     /// The flushes of the last complete start, as an estimate for the next.
     start_flushes: usize,
     rng: Rng,
@@ -154,6 +158,7 @@ impl<'a> Rig<'a> {
             compacted: None,
             has_topics: false,
             has_reused: false,
+            moves_shards: false,
             start_flushes: 1,
             rng: Rng::new(seed),
             history: String::new(),
@@ -165,6 +170,7 @@ impl<'a> Rig<'a> {
     pub fn run(&mut self, scenario: Scenario, binary: &Binary) -> Result<(), String> {
         use Scenario::{Idle, KillLoad, KillReady, KillRecovery, Recovery, Stop};
         self.history = format!("{scenario:?}");
+        self.moves_shards = scenario == Scenario::ShardMove;
         let (disk, mounts) = self.power_on();
         if matches!(scenario, KillRecovery | KillReady | KillLoad) {
             let mut broker = self.start(binary, &disk, &mounts)?;
@@ -186,7 +192,12 @@ impl<'a> Rig<'a> {
             }
         } else {
             (broker, load) = (self.start(binary, &disk, &mounts)?, None);
-            if scenario != KillReady {
+            if self.moves_shards {
+                let (sent, is_moving) = shard_moves::load(&broker, &disk, &mut self.rng)?;
+                self.record_batches(sent)?;
+                self.stats.moves += usize::from(!is_moving);
+                self.stats.interrupted_moves += usize::from(is_moving);
+            } else if scenario != KillReady {
                 let load = load.insert(self.load(&mut broker, &disk)?);
                 if matches!(scenario, Idle | Stop) {
                     load.drain();
@@ -254,7 +265,7 @@ impl<'a> Rig<'a> {
     }
 
     fn spawn<'m>(&mut self, binary: &Binary, mounts: &'m [Mount]) -> Broker<'m> {
-        let shards = self.choose(&[1, 1, 2, 2, 3]);
+        let shards = if self.moves_shards { shard_moves::SHARDS } else { self.choose(&[1, 1, 2, 2, 3]) };
         self.history += &format!(", {shards} shards");
         let mut settings = vec![
             // A checkpoint begins when a quarter of the WAL is in use.
@@ -267,12 +278,15 @@ impl<'a> Rig<'a> {
             // The small key map is full before the end of a long backlog.
             settings.push(format!("log.cleaner.dedupe.buffer.size={}", self.choose(&[16 << 10, 1 << 20])));
         }
+        if self.moves_shards {
+            settings.extend(shard_moves::SETTINGS.map(str::to_owned));
+        }
         Broker::spawn(binary, mounts, shards, &settings)
     }
 
     /// Starts a broker and checks all its records.
     fn start<'m>(&mut self, binary: &Binary, disk: &Disk, mounts: &'m [Mount]) -> Result<Broker<'m>, String> {
-        if self.devices > 1 && self.has_topics {
+        if (self.devices > 1 || self.moves_shards) && self.has_topics {
             binary.check(mounts)?;
         }
         let flushes = disk.flushes();
@@ -371,7 +385,11 @@ impl<'a> Rig<'a> {
     fn record(&mut self, load: Load) -> Result<(), String> {
         self.stats.moves += load.completed_moves();
         self.stats.interrupted_moves += usize::from(load.is_moving());
-        for sent in load.finish()? {
+        self.record_batches(load.finish()?)
+    }
+
+    fn record_batches(&mut self, batches: Vec<Sent>) -> Result<(), String> {
+        for sent in batches {
             if sent.offset.is_some() {
                 self.stats.acknowledged_records += record_count(&sent.batch);
                 self.stats.acknowledged_bytes += sent.batch.len();
