@@ -48,14 +48,15 @@ fn embed(picture: &Picture, page: &Path) -> Outcome<String> {
     Ok(format!("![{}]({})", picture.title, file.file_name().expect("it is a file").display()))
 }
 
-/// The machine's processor, memory and kernel.
+/// The machine's processor, memory, kernel and I/O back end.
 pub fn machine(cores: usize) -> Outcome<String> {
     let memory_kib: f64 = field("/proc/meminfo", "MemTotal")?.trim_end_matches(" kB").parse()?;
     Ok(format!(
-        "{cores} cores ({}), {:.0} GiB, Linux {}",
+        "{cores} cores ({}), {:.0} GiB, Linux {}, {} I/O",
         field("/proc/cpuinfo", "model name")?,
         memory_kib / 1024.0 / 1024.0,
         fs::read_to_string("/proc/sys/kernel/osrelease")?.trim(),
+        ringlog::host::backend::Backend::of_host().name(),
     ))
 }
 

@@ -26,6 +26,9 @@ pub const VERSIONS_TAG: i32 = FIGURES_TAG + 1;
 /// The partition's tagged field with [`Health`] as JSON.
 #[doc(hidden)]
 pub const HEALTH_TAG: i32 = FIGURES_TAG + 2;
+/// The partition's tagged field with a JSON object of the brokers' I/O back ends, by node id.
+#[doc(hidden)]
+pub const BACKENDS_TAG: i32 = FIGURES_TAG + 3;
 
 /// The problems that the responding broker's metadata show.
 #[doc(hidden)]
@@ -114,14 +117,18 @@ pub fn reply(version: i16, state: Result<QuorumState, ErrorCode>) -> DescribeQuo
     response.with_nodes(nodes.collect())
 }
 
-/// Adds the version with which each broker last registered.
+/// Adds the version and the I/O back end with which each broker last registered.
 #[doc(hidden)]
 pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
     let versions: BTreeMap<i32, &str> =
         image.brokers().filter_map(|broker| Some((broker.id, broker.version()?))).collect();
+    let backends = image.brokers().map(|broker| (broker.id, broker.io_backend())).collect();
+
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let json = serde_json::to_vec(&versions).expect("integers are valid keys");
-        partition.unknown_tagged_fields.insert(VERSIONS_TAG, json.into());
+        for (tag, by_node) in [(VERSIONS_TAG, &versions), (BACKENDS_TAG, &backends)] {
+            let json = serde_json::to_vec(by_node).expect("integers are valid keys");
+            partition.unknown_tagged_fields.insert(tag, json.into());
+        }
     }
     response
 }

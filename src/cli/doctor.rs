@@ -24,6 +24,7 @@ use ringlog_machine::config::Settings;
 use ringlog_server::broker::shards_by_cores;
 use ringlog_server::clock::monotonic_us;
 use ringlog_server::host;
+use ringlog_server::host::backend::{self, Backend};
 use ringlog_server::host::sizing::Limits;
 
 /// How long the disk's flush latency is measured.
@@ -117,7 +118,9 @@ impl Finding {
 
 /// Runs the subcommand.
 pub fn run(args: &DoctorArgs) -> Result<(), Failure> {
-    let mut findings = host_findings();
+    // The finding for the object store reports a file that cannot be read.
+    let settings = remote::read_settings(&args.broker, |name| name == backend::SETTING).unwrap_or_default();
+    let mut findings = host_findings(Backend::required(&settings));
     let has_several = args.data_dir.len() > 1;
     for dir in &args.data_dir {
         let named = |finding| Finding { data_dir: has_several.then(|| dir.display().to_string()), ..finding };
@@ -158,17 +161,25 @@ fn print(findings: &[Finding], fails: usize, args: &DoctorArgs) -> Result<(), Fa
     Ok(())
 }
 
-fn host_findings() -> Vec<Finding> {
+fn host_findings(required: Option<Backend>) -> Vec<Finding> {
+    let chosen = required.unwrap_or_else(Backend::of_host);
+    let settings = Settings::from([(backend::SETTING.to_owned(), chosen.name().to_owned())]);
+    // What only io_uring needs keeps no other broker from starting.
+    let for_uring = |finding: Finding| match (finding.level, chosen) {
+        (Level::Fail, Backend::Portable) => Finding { level: Level::Warn, ..finding },
+        _ => finding,
+    };
     let limits = read("/proc/self/limits").unwrap_or_default();
     let host = Limits::of_host();
-    let (shards, _) = host.default_shards(shards_by_cores(), &Settings::new());
+    let (shards, _) = host.default_shards(shards_by_cores(), &settings);
     vec![
         kernel(&read("/proc/sys/kernel/osrelease").unwrap_or_default()),
-        io_uring(),
+        for_uring(io_uring()),
+        Finding::new("I/O back end", Level::Ok, chosen.name(), ""),
         limits::system_calls(),
         limits::memory(&host, shards),
         limits::tasks(&host, shards),
-        locked_memory(limit(&limits, "Max locked memory"), shards),
+        for_uring(locked_memory(limit(&limits, "Max locked memory"), shards)),
         open_files(limit(&limits, "Max open files")),
         mappings(read("/proc/sys/vm/max_map_count").and_then(|text| text.parse().ok())),
         cpus(),

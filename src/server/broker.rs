@@ -26,6 +26,7 @@ mod space;
 use crate::clock::monotonic_ms;
 use crate::control::{self, Milestones};
 use crate::host;
+use crate::host::backend::Backend;
 use crate::host::file_system::Medium;
 use crate::logging;
 use crate::node::{ControlMessage, DataDirs, Identity, StaticSettings};
@@ -262,6 +263,7 @@ impl Broker {
 
 fn start_http(listener: TcpListener, node: &Arc<NodeState>) -> Result<HttpServer, String> {
     let metrics = Metrics::for_shards(node.counters.clone(), &node.control_plane.counters)
+        .with_backend(Backend::of(&node.settings.file).name())
         .with_peers(Arc::clone(&node.control_plane.peers))
         .with_disk(Arc::clone(&node.data_dirs.room))
         .with_collector(sampler::Sampler::new(node))
@@ -438,7 +440,8 @@ mod tests {
 
     /// What the threads of such a node share.
     pub(super) fn node(data_dir: &Path, shards: usize) -> Arc<NodeState> {
-        let options = Options { data_dir: data_dir.to_owned(), ..options() };
+        let mut options = Options { data_dir: data_dir.to_owned(), ..options() };
+        host::backend::choose(&mut options.settings, 2).unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data_dir));
         let security = Security::plaintext(1, ("localhost".to_owned(), 1));
         let quorum = resolve_quorum(&options).expect("the defaults are valid");

@@ -1,5 +1,7 @@
 //! What a broker needs of its host, checked at start: each finding is one line that says what to change.
 
+#[doc(hidden)]
+pub mod backend;
 mod cgroup;
 pub(crate) mod descriptors;
 pub(crate) mod drives;
@@ -92,6 +94,12 @@ fn clients_of(files: u64) -> u64 {
 /// # Errors
 /// The first finding.
 pub fn check_process(executors: u64) -> Result<(), String> {
+    check_rings(executors)?;
+    check_common()
+}
+
+/// Checks what both I/O back ends need.
+pub(crate) fn check_common() -> Result<(), String> {
     let files = raise(libc::RLIMIT_NOFILE).map_err(|e| format!("cannot read the open file limit: {e}"))?;
     if files < FILES_MIN {
         return Err(format!(
@@ -99,6 +107,12 @@ pub fn check_process(executors: u64) -> Result<(), String> {
              LimitNOFILE= in the service unit"
         ));
     }
+    syscalls::check()?;
+    check_mapped_reads()
+}
+
+/// Checks that so many executors can use io_uring.
+fn check_rings(executors: u64) -> Result<(), String> {
     let locked =
         raise(libc::RLIMIT_MEMLOCK).map_err(|e| format!("cannot read the locked memory limit: {e}"))?;
     let needed = locked_bytes(executors);
@@ -110,9 +124,7 @@ pub fn check_process(executors: u64) -> Result<(), String> {
             locked::FIX
         ));
     }
-    check_io_uring()?;
-    syscalls::check()?;
-    check_mapped_reads()
+    check_io_uring()
 }
 
 /// Tries what closed segments are read with (MADV_POPULATE_READ) on a file that is always there and never changes: this
@@ -266,7 +278,7 @@ pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String
         stat.f_type
     };
     if kind != TMPFS && kind != RAMFS {
-        return refuse_root(dir, check_direct_io(dir)?);
+        return refuse_root(dir, check_direct_io(dir, medium)?);
     }
     if medium == Medium::Disk {
         return Err(format!(
@@ -275,8 +287,7 @@ pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String
             std::path::absolute(dir).as_deref().unwrap_or(dir).display()
         ));
     }
-    let owner = check_direct_io(dir)
-        .map_err(|why| format!("{why} (--ephemeral needs tmpfs on Linux 6.6 or newer)"))?;
+    let owner = check_direct_io(dir, medium)?;
     logging::warn!(
         directory = %dir.display(),
         "the directory is in memory (--ephemeral): nothing is durable, and a reboot loses all data"
@@ -285,16 +296,31 @@ pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String
 }
 
 /// Returns the user to whom belongs what this process makes there.
-fn check_direct_io(dir: &Path) -> Result<u32, String> {
+fn check_direct_io(dir: &Path, medium: Medium) -> Result<u32, String> {
     const PROBE: &str = ".direct-io-probe";
     let probe = dir.join(PROBE);
-    let made = open_direct(&probe, true);
+    let made = open_direct(&probe, true).or_else(|error| {
+        if medium == Medium::Disk || error.raw_os_error() != Some(libc::EINVAL) {
+            return Err(error);
+        }
+        logging::warn!(
+            directory = %dir.display(),
+            "the file system has no direct I/O (--ephemeral): a disk error can lose acknowledged records"
+        );
+        std::fs::File::create(&probe)
+    });
     let features = if made.is_ok() { file_system::check_features(dir, PROBE) } else { Ok(()) };
+    if made.as_ref().is_ok_and(|file| !file_system::can_preallocate(file)) {
+        let reason = file_system::WITHOUT_PREALLOCATION;
+        logging::warn!(directory = %dir.display(), reason, "the file system has no fallocate");
+    }
     let _ = std::fs::remove_file(&probe);
     features?;
     owner_of_new(dir, made).map_err(|e| match e.raw_os_error() {
+                // The page cache keeps data whose writeback has failed, and recovery would take them for durable.
         Some(libc::EINVAL) => {
-            format!("{} is on a file system without direct I/O (O_DIRECT): use ext4 or XFS", dir.display())
+            format!("{} is on a file system without direct I/O (O_DIRECT): use ext4 or XFS, or add --ephemeral for a \
+             throw-away broker", dir.display())
         }
         _ => format!("{} cannot be written: {}", dir.display(), explained_to_broker(dir, &e)),
     })

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod cgroup;
+mod portable;
 
 use crate::startup::{Unprivileged, refused};
 use cgroup::MemoryCgroup;
@@ -59,9 +60,9 @@ fn caches_and_budgets_follow_the_memory_total_unless_they_are_set() {
     broker.wait_stderr(r#"memory plan total="512 MiB (ringlog.memory.total.bytes)""#, 1);
     assert_eq!([TOTAL, PRODUCE_BUDGET].map(|name| setting(&broker, name)), [512 * MIB, 5_000_000]);
     assert!((16 * MIB..128 * MIB).contains(&setting(&broker, CACHE)));
-    assert!(
-        stopped_log(broker).lines().all(|line| !line.contains("WARN") || line.contains("is not optimized"))
-    );
+    assert!(stopped_log(broker).lines().all(|line| !line.contains("WARN")
+        || line.contains("is not optimized")
+        || line.contains(portable::WARNING)));
 
     let broker = start(4096).ready();
     assert_eq!([CACHE, PRODUCE_BUDGET].map(|name| setting(&broker, name)), [256 * MIB, 128 * MIB]);
@@ -171,6 +172,10 @@ fn as_normal_user(place: &Unprivileged, user: u32) -> Start {
 
 #[test]
 fn a_normal_user_starts_32_shards_without_warnings() {
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
+
     let place = Unprivileged::new();
     let broker = as_normal_user(&place, 64_001).shards(32).ready();
     assert_serves(&broker, 64);
@@ -213,6 +218,10 @@ fn a_task_limit_is_named_and_a_small_one_is_enough() {
 
 #[test]
 fn a_blocked_system_call_is_named() {
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
+
     let data = folder();
     for (name, call, error) in [
         // Podman's default profile returns ENOSYS, as a kernel without io_uring does.
@@ -224,7 +233,7 @@ fn a_blocked_system_call_is_named() {
         ("fallocate", libc::SYS_fallocate, Some(libc::EPERM)),
         ("fdatasync", libc::SYS_fdatasync, None),
     ] {
-        let mut start = Start::new(data.path());
+        let mut start = Start::new(data.path()).set("ringlog.io", "uring");
         match error {
             Some(error) => confine::block(start.command(), call, error),
             None => confine::kill_at(start.command(), call),
@@ -237,13 +246,4 @@ fn a_blocked_system_call_is_named() {
     let mut harmless = Start::new(data.path());
     confine::kill_at(harmless.command(), libc::SYS_reboot);
     harmless.ready().stop();
-}
-
-#[test]
-fn a_file_system_without_preallocation_is_named() {
-    let data = folder();
-    let mut start = Start::new(data.path());
-    confine::block(start.command(), libc::SYS_fallocate, libc::EOPNOTSUPP);
-    refused(start, "is on a file system without preallocation (fallocate): use ext4 or XFS");
-    assert!(!data.path().join("VERSION").exists(), "nothing was written");
 }

@@ -228,19 +228,19 @@ fn limits_of_the_host() {
     let mut few_files = Start::new(data.path());
     confine::limit(few_files.command(), libc::RLIMIT_NOFILE, 256);
     refused(few_files, "the open file limit is 256,");
-    let mut blocked = Start::new(data.path());
+    let mut blocked = Start::new(data.path()).set("ringlog.io", "uring");
     confine::block_io_uring(blocked.command());
     refused(blocked, "io_uring is blocked");
     let mut old_kernel = Start::new(data.path());
     confine::block_populate_read(old_kernel.command());
     refused(old_kernel, "this kernel has no MADV_POPULATE_READ: use Linux 5.14 or newer");
-    let mut too_little_for_any = Start::new(data.path());
+    let mut too_little_for_any = Start::new(data.path()).set("ringlog.io", "uring");
     confine::limit(too_little_for_any.command(), libc::RLIMIT_MEMLOCK, 64 << 10);
     refused(too_little_for_any, "the locked memory limit is 64 KiB");
     // Root may lock what it likes where there is enough for one executor: others need it for each.
     let place = Unprivileged::new();
     std::fs::set_permissions(place.data(), PermissionsExt::from_mode(0o777)).unwrap();
-    let mut little_memory = place.start().shards(15);
+    let mut little_memory = place.start().shards(15).set("ringlog.io", "uring");
     confine::limit(little_memory.command(), libc::RLIMIT_MEMLOCK, 512 << 10);
     refused(little_memory, "the locked memory limit is 512 KiB, but 16 executors need ");
     place.start().ready().stop();

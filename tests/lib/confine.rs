@@ -7,6 +7,10 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+/// Comparisons of a seccomp filter.
+const JUMP_EQUAL: u16 = 0x15;
+const JUMP_BITS_SET: u16 = 0x45;
+
 /// Lowers a limit of the child, soft and hard.
 pub fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, value: u64) {
     let set = move || {
@@ -58,29 +62,35 @@ pub fn block_io_uring(command: &mut Command) {
 
 /// Refuses the child MADV_POPULATE_READ, as kernels do that do not know it (EINVAL).
 pub fn block_populate_read(command: &mut Command) {
-    refuse(command, libc::SYS_madvise, Some((2, libc::MADV_POPULATE_READ)), libc::EINVAL);
+    refuse(command, libc::SYS_madvise, Some((2, JUMP_EQUAL, libc::MADV_POPULATE_READ)), libc::EINVAL);
 }
 
-/// Answers a system call of the child with this error: always, or where the argument of that number has this value.
-fn refuse(command: &mut Command, call: i64, argument: Option<(u32, i32)>, error: i32) {
+/// Makes every file system of the child one without `O_DIRECT`.
+pub fn block_direct_io(command: &mut Command) {
+    refuse(command, libc::SYS_openat, Some((2, JUMP_BITS_SET, libc::O_DIRECT)), libc::EINVAL);
+}
+
+/// Answers a system call of the child with this error: always, or where the argument of that number matches this value.
+fn refuse(command: &mut Command, call: i64, argument: Option<(u32, u16, i32)>, error: i32) {
     filter(command, call, argument, libc::SECCOMP_RET_ERRNO | error.cast_unsigned());
 }
 
-fn filter(command: &mut Command, call: i64, argument: Option<(u32, i32)>, action: u32) {
+fn filter(command: &mut Command, call: i64, argument: Option<(u32, u16, i32)>, action: u32) {
     const LOAD: u16 = 0x20; // BPF_LD | BPF_W | BPF_ABS
-    const JUMP_EQUAL: u16 = 0x15;
+
     const RETURN: u16 = 0x06;
     const ALLOW: u32 = 0x7fff_0000;
     let step = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
     let small = |number: i64| u32::try_from(number).expect("calls and advice have small numbers");
     let call = small(call);
     // The number of the call is at offset 0, the lower half of an argument at 16 + 8 times its number.
-    let (offset, value) = argument.map_or((0, call), |(at, value)| (16 + 8 * at, small(value.into())));
+    let (offset, jump, value) =
+        argument.map_or((0, JUMP_EQUAL, call), |(at, jump, value)| (16 + 8 * at, jump, small(value.into())));
     let mut program = [
         step(LOAD, 0, 0, 0),
         step(JUMP_EQUAL, 0, 3, call),
         step(LOAD, 0, 0, offset),
-        step(JUMP_EQUAL, 0, 1, value),
+        step(jump, 0, 1, value),
         step(RETURN, 0, 0, action),
         step(RETURN, 0, 0, ALLOW),
     ];

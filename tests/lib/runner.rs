@@ -1,5 +1,6 @@
 //! How tests and benchmarks cooperate with `tests/run` and cargo-nextest.
 
+use ringlog::host::backend::Backend;
 use std::env;
 use std::fs::File;
 use std::io::Write;
@@ -25,6 +26,16 @@ pub fn skip(reason: &str) {
 pub fn skip_unless_ci(reason: &str) {
     assert!(!env::var("CI").is_ok_and(|value| value == "true"), "{reason}");
     skip(reason);
+}
+
+/// Whether the host lacks io_uring. The calling test is then listed as skipped, and must return.
+#[must_use]
+pub fn skip_without_io_uring() -> bool {
+    let is_missing = Backend::of_host() == Backend::Portable;
+    if is_missing {
+        skip("this host has no io_uring");
+    }
+    is_missing
 }
 
 /// The command line of a benchmark. To nextest, a benchmark lists the single test `smoke`, which is a run without arguments.

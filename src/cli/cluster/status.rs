@@ -14,7 +14,7 @@ use super::moves::{self, Moves, moves};
 use super::tiers::Tiers;
 use super::voters::{Quorum, quorum};
 use crate::topic::Catalog;
-use ringlog_api::describe_quorum::{Degraded, HEALTH_TAG, Health, VERSIONS_TAG};
+use ringlog_api::describe_quorum::{BACKENDS_TAG, Degraded, HEALTH_TAG, Health, VERSIONS_TAG};
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
@@ -50,6 +50,9 @@ struct Member {
     rack: Option<String>,
     /// `None` if the responding broker reports no versions.
     version: Option<String>,
+    /// The I/O back end, if the responding broker reports it.
+    io: Option<String>,
+
     /// What the broker carries, as it told the controller last.
     #[serde(flatten)]
     load: Option<BrokerLoad>,
@@ -151,6 +154,7 @@ fn members(quorum: &Quorum, brokers: &DescribeClusterResponse) -> Vec<Member> {
         members.insert(node, member);
     }
     let mut versions: BTreeMap<i32, String> = tagged_json(&quorum.unknown_tagged_fields, VERSIONS_TAG);
+    let mut backends: BTreeMap<i32, String> = tagged_json(&quorum.unknown_tagged_fields, BACKENDS_TAG);
     let mut health: Health = tagged_json(&quorum.unknown_tagged_fields, HEALTH_TAG);
     for broker in &brokers.brokers {
         let node = broker.broker_id.0;
@@ -160,6 +164,7 @@ fn members(quorum: &Quorum, brokers: &DescribeClusterResponse) -> Vec<Member> {
         member.endpoint = Some(format!("{}:{}", bracketed(&broker.host), broker.port));
         member.degraded = health.degraded.remove(&node).unwrap_or_default();
         member.version = versions.remove(&node);
+        member.io = backends.remove(&node);
         member.rack = broker.rack.as_ref().map(ToString::to_string);
     }
     members.into_values().collect()
@@ -211,6 +216,7 @@ fn table(members: &[Member]) -> Table {
         "IN MB/s",
         "OUT MB/s",
         "VERSION",
+        "I/O",
         "ROUND TRIP",
     ]);
     for member in members {
@@ -226,6 +232,7 @@ fn table(members: &[Member]) -> Table {
             received,
             sent,
             shown(member.version.as_deref()),
+            shown(member.io.as_deref()),
             shown_link(member.link.as_ref()),
         ]);
     }

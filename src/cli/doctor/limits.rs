@@ -47,6 +47,12 @@ pub(super) fn system_calls() -> Finding {
 /// `probe` is a file without a name in `dir`.
 pub(super) fn file_features(dir: &Path, probe: &File) -> Finding {
     match file_system::check_features(dir, &format!("/proc/self/fd/{}", probe.as_raw_fd())) {
+        Ok(()) if !file_system::can_preallocate(probe) => Finding::new(
+            "file features",
+            Level::Warn,
+            "fallocate is missing",
+            file_system::WITHOUT_PREALLOCATION,
+        ),
         Ok(()) => Finding::new("file features", Level::Ok, "fallocate, mmap and directory sync work", ""),
         Err(why) => Finding::new("file features", Level::Fail, "a required feature is missing", why),
     }

@@ -29,8 +29,13 @@ pub(super) fn finding(args: &ConfigArgs) -> Option<Finding> {
     }
 }
 
-/// Ignores mistakes in other settings, which `ringlog start` reports.
 fn read_config(args: &ConfigArgs) -> Result<RemoteConfig, String> {
+    let (file, none) = (read_settings(args, |name| name.contains("remote."))?, Settings::new());
+    Ok(RemoteConfig::resolve(Layers { broker: &none, cluster: &none, file: &file }))
+}
+
+/// Ignores mistakes in other settings than the wanted ones, which `ringlog start` reports.
+pub(super) fn read_settings(args: &ConfigArgs, is_wanted: fn(&str) -> bool) -> Result<Settings, String> {
     let (mut entries, mut problems) = (Entries::default(), Vec::new());
     let variables: Vec<_> = std::env::vars_os().collect();
     let environment = environment::read(variables.clone(), &mut Vec::new());
@@ -47,13 +52,10 @@ fn read_config(args: &ConfigArgs) -> Result<RemoteConfig, String> {
     entries.extend(args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)));
     // A placeholder that stays in a setting of the store fails below.
     drop(templates::fill(&mut entries, variables, drop));
-    let mut remote = Entries::default();
-    remote.extend(entries.iter().filter(|entry| entry.name.contains("remote.")).cloned());
-    let (file, none) = (settings::check(&remote, &mut problems).settings, Settings::new());
-    match problems.first() {
-        Some(problem) => Err(problem.to_string()),
-        None => Ok(RemoteConfig::resolve(Layers { broker: &none, cluster: &none, file: &file })),
-    }
+    let mut wanted = Entries::default();
+    wanted.extend(entries.iter().filter(|entry| is_wanted(&entry.name)).cloned());
+    let checked = settings::check(&wanted, &mut problems).settings;
+    problems.first().map_or(Ok(checked), |problem| Err(problem.to_string()))
 }
 
 fn check(location: &Location, options: &S3Options) -> Finding {

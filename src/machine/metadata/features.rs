@@ -53,6 +53,9 @@ pub struct BrokerFeatures {
     pub serves_peer_offsets: bool,
     /// Whether it has an object store for tiered topics.
     pub has_remote_store: bool,
+    /// Whether it runs without io_uring.
+    pub has_portable_io: bool,
+
     /// The version of Ringlog. Releases before 0.3.0 state none.
     pub version: Option<String>,
 }

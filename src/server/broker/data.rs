@@ -7,6 +7,7 @@ use crate::control;
 use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
+use crate::host::backend::Backend;
 use crate::logging;
 use crate::shard::NodeState;
 use ringlog_machine::config::BrokerConfig;
@@ -347,6 +348,8 @@ fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerF
         has_secured_peers,
         serves_peer_offsets: true,
         has_remote_store: node.remote.is_some(),
+        has_portable_io: Backend::of(&node.settings.file) == Backend::Portable,
+
         version: Some(crate::version::get().to_owned()),
     }
 }

@@ -3,6 +3,7 @@
 use super::{Options, data, executors, milestones, tests};
 use crate::control::start::Start;
 use crate::control::{self, ControlMessage};
+use crate::host::backend::Backend;
 use crate::node::compat::{Embedded, Node};
 use crate::runtime::executor::{Builder, Placement};
 use crate::runtime::watchdog::{Watchdog, Watched};
@@ -62,7 +63,7 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     let (version, (milestones, reached)) = (folder.version.clone(), milestones());
     let (start, pulse) =
         (Start { node: Arc::clone(&node), folder, peering: None }, Arc::clone(&node.pulses[1]));
-    let control = Builder::new("embedded", Placement::Unbound, 8 << 20)
+    let control = Builder::new(Backend::of_host(), "embedded", Placement::Unbound, 8 << 20)
         .spawn(None, || control::run(start, milestones, pulse))
         .unwrap();
 
@@ -79,7 +80,8 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
         let store = Store::new(settings, recovered.shards.remove(0), 1);
         shard::run(ShardStart { id: 0, node: own, store, image, ready: mpsc::channel().0 })
     };
-    let shard = Builder::new("embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
+    let shard =
+        Builder::new(Backend::of_host(), "embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
     block_on(reached.serving).unwrap();
     let (tell, reply) = crate::runtime::oneshot::channel();
     node.control.send(ControlMessage::Propose {
@@ -129,7 +131,8 @@ fn a_shard_without_a_control_executor_reports_to_the_caller() {
         let store = Store::new(settings, recovered.shards.remove(0), 1);
         shard::run(ShardStart { id: 0, node: own, store, image, ready: mpsc::channel().0 })
     };
-    let shard = Builder::new("embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
+    let shard =
+        Builder::new(Backend::of_host(), "embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
     assert!(matches!(block_on(node.control.receive()), ControlMessage::Applied { shard: 0, offset: None }));
     node.mailboxes[0].send(Message::Stop);
     assert!(shard.join().unwrap());

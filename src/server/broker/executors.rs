@@ -4,6 +4,7 @@ use super::Options;
 use crate::control::start::{DataFolder, Peering};
 use crate::control::{self, Milestones};
 use crate::host;
+use crate::host::backend::Backend;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
 use crate::host::topology::{PINNED_CPUS_MIN, Topology, stored_shards};
@@ -107,7 +108,7 @@ impl Options {
     pub(super) fn fit_to_host(&mut self) -> Result<Sizing, String> {
         let wanted = Placements::of(self)?;
         let by_cores = wanted.shards.len();
-        let sizing = Sizing::new(self.shards, by_cores, &self.settings)?;
+        let sizing = Sizing::new(self.shards, by_cores, &mut self.settings)?;
         if self.cores.is_none()
             && sizing.shards == by_cores
             && wanted.shards.iter().any(|it| *it != Placement::Unbound)
@@ -116,7 +117,7 @@ impl Options {
             self.cores = Some(host::cores()?);
         }
         self.shards = Some(sizing.shards);
-        host::check_process(sizing.shards as u64 + 1)?;
+        host::check_common()?;
         if Placements::of(self)?.pins() {
             host::syscalls::check_pinning()?;
         }
@@ -156,7 +157,8 @@ pub(super) fn start_control(
     // The kernel charges even a small buffer as a whole huge page for each ring: 6 MiB of the usual limit of 8 MiB, which
     // the user's other brokers then lack. A buffer that exceeds the limit is not registered at all.
     let registered = if locked::is_at_most(REGISTERED_BYTES as u64) { REGISTERED_BYTES } else { 64 << 10 };
-    let control = Builder::new("control", placements.control.clone(), registered);
+    let control =
+        Builder::new(Backend::of(&node.settings.file), "control", placements.control.clone(), registered);
     let run = move || {
         timer::create_wheel();
         async move {
@@ -213,6 +215,7 @@ pub(super) fn start_shards(
     let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
     node.replicas.holders().add_recovered(logs.clone());
     let map = Arc::new(ShardMap::new(image, node.node_id, node.shards, logs));
+    let backend = Backend::of(&node.settings.file);
     let mut handles = Vec::new();
     let mut states: Vec<_> = recovered.into_iter().map(|volume| volume.shards.into_iter()).collect();
     for id in 0..node.shards {
@@ -230,7 +233,8 @@ pub(super) fn start_shards(
         let reused = reused.collect::<Result<Vec<_>, _>>()?;
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
-        let shard = Builder::new(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
+        let shard =
+            Builder::new(backend, &format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
         let worker_cpus = placements.workers.get(id).cloned();
         let run = move || {
             let mut states = states.into_iter();
@@ -262,10 +266,11 @@ pub(super) fn start_shards(
 }
 
 /// Starts a shard's own ring, which holds the write lock of every directory.
-fn start_reactor(node: &NodeState, id: usize) -> std::io::Result<reactor::Running> {
+fn start_reactor(node: &NodeState, id: usize) -> Option<reactor::Running> {
     let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
         logging::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
-    })?;
+    });
+    let reactor = reactor.ok()??;
     let dirs = node.data_dirs.online();
     let locks: Result<Vec<_>, _> = dirs.iter().map(|dir| write_lock::share(&dir.path)).collect();
     if let Err(error) = locks.and_then(|locks| reactor.hold(&locks)) {
@@ -276,7 +281,7 @@ fn start_reactor(node: &NodeState, id: usize) -> std::io::Result<reactor::Runnin
     {
         logging::debug!(shard = id, %error, "cannot raise the limit on io_uring workers");
     }
-    Ok(reactor)
+    Some(reactor)
 }
 
 /// Waits until every shard has said that it serves, or has ended. Nobody else may still have a sender.

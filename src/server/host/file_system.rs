@@ -2,6 +2,7 @@
 
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{BLOCK, Disk, Open, RealDisk};
+use rustix::fs::{FallocateFlags, fallocate};
 use std::io;
 use std::path::Path;
 
@@ -32,3 +33,12 @@ pub fn check_features(dir: &Path, scratch: &str) -> Result<(), String> {
     check("memory-mapped files (mmap)", mapped.map(drop))?;
     check("syncing of directories (fsync)", disk.sync_dir(""))
 }
+
+/// Whether the file system of this scratch file can reserve space. A broker is as durable without.
+pub fn can_preallocate(scratch: &std::fs::File) -> bool {
+    fallocate(scratch, FallocateFlags::KEEP_SIZE, 0, BLOCK as u64) != Err(rustix::io::Errno::OPNOTSUPP)
+}
+
+/// The consequence and the fix where it cannot.
+pub const WITHOUT_PREALLOCATION: &str =
+    "no space is reserved, so a full disk can stop the broker until space is freed: use ext4 or XFS";

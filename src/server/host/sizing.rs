@@ -1,5 +1,6 @@
-//! Fits a broker to its host: the shard count, the memory of each shard, and the threads.
+//! Fits a broker to its host: the I/O back end, the shard count, the memory of each shard, and the threads.
 
+use super::backend::{self, Backend, Fallback};
 use super::locked;
 use super::memory::{Plan, Total};
 use super::tasks::TaskLimit;
@@ -16,6 +17,7 @@ pub(crate) struct Sizing {
     available: Total,
     /// Tasks that may be started beyond those that the broker needs.
     spare_tasks: u64,
+    fallback: Option<Fallback>,
 }
 
 /// The limits of the host that a broker is fitted to.
@@ -31,9 +33,10 @@ impl Limits {
 
     /// The default shard count where the cores allow `by_cores`, and the limit that lowered it.
     pub fn default_shards(&self, by_cores: usize, settings: &Settings) -> (usize, Option<&'static str>) {
+        let has_rings = Backend::of(settings) == Backend::Uring;
         let limits = [
             (self.memory.unless_set(settings).shards_max(settings), "memory"),
-            (locked::shards_max(), "locked memory"),
+            (if has_rings { locked::shards_max() } else { u64::MAX }, "locked memory"),
             (self.tasks.map_or(u64::MAX, TaskLimit::shards_max), "task limit"),
         ];
         let lower = limits.into_iter().map(|(shards, name)| (shards.max(1), name));
@@ -54,14 +57,21 @@ impl Sizing {
     /// Sizes a broker for which the operator `asked` a shard count, or whose cores allow `by_cores` shards.
     ///
     /// # Errors
-    /// The host has too little memory or allows too few tasks.
-    pub(crate) fn new(asked: Option<usize>, by_cores: usize, settings: &Settings) -> Result<Sizing, String> {
+    /// The host has too little memory, allows too few tasks, or lacks the required I/O back end.
+    pub(crate) fn new(
+        asked: Option<usize>,
+        by_cores: usize,
+        settings: &mut Settings,
+    ) -> Result<Sizing, String> {
+        // The default shard count shrinks to fit the locked memory.
+        let fallback = backend::choose(settings, asked.unwrap_or(1) as u64 + 1)?;
+
         let limits = Limits::of_host();
         let (shards, limited_by) =
             asked.map_or_else(|| limits.default_shards(by_cores, settings), |shards| (shards, None));
         let memory = limits.memory_plan(shards, settings)?;
         let spare_tasks = limits.tasks.map_or(Ok(u64::MAX), |limit| limit.spare(shards))?;
-        Ok(Sizing { shards, limited_by, memory, available: limits.memory, spare_tasks })
+        Ok(Sizing { shards, limited_by, memory, available: limits.memory, spare_tasks, fallback })
     }
 
     /// Puts the sizes into effect: in the broker's settings, for the process's pages, and for the worker threads.
@@ -90,6 +100,8 @@ impl Sizing {
 
     /// Logs the sizes.
     pub(crate) fn log(&self) {
+        self.fallback.iter().for_each(Fallback::log);
+
         let parts = self.memory.parts().map(|(setting, bytes)| format!("{setting}={bytes}"));
         logging::info!(
             total = self.memory.total.to_string(),

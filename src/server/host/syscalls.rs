@@ -16,15 +16,17 @@ const BAD: c_long = i32::MAX as c_long;
 /// The name and number of a system call, and harmless arguments for it.
 type Call = (&'static str, c_long, [c_long; 3]);
 
-const IO_URING: [Call; 3] = [
+const IO_URING: [Call; 5] = [
     ("io_uring_setup", libc::SYS_io_uring_setup, [0; 3]),
     ("io_uring_enter", libc::SYS_io_uring_enter, [BAD, 0, 0]),
     ("io_uring_register", libc::SYS_io_uring_register, [BAD, 0, 0]),
+    ("timerfd_create", libc::SYS_timerfd_create, [BAD, 0, 0]),
+    ("timerfd_settime", libc::SYS_timerfd_settime, [BAD, 0, 0]),
 ];
 const OTHERS: [Call; 19] = [
     ("eventfd2", libc::SYS_eventfd2, [0, BAD, 0]),
-    ("timerfd_create", libc::SYS_timerfd_create, [BAD, 0, 0]),
-    ("timerfd_settime", libc::SYS_timerfd_settime, [BAD, 0, 0]),
+    ("epoll_create1", libc::SYS_epoll_create1, [BAD, 0, 0]),
+    ("epoll_ctl", libc::SYS_epoll_ctl, [BAD, 0, 0]),
     ("tgkill", libc::SYS_tgkill, [0; 3]),
     ("madvise", libc::SYS_madvise, [0, 0, libc::MADV_POPULATE_READ as c_long]),
     ("fallocate", libc::SYS_fallocate, [BAD, 0, 0]),

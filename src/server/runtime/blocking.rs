@@ -6,7 +6,7 @@
 
 use crate::host::workers::{self, Pool};
 use crate::runtime::task::{spawn, spawn_detached};
-use crate::runtime::{oneshot, timer};
+use crate::runtime::{oneshot, portable, timer};
 use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use std::time::Duration;
 /// Between two looks at whether the last work is done, at the end.
 const FINISH_LOOK: Duration = Duration::from_millis(1);
 /// By [`Lane`].
-const THREAD_NAMES: [&str; 5] = ["wal-worker", "direct-worker", "store-worker", "read-worker", "worker"];
+const THREAD_NAMES: [&str; 6] =
+    ["commit-worker", "wal-worker", "direct-worker", "store-worker", "read-worker", "worker"];
 
 thread_local! {
     /// Work of this thread's executor that is not done.
@@ -28,6 +29,9 @@ thread_local! {
 /// The threads that a job runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
+    /// WAL commits, where io_uring does not write them.
+    Commit,
+
     /// Prepares the WAL's next file, which commits wait for. In set 0 it has the one thread that glommio always starts.
     Wal,
     /// Direct writes to segments, which commits wait for too.
@@ -73,7 +77,7 @@ pub(crate) async fn blocking_in_set<T: Send + 'static>(
     UNDER_WAY.set(UNDER_WAY.get() + 1);
     let job = async move {
         let outcome = match (set, lane) {
-            (0, Lane::Wal) => run_on_glommio_thread(work).await,
+            (0, Lane::Wal) if !portable::is_current() => run_on_glommio_thread(work).await,
             _ => run_on(set, lane, work).await,
         };
         UNDER_WAY.set(UNDER_WAY.get() - 1);
@@ -141,8 +145,9 @@ pub async fn finish() {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::executor;
     use futures_lite::FutureExt;
-    use glommio::LocalExecutorBuilder;
+
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -174,7 +179,7 @@ mod tests {
             }
             finish().await;
         };
-        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
+        executor::run(run());
     }
 
     /// Runs a job in one lane while all threads of two lanes of set 0 are blocked.
@@ -193,7 +198,7 @@ mod tests {
             blocking_in_set(set, free, move || drop(releases)).await;
             finish().await;
         };
-        LocalExecutorBuilder::default().spawn(run).expect("it starts").join().expect("it ends");
+        executor::run(run());
     }
 
     #[test]
@@ -213,7 +218,7 @@ mod tests {
             let late = blocking(|| panic!("the executor is over"));
             late.or(async { futures_lite::future::yield_now().await }).await;
         };
-        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
+        executor::run(run());
         assert!(is_done.load(Ordering::Acquire));
     }
 }

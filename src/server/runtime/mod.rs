@@ -15,6 +15,7 @@
 //! | `blocking` | runs blocking work on helper threads |
 //! | `pool` | threads for TLS handshakes and password hashing |
 //! | `reactor` | an executor's own io_uring, which makes its sleeps cheap |
+//! | `portable` | the executor for hosts without io_uring |
 //! | `rings` | the queue depths of an executor's rings |
 //! | `timer` | sleeping |
 //! | `watchdog` | bounds glommio's lost wake-up |
@@ -31,6 +32,7 @@ pub mod mailbox;
 pub(crate) mod oneshot;
 pub mod perturb;
 pub(crate) mod pool;
+mod portable;
 pub(crate) mod reactor;
 pub(crate) mod rings;
 pub(crate) mod semaphore;

@@ -28,13 +28,14 @@ mod ring;
 mod tests;
 mod timers;
 
+use super::file::DmaBuffer;
 use super::signal::Signal;
 use super::task::{self, begin_later};
 use super::watchdog::Pulse;
 use crate::clock::monotonic_ns;
 use futures_lite::FutureExt;
 use glommio::GlommioError;
-use glommio::io::{DmaBuffer, DmaFile, PollState, PollableFd};
+use glommio::io::{DmaFile, PollState, PollableFd};
 use remote::RemoteWakes;
 pub(crate) use ring::VectoredWrite;
 use ring::{OperationId, Ring};
@@ -73,11 +74,16 @@ struct Reactor {
 /// Keeps the calling executor's reactor running. Operations that are pending when it is dropped never complete.
 pub(crate) struct Running(Rc<Reactor>);
 
-/// Gives the calling executor a reactor.
+/// Gives the calling executor a reactor, unless it is the portable one.
 ///
 /// # Errors
 /// The kernel is older than 5.11, or a resource limit is reached. The executor works without a reactor.
-pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Running> {
+pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Option<Running>> {
+    if super::portable::is_current() {
+        pulse.never_interrupt();
+        return Ok(None);
+    }
+
     let (ring, eventfd) = Ring::new()?;
     let ring_fd = PollableFd::new(ring.fd())?;
     let reactor = Rc::new(Reactor {
@@ -90,7 +96,7 @@ pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Running> {
     });
     assert!(CURRENT.replace(Some(Rc::clone(&reactor))).is_none(), "an executor has one reactor");
     begin_later(Rc::clone(&reactor).drive(ring_fd, pulse));
-    Ok(Running(reactor))
+    Ok(Some(Running(reactor)))
 }
 
 impl Running {
@@ -119,7 +125,7 @@ fn current() -> Option<Rc<Reactor>> {
 
 /// Waits until `fd` is readable, or has an error.
 #[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
-pub(crate) async fn readable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
+pub(super) async fn readable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
     match current() {
         Some(reactor) => reactor.run(|ring| ring.poll(fd.as_raw_fd(), libc::POLLIN)).await.map(drop),
         None => Ok(fd.readable().await?),
@@ -128,7 +134,7 @@ pub(crate) async fn readable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
 
 /// Waits until `fd` is writable, or has an error.
 #[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
-pub(crate) async fn writable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
+pub(super) async fn writable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
     match current() {
         Some(reactor) => reactor.run(|ring| ring.poll(fd.as_raw_fd(), libc::POLLOUT)).await.map(drop),
         None => Ok(fd.writable().await?),
@@ -152,7 +158,11 @@ pub(super) async fn write_at(
     buffer: Rc<DmaBuffer>,
     position: u64,
 ) -> Result<usize, GlommioError<()>> {
-    let Some(reactor) = current() else { return file.write_rc_at(buffer, position).await };
+    let Some(reactor) = current() else {
+        let mut copy = glommio::allocate_dma_buffer(buffer.len());
+        copy.as_bytes_mut().copy_from_slice(buffer.as_bytes());
+        return file.write_at(copy, position).await;
+    };
     let id = reactor.ring.borrow_mut().write(file, buffer, position);
     Ok(reactor.finish_write(id).await?)
 }

@@ -33,6 +33,9 @@ pub struct Rings {
 impl Rings {
     /// Those of the calling executor. None without `/proc`, or where the limit of locked memory let it register none.
     pub fn find() -> Option<Rings> {
+        if super::portable::is_current() {
+            return None;
+        }
         let layout = host::ring_layout().ok()?;
         let buffer = glommio::allocate_dma_buffer(HEAD_BYTES);
         let own = buffer.as_bytes().as_ptr().addr();
@@ -102,6 +105,10 @@ mod tests {
 
     #[test]
     fn sockets_that_get_something_while_the_executor_stands_still_are_completions_that_wait() {
+        if ringlog_tests::runner::skip_without_io_uring() {
+            return;
+        }
+
         let pulse = Arc::new(Pulse::default());
         let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&pulse), || true)]).unwrap();
         let run = move || async move {

@@ -4,9 +4,9 @@
 //! reference count to zero and then raises it again. If the handle is dropped in between, the task is freed twice.
 
 use super::cancel::Cancelled;
-use super::{oneshot, reactor};
+use super::{oneshot, portable, reactor};
 use crate::clock::monotonic_ns;
-pub(crate) use glommio::yield_if_needed;
+
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
@@ -34,6 +34,9 @@ pub(super) fn counted<T>(task: impl Future<Output = T>) -> impl Future<Output = 
 #[inline]
 #[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
 pub(crate) fn spawn(task: impl Future<Output = ()> + 'static) {
+    if portable::is_current() {
+        return portable::spawn(Box::pin(task));
+    }
     glommio::spawn_local(counted(futures_lite::future::or(Cancelled::default(), task))).detach();
 }
 
@@ -55,7 +58,17 @@ pub(crate) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static
 /// Whether the running task has used up its time slice.
 #[inline]
 pub(crate) fn need_preempt() -> bool {
-    glommio::executor().need_preempt()
+    if portable::is_current() { portable::need_preempt() } else { glommio::executor().need_preempt() }
+}
+
+/// Lets I/O and other tasks run if the time slice is used up.
+#[inline]
+pub(crate) async fn yield_if_needed() {
+    if !portable::is_current() {
+        glommio::yield_if_needed().await;
+    } else if portable::need_preempt() {
+        portable::yield_to_io().await;
+    }
 }
 
 /// Divides a long loop into short turns. [`yield_if_needed`] allows 10 ms, which requests should not wait for background work.
@@ -72,7 +85,11 @@ impl TimeSlice {
 
     pub(crate) async fn yield_if_over(&mut self) {
         if monotonic_ns() >= self.ends_ns {
-            futures_lite::future::yield_now().await;
+            if portable::is_current() {
+                portable::yield_to_io().await;
+            } else {
+                futures_lite::future::yield_now().await;
+            }
             *self = TimeSlice::start();
         }
     }
@@ -86,7 +103,7 @@ pub(crate) fn poll_remote<T>(mut poll: impl FnMut(&Waker) -> Poll<T>) -> impl Fu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use glommio::LocalExecutorBuilder;
+
     use std::cell::RefCell;
     use std::rc::Rc;
 
@@ -105,7 +122,7 @@ mod tests {
             }
             said.take()
         };
-        let executor = LocalExecutorBuilder::default().spawn(run).unwrap();
-        assert_eq!(executor.join().unwrap(), ["who spawns it", "the task"]);
+
+        assert_eq!(crate::runtime::executor::run(run()), ["who spawns it", "the task"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Sleeping. A shard's requests use `shard::timers` instead, because many of them can wait at once.
 
-use super::reactor;
+use super::{portable, reactor};
 use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -12,6 +12,9 @@ const FAR_OFF: Duration = Duration::from_secs(3600);
 
 /// Sleeps for at least `time`.
 pub(crate) async fn sleep(time: Duration) {
+    if portable::is_current() {
+        return Box::pin(tokio::time::sleep(time)).await;
+    }
     reactor::sleep(time).await;
 }
 
@@ -20,6 +23,10 @@ pub(crate) async fn sleep(time: Duration) {
 /// reactor has so many. It can go once glommio's wheel starts at the time of its creation.
 #[expect(clippy::disallowed_types, reason = "these timers are never awaited")]
 pub(crate) fn create_wheel() {
+    if portable::is_current() {
+        return;
+    }
+
     let mut timers: Vec<_> = (0..WHEEL_TIMERS).map(|_| glommio::timer::Timer::new(FAR_OFF)).collect();
     let mut context = Context::from_waker(Waker::noop());
     for timer in &mut timers {
@@ -30,7 +37,7 @@ pub(crate) fn create_wheel() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use glommio::LocalExecutorBuilder;
+
     use glommio::timer::staged_wheel::StagedWheel;
 
     #[test]
@@ -45,6 +52,6 @@ mod tests {
             create_wheel();
             sleep(Duration::from_millis(1)).await;
         };
-        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
+        crate::runtime::executor::run(run());
     }
 }

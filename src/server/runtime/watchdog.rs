@@ -95,6 +95,12 @@ impl Pulse {
         self.is_disk_slow.store(is_slow, Ordering::Relaxed);
     }
 
+    /// For an executor that loses no wake-ups. The watchdog still measures its stalls.
+    pub(super) fn never_interrupt(&self) {
+        self.set_parked(true);
+        self.set_sleeps_in_own_ring(true);
+    }
+
     pub(super) fn set_parked(&self, is_parked: bool) {
         self.is_parked.store(is_parked, Ordering::Relaxed);
     }
@@ -394,6 +400,10 @@ mod tests {
 
     #[test]
     fn executors_that_lose_wake_ups_hang_without_the_watchdog_and_not_with_it() {
+        if ringlog_tests::runner::skip_without_io_uring() {
+            return;
+        }
+
         const TRIES: usize = 50;
         let alone = (0..TRIES).find(|_| round_trips(&Arc::default(), LOST).is_none());
         assert!(alone.is_some(), "glommio loses no wake-up any more: this file can go");

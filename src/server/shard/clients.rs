@@ -8,6 +8,7 @@ use crate::logging;
 use crate::runtime::fd::PollableFd;
 use crate::runtime::task;
 use crate::security::Listener;
+use crate::transport::Transport;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::{CloseReason, Limits};
 use ringlog_machine::security::admission::Admitted;
@@ -93,12 +94,16 @@ fn open(
         idle_ms_max: config.connections_max_idle_ms.filter(|ms| *ms > 0).unwrap_or(u64::MAX / 2),
     };
     let set_up = socket.set_nonblocking(true).and_then(|()| socket.set_nodelay(true));
-    let polled =
-        set_up.map_err(|e| e.to_string()).and_then(|()| PollableFd::new(socket).map_err(|e| e.to_string()));
-    match polled {
+    match set_up.and_then(|()| PollableFd::new(socket)) {
         Ok(socket) if !shard.clients.is_stopping.get() => {
             let share = usize::try_from(config.budget_request_bytes).unwrap_or(usize::MAX) / SHARES;
-            let mut conn = Conn::new(shard.memory.next_waiter_id(), peer, socket, limits, share);
+            let mut conn = Conn::with_transport(
+                shard.memory.next_waiter_id(),
+                peer,
+                Transport::new(socket),
+                limits,
+                share,
+            );
             if let Some(listener) = listener {
                 conn.set_listener(listener);
             }

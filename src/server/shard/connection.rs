@@ -12,7 +12,7 @@ pub(super) mod sasl;
 mod write;
 
 use crate::clock::{monotonic_ms, monotonic_ns};
-use crate::runtime::fd::PollableFd;
+use crate::runtime::fd::UringFd;
 use crate::runtime::signal::Signal;
 use crate::runtime::{oneshot, task};
 use crate::security::Listener;
@@ -155,11 +155,20 @@ impl Conn {
     pub fn new(
         id: u64,
         peer: SocketAddr,
-        socket: PollableFd<TcpStream>,
+        socket: UringFd<TcpStream>,
         limits: Limits,
         shared_bytes_max: usize,
     ) -> Conn {
-        let transport = Transport::new(socket);
+        Conn::with_transport(id, peer, Transport::new(socket.into()), limits, shared_bytes_max)
+    }
+
+    pub(super) fn with_transport(
+        id: u64,
+        peer: SocketAddr,
+        transport: Transport,
+        limits: Limits,
+        shared_bytes_max: usize,
+    ) -> Conn {
         transport.enable_timestamps();
         Conn {
             id,

@@ -190,7 +190,7 @@ async fn open_wal_file(shard: &Shard, volume: VolumeIx, file: u32) -> Result<Dir
     // With O_DSYNC a commit needs no separate sync. It is one command if the device supports FUA.
     let flags = if ringlog_storage::mutant::of_process() == Some("WalNotSynced") { 0 } else { libc::O_DSYNC };
     let path = shard.shared.data_dirs[volume].path.join(shard.store().volume(volume).wal_path(file));
-    let opened = DirectFile::open(&path, flags).await?;
+    let opened = DirectFile::open(&path, flags, thread_set(shard, volume)).await?;
     let mut files = shard.storage[volume].files.borrow_mut();
     let is_at_limit = files.len() >= OPEN_WAL_FILES_MAX / shard.storage.volumes().len();
     if is_at_limit

@@ -196,6 +196,13 @@ impl Metrics {
         self
     }
 
+    /// With the name of the I/O back end.
+    #[must_use]
+    pub(crate) fn with_backend(mut self, name: &'static str) -> Self {
+        self.registry.register("io_backend", "I/O back end of the broker", Info::new([("backend", name)]));
+        self
+    }
+
     /// With where the time of requests goes. `name` says which API a slot is.
     #[must_use]
     pub(crate) fn with_request_times(

@@ -18,7 +18,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 pub(crate) use parallel::in_parallel;
-pub use real::RealDisk;
+pub use real::{RealDisk, open_direct};
 
 /// The unit of direct I/O: positions, lengths and memory of direct writes are multiples of it.
 pub const BLOCK: usize = 4096;

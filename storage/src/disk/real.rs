@@ -68,6 +68,15 @@ const fn page_floor(position: u64, page_bytes: u64) -> u64 {
     position - position % page_bytes
 }
 
+/// Opens a file with `flags`, and with `O_DIRECT` if its file system has that. A broker accepts one without only if it is ephemeral.
+#[doc(hidden)]
+pub fn open_direct(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Result<fs::File> {
+    match options.custom_flags(flags | libc::O_DIRECT).open(path) {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => options.custom_flags(flags).open(path),
+        opened => opened,
+    }
+}
+
 struct RealFile {
     file: fs::File,
     direct: bool,
@@ -153,6 +162,10 @@ impl File for RealFile {
                 return Ok(());
             }
             let error = io::Error::last_os_error();
+            // Without preallocation, the write finds out that the disk is full.
+            if error.raw_os_error() == Some(libc::EOPNOTSUPP) {
+                return Ok(());
+            }
             // A signal may interrupt it on some file systems; what is allocated by then stays.
             if error.kind() != io::ErrorKind::Interrupted {
                 return Err(error);
@@ -218,12 +231,9 @@ impl Disk for RealDisk {
         options.read(true);
         let direct = matches!(how, Open::Direct | Open::ReadDirect);
         match how {
-            Open::Read => {}
-            Open::ReadDirect => {
-                options.custom_flags(libc::O_DIRECT);
-            }
+            Open::Read | Open::ReadDirect => {}
             Open::Direct => {
-                options.write(true).create(true).truncate(false).custom_flags(libc::O_DIRECT);
+                options.write(true).create(true).truncate(false);
             }
             Open::Replace => {
                 options.write(true).create(true).truncate(true);
@@ -235,7 +245,8 @@ impl Disk for RealDisk {
         if is_private {
             options.mode(0o600);
         }
-        let file = options.open(self.at(path))?;
+        let path = self.at(path);
+        let file = if direct { open_direct(&mut options, 0, &path) } else { options.open(path) }?;
         if is_private {
             // An older version may have created the file. Only its owner can change the mode, so a failure is ignored.
             let _ = file.set_permissions(fs::Permissions::from_mode(0o600));

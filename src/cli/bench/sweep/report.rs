@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use chrono::DateTime;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
+use ringlog_server::host::backend::Backend;
 use ringlog_server::clock::wall_ms;
 use ringlog_server::version;
 use serde_json::{Map, Value, json};
@@ -150,11 +151,17 @@ impl<'a> Report<'a> {
         self.args.dirs.iter().map(|dir| dir.display().to_string()).collect()
     }
 
+        /// The brokers' I/O back end.
+    fn backend(&self) -> &'static str {
+        Backend::required(&self.args.settings.iter().cloned().collect()).unwrap_or_else(Backend::of_host).name()
+    }
+
     fn document(&self) -> Value {
         let row = |Row { layout, loads, error }: &Row| json!({ "shards": layout.shards, "drives": layout.drives, "loads": loads, "error": error });
         json!({
             "version": version::get(),
-            "cores": self.cores,
+                        "cores": self.cores,
+            "io": self.backend(),
             "directories": self.directories(),
             "settings": plan::settings(self.args),
             "host": self.host,
@@ -179,12 +186,14 @@ impl<'a> Report<'a> {
     fn method(&self) -> String {
         format!(
             "One broker of version {} shared {} with the load generator. Producers were measured for {} s after \
-             a warm-up of {} s. The fixed rate was {} records/s of 1 KiB.",
+             a warm-up of {} s. The fixed rate was {} records/s of 1 KiB. The I/O back end was {}.",
             version::get(),
             counted(self.cores, "core"),
             self.args.duration as f64 / 1e3,
             self.args.warmup as f64 / 1e3,
-            self.args.rate
+                        self.args.rate,
+self.backend()
+
         )
     }
 

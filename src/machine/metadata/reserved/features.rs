@@ -7,6 +7,7 @@
 //! | `ringlog.peers.secured` | 1 to 1 | `has_secured_peers` |
 //! | `ringlog.peers.offsets` | 0 to 0 | `serves_peer_offsets` |
 //! | `ringlog.remote.store` | 0 to 0 | `has_remote_store` |
+//! | `ringlog.io.portable` | 0 to 0 | `has_portable_io` |
 //! | `ringlog.version=<version>` | 0 to 0 | `version` |
 //!
 //! A controller stores the entries that it does not know unchanged. It cannot finalize one whose range is 0 to 0, so such an
@@ -21,6 +22,7 @@ const HASH_BASE: &str = "ringlog.shard.hash.base";
 const PEERS_SECURED: &str = "ringlog.peers.secured";
 const PEER_OFFSETS: &str = "ringlog.peers.offsets";
 const REMOTE_STORE: &str = "ringlog.remote.store";
+const PORTABLE_IO: &str = "ringlog.io.portable";
 const VERSION_PREFIX: &str = "ringlog.version=";
 
 impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
@@ -32,6 +34,7 @@ impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
             has_secured_peers,
             serves_peer_offsets,
             has_remote_store,
+            has_portable_io,
             version,
         } = features;
         let entry = |name: &str, level| (name.to_owned(), (level, level));
@@ -40,6 +43,7 @@ impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
         levels.extend(has_secured_peers.then(|| entry(PEERS_SECURED, 1)));
         levels.extend(serves_peer_offsets.then(|| entry(PEER_OFFSETS, 0)));
         levels.extend(has_remote_store.then(|| entry(REMOTE_STORE, 0)));
+        levels.extend(has_portable_io.then(|| entry(PORTABLE_IO, 0)));
         levels.extend(version.map(|version| entry(&format!("{VERSION_PREFIX}{version}"), 0)));
         levels
     }
@@ -55,6 +59,7 @@ impl From<BTreeMap<String, (i16, i16)>> for BrokerFeatures {
                 (PEERS_SECURED, (1, 1)) => features.has_secured_peers = true,
                 (PEER_OFFSETS, (0, 0)) => features.serves_peer_offsets = true,
                 (REMOTE_STORE, (0, 0)) => features.has_remote_store = true,
+                (PORTABLE_IO, (0, 0)) => features.has_portable_io = true,
                 (_, (0, 0)) if features.version.is_none() && name.starts_with(VERSION_PREFIX) => {
                     features.version = name.strip_prefix(VERSION_PREFIX).map(str::to_owned);
                 }
@@ -71,7 +76,7 @@ impl Broker {
     /// The features that it supports, each with its lowest and highest level.
     pub fn feature_levels(&self) -> impl Iterator<Item = (&str, (i16, i16))> {
         self.features.iter().map(|(name, range)| (name.as_str(), *range)).filter(|(name, _)| {
-            ![FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED, PEER_OFFSETS, REMOTE_STORE].contains(name)
+            ![FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED, PEER_OFFSETS, REMOTE_STORE, PORTABLE_IO].contains(name)
                 && !name.starts_with(VERSION_PREFIX)
         })
     }
@@ -105,6 +110,12 @@ impl Broker {
     #[must_use]
     pub fn has_remote_store(&self) -> bool {
         self.features.contains_key(REMOTE_STORE)
+    }
+
+    /// The name of its I/O back end.
+    #[must_use]
+    pub fn io_backend(&self) -> &'static str {
+        if self.features.contains_key(PORTABLE_IO) { "portable" } else { "uring" }
     }
 
     pub(crate) fn has_secured_peers(&self) -> bool {

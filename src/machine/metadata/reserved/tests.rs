@@ -102,6 +102,7 @@ pub(crate) fn all_features() -> BrokerFeatures {
         has_secured_peers: true,
         serves_peer_offsets: true,
         has_remote_store: false,
+        has_portable_io: false,
         version: Some("0.3.0".to_owned()),
     }
 }

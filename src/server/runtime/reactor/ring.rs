@@ -3,7 +3,8 @@
 //! The kernel may use an operation's memory until its completion is collected, even if the task has lost interest. So the
 //! ring holds that memory, and leaks it if the ring is closed first.
 
-use glommio::io::{DmaBuffer, DmaFile};
+use crate::runtime::file::DmaBuffer;
+use glommio::io::DmaFile;
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use std::cell::UnsafeCell;

@@ -19,6 +19,10 @@ use std::os::unix::net::UnixStream;
 use std::sync::mpsc;
 
 fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'static) {
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
+
     let (pulse, (done, is_done)) = (Arc::new(Pulse::default()), mpsc::channel());
     let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&pulse), || false)]).unwrap();
     let main = move || async move {
@@ -41,6 +45,10 @@ fn pollable_pair() -> (PollableFd<UnixStream>, UnixStream) {
 
 #[test]
 fn the_driver_is_alone_only_after_a_chain_of_wake_ups_has_ended() {
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
+
     LocalExecutorBuilder::default()
         .spawn(|| async {
             for length in 0..20 {
@@ -192,7 +200,7 @@ fn an_abandoned_write_keeps_its_buffer_and_completes() {
         let file = on_glommio(OpenOptions::new().create(true).write(true).dma_open(&path)).await;
         let file = Rc::new(file.unwrap());
         let filled = |byte| {
-            let mut buffer = glommio::allocate_dma_buffer(4096);
+            let mut buffer = crate::runtime::file::allocate_dma_buffer(4096);
             buffer.as_bytes_mut().fill(byte);
             Rc::new(buffer)
         };

@@ -2,6 +2,7 @@
 
 use crate::control::peers::inbox::Event;
 use crate::control::peers::{Lost, PeerState, Peers, Responder, Setup, Situation};
+use crate::host::backend::Backend;
 use crate::runtime::executor::{Builder, ExecutorJoinHandle, Placement};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot;
@@ -196,7 +197,7 @@ impl Node {
             metrics: Arc::clone(&metrics),
         };
         let (inner, told, written) = (Arc::clone(&jobs), Arc::clone(&seen), log.clone());
-        let executor = Builder::new("peers", Placement::Unbound, 64 << 10)
+        let executor = Builder::new(Backend::of_host(), "peers", Placement::Unbound, 64 << 10)
             .spawn(None, move || run(setup, tls, inner, told, written, pulse))
             .unwrap();
         let _watchdog = Watchdog::start(vec![watched]).unwrap();
