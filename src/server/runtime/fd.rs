@@ -18,7 +18,7 @@ enum Registered<T: AsRawFd> {
 impl<T: AsRawFd + Into<OwnedFd>> PollableFd<T> {
     pub(crate) fn new(fd: T) -> io::Result<PollableFd<T>> {
         if portable::is_current() {
-                        // SAFETY: `T` owns its descriptor, and no caller gets a mutable reference with which to replace it.
+            // SAFETY: `T` owns its descriptor, and no caller gets a mutable reference with which to replace it.
             return Ok(PollableFd(Registered::Portable(unsafe { AsyncFd::register(fd) }?)));
         }
         Ok(UringFd::new(fd)?.into())

@@ -230,7 +230,7 @@ pub(crate) mod tests {
     use std::net::TcpListener;
 
     /// Runs a future on an executor of its own.
-    pub(crate) fn run(test: impl Future<Output = ()>) {
+    pub(crate) fn run(test: impl Future<Output = ()> + 'static) {
         crate::runtime::executor::run(test);
     }
 

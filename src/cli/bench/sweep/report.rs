@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use chrono::DateTime;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
-use ringlog_server::host::backend::Backend;
 use ringlog_server::clock::wall_ms;
+use ringlog_server::host::backend::Backend;
 use ringlog_server::version;
 use serde_json::{Map, Value, json};
 
@@ -151,9 +151,11 @@ impl<'a> Report<'a> {
         self.args.dirs.iter().map(|dir| dir.display().to_string()).collect()
     }
 
-        /// The brokers' I/O back end.
+    /// The brokers' I/O back end.
     fn backend(&self) -> &'static str {
-        Backend::required(&self.args.settings.iter().cloned().collect()).unwrap_or_else(Backend::of_host).name()
+        Backend::required(&self.args.settings.iter().cloned().collect())
+            .unwrap_or_else(Backend::of_host)
+            .name()
     }
 
     fn document(&self) -> Value {
@@ -191,9 +193,8 @@ impl<'a> Report<'a> {
             counted(self.cores, "core"),
             self.args.duration as f64 / 1e3,
             self.args.warmup as f64 / 1e3,
-                        self.args.rate,
-self.backend()
-
+            self.args.rate,
+            self.backend()
         )
     }
 
