@@ -1,7 +1,7 @@
 # The broker's image. It runs a single broker for clients on the host. From the repository root:
 #
 #   docker build -f tools/compose/Dockerfile -t ringlog .
-#   docker run --security-opt seccomp=tools/compose/seccomp.json --ulimit memlock=-1 -p 127.0.0.1:9092:9092 ringlog
+#   docker run -p 127.0.0.1:9092:9092 ringlog
 FROM rust:1.95-bookworm AS build
 WORKDIR /ringlog
 COPY . .
@@ -10,13 +10,21 @@ ARG BUILD_COMMIT
 RUN cargo build --release --locked && strip target/release/ringlog
 
 FROM debian:bookworm-slim
-# A new volume inherits the owner of this directory.
-RUN useradd --no-log-init --uid 10001 --no-create-home ringlog \
-    && install --directory --owner=ringlog --group=ringlog --mode=0750 /var/lib/ringlog
+# Object stores need the CAs. Health checks and the Helm chart use the programs.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl jq netcat-openbsd \
+    && rm -rf /var/lib/apt/lists/* \
+    && useradd --no-log-init --uid 10001 --no-create-home ringlog
 COPY --from=build /ringlog/target/release/ringlog /usr/local/bin/ringlog
 COPY tools/compose/server.properties /etc/ringlog/server.properties
+COPY tools/compose/entrypoint /usr/local/bin/entrypoint
+COPY tools/compose/run /etc/kafka/docker/run
+COPY tools/compose/kafka-tool /opt/kafka/bin/kafka-topics.sh
+# A new volume inherits the mode of its directory, which lets the container run as any user.
+RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/lib/ringlog /var/lib/kafka /var/lib/kafka/data \
+    && for tool in cluster broker-api-versions metadata-quorum console-producer console-consumer consumer-groups \
+        configs acls storage server-start; do ln -s kafka-topics.sh "/opt/kafka/bin/kafka-$tool.sh"; done
 USER 10001:10001
 VOLUME /var/lib/ringlog
 EXPOSE 9092 9640
-ENTRYPOINT ["ringlog"]
-CMD ["start", "--config", "/etc/ringlog/server.properties"]
+ENTRYPOINT ["entrypoint"]
+CMD ["/etc/kafka/docker/run"]

@@ -24,7 +24,7 @@ x-broker: &broker
   restart: unless-stopped
   # SIGTERM starts a graceful shutdown.
   stop_grace_period: 2m
-  # Docker's default seccomp profile blocks io_uring. This one adds only its three system calls.
+  # Optional: Docker's default seccomp profile blocks io_uring. This one adds only its three system calls.
   security_opt:
     - seccomp=./seccomp.json
     - no-new-privileges
@@ -36,12 +36,8 @@ x-broker: &broker
     memlock: -1
     nofile: 1048576
   healthcheck:
-    # Healthy once the broker has caught up after its start. The image has no HTTP client, so bash sends the request.
-    test:
-      - CMD
-      - bash
-      - -c
-      - exec 3<> /dev/tcp/127.0.0.1/9640 && printf 'GET /health/synced HTTP/1.0\r\n\r\n' >&3 && grep -q ' 200 ' <&3
+    # Healthy once the broker has caught up after its start.
+    test: [CMD, curl, --fail, --silent, "http://127.0.0.1:9640/health/synced"]
     interval: 5s
     timeout: 5s
     # Failures in this period do not count: `up --wait` goes on waiting.
