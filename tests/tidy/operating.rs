@@ -6,12 +6,10 @@ use ringlog::cli::start_args::StartArgs;
 use serde::Deserialize;
 use yaml_serde::{Deserializer, Value};
 
-/// What Kubernetes puts into arguments.
-const PUT_IN: &[(&str, &str)] =
-    &[("$(NODE_ID)", "0"), ("$(POD_NAME)", "ringlog-0"), ("$(POD_NAMESPACE)", "default")];
 /// The options of the systemd unit.
 const OPTIONS: &str = "tools/systemd/options";
-const KUBERNETES: &str = "tools/kubernetes/ringlog.yaml";
+/// They are YAML only once they are rendered, which `tests/deploy` does.
+const TEMPLATES: &str = "tools/helm/templates";
 const SECCOMP: &str = "tools/compose/seccomp.json";
 
 fn documents(text: &str) -> Result<Vec<Value>, String> {
@@ -32,11 +30,8 @@ fn starts(value: &Value, found: &mut Vec<Vec<String>>) {
 
 /// Why `ringlog start` would not take these, if so.
 fn refusal(arguments: &[String]) -> Option<String> {
-    let put_in = |argument: &String| {
-        PUT_IN.iter().fold(argument.clone(), |argument, (name, value)| argument.replace(name, value))
-    };
     let command = StartArgs::augment_args(clap::Command::new("start"));
-    let error = command.try_get_matches_from(arguments.iter().map(put_in)).err()?;
+    let error = command.try_get_matches_from(arguments).err()?;
     error.to_string().lines().next().map(str::to_owned)
 }
 
@@ -44,6 +39,7 @@ fn yaml() -> Vec<File> {
     files::all()
         .into_iter()
         .filter(|file| file.path.ends_with(".yaml") || file.path.ends_with(".yml"))
+        .filter(|file| !file.is_in(TEMPLATES))
         .collect()
 }
 
@@ -65,21 +61,23 @@ fn start_takes_what_it_is_given() {
     let quoted = options.split('"').nth(1).expect("they stand in quotes").replace('\\', " ");
     let arguments = std::iter::once("start").chain(quoted.split_whitespace()).map(str::to_owned);
     commands.push((OPTIONS.to_owned(), arguments.collect()));
-    assert_eq!(commands.len(), 5, "three of compose, one of Kubernetes, one of systemd: {commands:?}");
+    assert_eq!(commands.len(), 4, "three of compose, one of systemd: {commands:?}");
     let why = |(path, arguments): &(String, Vec<String>)| Some(format!("{path}: {}", refusal(arguments)?));
     report("what `ringlog start` does not take", &commands.iter().filter_map(why).collect::<Vec<_>>());
 }
 
-/// Brokers that are catching up are not ready, but already serve clients.
 #[test]
-fn clients_find_pods_that_are_not_ready() {
-    let text = std::fs::read_to_string(files::root().join(KUBERNETES)).expect("the manifest is there");
-    let address = text.split_once("bootstrap from ").and_then(|(_, rest)| rest.split_once(':'));
-    let (name, _) = address.expect("its head says where clients start");
-    let parts = documents(&text).expect("it is YAML");
-    let is_it = |part: &&Value| part["kind"] == "Service" && part["metadata"]["name"] == name;
-    let service = parts.iter().find(is_it).expect("clients start from a service");
-    assert_eq!(service["spec"]["publishNotReadyAddresses"].as_bool(), Some(true), "{name}");
+fn the_chart_installs_this_version() {
+    let read = |path| std::fs::read_to_string(files::root().join(path)).expect("the file exists");
+    let chart = documents(&read("tools/helm/Chart.yaml")).expect("it is YAML");
+    let version = chart[0]["appVersion"].as_str().expect("it has a version");
+    assert!(
+        read("Cargo.toml").contains(&format!(
+            "
+version = \"{version}\""
+        )),
+        "the chart has {version}"
+    );
 }
 
 #[test]
@@ -113,7 +111,7 @@ fn wrong_options_are_found() {
         documents(yaml).unwrap().iter().for_each(|document| starts(document, &mut found));
         found.iter().map(|arguments| refusal(arguments)).collect::<Vec<_>>()
     };
-    assert_eq!(of("a: [start, --node-id=$(NODE_ID)]\n---\nb: [stop, --odd]"), [None]);
+    assert_eq!(of("a: [start, --node-id=0]\n---\nb: [stop, --odd]"), [None]);
     let wrong = of("a: {b: [start, --node=1]}");
     assert!(matches!(&wrong[..], [Some(why)] if why.contains("--node")), "{wrong:?}");
     assert!(documents("a: [b").is_err());

@@ -1,0 +1,5 @@
+apiVersion: v2
+name: ringlog
+description: A durable message broker that speaks the Apache Kafka protocol
+version: 0.4.0
+appVersion: 0.4.0

@@ -1,0 +1,84 @@
+{{/* The DNS name of all brokers. Each pod has a name below it. */}}
+{{- define "ringlog.domain" -}}
+{{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* Takes a list of the root context and a component. */}}
+{{- define "ringlog.labels" -}}
+app.kubernetes.io/name: ringlog
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{- define "ringlog.brokerLabels" -}}
+{{ include "ringlog.labels" (list . "broker") }}
+{{- end }}
+
+{{/* The fields that all pods share. */}}
+{{- define "ringlog.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{/* The fields that all containers share. It ends inside securityContext. */}}
+{{- define "ringlog.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{/* The listeners' CA, without the brokers' key. */}}
+{{- define "ringlog.caVolume" -}}
+{name: ca, secret: {secretName: {{ quote .Values.tls.secret }}, items: [{key: ca.crt, path: ca.crt}]}}
+{{- end }}
+
+{{/* The names of a broker's volumes, with spaces between them. */}}
+{{- define "ringlog.volumes" -}}
+data{{ range untilStep 1 (int .Values.storage.volumes) 1 }} data{{ . }}{{ end }}
+{{- end }}
+
+{{- define "ringlog.protocol" -}}
+{{ if .Values.sasl.secret }}SASL_{{ end }}{{ if .Values.tls.secret }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end }}
+
+{{/* Independent of the replicas beyond the voters, so that scaling restarts no pod. */}}
+{{- define "ringlog.properties" -}}
+{{- $domain := include "ringlog.domain" . }}
+{{- $protocol := include "ringlog.protocol" . -}}
+log.dirs={{ range $i, $name := splitList " " (include "ringlog.volumes" .) }}{{ if $i }},{{ end }}/mnt/{{ $name }}/data{{ end }}
+listeners=INSIDE://0.0.0.0:9092,OUTSIDE://{{ eq .Values.outside.type "PortForward" | ternary "127.0.0.1" "0.0.0.0" }}:9094
+listener.security.protocol.map=INSIDE:{{ $protocol }},OUTSIDE:{{ $protocol }}
+ringlog.shards={{ .Values.shards }}
+ringlog.http=0.0.0.0:9640
+ringlog.peer.listen=0.0.0.0:7000
+ringlog.voters={{ range until (int (min .Values.voters .Values.replicas)) }}{{ if . }},{{ end }}{{ . }}@{{ $.Release.Name }}-{{ . }}.{{ $domain }}:7000{{ end }}
+{{- if gt (int .Values.replicas) 1 }}
+ringlog.join={{ $domain }}:7000
+{{- end }}
+{{- if .Values.tls.secret }}
+ringlog.tls.cert.file=/mnt/tls/tls.crt
+ringlog.tls.key.file=/mnt/tls/tls.key
+{{- end }}
+{{- if .Values.tls.peerSecret }}
+ringlog.peer.tls=require
+ringlog.peer.tls.ca.file=/mnt/peer-tls/ca.crt
+{{- end }}
+{{- if .Values.sasl.secret }}
+ringlog.bootstrap.user.file=/mnt/sasl/users
+ringlog.acl.mode=enforce
+super.users=User:{{ .Values.sasl.admin }}
+{{- end }}
+{{- range $key, $value := .Values.config }}
+{{- /* toJson prints large numbers without an exponent. */}}
+{{ $key }}={{ kindIs "string" $value | ternary $value (toJson $value) | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{- end }}
+{{- end }}

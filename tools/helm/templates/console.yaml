@@ -1,0 +1,83 @@
+{{- $console := .Values.console }}
+{{- $labels := include "ringlog.labels" (list . "console") }}
+{{- if $console.enabled -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}-console
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  # Sessions are in the console's memory.
+  replicas: 1
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+    spec:
+      {{- include "ringlog.pod" . | nindent 6 }}
+      containers:
+        - name: console
+          {{- include "ringlog.container" . | nindent 10 }}
+          args:
+            - console
+            - --bootstrap={{ include "ringlog.domain" . }}:9092
+            {{- if .Values.tls.secret }}
+            - --tls-ca=/mnt/ca/ca.crt
+            {{- end }}
+            {{- if .Values.sasl.secret }}
+            - --login
+            {{- end }}
+            {{- if $console.readOnly }}
+            - --read-only
+            {{- end }}
+            {{- if $console.url }}
+            - --listen=0.0.0.0:9680
+            - --url={{ $console.url }}
+            {{- end }}
+            {{- if $console.tlsSecret }}
+            - --cert=/mnt/tls/tls.crt
+            - --key=/mnt/tls/tls.key
+            {{- end }}
+            {{- if $console.behindProxy }}
+            - --behind-proxy
+            {{- end }}
+            {{- range $console.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - {name: console, containerPort: 9680}
+          {{- if $console.url }}
+          readinessProbe:
+            tcpSocket: {port: console}
+          {{- end }}
+          resources: {{ toJson $console.resources }}
+          volumeMounts:
+            {{- if .Values.tls.secret }}
+            - {name: ca, mountPath: /mnt/ca}
+            {{- end }}
+            {{- if $console.tlsSecret }}
+            - {name: tls, mountPath: /mnt/tls}
+            {{- end }}
+      volumes:
+        {{- if .Values.tls.secret }}
+        - {{ include "ringlog.caVolume" . }}
+        {{- end }}
+        {{- with $console.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+{{- if $console.url }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-console
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  selector: {{- $labels | nindent 4 }}
+  ports:
+    - {name: console, port: 9680}
+{{- end }}
+{{- end }}
