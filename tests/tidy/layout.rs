@@ -32,6 +32,7 @@ const TESTS: &[&str] = &[
     "clients",
     "compatibility",
     "console",
+    "deploy",
     "fuzz",
     "it",
     "lib.rs",
