@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
-use super::store::S3Args;
+use super::store::BucketArgs;
 use ringlog_api::describe_archive::{DescribeArchiveRequest, Described};
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::ClientError;
@@ -48,7 +48,7 @@ struct VerifyArgs {
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     #[command(flatten)]
-    s3: S3Args,
+    bucket: BucketArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -81,14 +81,14 @@ fn verify(args: &VerifyArgs) -> Result<Vec<Checked>, Failure> {
     if described.pointers.is_empty() {
         return Err(Failure::failed(format!("topic `{}` is not tiered", topic.name)));
     }
-    let (url, s3) = match (&args.url, &described.store) {
-        (Some(url), _) => (url, args.s3.clone()),
-        (None, Some(store)) => (&store.url, args.s3.clone().or_as_in(store)),
+    let (url, bucket) = match (&args.url, &described.store) {
+        (Some(url), _) => (url, args.bucket.clone()),
+        (None, Some(store)) => (&store.url, args.bucket.clone().or_as_in(store)),
         (None, None) => return Err(Failure::failed("this broker has no store (name it with --url)")),
     };
     let (mut due, mut done) = (BTreeSet::from_iter(described.pointers.keys().copied()), BTreeMap::new());
     for _ in 0..ATTEMPTS_MAX {
-        let endpoints = Endpoints { store: Some(s3.open(url, Access::Read)?), ..Endpoints::default() };
+        let endpoints = Endpoints { store: Some(bucket.open(url, Access::Read)?), ..Endpoints::default() };
         let mut before = archives(&mut client, &topic)?;
         let wanted = std::mem::take(&mut due).iter().filter_map(|index| before.remove(index)).collect();
         let checked = transfer::run(&mut Check::new(wanted, args.deep), endpoints)?;

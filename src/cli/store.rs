@@ -8,7 +8,7 @@ use clap::Args;
 use ringlog_api::describe_archive::StoreInfo;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::warn;
-use ringlog_server::objects::{Access, Addressing, Checksum, Credentials, Location, S3Options, Store};
+use ringlog_server::objects::{Access, Addressing, BucketOptions, Checksum, Credentials, Location, Store};
 
 /// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
 const RETRY_PAUSES_MS: [u64; 5] = [100, 900, 2_000, 3_000, 4_000];
@@ -21,11 +21,11 @@ pub(crate) struct StoreArgs {
     /// The backup: `s3://BUCKET/PREFIX` or `file:///PATH`
     url: String,
     #[command(flatten)]
-    s3: S3Args,
+    bucket: BucketArgs,
 }
 
 #[derive(Args, Clone, Debug)]
-pub(crate) struct S3Args {
+pub(crate) struct BucketArgs {
     /// The S3 server, unless it is Amazon's (default: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL)
     #[arg(long, value_name = "URL",  help_heading = HEADING)]
     endpoint: Option<String>,
@@ -50,18 +50,18 @@ pub(crate) struct S3Args {
 impl StoreArgs {
     /// Opens the store, and checks that it is usable.
     pub(crate) fn open(&self, access: Access) -> Result<Store, Failure> {
-        self.s3.open(&self.url, access)
+        self.bucket.open(&self.url, access)
     }
 }
 
-impl S3Args {
+impl BucketArgs {
     /// Fills the missing flags with a broker's settings.
-    pub(crate) fn or_as_in(self, broker: &StoreInfo) -> S3Args {
+    pub(crate) fn or_as_in(self, broker: &StoreInfo) -> BucketArgs {
         let StoreInfo { endpoint, region, addressing, .. } = broker.clone();
         let is_set = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]
             .iter()
             .any(|name| std::env::var(name).is_ok_and(|value| !value.trim().is_empty()));
-        S3Args {
+        BucketArgs {
             endpoint: self.endpoint.or(endpoint.filter(|_| !is_set)),
             region: self.region.or(region),
             addressing: self.addressing.or(Some(addressing).filter(|it| it != "auto")),
@@ -70,7 +70,7 @@ impl S3Args {
     }
 
     pub(crate) fn open(&self, url: &str, access: Access) -> Result<Store, Failure> {
-        let (location, options) = (Location::parse(url).map_err(Failure::usage)?, self.s3_options()?);
+        let (location, options) = (Location::parse(url).map_err(Failure::usage)?, self.options()?);
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
             let opened = Store::open(&location, &options, access).and_then(|store| {
@@ -92,8 +92,8 @@ impl S3Args {
         }
     }
 
-    fn s3_options(&self) -> Result<S3Options, Failure> {
-        Ok(S3Options {
+    fn options(&self) -> Result<BucketOptions, Failure> {
+        Ok(BucketOptions {
             endpoint: self.endpoint.clone(),
             region: self.region.clone().filter(|region| !region.is_empty()),
             credentials: Credentials::parse(&self.credentials).map_err(Failure::usage)?,

@@ -5,7 +5,7 @@ use ringlog_client::units;
 use ringlog_machine::config::{Layers, RemoteConfig, Settings};
 use ringlog_server::config::source::{Entries, Entry, Origin};
 use ringlog_server::config::{environment, file, settings, templates};
-use ringlog_server::objects::{Access, Location, S3Options, Store};
+use ringlog_server::objects::{Access, BucketOptions, Location, Store};
 use ringlog_server::remote::settings::{for_broker, parse};
 use std::path::PathBuf;
 
@@ -58,7 +58,7 @@ pub(super) fn read_settings(args: &ConfigArgs, is_wanted: fn(&str) -> bool) -> R
     problems.first().map_or(Ok(checked), |problem| Err(problem.to_string()))
 }
 
-fn check(location: &Location, options: &S3Options) -> Finding {
+fn check(location: &Location, options: &BucketOptions) -> Finding {
     let (access, success) = match location {
         Location::Directory(path) if matches!(path.try_exists(), Ok(false)) => {
             let fix = "mount it, unless the store is new: a broker creates only a new store's directory";

@@ -1,8 +1,8 @@
 //! Object stores: a directory, or S3. Every call blocks and makes one attempt, so none may run on a shard.
 
+mod bucket;
 mod directory;
 mod location;
-mod s3;
 #[cfg(test)]
 mod tests;
 
@@ -16,9 +16,9 @@ use ringlog_machine::objects::{
     StoreRequest,
 };
 
+pub use bucket::parse_s3_text;
+pub use bucket::{Addressing, BucketOptions, Checksum, Credentials};
 pub use location::Location;
-pub use s3::parse_s3_text;
-pub use s3::{Addressing, Checksum, Credentials, S3Options};
 
 /// Long copies, checksums and writes run in steps of this size. A shard that wakes on the same core waits for one.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
@@ -66,10 +66,12 @@ pub struct Store {
 
 impl Store {
     /// Checks that the store exists, accepts the credentials and has the features that `access` needs.
-    pub fn open(location: &Location, options: &S3Options, access: Access) -> Result<Store, StoreError> {
+    pub fn open(location: &Location, options: &BucketOptions, access: Access) -> Result<Store, StoreError> {
         let backend: Arc<dyn Backend> = match location {
             Location::Directory(path) => Arc::new(directory::Directory::open(path, access)?),
-            Location::S3 { bucket, prefix } => Arc::new(s3::S3::open(bucket, prefix, options, access)?),
+            Location::S3 { bucket, prefix } => {
+                Arc::new(bucket::Bucket::open(bucket, prefix, options, access)?)
+            }
         };
         Ok(Store { backend, url: location.to_string().into(), pace: None })
     }

@@ -33,8 +33,8 @@ fn list(store: Execute, directory: &str, after: Option<&str>, limit: usize) -> V
     page.iter().map(|object| format!("{} {}", object.name, object.bytes)).collect()
 }
 
-pub(super) fn options(endpoint: &str, credentials: &Path) -> S3Options {
-    S3Options {
+pub(super) fn options(endpoint: &str, credentials: &Path) -> BucketOptions {
+    BucketOptions {
         endpoint: Some(endpoint.to_owned()),
         region: None,
         credentials: Credentials::File(credentials.to_owned()),

@@ -17,7 +17,7 @@ mod tests;
 use crate::clock::monotonic_ms;
 use crate::host::workers::Pool;
 use crate::logging;
-use crate::objects::{Access, Location, Pace, S3Options, Store};
+use crate::objects::{Access, BucketOptions, Location, Pace, Store};
 use crate::runtime::oneshot;
 use health::Health;
 use ringlog_machine::archive::marker;
@@ -39,7 +39,7 @@ const NO_STORE: &str =
 pub(crate) struct Remote {
     url: String,
     location: Location,
-    options: S3Options,
+    options: BucketOptions,
     /// An S3 client that can write is kept: a new one costs threads, certificates and several requests. A directory is
     /// opened for each check, because it may have been mounted again.
     client: OnceLock<Store>,

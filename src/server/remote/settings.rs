@@ -1,6 +1,6 @@
 //! The settings of the store. Errors do not quote values, which may contain secrets.
 
-use crate::objects::{Addressing, Checksum, Credentials, Location, S3Options};
+use crate::objects::{Addressing, BucketOptions, Checksum, Credentials, Location};
 use ringlog_machine::config::RemoteConfig;
 use ringlog_machine::objects::StoreError;
 
@@ -16,7 +16,7 @@ const PHRASES: [(&str, &str); 8] = [
     ("make the file system writable", "make the file system writable; systemd needs ReadWritePaths="),
 ];
 
-pub fn parse(config: &RemoteConfig) -> Result<Option<(Location, S3Options)>, String> {
+pub fn parse(config: &RemoteConfig) -> Result<Option<(Location, BucketOptions)>, String> {
     if !config.is_enabled {
         return Ok(None);
     }
@@ -25,7 +25,7 @@ pub fn parse(config: &RemoteConfig) -> Result<Option<(Location, S3Options)>, Str
         "remote.log.storage.system.enable=true needs ringlog.remote.url: s3://BUCKET/PREFIX or file:///PATH",
     )?;
     let location = Location::parse(&url).map_err(|cause| format!("ringlog.remote.url: {}", reword(cause)))?;
-    let options = S3Options {
+    let options = BucketOptions {
         endpoint: text(&config.endpoint),
         region: text(&config.region).or_else(|| text(&std::env::var("AWS_REGION").ok())),
         credentials: Credentials::parse(&config.credentials)

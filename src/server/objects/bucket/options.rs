@@ -31,7 +31,7 @@ pub enum Checksum {
 
 /// The options of an S3 store. `None` selects the default.
 #[derive(Clone, Debug)]
-pub struct S3Options {
+pub struct BucketOptions {
     pub endpoint: Option<String>,
     pub region: Option<String>,
     pub credentials: Credentials,
@@ -40,9 +40,9 @@ pub struct S3Options {
     pub checksum: Option<Checksum>,
 }
 
-impl S3Options {
+impl BucketOptions {
     /// Fills the missing options as AWS's own tools do: from variables, and then from the profile.
-    pub(super) fn or_from(mut self, variable: Lookup) -> S3Options {
+    pub(super) fn or_from(mut self, variable: Lookup) -> BucketOptions {
         let first = |names: [&str; 2]| names.into_iter().find_map(variable);
         let file = |name, default| {
             variable(name)
@@ -67,7 +67,7 @@ impl S3Options {
             .or_else(|| {
                 region_in(&file("AWS_CONFIG_FILE", "config")?, profile.as_deref().or(Some("default")))
             });
-        S3Options {
+        BucketOptions {
             region,
             endpoint: self.endpoint.or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])),
             ca_file: self.ca_file.or_else(|| variable("AWS_CA_BUNDLE").map(PathBuf::from)),

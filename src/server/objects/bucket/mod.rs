@@ -31,7 +31,7 @@ use super::{Access, Backend, Pace, STEP_BYTES, invalid, read_buffer};
 pub use credentials::Credentials;
 use errors::{Refusal, explain};
 use http::{ContentMd5, OtherBody};
-pub use options::{Addressing, Checksum, S3Options};
+pub use options::{Addressing, BucketOptions, Checksum};
 use paced::PacedBody;
 
 const THREADS_MAX: usize = 4;
@@ -44,7 +44,7 @@ const KEYS_MAX: usize = 1_000;
 /// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
 const PROBE: &str = "probe";
 
-pub(super) struct S3 {
+pub(super) struct Bucket {
     client: AmazonS3,
     runtime: Runtime,
     bucket: String,
@@ -54,13 +54,13 @@ pub(super) struct S3 {
     has_conditional_writes: AtomicBool,
 }
 
-impl S3 {
+impl Bucket {
     pub(super) fn open(
         bucket: &str,
         prefix: &str,
-        options: &S3Options,
+        options: &BucketOptions,
         access: Access,
-    ) -> Result<S3, StoreError> {
+    ) -> Result<Bucket, StoreError> {
         let options = options.clone().or_from(&credentials::variable);
         let checksum =
             options.checksum.unwrap_or(if access == Access::Prune { Checksum::Md5 } else { Checksum::Crc64 });
@@ -72,7 +72,7 @@ impl S3 {
             .enable_all()
             .build())
         .map_err(|error| invalid(format!("cannot start the threads of the S3 client: {error}")))?;
-        let mut store = S3 {
+        let mut store = Bucket {
             client,
             runtime,
             bucket: bucket.to_owned(),
@@ -185,7 +185,7 @@ async fn with_timeout<T>(
     }
 }
 
-impl Backend for S3 {
+impl Backend for Bucket {
     fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError> {
         let mut options = PutOptions::from(PutMode::Overwrite);
         if let Some(pace) = pace {

@@ -178,7 +178,7 @@ fn missing_options_come_from_variables_and_then_from_the_profile() {
     let resolve = |more: &[(&str, &str)]| {
         let all =
             [more, &[("HOME", "/missing"), ("AWS_CONFIG_FILE", config.path().to_str().unwrap())]].concat();
-        let unset = S3Options {
+        let unset = BucketOptions {
             endpoint: None,
             region: None,
             credentials: Credentials::Env,
