@@ -245,9 +245,9 @@ fn listener_configs(
     configs.collect()
 }
 
-/// Whether a setting is a URL with a user name or a password. The URL may be invalid.
+/// Whether a setting is a URL with a user name, a password or Azure's SAS token. The URL may be invalid.
 fn has_credentials(name: &str, value: &str) -> bool {
-    (name.ends_with(".url") || name.ends_with(".endpoint")) && value.contains('@')
+    (name.ends_with(".url") || name.ends_with(".endpoint")) && (value.contains('@') || value.contains("sig="))
 }
 
 fn synonym(name: StrBytes, value: &str, source: Source) -> DescribeConfigsSynonym {

@@ -73,12 +73,13 @@ fn doctor_checks_the_store_of_a_configuration_file_and_writes_nothing() {
 }
 
 #[test]
-fn a_password_in_an_endpoint_is_not_shown() {
+fn a_password_or_token_in_a_url_is_not_shown() {
     let data = folder();
-    let broker =
-        Start::new(data.path()).set("ringlog.remote.endpoint", "http://user:hidden@127.0.0.1:1").ready();
+    let start = Start::new(data.path()).set("ringlog.remote.url", "az://container?sv=1&sig=hidden");
+    let broker = start.set("ringlog.remote.endpoint", "http://user:hidden@127.0.0.1:1").ready();
     let shown = broker.cli(&["cluster", "config", "get", "--json"]).done().out;
     assert!(shown.contains("ringlog.remote.endpoint") && !shown.contains("hidden@"), "{shown}");
+    assert!(shown.contains("ringlog.remote.url") && !shown.contains("sig="), "{shown}");
 }
 
 #[test]
