@@ -1,5 +1,7 @@
 //! Helpers shared by the tests across crates: a broker of one's own, a raw client, small tools.
 
+#[path = "lib/azurite.rs"]
+pub mod azurite;
 #[path = "lib/broker.rs"]
 pub mod broker;
 #[path = "lib/cli.rs"]

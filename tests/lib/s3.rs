@@ -22,7 +22,7 @@ const FLAGS: &str = "-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1
     -master.peers=none -master.volumeSizeLimitMB=1024 -volume.max=100 -volume.minFreeSpace=0 -filer.localSocket=filer.sock \
     -s3 -s3.ip.bind=127.0.0.1 -s3.port.iceberg=0 -s3.config=s3.json -s3.localSocket=s3.sock";
 /// Kills the server when standard input closes, which also happens if the test is killed.
-const SUPERVISOR: &str = r#""$@" > log 2>&1 & echo $! > pid; read -r _; kill -9 $!; wait"#;
+pub(crate) const SUPERVISOR: &str = r#""$@" > log 2>&1 & echo $! > pid; read -r _; kill -9 $!; wait"#;
 
 /// A server with one empty bucket. It stops when the value is dropped.
 pub struct S3 {
@@ -181,17 +181,19 @@ fn weed() -> Option<PathBuf> {
 }
 
 /// Where `tests/setup` installs.
-fn cache() -> Option<PathBuf> {
+pub(crate) fn cache() -> Option<PathBuf> {
     let path = |name| std::env::var_os(name).map(PathBuf::from);
     let caches = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
     path("RINGLOG_TEST_CACHE").or_else(|| Some(caches?.join("ringlog-tests")))
 }
 
-fn succeeds(port: u16, request: &str) -> bool {
+pub(crate) fn succeeds(port: u16, request: &str) -> bool {
     // The server may keep the connection open, so only the first digit of the status is read.
     let mut response = [0; 10];
     let sent = TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
-        stream.write_all(format!("{request} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+        stream.write_all(
+            format!("{request} HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Length: 0\r\n\r\n").as_bytes(),
+        )?;
         stream.read_exact(&mut response)
     });
     sent.is_ok() && response.ends_with(b" 2")
