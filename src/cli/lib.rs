@@ -82,7 +82,7 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     /// List, drain, drop or retry the data directories of brokers
     Disk(disk::DiskArgs),
-    /// Back up a running cluster to S3 or a directory; list, verify or prune the backup
+    /// Back up a running cluster to a bucket or a directory; list, verify or prune the backup
     Backup(backup::BackupArgs),
     /// Restore topics, or a whole cluster, from a backup
     Restore(restore::RestoreArgs),

@@ -13,12 +13,12 @@ use ringlog_server::objects::{Access, Addressing, BucketOptions, Checksum, Crede
 /// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
 const RETRY_PAUSES_MS: [u64; 5] = [100, 900, 2_000, 3_000, 4_000];
 const SILENT_MS_MAX: u64 = 1_000;
-const HEADING: &str = "S3";
+const HEADING: &str = "Object store";
 
 // `open` parses the values that may hold a secret, because clap would quote them in its errors.
 #[derive(Args, Debug)]
 pub(crate) struct StoreArgs {
-    /// The backup: `s3://BUCKET/PREFIX` or `file:///PATH`
+    /// The backup: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///PATH`
     url: String,
     #[command(flatten)]
     bucket: BucketArgs,
@@ -26,23 +26,25 @@ pub(crate) struct StoreArgs {
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BucketArgs {
-    /// The S3 server, unless it is Amazon's (default: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL)
+    /// The server, unless it is the cloud's own (default for S3: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL)
     #[arg(long, value_name = "URL",  help_heading = HEADING)]
     endpoint: Option<String>,
-    /// The bucket's region (default: AWS_DEFAULT_REGION, the profile's region, or us-east-1)
+    /// The S3 bucket's region (default: AWS_DEFAULT_REGION, the profile's region, or us-east-1)
     #[arg(long, env = "AWS_REGION", help_heading = HEADING)]
     region: Option<String>,
-    /// `env` for AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, `file:PATH` for a credentials file, or `role` for the
-    /// role of the instance or pod
+    /// `env` for the cloud's variables, `file:PATH` for a credentials file, or `role` for the role of the instance or pod
+    ///
+    /// S3 uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Google uses GOOGLE_APPLICATION_CREDENTIALS. Azure uses
+    /// AZURE_STORAGE_ACCOUNT, and AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN.
     #[arg(long, value_name = "SOURCE", default_value = "env", help_heading = HEADING)]
     credentials: String,
-    /// A PEM file with further CAs to trust for the S3 server
-    #[arg(long, value_name = "FILE", env = "AWS_CA_BUNDLE", help_heading = HEADING)]
+    /// A PEM file with further CAs to trust for the server (default for S3: AWS_CA_BUNDLE)
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
     store_ca_file: Option<PathBuf>,
-    /// Whether the bucket is part of the path or of the host name (default: path with --endpoint)
+    /// Whether the S3 bucket is part of the path or of the host name (default: path with --endpoint)
     #[arg(long, value_name = "STYLE", value_parser = ["path", "virtual"], help_heading = HEADING)]
     addressing: Option<String>,
-    /// The checksum of uploads (default: crc64 if the server verifies it, or else the slower md5)
+    /// The checksum of uploads to S3 (default: crc64 if the server verifies it, or else the slower md5)
     #[arg(long, value_name = "NAME", value_parser = ["crc64", "md5"], help_heading = HEADING)]
     upload_checksum: Option<String>,
 }
@@ -58,9 +60,10 @@ impl BucketArgs {
     /// Fills the missing flags with a broker's settings.
     pub(crate) fn or_as_in(self, broker: &StoreInfo) -> BucketArgs {
         let StoreInfo { endpoint, region, addressing, .. } = broker.clone();
-        let is_set = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]
-            .iter()
-            .any(|name| std::env::var(name).is_ok_and(|value| !value.trim().is_empty()));
+        let is_set = broker.url.starts_with("s3:")
+            && ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]
+                .iter()
+                .any(|name| std::env::var(name).is_ok_and(|value| !value.trim().is_empty()));
         BucketArgs {
             endpoint: self.endpoint.or(endpoint.filter(|_| !is_set)),
             region: self.region.or(region),

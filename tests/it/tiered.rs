@@ -1,5 +1,6 @@
 //! Tiered storage.
 
+mod azure;
 mod copies;
 mod deletion;
 mod features;

@@ -66,7 +66,7 @@ fn check(location: &Location, options: &BucketOptions) -> Finding {
         }
         // A write by another user than the broker's would leave a subdirectory that the broker cannot use.
         Location::Directory(_) => (Access::Read, "is readable"),
-        Location::S3 { .. } => (Access::Write, "is readable and writable"),
+        Location::Bucket { .. } => (Access::Write, "is readable and writable"),
     };
     match Store::open(location, options, access).map_err(for_broker) {
         Ok(_) => Finding::new(CHECK, Level::Ok, format!("{location} {success}"), ""),

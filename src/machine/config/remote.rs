@@ -33,16 +33,17 @@ settings! {
     OptionDef::new("remote.log.storage.system.enable", Boolean, "false",
         "Whether the broker uses the object store at ringlog.remote.url. Tiered topics need it on every broker.")
         => is_enabled: bool,
-    text("ringlog.remote.url", "", "The object store, which all brokers share: s3://BUCKET/PREFIX or file:///PATH.").null()
+    text("ringlog.remote.url", "",
+        "The object store, which all brokers share: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH.").null()
         => url: Option<String>,
-    text("ringlog.remote.endpoint", "", "The URL of an S3 server other than Amazon's.").null()
+    text("ringlog.remote.endpoint", "", "The URL of the store's server, unless it is the cloud's own.").null()
         => endpoint: Option<String>,
     text("ringlog.remote.region", "", "The region of the S3 bucket.").null()
         => region: Option<String>,
     text("ringlog.remote.credentials", "env",
-        "Where the S3 credentials come from: env, file:PATH or role. A file is read again when it changes.")
+        "Where the store's credentials come from: env, file:PATH or role. A file is read again when it changes.")
         => credentials: String,
-    text("ringlog.remote.ca.file", "", "A PEM file with the CA certificates of the S3 server.").null()
+    text("ringlog.remote.ca.file", "", "A PEM file with the CA certificates of the store's server.").null()
         => ca_file: Option<String>,
     text("ringlog.remote.addressing", "auto", "Whether S3 requests name the bucket in the path or in a virtual host name.")
         .one_of(&["auto", "path", "virtual"])

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-const EXPECTED: &str = "use s3://BUCKET/PREFIX or file:///PATH";
+const EXPECTED: &str = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
 
 /// Where a store is. Paths and prefixes are literal, as in the AWS command line: `%20` is not decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,7 +11,25 @@ pub enum Location {
     /// An absolute path.
     Directory(PathBuf),
     /// The prefix is empty or ends with a slash.
-    S3 { bucket: String, prefix: String },
+    Bucket { cloud: Cloud, bucket: String, prefix: String },
+}
+
+/// The protocol of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cloud {
+    S3,
+    Google,
+    Azure,
+}
+
+impl Cloud {
+    pub(super) fn scheme(self) -> &'static str {
+        match self {
+            Cloud::S3 => "s3",
+            Cloud::Google => "gs",
+            Cloud::Azure => "az",
+        }
+    }
 }
 
 impl Location {
@@ -24,7 +42,9 @@ impl Location {
                 Ok(Location::Directory(PathBuf::from(rest).components().collect()))
             }
             "file" => Err("a file URL needs an absolute path (use three slashes: file:///PATH)".into()),
-            "s3" => parse_s3(rest),
+            "s3" => parse_bucket(Cloud::S3, rest),
+            "gs" => parse_bucket(Cloud::Google, rest),
+            "az" => parse_bucket(Cloud::Azure, rest),
             "http" | "https" => {
                 Err(format!("the URL names a server ({EXPECTED}, and pass the server as --endpoint)"))
             }
@@ -33,11 +53,11 @@ impl Location {
     }
 }
 
-fn parse_s3(rest: &str) -> Result<Location, String> {
+fn parse_bucket(cloud: Cloud, rest: &str) -> Result<Location, String> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if bucket.contains([':', '@']) || rest.contains('?') {
         return Err(
-            "an S3 URL has only a bucket and a prefix (use --endpoint, --region and --credentials)".into()
+            "the URL can have only a bucket and a prefix (use --endpoint, --region and --credentials)".into(),
         );
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
@@ -46,9 +66,10 @@ fn parse_s3(rest: &str) -> Result<Location, String> {
     }
     let segments = || prefix.split('/').filter(|segment| !segment.is_empty());
     if segments().any(|segment| matches!(segment, "." | "..") || segment.contains(char::is_control)) {
-        return Err("the prefix of an S3 URL cannot contain `.`, `..` or control characters".into());
+        return Err("the prefix of the URL cannot contain `.`, `..` or control characters".into());
     }
-    Ok(Location::S3 {
+    Ok(Location::Bucket {
+        cloud,
         bucket: bucket.to_owned(),
         prefix: segments().flat_map(|segment| [segment, "/"]).collect(),
     })
@@ -58,8 +79,8 @@ impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Location::Directory(path) => write!(f, "file://{}", path.display()),
-            Location::S3 { bucket, prefix } => {
-                f.write_str(format!("s3://{bucket}/{prefix}").trim_end_matches('/'))
+            Location::Bucket { cloud, bucket, prefix } => {
+                f.write_str(format!("{}://{bucket}/{prefix}", cloud.scheme()).trim_end_matches('/'))
             }
         }
     }
@@ -75,6 +96,8 @@ mod tests {
             ("file:///a b//c/", "file:///a b/c"),
             ("/mnt/backup", "file:///mnt/backup"),
             ("S3://bucket/", "s3://bucket"),
+            ("gs://bucket/a/", "gs://bucket/a"),
+            ("AZ://container//a", "az://container/a"),
             ("s3://bucket//a/b/", "s3://bucket/a/b"),
         ] {
             assert_eq!(Location::parse(url).unwrap().to_string(), normal);
@@ -85,7 +108,8 @@ mod tests {
     fn errors_name_the_fix_and_no_secret() {
         for (url, fix) in [
             ("backup", "file:///PATH"),
-            ("gs://bucket", "s3://BUCKET"),
+            ("ftp://bucket", "gs://BUCKET"),
+            ("az://container/a?sig=secret", "--credentials"),
             ("file://backup", "three slashes"),
             ("https://host/bucket?X-Amz-Signature=secret", "--endpoint"),
             ("s3://key:secret/secret@bucket", "--credentials"),

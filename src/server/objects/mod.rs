@@ -1,4 +1,4 @@
-//! Object stores: a directory, or S3. Every call blocks and makes one attempt, so none may run on a shard.
+//! Object stores: a directory, or a bucket in a cloud. Every call blocks and makes one attempt, so none may run on a shard.
 
 mod bucket;
 mod directory;
@@ -18,7 +18,7 @@ use ringlog_machine::objects::{
 
 pub use bucket::parse_s3_text;
 pub use bucket::{Addressing, BucketOptions, Checksum, Credentials};
-pub use location::Location;
+pub use location::{Cloud, Location};
 
 /// Long copies, checksums and writes run in steps of this size. A shard that wakes on the same core waits for one.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
@@ -69,8 +69,8 @@ impl Store {
     pub fn open(location: &Location, options: &BucketOptions, access: Access) -> Result<Store, StoreError> {
         let backend: Arc<dyn Backend> = match location {
             Location::Directory(path) => Arc::new(directory::Directory::open(path, access)?),
-            Location::S3 { bucket, prefix } => {
-                Arc::new(bucket::Bucket::open(bucket, prefix, options, access)?)
+            Location::Bucket { cloud, bucket, prefix } => {
+                Arc::new(bucket::Bucket::open(*cloud, bucket, prefix, options, access)?)
             }
         };
         Ok(Store { backend, url: location.to_string().into(), pace: None })

@@ -6,13 +6,14 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use ringlog_machine::objects::MemoryStore;
+use ringlog_tests::azurite::Azurite;
 use ringlog_tests::s3::S3;
 
 use super::*;
 
 type Execute<'a> = &'a (dyn Fn(&StoreRequest) -> Result<StoreReply, StoreError> + Sync);
 
-fn name(text: &str) -> ObjectName {
+pub(super) fn name(text: &str) -> ObjectName {
     ObjectName::new(text).unwrap()
 }
 
@@ -27,7 +28,7 @@ pub(super) fn get(text: &str, range: Option<Range<u64>>) -> StoreRequest {
     StoreRequest::Get { name: name(text), range }
 }
 
-fn list(store: Execute, directory: &str, after: Option<&str>, limit: usize) -> Vec<String> {
+pub(super) fn list(store: Execute, directory: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     let request = StoreRequest::List { directory: name(directory), after: after.map(name), limit };
     let StoreReply::Listed(page) = store(&request).unwrap() else { panic!("not a listing") };
     page.iter().map(|object| format!("{} {}", object.name, object.bytes)).collect()
@@ -141,6 +142,34 @@ fn s3_keeps_the_contract() {
     assert_contract(&|request| store.execute(request));
     assert_paces(store);
     assert!(open("s3://absent").is_err_and(|error| error.message.contains("NoSuchBucket")));
+}
+
+#[test]
+#[ignore = "needs Azurite: ./tests/run --long --only azure"]
+fn azurite_keeps_the_contract() {
+    let server = Azurite::start();
+    let open = |url: &str, credentials: &Path| {
+        Store::open(&Location::parse(url).unwrap(), &options(&server.endpoint(), credentials), Access::Create)
+    };
+    let (key, token) = (server.key_file(), server.token_file());
+    for (prefix, credentials) in [("", &key), ("a b/ü+%20", &key), ("token", &token)] {
+        let store = open(&server.url(prefix), credentials).unwrap();
+        assert_contract(&|request| store.execute(request));
+        assert_paces(store);
+    }
+
+    // More than one batch of deletions.
+    let store = open(&server.url(""), &key).unwrap();
+    let names: Vec<_> = (0..300).map(|index| name(&format!("many/{index}"))).collect();
+    for name in names.iter().step_by(40) {
+        store.execute(&put(name.as_str(), b"x")).unwrap();
+    }
+    store.execute(&StoreRequest::Delete { names }).unwrap();
+    assert!(list(&|request| store.execute(request), "many", None, 1).is_empty());
+
+    assert!(open("az://absent", &key).is_err_and(|error| error.message.contains("ContainerNotFound")));
+    fs::write(&key, "AZURE_STORAGE_KEY=d3Jvbmc=").unwrap();
+    assert_eq!(store.execute(&get("absent", None)).unwrap_err().kind, StoreErrorKind::Denied);
 }
 
 #[test]

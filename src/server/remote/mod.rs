@@ -40,7 +40,7 @@ pub(crate) struct Remote {
     url: String,
     location: Location,
     options: BucketOptions,
-    /// An S3 client that can write is kept: a new one costs threads, certificates and several requests. A directory is
+    /// A client that can write is kept: a new one costs threads, certificates and several requests. A directory is
     /// opened for each check, because it may have been mounted again.
     client: OnceLock<Store>,
     state: Mutex<State>,
@@ -232,7 +232,7 @@ impl Remote {
         let open = |access| Store::open(&self.location, &self.options, access).map_err(for_broker);
         match self.client.get().cloned().map_or_else(|| open(access), Ok) {
             Ok(store) => {
-                if matches!(self.location, Location::S3 { .. }) {
+                if matches!(self.location, Location::Bucket { .. }) {
                     self.client.get_or_init(|| store.clone());
                 }
                 Ok(Opened { store, write_error: None })
@@ -250,7 +250,7 @@ impl Remote {
         let is_logged = state.health.on_check(monotonic_ms(), error.clone());
         drop(state);
         self.checked.notify_all();
-        // Closing an S3 client waits for its threads, and the caller may be a shard.
+        // Closing a bucket's client waits for its threads, and the caller may be a shard.
         self.checker.submit(move || drop(replaced));
         match error {
             _ if !is_logged => {}

@@ -22,7 +22,7 @@ pub fn parse(config: &RemoteConfig) -> Result<Option<(Location, BucketOptions)>,
     }
     let text = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
     let url = text(&config.url).ok_or(
-        "remote.log.storage.system.enable=true needs ringlog.remote.url: s3://BUCKET/PREFIX or file:///PATH",
+        "remote.log.storage.system.enable=true needs ringlog.remote.url, such as s3://BUCKET/PREFIX or file:///PATH",
     )?;
     let location = Location::parse(&url).map_err(|cause| format!("ringlog.remote.url: {}", reword(cause)))?;
     let options = BucketOptions {

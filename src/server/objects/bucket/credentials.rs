@@ -1,8 +1,9 @@
-//! The credentials of an S3 store.
+//! The credentials of a bucket: their sources, their files, and S3's keys and roles.
 //!
 //! Without a provider, `object_store` contacts the cloud's metadata service. Only [`Credentials::Role`] permits that.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ const ROLE_OPTIONS: &[(&str, Key)] = &[
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", Key::MetadataEndpoint),
 ];
 
+type Provider<C> = Arc<dyn CredentialProvider<Credential = C>>;
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Where the credentials come from.
@@ -56,22 +58,30 @@ impl Credentials {
     pub(super) fn apply(&self, builder: AmazonS3Builder) -> Result<AmazonS3Builder, String> {
         match self {
             Credentials::Env => {
-                let key = access_key(&variable).map_err(|cause| {
-                    format!("no S3 credentials: {cause} (set it, or use --credentials file:PATH or --credentials role)")
-                })?;
-                Ok(builder.with_credentials(Arc::new(StaticCredentialProvider::new(key))))
+                let key = access_key(&variable).map_err(|cause| missing("S3", &cause))?;
+                Ok(builder.with_credentials(fixed(key)))
             }
             Credentials::File(path) => {
-                let key = read(path)
-                    .map_err(|cause| format!("cannot use the credentials in {}: {cause}", path.display()))?;
-                Ok(builder.with_credentials(Arc::new(KeyFile {
-                    path: path.clone(),
-                    last: Mutex::new(Arc::new(key)),
-                })))
+                let key = KeyFile::open(path, |text| {
+                    parse_file(text, variable("AWS_PROFILE").as_deref()).map(fixed)
+                });
+                Ok(builder.with_credentials(key.map_err(|cause| unusable(path, &cause))?))
             }
             Credentials::Role => with_role(builder, &variable),
         }
     }
+}
+
+pub(super) fn missing(cloud: &str, cause: &str) -> String {
+    format!("no {cloud} credentials: {cause} (set it, or use --credentials file:PATH or --credentials role)")
+}
+
+pub(super) fn unusable(path: &Path, cause: &str) -> String {
+    format!("cannot use the credentials in {}: {cause}", path.display())
+}
+
+pub(super) fn fixed<C: fmt::Debug + Send + Sync + 'static>(key: C) -> Provider<C> {
+    Arc::new(StaticCredentialProvider::new(key))
 }
 
 pub(super) fn variable(name: &str) -> Option<String> {
@@ -112,17 +122,13 @@ fn access_key(value_of: Lookup) -> Result<AwsCredential, String> {
     })
 }
 
-fn read(path: &Path) -> Result<AwsCredential, String> {
-    parse_file(&read_text(path)?, variable("AWS_PROFILE").as_deref())
-}
-
 /// The region of a profile in a credentials or config file.
 pub(super) fn region_in(path: &Path, profile: Option<&str>) -> Option<String> {
     let mut values = parse_profile(&read_text(path).ok()?, profile).ok()?;
     ["REGION", "AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().find_map(|name| values.remove(name))
 }
 
-fn read_text(path: &Path) -> Result<String, String> {
+pub(super) fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
@@ -137,7 +143,7 @@ pub(super) fn parse_file(text: &str, profile: Option<&str>) -> Result<AwsCredent
 }
 
 /// The values of a profile, by their names in upper case.
-fn parse_profile(text: &str, profile: Option<&str>) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn parse_profile(text: &str, profile: Option<&str>) -> Result<BTreeMap<String, String>, String> {
     let mut profiles: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     let mut section = "";
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
@@ -169,23 +175,43 @@ fn unquote(value: &str) -> &str {
 }
 
 /// Reads the file for every request, so that a long backup survives the rotation of its key.
-#[derive(Debug)]
-struct KeyFile {
+pub(super) struct KeyFile<C, P> {
     path: PathBuf,
-    /// Serves while the file is being replaced.
-    last: Mutex<Arc<AwsCredential>>,
+    parse: P,
+    /// The last valid text and its key, which serves while the file is being replaced.
+    last: Mutex<(String, Provider<C>)>,
+}
+
+impl<C: 'static, P: Fn(&str) -> Result<Provider<C>, String> + Send + Sync + 'static> KeyFile<C, P> {
+    pub(super) fn open(path: &Path, parse: P) -> Result<Provider<C>, String> {
+        let text = read_text(path)?;
+        let key = parse(&text)?;
+        Ok(Arc::new(KeyFile { path: path.to_owned(), parse, last: Mutex::new((text, key)) }))
+    }
+}
+
+impl<C, P> fmt::Debug for KeyFile<C, P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyFile").field("path", &self.path).finish_non_exhaustive()
+    }
 }
 
 #[async_trait]
-impl CredentialProvider for KeyFile {
-    type Credential = AwsCredential;
+impl<C, P: Fn(&str) -> Result<Provider<C>, String> + Send + Sync> CredentialProvider for KeyFile<C, P> {
+    type Credential = C;
 
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(key) = read(&self.path) {
-            *last = Arc::new(key);
-        }
-        Ok(Arc::clone(&last))
+    async fn get_credential(&self) -> object_store::Result<Arc<C>> {
+        let key = {
+            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Ok(text) = read_text(&self.path)
+                && text != last.0
+                && let Ok(key) = (self.parse)(&text)
+            {
+                *last = (text, key);
+            }
+            Arc::clone(&last.1)
+        };
+        key.get_credential().await
     }
 }
 

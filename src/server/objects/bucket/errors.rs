@@ -1,4 +1,4 @@
-//! Classifies S3's errors. The library's messages quote URLs and response bodies, which can contain session tokens, so
+//! Classifies a bucket's errors. The library's messages quote URLs and response bodies, which can contain tokens, so
 //! only an error's code or innermost cause is shown.
 
 use std::error::Error;
@@ -16,7 +16,7 @@ const CODE_BYTES_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Refusal {
     pub(super) status: u16,
-    /// S3's error code, or empty.
+    /// The error code, or empty.
     code: String,
     /// The bucket's region, or empty.
     region: String,
@@ -41,22 +41,28 @@ impl Refusal {
     fn classify(&self) -> (StoreErrorKind, String) {
         let (kind, fix) = match (self.status, self.code.as_str()) {
             // Any other 404 is about the bucket, or comes from a proxy.
-            (404, "NoSuchKey") => (NotFound, "the object does not exist"),
+            (404, "NoSuchKey" | "BlobNotFound") => (NotFound, "the object does not exist"),
             (_, "NoSuchBucket") => (Invalid, "the bucket does not exist: create it, or check the URL"),
-            (304 | 412, _) => (AlreadyExists, "the object already exists"),
+            (_, "ContainerNotFound") => {
+                (Invalid, "the container does not exist: create it, or check the URL")
+            }
+            (304 | 412, _) | (409, "BlobAlreadyExists") => (AlreadyExists, "the object already exists"),
             (301, _) | (_, "AuthorizationHeaderMalformed") if !self.region.is_empty() => {
                 return (Invalid, format!("use --region {}", self.region));
             }
             (_, "RequestTimeTooSkewed") => (Denied, "correct this host's clock"),
             (_, "ExpiredToken") => (Denied, "renew the credentials"),
-            (_, "InvalidObjectState") => (Frozen, "restore the object from its archival storage class"),
+            (_, "InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated") => {
+                (Frozen, "restore the object from its archival storage class")
+            }
             (status, code) if status == 507 || code.ends_with("QuotaExceeded") => {
                 (Full, "the store is full: free some space and run the command again")
             }
             (401 | 403, _) | (_, "InvalidToken") => (Denied, "check the credentials and their permissions"),
             (501, _) => (Invalid, "use a server that supports conditional writes and upload checksums"),
-            // 409 reports a concurrent write, which may still fail. It does not prove that the name is taken.
-            (408 | 409 | 429 | 500.., _) | (_, "RequestTimeout" | "BadDigest" | "IncompleteBody") => {
+            // Any other 409 reports a concurrent write, which may still fail. It does not prove that the name is taken.
+            (408 | 409 | 429 | 500.., _)
+            | (_, "RequestTimeout" | "BadDigest" | "Md5Mismatch" | "IncompleteBody") => {
                 (Unavailable, "try again later")
             }
             _ => (Invalid, "check the URL, --endpoint and --region"),
@@ -97,7 +103,9 @@ pub(super) fn explain(action: &str, error: &object_store::Error) -> StoreError {
             (Invalid, "the server does not use TLS: start --endpoint with http://".into())
         }
         // A bulk delete reports its failures in a successful response.
-        None if cause.contains("AccessDenied") => (Denied, "check the permissions of the credentials".into()),
+        None if cause.contains("AccessDenied") || cause.ends_with("(code: 403)") => {
+            (Denied, "check the permissions of the credentials".into())
+        }
         None if transport == Some(HttpErrorKind::InvalidRequest) => (Invalid, "check --endpoint".into()),
         None => (Unavailable, "check --endpoint and the network".into()),
     };

@@ -1,9 +1,11 @@
-//! A store in an S3 bucket, through `object_store`.
+//! A store in a bucket of S3, Google Cloud Storage or Azure Blob Storage, through `object_store`.
 //!
 //! Checksums run on the calling threads. The runtime's own threads serve the connections and collect downloads.
 
+mod azure;
 mod credentials;
 mod errors;
+mod google;
 mod http;
 mod listing;
 mod options;
@@ -15,19 +17,22 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
 use md5::{Digest, Md5};
 use object_store::aws::AmazonS3;
+use object_store::azure::MicrosoftAzure;
+use object_store::gcp::GoogleCloudStorage;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
 use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
 use tokio::runtime::{self, Runtime};
 
-use super::{Access, Backend, Pace, STEP_BYTES, invalid, read_buffer};
+use super::{Access, Backend, Cloud, Pace, STEP_BYTES, invalid, read_buffer};
 pub use credentials::Credentials;
 use errors::{Refusal, explain};
 use http::{ContentMd5, OtherBody};
@@ -39,13 +44,41 @@ const THREADS_MAX: usize = 4;
 const SILENCE_S_MAX: u64 = 30;
 /// A slower upload times out.
 const UPLOAD_BYTES_PER_S_MIN: u64 = 64 << 10;
-/// The most keys that S3 lists or deletes in one request.
+/// The most keys that every cloud lists in one request.
 const KEYS_MAX: usize = 1_000;
 /// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
 const PROBE: &str = "probe";
 
+/// The library's client for one cloud.
+#[async_trait]
+trait Client: ObjectStore + PaginatedListStore {
+    async fn obtain_credentials(&self) -> object_store::Result<()>;
+}
+
+#[async_trait]
+impl Client for AmazonS3 {
+    async fn obtain_credentials(&self) -> object_store::Result<()> {
+        self.credentials().get_credential().await.map(drop)
+    }
+}
+
+#[async_trait]
+impl Client for GoogleCloudStorage {
+    async fn obtain_credentials(&self) -> object_store::Result<()> {
+        self.credentials().get_credential().await.map(drop)
+    }
+}
+
+#[async_trait]
+impl Client for MicrosoftAzure {
+    async fn obtain_credentials(&self) -> object_store::Result<()> {
+        self.credentials().get_credential().await.map(drop)
+    }
+}
+
 pub(super) struct Bucket {
-    client: AmazonS3,
+    cloud: Cloud,
+    client: Box<dyn Client>,
     runtime: Runtime,
     bucket: String,
     /// Empty, or ends with a slash.
@@ -56,23 +89,25 @@ pub(super) struct Bucket {
 
 impl Bucket {
     pub(super) fn open(
+        cloud: Cloud,
         bucket: &str,
         prefix: &str,
         options: &BucketOptions,
         access: Access,
     ) -> Result<Bucket, StoreError> {
-        let options = options.clone().or_from(&credentials::variable);
+        let chosen = if cloud == Cloud::S3 { options.checksum } else { Some(Checksum::Md5) };
         let checksum =
-            options.checksum.unwrap_or(if access == Access::Prune { Checksum::Md5 } else { Checksum::Crc64 });
-        let client = options.client(bucket, checksum).map_err(invalid)?;
+            chosen.unwrap_or(if access == Access::Prune { Checksum::Md5 } else { Checksum::Crc64 });
+        let client = options.client(cloud, bucket, checksum).map_err(invalid)?;
         let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
         let runtime = (runtime::Builder::new_multi_thread()
             .worker_threads(threads)
-            .thread_name("s3")
+            .thread_name(cloud.scheme())
             .enable_all()
             .build())
-        .map_err(|error| invalid(format!("cannot start the threads of the S3 client: {error}")))?;
+        .map_err(|error| invalid(format!("cannot start the threads of the store's client: {error}")))?;
         let mut store = Bucket {
+            cloud,
             client,
             runtime,
             bucket: bucket.to_owned(),
@@ -83,9 +118,9 @@ impl Bucket {
         let probe = ObjectName::new(PROBE).expect("the name is valid");
         store.check_access()?;
         if matches!(access, Access::Write | Access::Create) {
-            if options.checksum.is_none() && !store.verifies_checksum(&probe)? {
+            if chosen.is_none() && !store.verifies_checksum(&probe)? {
                 store.checksum = Checksum::Md5;
-                store.client = options.client(bucket, store.checksum).map_err(invalid)?;
+                store.client = options.client(cloud, bucket, store.checksum).map_err(invalid)?;
             }
             store.put(&probe, &vec![b'1'].into(), None)?;
         }
@@ -93,7 +128,7 @@ impl Bucket {
     }
 
     fn check_access(&self) -> Result<(), StoreError> {
-        self.wait("", 0, self.client.credentials().get_credential()).map_err(|error| {
+        self.wait("", 0, self.client.obtain_credentials()).map_err(|error| {
             let message = "cannot obtain the credentials of a role (attach one to this host, or use other --credentials)";
             StoreError::new(error.kind, message)
         })?;
@@ -125,8 +160,9 @@ impl Bucket {
             Err(error) if error.kind == StoreErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
             Ok(()) => Err(invalid(format!(
-                "cannot {}: the server ignores If-None-Match (use one that supports conditional writes)",
-                self.action("write to", "")
+                "cannot {}: the server ignores {} (use one that supports conditional writes)",
+                self.action("write to", ""),
+                if self.cloud == Cloud::Google { "x-goog-if-generation-match" } else { "If-None-Match" }
             ))),
         }
     }
@@ -136,7 +172,7 @@ impl Bucket {
     }
 
     fn action(&self, verb: &str, name: &str) -> String {
-        format!("{verb} s3://{}/{}{name}", self.bucket, self.prefix)
+        format!("{verb} {}://{}/{}{name}", self.cloud.scheme(), self.bucket, self.prefix)
     }
 
     /// Blocks on [`with_timeout`].
@@ -248,6 +284,8 @@ impl Backend for Bucket {
                 let name = ObjectName::new(object.location.as_ref().strip_prefix(&self.prefix)?)?;
                 Some(Listed { name, bytes: object.size })
             }));
+            // Only recent versions of Azure's API know an offset. A server that ignores it starts at the first name.
+            page.drain(..page.iter().take_while(|object| Some(&object.name) <= after).count());
             if response.page_token.is_none() {
                 break;
             }
@@ -261,13 +299,25 @@ impl Backend for Bucket {
         let action = self.action("delete from", "");
         let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
         let mut deleted = self.client.delete_stream(stream::iter(paths).boxed());
-        while self.wait(&action, 0, deleted.try_next())?.is_some() {}
-        Ok(())
+        let mut is_unconfirmed = false;
+        while let Some(result) = self.wait(&action, 0, async { Ok(deleted.next().await) })? {
+            match result {
+                Ok(_) => {}
+                // In Azure's batches, the library reports a missing container and a missing object alike.
+                Err(object_store::Error::NotFound { .. }) => is_unconfirmed = true,
+                Err(error) => match explain(&action, &error) {
+                    error if error.kind == StoreErrorKind::NotFound => {}
+                    error => return Err(error),
+                },
+            }
+        }
+        if is_unconfirmed { self.check_access() } else { Ok(()) }
     }
 }
 
 /// Parses `text` as an error response, a URL and a credentials file, for fuzzing. Returns whether it is one of the last two.
 pub fn parse_s3_text(text: &str) -> bool {
-    std::hint::black_box((Refusal::parse(400, None, text), listing::checked(text).is_ok()));
+    let is_listing = listing::FORMATS.iter().any(|format| listing::checked(format, text).is_ok());
+    std::hint::black_box((Refusal::parse(400, None, text), is_listing));
     super::Location::parse(text).is_ok() | credentials::parse_file(text, None).is_ok()
 }

@@ -1,4 +1,4 @@
-//! How an S3 store is reached.
+//! How a bucket is reached.
 
 use std::path::PathBuf;
 
@@ -7,9 +7,11 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::{ClientOptions, RetryConfig};
 use ringlog_machine::config::security::PemSource;
 
-use super::credentials::{Credentials, Lookup, region_in};
+use super::credentials::{Credentials, Lookup, region_in, variable};
 use super::http::Connector;
+use super::{Client, azure, google};
 
+use crate::objects::Cloud;
 use crate::tls;
 
 /// Where a request names its bucket.
@@ -29,7 +31,7 @@ pub enum Checksum {
     Md5,
 }
 
-/// The options of an S3 store. `None` selects the default.
+/// The options of a bucket. `None` selects the default. Only S3 has a region, an addressing and a choice of checksums.
 #[derive(Clone, Debug)]
 pub struct BucketOptions {
     pub endpoint: Option<String>,
@@ -76,7 +78,20 @@ impl BucketOptions {
     }
 
     /// Builds a client without sending a request.
-    pub(super) fn client(&self, bucket: &str, checksum: Checksum) -> Result<AmazonS3, String> {
+    pub(super) fn client(
+        &self,
+        cloud: Cloud,
+        bucket: &str,
+        checksum: Checksum,
+    ) -> Result<Box<dyn Client>, String> {
+        Ok(match cloud {
+            Cloud::S3 => Box::new(self.clone().or_from(&variable).s3_client(bucket, checksum)?),
+            Cloud::Google => Box::new(google::client(self, bucket, &variable)?),
+            Cloud::Azure => Box::new(azure::client(self, bucket, &variable)?),
+        })
+    }
+
+    fn s3_client(&self, bucket: &str, checksum: Checksum) -> Result<AmazonS3, String> {
         // A wildcard certificate does not cover a bucket name with dots.
         let is_virtual = (self.addressing)
             .map_or(self.endpoint.is_none() && !bucket.contains('.'), |it| it == Addressing::Virtual);
@@ -84,11 +99,9 @@ impl BucketOptions {
             .with_bucket_name(bucket)
             .with_virtual_hosted_style_request(is_virtual)
             .with_unsigned_payload(true)
-            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
-        let mut is_plaintext = false;
-        if let Some(endpoint) = &self.endpoint {
-            let endpoint = endpoint_url(endpoint, is_virtual.then_some(bucket))?;
-            is_plaintext = endpoint.starts_with("http:");
+            .with_retry(no_retries());
+        let (endpoint, http, connector) = self.transport(is_virtual.then_some(bucket))?;
+        if let Some(endpoint) = endpoint {
             builder = builder.with_endpoint(endpoint);
         }
         if let Some(region) = &self.region {
@@ -97,6 +110,20 @@ impl BucketOptions {
             }
             builder = builder.with_region(region);
         }
+        if checksum == Checksum::Crc64 {
+            builder = builder.with_checksum_algorithm(object_store::aws::Checksum::CRC64NVME);
+        }
+        let builder = builder.with_client_options(http).with_http_connector(connector);
+        builder.build().map_err(|error| super::errors::root_cause(&error))
+    }
+
+    /// The endpoint's URL, and how to connect to it.
+    pub(super) fn transport(
+        &self,
+        subdomain: Option<&str>,
+    ) -> Result<(Option<String>, ClientOptions, Connector), String> {
+        let endpoint = self.endpoint.as_ref().map(|it| endpoint_url(it, subdomain)).transpose()?;
+        let is_plaintext = endpoint.as_ref().is_some_and(|it| it.starts_with("http:"));
         let source = |path| PemSource::File {
             setting: "the store's CA file".into(),
             path,
@@ -104,13 +131,12 @@ impl BucketOptions {
         };
         let uses_system = !is_plaintext || self.credentials == Credentials::Role;
         let tls = tls::store_config(self.ca_file.clone().map(source).as_ref(), uses_system)?;
-        let http = ClientOptions::new().with_allow_http(is_plaintext);
-        if checksum == Checksum::Crc64 {
-            builder = builder.with_checksum_algorithm(object_store::aws::Checksum::CRC64NVME);
-        }
-        let builder = builder.with_client_options(http).with_http_connector(Connector(tls));
-        builder.build().map_err(|error| super::errors::root_cause(&error))
+        Ok((endpoint, ClientOptions::new().with_allow_http(is_plaintext), Connector { tls, signer: None }))
     }
+}
+
+pub(super) fn no_retries() -> RetryConfig {
+    RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 
 /// The error does not quote the endpoint, which may contain a password or a signature.

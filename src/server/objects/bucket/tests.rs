@@ -4,12 +4,14 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::thread::JoinHandle;
 
-use ringlog_machine::objects::StoreErrorKind::{AlreadyExists, Denied, Full, Invalid, NotFound, Unavailable};
+use ringlog_machine::objects::StoreErrorKind::{
+    AlreadyExists, Denied, Frozen, Full, Invalid, NotFound, Unavailable,
+};
 use ringlog_machine::objects::{StoreReply, StoreRequest};
 use tempfile::NamedTempFile;
 
 use super::*;
-use crate::objects::tests::{get, options, put};
+use crate::objects::tests::{get, list, name, options, put};
 use crate::objects::{Location, Store};
 
 const OK: (u16, &str) = (200, "");
@@ -23,7 +25,11 @@ struct Script {
 }
 
 fn write_key(file: &NamedTempFile, id: &str) {
-    std::fs::write(file, format!("aws_access_key_id={id}\naws_secret_access_key=dummy")).unwrap();
+    std::fs::write(file, s3_key(id)).unwrap();
+}
+
+fn s3_key(id: &str) -> String {
+    format!("aws_access_key_id={id}\naws_secret_access_key=dummy")
 }
 
 fn respond(stream: impl Read + Write, (status, code): (u16, &str)) -> String {
@@ -36,26 +42,41 @@ fn respond(stream: impl Read + Write, (status, code): (u16, &str)) -> String {
         200 => "<ListBucketResult></ListBucketResult>".to_owned(),
         _ => format!("<Error><Code>{code}</Code><Region>eu-west-1</Region><Token-0>secret</Token-0></Error>"),
     };
+    let batch = if code.starts_with("--b") { "content-type: multipart/mixed; boundary=b\r\n" } else { "" };
     let head =
         format!("HTTP/1.1 {status} X\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {}", body.len());
-    stream.get_mut().write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+    stream.get_mut().write_all(format!("{head}\r\n{batch}\r\n{body}").as_bytes()).unwrap();
     request
 }
 
 /// Opens a store whose server sends an empty listing, and then these statuses and error codes.
 fn open(access: Access, responses: &[(u16, &'static str)]) -> Script {
+    open_at("s3://b/p", &s3_key("first"), access, [&[OK], responses].concat())
+}
+
+fn open_azure(responses: &[(u16, &'static str)]) -> Script {
+    let key = "AZURE_STORAGE_ACCOUNT=a\nAZURE_STORAGE_SAS_TOKEN=sv=1&sig=secret";
+    open_at("az://b/p", key, Access::Read, [&[blobs(&[], "")], responses].concat())
+}
+
+/// A page of Azure's listing.
+fn blobs(names: &[&str], marker: &str) -> (u16, &'static str) {
+    let properties = "<Properties><Last-Modified>Thu, 01 Jan 2026 00:00:00 GMT</Last-Modified>\
+        <Content-Length>1</Content-Length><Content-Type/></Properties>";
+    let blobs: String =
+        names.iter().flat_map(|name| ["<Blob><Name>", name, "</Name>", properties, "</Blob>"]).collect();
+    let page = format!("<Blobs>{blobs}</Blobs><NextMarker>{marker}</NextMarker>");
+    (200, format!("<EnumerationResults>{page}</EnumerationResults>").leak())
+}
+
+fn open_at(url: &str, key: &str, access: Access, responses: Vec<(u16, &'static str)>) -> Script {
     let (listener, credentials) = (TcpListener::bind("127.0.0.1:0").unwrap(), NamedTempFile::new().unwrap());
-    write_key(&credentials, "first");
+    std::fs::write(&credentials, key).unwrap();
     let options = options(&format!("http://{}", listener.local_addr().unwrap()), credentials.path());
-    let responses = [&[OK], responses].concat();
     let server = std::thread::spawn(move || {
         responses.into_iter().map(|it| respond(listener.accept().unwrap().0, it)).collect()
     });
-    Script {
-        store: Store::open(&Location::parse("s3://b/p").unwrap(), &options, access),
-        credentials,
-        server,
-    }
+    Script { store: Store::open(&Location::parse(url).unwrap(), &options, access), credentials, server }
 }
 
 #[test]
@@ -194,4 +215,77 @@ fn missing_options_come_from_variables_and_then_from_the_profile() {
     );
     let found = resolve(&[("AWS_REGION", "c"), ("AWS_ENDPOINT_URL", "any"), ("AWS_ENDPOINT_URL_S3", "s3")]);
     assert_eq!((found.region, found.endpoint), (Some("c".into()), Some("s3".into())));
+}
+
+#[test]
+fn google_gets_a_token_a_checksum_and_its_own_condition() {
+    let pem = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap().serialize_pem();
+    let key = |id| {
+        serde_json::json!({"private_key": pem, "private_key_id": id, "client_email": "a@b.test"}).to_string()
+    };
+    let deletions = [(404, "NoSuchKey"), (404, "NoSuchBucket"), (404, ""), (403, "AccessDenied")];
+    let responses = [[OK, OK, EXISTS, EXISTS], deletions].concat();
+    let script = open_at("gs://b/p", &key("first"), Access::Write, responses);
+    let store = script.store.unwrap();
+    let create = StoreRequest::PutIfAbsent { name: name("a"), payload: b"123456789".to_vec().into() };
+    assert_eq!(store.execute(&create).unwrap_err().kind, AlreadyExists);
+    std::fs::write(&script.credentials, key("second")).unwrap();
+    let delete = |_| store.execute(&StoreRequest::Delete { names: vec![name("a")] }).err().map(|it| it.kind);
+    assert_eq!(deletions.map(delete), [None, Some(Invalid), Some(Invalid), Some(Denied)]);
+
+    let requests = script.server.join().unwrap();
+    for part in ["PUT /b/p%2Fa ", "x-goog-if-generation-match: 0", "content-md5: JfnnlDI7RTiF9RgfG2JNCw=="] {
+        assert!(requests[3].contains(part), "{}", requests[3]);
+    }
+    // The first part of a token names its key.
+    let key_of = |index: usize| requests[index].split_once("Bearer ").unwrap().1.split('.').next();
+    assert!(key_of(0) == key_of(3) && key_of(3) != key_of(4));
+}
+
+#[test]
+fn only_a_missing_blob_means_absence_and_no_error_quotes_the_token() {
+    let cases = [
+        ((404, "BlobNotFound"), NotFound),
+        ((404, "ContainerNotFound"), Invalid),
+        ((404, "ResourceNotFound"), Invalid),
+        ((403, "AuthorizationPermissionMismatch"), Denied),
+        ((409, "BlobArchived"), Frozen),
+        ((409, "BlobAlreadyExists"), AlreadyExists),
+        ((409, "ContainerBeingDeleted"), Unavailable),
+        // Not valid HTTP.
+        ((0, ""), Unavailable),
+    ];
+    let store = open_azure(&cases.map(|case| case.0)).store.unwrap();
+    for (_, kind) in cases {
+        let error = store.execute(&get("a", None)).unwrap_err();
+        assert!(error.kind == kind && !error.message.contains("secret"), "{error:?}");
+    }
+}
+
+#[test]
+fn an_azure_listing_survives_an_ignored_offset_empty_pages_and_foreign_names() {
+    let pages = [
+        blobs(&["p/d//README", "p/d/a", "p/d/b"], "1"),
+        blobs(&[], "2"),
+        blobs(&["p/d/c"], ""),
+        (200, "<Error><Blobs/></Error>"),
+    ];
+    let store = open_azure(&pages).store.unwrap();
+    assert_eq!(list(&|request| store.execute(request), "d", Some("d/b"), 3), ["d/c 1"]);
+    let request = StoreRequest::List { directory: name("d"), after: None, limit: 3 };
+    assert_eq!(store.execute(&request).unwrap_err().kind, Unavailable);
+}
+
+#[test]
+fn an_azure_batch_fails_without_the_container_or_the_permission() {
+    let batch = |status| {
+        let part = format!("Content-ID: 0\r\n\r\nHTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n");
+        (200, &*format!("--b\r\n{part}\r\n--b--\r\n").leak())
+    };
+    let responses = [batch(404), blobs(&[], ""), batch(404), (404, "ContainerNotFound"), batch(403)];
+    let store = open_azure(&responses).store.unwrap();
+    for expected in [None, Some(Invalid), Some(Denied)] {
+        let result = store.execute(&StoreRequest::Delete { names: vec![name("a")] });
+        assert_eq!(result.as_ref().err().map(|error| error.kind), expected, "{result:?}");
+    }
 }
