@@ -98,9 +98,9 @@ bugs! {
 
 bugs! {
     WithShardMoves:
-    moved_log_not_synced: disk MovedLogNotSynced, "a segment is unreadable";
+    moved_log_not_synced: disk MovedLogNotSynced, "a segment is unreadable", from 5;
     source_deletes_moved_log: disk SourceDeletesMovedLog, "a segment is unreadable";
-    opens_before_release: sharding OpensBeforeRelease, "two shards have different logs";
+    opens_before_release: sharding OpensBeforeRelease, "two shards have different logs", from 3;
 }
 
 /// A log begins anew, and its leader's is empty.
