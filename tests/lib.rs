@@ -18,6 +18,8 @@ pub mod directories;
 pub mod files;
 #[path = "lib/fuzz/mod.rs"]
 pub mod fuzz;
+#[path = "lib/gcs.rs"]
+pub mod gcs;
 #[path = "lib/loop_device.rs"]
 pub mod loop_device;
 #[path = "lib/old_metadata.rs"]

@@ -1,6 +1,6 @@
 //! Tiered storage.
 
-mod azure;
+mod clouds;
 mod copies;
 mod deletion;
 mod features;

@@ -7,6 +7,8 @@ use std::sync::Mutex;
 
 use ringlog_machine::objects::MemoryStore;
 use ringlog_tests::azurite::Azurite;
+use ringlog_tests::gcs::Gcs;
+
 use ringlog_tests::s3::S3;
 
 use super::*;
@@ -142,6 +144,17 @@ fn s3_keeps_the_contract() {
     assert_contract(&|request| store.execute(request));
     assert_paces(store);
     assert!(open("s3://absent").is_err_and(|error| error.message.contains("NoSuchBucket")));
+}
+
+#[test]
+fn emulated_gcs_keeps_the_contract() {
+    let server = Gcs::start();
+    let options = options(&server.endpoint(), &server.key_file());
+    let open = |url: &str| Store::open(&Location::parse(url).unwrap(), &options, Access::Create);
+    let store = open(&server.url("a b/ü+%20")).unwrap();
+    assert_contract(&|request| store.execute(request));
+    assert_paces(store);
+    assert!(open("gs://absent").is_err_and(|error| error.message.contains("NoSuchBucket")));
 }
 
 #[test]
