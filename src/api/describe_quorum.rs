@@ -123,7 +123,6 @@ pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> Des
     let versions: BTreeMap<i32, &str> =
         image.brokers().filter_map(|broker| Some((broker.id, broker.version()?))).collect();
     let backends = image.brokers().map(|broker| (broker.id, broker.io_backend())).collect();
-
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         for (tag, by_node) in [(VERSIONS_TAG, &versions), (BACKENDS_TAG, &backends)] {
             let json = serde_json::to_vec(by_node).expect("integers are valid keys");

@@ -317,11 +317,12 @@ fn check_direct_io(dir: &Path, medium: Medium) -> Result<u32, String> {
     let _ = std::fs::remove_file(&probe);
     features?;
     owner_of_new(dir, made).map_err(|e| match e.raw_os_error() {
-                // The page cache keeps data whose writeback has failed, and recovery would take them for durable.
-        Some(libc::EINVAL) => {
-            format!("{} is on a file system without direct I/O (O_DIRECT): use ext4 or XFS, or add --ephemeral for a \
-             throw-away broker", dir.display())
-        }
+        // The page cache keeps data whose writeback has failed, and recovery would take them for durable.
+        Some(libc::EINVAL) => format!(
+            "{} is on a file system without direct I/O (O_DIRECT): use ext4 or XFS, or add --ephemeral for a \
+             throw-away broker",
+            dir.display()
+        ),
         _ => format!("{} cannot be written: {}", dir.display(), explained_to_broker(dir, &e)),
     })
 }

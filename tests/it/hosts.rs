@@ -175,7 +175,6 @@ fn a_normal_user_starts_32_shards_without_warnings() {
     if ringlog_tests::runner::skip_without_io_uring() {
         return;
     }
-
     let place = Unprivileged::new();
     let broker = as_normal_user(&place, 64_001).shards(32).ready();
     assert_serves(&broker, 64);
@@ -221,7 +220,6 @@ fn a_blocked_system_call_is_named() {
     if ringlog_tests::runner::skip_without_io_uring() {
         return;
     }
-
     let data = folder();
     for (name, call, error) in [
         // Podman's default profile returns ENOSYS, as a kernel without io_uring does.

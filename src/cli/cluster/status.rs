@@ -52,7 +52,6 @@ struct Member {
     version: Option<String>,
     /// The I/O back end, if the responding broker reports it.
     io: Option<String>,
-
     /// What the broker carries, as it told the controller last.
     #[serde(flatten)]
     load: Option<BrokerLoad>,

@@ -321,11 +321,11 @@ settings! {
         "Partitions move off a shard with more than its part of the traffic if it uses more CPU than this. 100 turns that off.")
         .between(0, 100).dynamic().since_level(13)
         => balance_shard_cpu_percent: u64,
-        new("ringlog.io", Kind::String, "auto",
+    // The host.
+    new("ringlog.io", Kind::String, "auto",
         "The I/O back end: uring, or portable for epoll and threads. With auto it is uring wherever the host allows that.")
         .one_of(&["auto", "uring", "portable"]),
     // Memory and the write-ahead log of each shard.
-
     new("ringlog.memory.total.bytes", Long, "0",
         "Memory of the whole broker; 0 means the lower of the host's RAM and the cgroup limit. The defaults of \
          ringlog.memory.bytes, ringlog.budget.* and the shard count shrink to fit.")

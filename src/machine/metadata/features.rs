@@ -55,7 +55,6 @@ pub struct BrokerFeatures {
     pub has_remote_store: bool,
     /// Whether it runs without io_uring.
     pub has_portable_io: bool,
-
     /// The version of Ringlog. Releases before 0.3.0 state none.
     pub version: Option<String>,
 }

@@ -34,7 +34,6 @@ pub trait Host {
 
     /// Lends the shards that have each partition's logs.
     fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T;
-
     /// Lends the state of the replication throttles, if it exists yet.
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas));
 

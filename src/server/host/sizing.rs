@@ -65,7 +65,6 @@ impl Sizing {
     ) -> Result<Sizing, String> {
         // The default shard count shrinks to fit the locked memory.
         let fallback = backend::choose(settings, asked.unwrap_or(1) as u64 + 1)?;
-
         let limits = Limits::of_host();
         let (shards, limited_by) =
             asked.map_or_else(|| limits.default_shards(by_cores, settings), |shards| (shards, None));
@@ -101,7 +100,6 @@ impl Sizing {
     /// Logs the sizes.
     pub(crate) fn log(&self) {
         self.fallback.iter().for_each(Fallback::log);
-
         let parts = self.memory.parts().map(|(setting, bytes)| format!("{setting}={bytes}"));
         logging::info!(
             total = self.memory.total.to_string(),

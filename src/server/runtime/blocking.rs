@@ -31,7 +31,6 @@ thread_local! {
 pub(crate) enum Lane {
     /// WAL commits, where io_uring does not write them.
     Commit,
-
     /// Prepares the WAL's next file, which commits wait for. In set 0 it has the one thread that glommio always starts.
     Wal,
     /// Direct writes to segments, which commits wait for too.

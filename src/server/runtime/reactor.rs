@@ -83,7 +83,6 @@ pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Option<Running>> {
         pulse.never_interrupt();
         return Ok(None);
     }
-
     let (ring, eventfd) = Ring::new()?;
     let ring_fd = PollableFd::new(ring.fd())?;
     let reactor = Rc::new(Reactor {

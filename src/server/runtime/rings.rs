@@ -108,7 +108,6 @@ mod tests {
         if ringlog_tests::runner::skip_without_io_uring() {
             return;
         }
-
         let pulse = Arc::new(Pulse::default());
         let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&pulse), || true)]).unwrap();
         let run = move || async move {

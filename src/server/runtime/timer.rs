@@ -26,7 +26,6 @@ pub(crate) fn create_wheel() {
     if portable::is_current() {
         return;
     }
-
     let mut timers: Vec<_> = (0..WHEEL_TIMERS).map(|_| glommio::timer::Timer::new(FAR_OFF)).collect();
     let mut context = Context::from_waker(Waker::noop());
     for timer in &mut timers {

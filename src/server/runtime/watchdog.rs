@@ -403,7 +403,6 @@ mod tests {
         if ringlog_tests::runner::skip_without_io_uring() {
             return;
         }
-
         const TRIES: usize = 50;
         let alone = (0..TRIES).find(|_| round_trips(&Arc::default(), LOST).is_none());
         assert!(alone.is_some(), "glommio loses no wake-up any more: this file can go");

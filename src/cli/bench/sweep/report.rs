@@ -162,7 +162,7 @@ impl<'a> Report<'a> {
         let row = |Row { layout, loads, error }: &Row| json!({ "shards": layout.shards, "drives": layout.drives, "loads": loads, "error": error });
         json!({
             "version": version::get(),
-                        "cores": self.cores,
+            "cores": self.cores,
             "io": self.backend(),
             "directories": self.directories(),
             "settings": plan::settings(self.args),

@@ -22,7 +22,6 @@ fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'stat
     if ringlog_tests::runner::skip_without_io_uring() {
         return;
     }
-
     let (pulse, (done, is_done)) = (Arc::new(Pulse::default()), mpsc::channel());
     let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&pulse), || false)]).unwrap();
     let main = move || async move {
@@ -48,7 +47,6 @@ fn the_driver_is_alone_only_after_a_chain_of_wake_ups_has_ended() {
     if ringlog_tests::runner::skip_without_io_uring() {
         return;
     }
-
     LocalExecutorBuilder::default()
         .spawn(|| async {
             for length in 0..20 {
