@@ -1,7 +1,7 @@
 //! The executor for hosts without io_uring: a single-threaded tokio runtime, which waits in epoll.
 //!
-//! It keeps the rules of glommio that tasks rely on. A new task is polled inside its spawner, tasks run in the order of their
-//! wake-ups, a wait for a descriptor sees its current state, and nothing runs after a panic.
+//! It keeps the rules of glommio that tasks rely on. A new task is polled inside its spawner, tasks that this thread wakes run
+//! in that order, a wait for a descriptor sees its current state, and nothing runs after a panic.
 
 use super::cancel::Cancelled;
 use super::executor::PREEMPT;
@@ -37,6 +37,8 @@ pub(super) fn is_current() -> bool {
 pub(super) fn run<F: Future + 'static>(main: impl FnOnce() -> F + 'static) -> io::Result<F::Output> {
     let runtime = Builder::new_current_thread()
         .enable_all()
+        // Finished commits and mail wake their tasks from other threads. By default a busy runtime takes one in 31 polls.
+        .global_queue_interval(2)
         .on_thread_unpark(start_slice)
         .build_local(LocalOptions::default())?;
     IS_CURRENT.set(true);

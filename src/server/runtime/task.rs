@@ -71,6 +71,15 @@ pub(crate) async fn yield_if_needed() {
     }
 }
 
+/// Lets I/O and other tasks run between two steps of long work.
+pub(crate) async fn yield_to_io() {
+    if portable::is_current() {
+        portable::yield_to_io().await;
+    } else {
+        futures_lite::future::yield_now().await;
+    }
+}
+
 /// Divides a long loop into short turns. [`yield_if_needed`] allows 10 ms, which requests should not wait for background work.
 pub(crate) struct TimeSlice {
     ends_ns: u64,
@@ -85,11 +94,7 @@ impl TimeSlice {
 
     pub(crate) async fn yield_if_over(&mut self) {
         if monotonic_ns() >= self.ends_ns {
-            if portable::is_current() {
-                portable::yield_to_io().await;
-            } else {
-                futures_lite::future::yield_now().await;
-            }
+            yield_to_io().await;
             *self = TimeSlice::start();
         }
     }

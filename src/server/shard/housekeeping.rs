@@ -73,7 +73,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             shard.timers.wake_up.wait().or(timer::sleep(Duration::from_millis(sleep_ms))).await;
         }
         // Readers that were woken together with this task must still see whether the tick is late.
-        futures_lite::future::yield_now().await;
+        task::yield_to_io().await;
     }
 }
 

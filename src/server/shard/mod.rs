@@ -290,7 +290,7 @@ impl Shard {
     /// Does the remaining steps of an image, if it has any, and confirms it.
     async fn finish_image(self: Rc<Self>, change: Arc<ImageChange>) {
         while self.replicas().is_applying_image() {
-            futures_lite::future::yield_now().await;
+            task::yield_to_io().await;
             self.input().continue_image(self.timing.read_time());
             self.pump();
         }
