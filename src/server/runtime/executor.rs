@@ -97,7 +97,9 @@ fn pin(placement: &Placement) -> io::Result<()> {
 /// Why an executor did not start, with the likely fix.
 pub(crate) fn explain(error: &ExecutorError) -> String {
     match error {
-        ExecutorError::IoError(e) if e.raw_os_error() == Some(libc::ENOMEM) => locked::exhausted(),
+        ExecutorError::IoError(e) if e.raw_os_error() == Some(libc::ENOMEM) => {
+            format!("{}, or set ringlog.io=portable", locked::exhausted())
+        }
         ExecutorError::IoError(e) if e.raw_os_error() == Some(libc::EAGAIN) => tasks::explained(e),
         _ => format!("{error}; CPUs may have been taken from the process, or a resource limit is too low"),
     }
