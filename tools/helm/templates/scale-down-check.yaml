@@ -31,6 +31,8 @@ spec:
             {{- end }}
           env:
             - {name: REPLICAS, value: {{ quote .Values.replicas }}}
+            - name: CURRENT_REPLICAS
+              value: {{ lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "replicas" 0 | quote }}
             - {name: FIRST_REMOVED_POD, value: {{ .Release.Name }}-{{ .Values.replicas }}.{{ include "ringlog.domain" . }}}
             {{- if .Values.sasl.secret }}
             - {name: ADMIN, value: {{ quote .Values.sasl.admin }}}
