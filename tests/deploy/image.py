@@ -216,3 +216,9 @@ def test_a_variable_with_a_hyphen_is_read() -> None:
     env = node(SSL, "SSL://localhost:9093,SSL-INTERNAL://broker:19093") | mount_stores(broker)
     broker.start(env | {"KAFKA_LISTENER_NAME_SSL-INTERNAL_SSL_CLIENT_AUTH": "none"}).wait_for(READY)
     broker.round_trip(f"-b broker:19093 --tls-ca {SECRETS}/ca.pem")
+
+
+def test_variables_do_not_override_a_file_for_ringlog() -> None:
+    broker = Container("broker")
+    broker.write("/etc/ringlog/server.properties", "log.dirs=/var/lib/ringlog\n")
+    assert "data /var/lib/ringlog," in broker.start(SINGLE).wait_for(READY).log()

@@ -16,6 +16,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends ca-certifica
     && useradd --no-log-init --uid 10001 --no-create-home ringlog
 COPY --from=build /ringlog/target/release/ringlog /usr/local/bin/ringlog
 COPY tools/compose/server.properties /etc/ringlog/server.properties
+COPY tools/compose/server.properties /etc/kafka/docker/server.properties
 COPY tools/compose/entrypoint /usr/local/bin/entrypoint
 COPY tools/compose/run /etc/kafka/docker/run
 COPY tools/compose/kafka-tool /opt/kafka/bin/kafka-topics.sh
@@ -24,7 +25,7 @@ RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/lib/ringlog
     && for tool in cluster broker-api-versions metadata-quorum console-producer console-consumer consumer-groups \
         configs acls storage server-start; do ln -s kafka-topics.sh "/opt/kafka/bin/kafka-$tool.sh"; done
 USER 10001:10001
-VOLUME /var/lib/ringlog
+VOLUME /var/lib/ringlog /var/lib/kafka/data
 EXPOSE 9092 9640
 ENTRYPOINT ["entrypoint"]
 CMD ["/etc/kafka/docker/run"]
