@@ -4,7 +4,7 @@ use super::{Message, NodeState, Shard};
 use crate::clock::thread_cpu_ms;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot;
-use crate::runtime::task::{self, begin_later};
+use crate::runtime::task::{TimeSlice, begin_later};
 use ringlog_machine::balance::LogSample;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
@@ -47,6 +47,7 @@ async fn log_bytes(shard: &Shard, only_moving: bool) -> Vec<u64> {
         return Vec::new();
     }
     let mut by_volume = vec![0; shard.shared.data_dirs.online().len()];
+    let mut slice = TimeSlice::start();
     let all: Vec<_> = shard.replicas().table().partitions().map(|partition| partition.ix).collect();
     for ix in all {
         if shard.replicas().table().get(ix).is_some() {
@@ -56,12 +57,13 @@ async fn log_bytes(shard: &Shard, only_moving: bool) -> Vec<u64> {
                 by_volume[status.target.index()] += status.copied_bytes;
             }
         }
-        task::yield_if_needed().await;
+        slice.yield_if_over().await;
     }
     by_volume
 }
 
 async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {
+    let mut slice = TimeSlice::start();
     let (image, me) = (shard.image(), shard.shared.node_id);
     let moving =
         image.moving().filter(|(_, it)| it.adding.contains(&me) || (only_moving && it.leader == Some(me)));
@@ -79,7 +81,7 @@ async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {
             let (start_offset, end_offset) = (store.start_offset(ix), store.end_offset(ix));
             LogSample { topic, partition, bytes: store.bytes(ix), start_offset, end_offset }
         }));
-        task::yield_if_needed().await;
+        slice.yield_if_over().await;
     }
     samples
 }
