@@ -184,6 +184,10 @@ fn a_folder_that_may_not_be_read() {
 
 #[test]
 fn a_start_waits_for_the_segment_writes_of_a_killed_process() {
+    // Only a ring's writes can outlast their process.
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
     let data = folder();
     let broker = Start::new(data.path()).ready();
     let topics = std::fs::File::open(data.path().join("topics")).unwrap();
