@@ -108,7 +108,8 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folders: &["src/server/runtime", "src/server/transport"],
-        but_not: &[],
+        // It shares the aligned buffers and the opening of files with storage.
+        but_not: &["src/server/runtime/file.rs"],
         forbidden: &[
             "ringlog_api",
             "ringlog_server::broker",

@@ -46,6 +46,7 @@ const TESTS: &[&str] = &[
     "slow",
     "soak",
     "tidy",
+    "without-io-uring",
     "tidy.rs",
 ];
 
