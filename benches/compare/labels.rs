@@ -52,6 +52,7 @@ const METRICS: &[(&str, &str, f64)] = &[
     ("first_pass_broker_cpu_s_per_gb", "first pass: CPU, s/GB", 1.0),
     ("first_pass_mb_per_s", "first pass: MB/s", 1.0),
     ("start_ms", "start, ms", 1.0),
+    ("first_record_ms", "start until the first record, ms", 1.0),
     ("memory_mib", "memory, MiB", 1.0),
     ("memory_peak_mib", "peak memory, MiB", 1.0),
     ("memory_kib_each", "memory per partition, KiB", 1.0),

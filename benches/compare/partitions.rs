@@ -57,6 +57,22 @@ pub fn idle(turn: &mut Turn) -> Outcome<()> {
     Ok(())
 }
 
+/// From the launch of a new broker until it has acknowledged a record in a new topic.
+pub fn first_record(turn: &mut Turn) -> Outcome<()> {
+    let began_ns = monotonic_ns();
+    let server = Server::start(turn.setup, turn.peer, Layout::Default)?;
+    let mut client = Client::connect(&server.bootstrap);
+    client.create_topic("first", 1, &[]);
+    wait_until("a record is acknowledged", || Ok(client.produce("first", 0, record(b"x")).0 == 0))?;
+    let ms = if turn.peer.is_kafka() {
+        super::kafka::ms_since_launch(&server.dir)?
+    } else {
+        seconds_since(began_ns) * 1e3
+    };
+    turn.record("idle", "first_record_ms", ms);
+    Ok(())
+}
+
 /// Three brokers with a replicated topic and no clients.
 pub fn idle_cluster(turn: &mut Turn) -> Outcome<()> {
     let server = Server::start(turn.setup, turn.peer, Layout::Three)?;

@@ -120,6 +120,7 @@ pub const SINGLE: &[Step] = &[
     Step::new("shards-two", Own(shards::two)).odd(&[Baseline]),
     Step::new("shards-crossing", Own(shards::crossing)).once(&[Baseline]),
     Step::new("idle-three", Own(partitions::idle_cluster)).every(BUILDS),
+    Step::new("first-record", Own(partitions::first_record)).odd(BROKERS),
     Step::new("idle-one", Own(partitions::idle)).odd(BUILDS).once(&[Kafka]),
 ];
 
