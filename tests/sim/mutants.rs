@@ -25,7 +25,7 @@ fn bulk_sync_left_out() {
 
 bugs! {
     no_generation: SameGeneration, "acknowledged WAL frames (LSN", from 2;
-    no_use_id: SameUseId, "acknowledged WAL frames (LSN", from 128;
+    no_use_id: SameUseId, "acknowledged WAL frames (LSN", from 139;
     acknowledged_out_of_order: DurableOutOfOrder, "acknowledged before durable";
     cut_below_the_durable_lsn: CutBelowDurable, "was taken for a torn tail", from 5;
     recycled_early: RecycleEarly, "acknowledged WAL frames (LSN", from 71;
