@@ -197,7 +197,8 @@ mod tests {
             blocking_in_set(set, free, move || drop(releases)).await;
             finish().await;
         };
-        executor::run(run());
+        // A thread runs no job after `finish`.
+        std::thread::spawn(move || executor::run(run())).join().unwrap();
     }
 
     #[test]

@@ -218,6 +218,9 @@ fn an_abandoned_write_keeps_its_buffer_and_completes() {
 
 #[test]
 fn a_ring_takes_vectored_writes_only_while_it_holds_the_write_lock() {
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
     struct TwoParts(std::fs::File);
     impl VectoredWrite for TwoParts {
         fn descriptor(&self) -> Option<BorrowedFd<'_>> {

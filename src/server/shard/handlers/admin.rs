@@ -228,6 +228,10 @@ mod tests {
     /// One request may name every topic of the cluster.
     #[test]
     fn others_have_their_turns_while_topics_are_described() {
+        // It polls by hand, and only glommio's time slice stays over meanwhile.
+        if ringlog_tests::runner::skip_without_io_uring() {
+            return;
+        }
         const VERSION: i16 = 4;
         let lab = Lab::start(1, &[], Perturbation::default());
         let topics = ["a", "b", "c"].map(|name| {

@@ -79,6 +79,10 @@ fn requests_are_held_back_for_no_longer_than_a_commit_waits() {
 /// What is read from memory is there at once, however much it is.
 #[test]
 fn others_have_their_turns_while_a_log_is_loaded() {
+    // It polls by hand, and only glommio's time slice stays over meanwhile.
+    if ringlog_tests::runner::skip_without_io_uring() {
+        return;
+    }
     let lab = Lab::start(1, &[ONE], Perturbation::default());
     let mut client = lab.client();
     client.create_topic("t", 1, &[]);
