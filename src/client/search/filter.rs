@@ -11,7 +11,9 @@ use crate::client::records::Record;
 use crate::failure::Failure;
 use crate::schema::Decoder;
 use crate::units::{self, Position};
-use ringlog_machine::search::{Binary, Conditions, FieldCondition, HeaderCondition, Matcher, Outcome};
+use ringlog_machine::search::{
+    Binary, Conditions, FieldCondition, HeaderCondition, Matcher, Operator, Outcome,
+};
 
 const HEADING: &str = "Conditions";
 
@@ -64,7 +66,9 @@ impl ConditionArgs {
             None => HeaderCondition { name: text.clone(), value: None },
         };
         let field = |text: &String| match text.split_once('=') {
-            Some((pointer, value)) => Ok(FieldCondition { pointer: pointer.into(), value: value.into() }),
+            Some((pointer, value)) => {
+                Ok(FieldCondition { pointer: pointer.into(), operator: Operator::Equal, value: value.into() })
+            }
             None => Err(format!("`{text}` is not POINTER=VALUE, as in /customer/id=7")),
         };
         let time = |text: &Option<String>| text.as_ref().map(|text| time_ms(text, now_ms)).transpose();

@@ -43,8 +43,8 @@ impl Collector<'_> {
                 self.scanned.matches.push(Found { offset, timestamp_ms, bytes, record });
             }
             Ok(Outcome::NoMatch) => {}
-            Ok(Outcome::TooLarge) => {
-                self.scanned.gaps.push((offset..offset + 1, GapCause::PatternLimit.to_string()))
+            Ok(Outcome::Gap(cause, detail)) => {
+                self.scanned.gaps.push((offset..offset + 1, describe(cause, detail)))
             }
             Ok(Outcome::NotJson) => self.scanned.not_json += 1,
             Err(cause) => {
@@ -89,10 +89,7 @@ fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
             message: Some(error.message),
         })?;
     connection.throttle(response.throttle_ms);
-    let gaps = response.gaps.into_iter().map(|gap| {
-        let separator = if gap.detail.is_empty() { "" } else { ": " };
-        (gap.offsets, format!("{}{separator}{}", gap.cause, gap.detail))
-    });
+    let gaps = response.gaps.into_iter().map(|gap| (gap.offsets, describe(gap.cause, &gap.detail)));
     collector.scanned = Scanned {
         gaps: gaps.collect(),
         leader_epoch: response.last_epoch,
@@ -115,6 +112,10 @@ fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
         }
     }
     Ok(())
+}
+
+fn describe(cause: GapCause, detail: &str) -> String {
+    if detail.is_empty() { cause.to_string() } else { format!("{cause}: {detail}") }
 }
 
 fn to_record(offset: i64, timestamp_ms: i64, content: Content) -> Record {

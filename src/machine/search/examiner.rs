@@ -206,8 +206,8 @@ impl Examiner {
                     ) {
                         Outcome::Match => findings.add_match(info, offset, record),
                         Outcome::NotJson => findings.response.stats.values_not_json += 1,
-                        Outcome::TooLarge => {
-                            findings.add_gap(offset..offset + 1, GapCause::PatternLimit, String::new())
+                        Outcome::Gap(cause, detail) => {
+                            findings.add_gap(offset..offset + 1, cause, detail.to_owned())
                         }
                         Outcome::NoMatch => {}
                     }

@@ -1,9 +1,11 @@
 //! Compares a field of a JSON document without building the document, which would use many times its size.
 
-use super::{FieldCondition, Outcome};
+use super::{Decimal, FieldCondition, Operator, Outcome};
+use chrono::{DateTime, FixedOffset};
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
 
 /// Each step of a pointer parses its part of the document again.
@@ -12,14 +14,16 @@ const DEPTH_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Field {
     path: Vec<String>,
+    operator: Operator,
     text: String,
     /// What `text` spells, if it is a JSON string.
     string: Option<String>,
     number: Option<Decimal>,
+    time: Option<DateTime<FixedOffset>>,
 }
 
 impl Field {
-    pub fn new(FieldCondition { pointer, value }: &FieldCondition) -> Result<Field, String> {
+    pub fn new(FieldCondition { pointer, operator, value }: &FieldCondition) -> Result<Field, String> {
         if !pointer.is_empty() && !pointer.starts_with('/') {
             return Err(format!("the field {pointer:?} must start with a slash, as in /customer/id"));
         }
@@ -30,30 +34,57 @@ impl Field {
         }
         let json = serde_json::from_str::<&RawValue>(value).ok().map(RawValue::get);
         let string = json.and_then(string).map(Cow::into_owned);
-        Ok(Field { path, text: value.clone(), string, number: json.and_then(Decimal::parse) })
+        let number = match operator {
+            // `007` is an id, and does not equal 7.
+            Operator::Equal | Operator::NotEqual => json.and_then(Decimal::parse),
+            _ => Decimal::parse(value),
+        };
+        let time = DateTime::parse_from_rfc3339(string.as_ref().unwrap_or(value)).ok();
+        Ok(Field { path, operator: *operator, text: value.clone(), string, number, time })
     }
 
     pub fn test(&self, document: &[u8]) -> Outcome {
-        match str::from_utf8(document).map(|json| self.find(json)) {
-            Ok(Ok(Some(found))) if self.equals(found) => Outcome::Match,
-            Ok(Ok(_)) => Outcome::NoMatch,
+        let json = str::from_utf8(document).map(|it| it.trim_start_matches('\u{feff}').trim_ascii_start());
+        match json.map(|json| self.holds_at(&self.path, json)) {
+            Ok(Ok(true)) => Outcome::Match,
+            Ok(Ok(false)) => Outcome::NoMatch,
             _ => Outcome::NotJson,
         }
     }
 
-    fn find<'a>(&self, json: &'a str) -> serde_json::Result<Option<&'a str>> {
-        let mut json = json.trim_start_matches('\u{feff}').trim_ascii_start();
-        for step in &self.path {
-            if !json.starts_with(['{', '[']) {
-                return serde_json::from_str::<&RawValue>(json).map(|_| None);
-            }
-            let mut parser = serde_json::Deserializer::from_str(json);
-            let child = parser.deserialize_any(Child(step))?;
-            parser.end()?;
-            let Some(child) = child else { return Ok(None) };
-            json = child.get();
+    fn holds_at(&self, path: &[String], json: &str) -> serde_json::Result<bool> {
+        let Some((step, rest)) = path.split_first().filter(|_| json.starts_with(['{', '['])) else {
+            let found: &RawValue = serde_json::from_str(json)?;
+            return Ok(path.is_empty() && self.holds(untagged(found.get())));
+        };
+        if step != "*" {
+            return child(json, step)?.map_or(Ok(false), |child| self.holds_at(rest, child));
         }
-        serde_json::from_str::<&RawValue>(json).map(|found| Some(found.get()))
+        let mut holds = false;
+        visit_children(json, None, |child| holds = holds || matches!(self.holds_at(rest, child), Ok(true)))?;
+        Ok(holds)
+    }
+
+    fn holds(&self, json: &str) -> bool {
+        match self.operator {
+            Operator::Equal => self.equals(json),
+            Operator::NotEqual => !self.equals(json),
+            Operator::Less => self.order(json).is_some_and(Ordering::is_lt),
+            Operator::LessOrEqual => self.order(json).is_some_and(Ordering::is_le),
+            Operator::Greater => self.order(json).is_some_and(Ordering::is_gt),
+            Operator::GreaterOrEqual => self.order(json).is_some_and(Ordering::is_ge),
+        }
+    }
+
+    /// Compares as numbers, as times, or as strings. `None` if `json` has another type than the condition's value.
+    fn order(&self, json: &str) -> Option<Ordering> {
+        let found = string(json);
+        if let Some(number) = &self.number {
+            return Some(Decimal::parse(found.as_deref().unwrap_or(json))?.compare(number));
+        }
+        let found = &*found?;
+        let by_time = self.time.and_then(|time| Some(DateTime::parse_from_rfc3339(found).ok()?.cmp(&time)));
+        by_time.or_else(|| Some(found.cmp(self.string.as_deref().unwrap_or(&self.text))))
     }
 
     fn equals(&self, json: &str) -> bool {
@@ -74,67 +105,61 @@ fn string(json: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Selects a member or an element. Of duplicate members the last counts, as in `jq`.
-struct Child<'a>(&'a str);
+/// The value within `{"@type":…,"value":…}`, which is how an Avro union or Protobuf's `Any` names a scalar's type.
+fn untagged(json: &str) -> &str {
+    json.starts_with(r#"{"@type":"#).then(|| child(json, "value").ok()?).flatten().unwrap_or(json)
+}
 
-impl<'de> Visitor<'de> for Child<'_> {
-    type Value = Option<&'de RawValue>;
+/// Selects a member or an element. Of duplicate members the last counts, as in `jq`.
+fn child<'a>(json: &'a str, step: &str) -> serde_json::Result<Option<&'a str>> {
+    let mut found = None;
+    visit_children(json, Some(step), |child| found = Some(child))?;
+    Ok(found)
+}
+
+/// Visits the members or elements that `step` names, or all.
+fn visit_children<'a>(
+    json: &'a str,
+    step: Option<&str>,
+    visit: impl FnMut(&'a str),
+) -> serde_json::Result<()> {
+    let mut parser = serde_json::Deserializer::from_str(json);
+    parser.deserialize_any(Children { step, visit })?;
+    parser.end()
+}
+
+struct Children<'a, F> {
+    step: Option<&'a str>,
+    visit: F,
+}
+
+impl<'de, F: FnMut(&'de str)> Visitor<'de> for Children<'_, F> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object or an array")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<(), A::Error> {
         while let Some((name, value)) = members.next_entry::<&RawValue, &RawValue>()? {
-            if string(name.get()).is_some_and(|name| name == self.0) {
-                found = Some(value);
+            if self.step.is_none() || string(name.get()).as_deref() == self.step {
+                (self.visit)(value.get());
             }
         }
-        Ok(found)
+        Ok(())
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Self::Value, A::Error> {
-        let (wanted, mut index, mut found) = (self.0.parse::<usize>().ok(), 0, None);
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<(), A::Error> {
+        // Under a wildcard this runs for every array, so a long step must not be parsed.
+        let wanted = self.step.filter(|step| step.len() <= 20).and_then(|step| step.parse::<usize>().ok());
+        let mut index = 0;
         while let Some(element) = elements.next_element::<&RawValue>()? {
-            if wanted == Some(index) {
-                found = Some(element);
+            if self.step.is_none() || wanted == Some(index) {
+                (self.visit)(element.get());
             }
             index += 1;
         }
-        Ok(found)
-    }
-}
-
-/// A number in a form that all its spellings share. Floating point would confuse ids above 2^53.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Decimal {
-    is_negative: bool,
-    /// Without leading and trailing zeros.
-    digits: String,
-    exponent: i64,
-}
-
-impl Decimal {
-    /// Parses a valid JSON value, if it is a number.
-    fn parse(json: &str) -> Option<Decimal> {
-        let unsigned =
-            Some(json.trim_start_matches('-')).filter(|it| it.starts_with(|c: char| c.is_ascii_digit()))?;
-        let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
-        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let all = [whole, fraction].concat();
-        let significant = all.trim_end_matches('0');
-        if significant.is_empty() {
-            return Some(Decimal::default());
-        }
-        Some(Decimal {
-            is_negative: json.starts_with('-'),
-            digits: significant.trim_start_matches('0').to_owned(),
-            exponent: exponent
-                .parse::<i64>()
-                .ok()?
-                .checked_add(whole.len() as i64 - significant.len() as i64)?,
-        })
+        Ok(())
     }
 }
 
@@ -162,13 +187,44 @@ mod tests {
             ("/a", "null", "{}", NoMatch),
             ("/a/b", "1", r#"{"a":1}"#, NoMatch),
             ("", "true", "\u{feff}true\n", Match),
+            ("/a/*/b", "7", r#"{"a":[1,{"b":7},{"b":8}]}"#, Match),
+            ("/*/*", "7", r#"{"a":[],"b":{"c":7}}"#, Match),
+            ("/a/*", "7", r#"{"a":7}"#, NoMatch),
+            ("/*", "7", "[7,", NotJson),
+            ("/a", "7", r#"{"a":{"@type":"long","value":7}}"#, Match),
             ("/a", "1", &deep, Match),
             ("/a", "1", r#"{"a":1} x"#, NotJson),
             ("/a", "1", r#"{"a":1,"#, NotJson),
             ("/a", "1", "text", NotJson),
         ] {
-            let field = Field::new(&FieldCondition { pointer: pointer.into(), value: value.into() }).unwrap();
-            assert_eq!(field.test(document.as_bytes()), outcome, "{pointer}={value} in {document:.50}");
+            let found = field(pointer, Operator::Equal, value).test(document.as_bytes());
+            assert_eq!(found, outcome, "{pointer}={value} in {document:.50}");
+        }
+    }
+
+    fn field(pointer: &str, operator: Operator, value: &str) -> Field {
+        Field::new(&FieldCondition { pointer: pointer.into(), operator, value: value.into() }).unwrap()
+    }
+
+    #[test]
+    fn operators_compare_numbers_times_and_strings() {
+        use Operator::*;
+        let (below, above) = (&[NotEqual, Less, LessOrEqual][..], &[NotEqual, Greater, GreaterOrEqual][..]);
+        for (found, value, expected) in [
+            ("9e1", "90", &[Equal, LessOrEqual, GreaterOrEqual][..]),
+            ("100", "90", above),
+            (r#""100.50""#, "90", above),
+            (r#""100""#, r#""90""#, below),
+            (r#""\u0061""#, "b", below),
+            (r#""2026-01-02T12:00:00.5Z""#, "2026-01-02T13:00:00+01:00", above),
+            (r#""2026-01-02T12:00:00Z""#, "2026-02", below),
+            (r#""n/a""#, "90", &[NotEqual]),
+            ("null", "90", &[NotEqual]),
+            ("", "90", &[]),
+        ] {
+            let mut holding = vec![Equal, NotEqual, Less, LessOrEqual, Greater, GreaterOrEqual];
+            holding.retain(|it| field("/0", *it, value).test(format!("[{found}]").as_bytes()) == Match);
+            assert_eq!(holding, expected, "{found} and {value}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A response in the making.
 
-use super::{Binary, Content, Gap, GapCause, MATCH_BYTES_MAX, Match, Request, Response};
+use super::{Binary, Content, Gap, GapCause, MATCH_BYTES_MAX, MATCHER_VERSION, Match, Request, Response};
 use ringlog_storage::batch::{BatchInfo, Record, TimestampType};
 use std::ops::Range;
 
@@ -19,7 +19,11 @@ pub(super) struct Findings {
 impl Findings {
     pub fn new(request: &Request) -> Findings {
         Findings {
-            response: Response { next_offset: request.offsets.start, ..Response::default() },
+            response: Response {
+                next_offset: request.offsets.start,
+                matcher_version: MATCHER_VERSION,
+                ..Response::default()
+            },
             bytes: 0,
             is_closed: false,
             matches_max: request.matches_max.map_or(usize::MAX, |max| max as usize),
@@ -40,8 +44,11 @@ impl Findings {
             return;
         }
         let end = offsets.end;
+        // Each kind of undecodable record has its own remedy.
+        let is_same =
+            |last: &Gap| last.cause == cause && (cause != GapCause::Undecodable || last.detail == detail);
         match self.response.gaps.last_mut() {
-            Some(last) if (last.offsets.end, last.cause) == (offsets.start, cause) => last.offsets.end = end,
+            Some(last) if last.offsets.end == offsets.start && is_same(last) => last.offsets.end = end,
             _ => {
                 self.bytes += ITEM_BYTES + detail.len();
                 self.response.gaps.push(Gap { offsets, cause, detail });

@@ -14,6 +14,9 @@ pub const REQUEST_MS_MAX: u64 = 250;
 pub const MATCH_BYTES_MAX: usize = 1 << 20;
 /// The largest request body. It has room for the largest conditions with every byte escaped.
 pub const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// How a broker interprets text and field conditions. Version 0 ignores [`Operator`], reads `*` as a name, and misses
+/// escaped text. A client discards such a response, and applies those conditions itself.
+pub const MATCHER_VERSION: u32 = 1;
 
 /// Searches one partition on its leader. It gets a `Result<Response, ApiError>`, and may be repeated.
 ///
@@ -56,7 +59,7 @@ pub struct Conditions {
     /// The whole key.
     pub key: Option<Binary>,
     pub headers: Vec<HeaderCondition>,
-    /// Each occurs in the key, the value, or a header's name or value.
+    /// Each occurs in the key, the value, or a header's name or value, as stored or with JSON's escapes replaced.
     pub contains: Vec<String>,
     /// Likewise.
     pub regexes: Vec<String>,
@@ -79,10 +82,25 @@ pub struct HeaderCondition {
 /// A field of a value that is JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldCondition {
-    /// RFC 6901, such as `/customer/id`.
+    /// RFC 6901, such as `/customer/id`. The step `*` selects all elements or members, of which one must match.
     pub pointer: String,
+    #[serde(default)]
+    pub operator: Operator,
     /// Equals a string with this text, and the JSON scalar that it spells. So `7` finds `7`, `7.0` and `"7"`.
     pub value: String,
+}
+
+/// A missing field meets no condition, not even `NotEqual`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operator {
+    #[default]
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
 }
 
 /// Every offset from the request's first to `next_offset` was examined, excluded by an index, or is in a gap.
@@ -99,6 +117,9 @@ pub struct Response {
     pub stats: Stats,
     /// The broker reads nothing from this connection for so long, because of a quota.
     pub throttle_ms: i32,
+    /// The broker's [`MATCHER_VERSION`].
+    #[serde(default)]
+    pub matcher_version: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

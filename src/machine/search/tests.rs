@@ -92,7 +92,8 @@ fn a_range_starts_and_ends_inside_batches_and_escapes_hide_no_field() {
     }
     lab.produce(Codec::None, 1, &[&br#"{"a":"\u0078"}"#[..]; 2]);
     lab.request.offsets = 1..16;
-    lab.request.conditions.fields = vec![FieldCondition { pointer: "/a".into(), value: "x".into() }];
+    lab.request.conditions.fields =
+        vec![FieldCondition { pointer: "/a".into(), operator: Operator::Equal, value: "x".into() }];
     let from_memory = lab.scan();
     assert_eq!(offsets(&from_memory), [2, 3, 5, 6, 8, 9, 11, 12, 14, 15]);
     assert_eq!((from_memory.stats.records_examined, from_memory.stats.values_not_json), (15, 5));
@@ -100,6 +101,19 @@ fn a_range_starts_and_ends_inside_batches_and_escapes_hide_no_field() {
     assert_eq!(lab.scan(), from_memory);
     lab.request.conditions = Conditions { regexes: vec!["^x$".into()], ..Conditions::default() };
     assert_eq!(offsets(&lab.scan()), [1, 4, 7, 10, 13]);
+}
+
+#[test]
+fn escapes_hide_no_text_and_an_encoded_value_is_a_gap_for_fields() {
+    let mut lab = Lab::new();
+    for codec in [Codec::None, Codec::Snappy] {
+        lab.produce(codec, 1, &[br#"{"a":"M\u00fcller"}"#, b"\0\0\0\0\x01\x02"]);
+    }
+    lab.request.conditions.contains = vec!["Müller".into()];
+    let response = lab.scan();
+    assert_eq!((offsets(&response), response.matcher_version), (vec![0, 2], MATCHER_VERSION));
+    lab.request.conditions = serde_json::from_str(r#"{"fields":[{"pointer":"/a","value":"1"}]}"#).unwrap();
+    assert_eq!(gaps(&lab.scan()), [(1..2, GapCause::Undecodable), (3..4, GapCause::Undecodable)]);
 }
 
 #[test]

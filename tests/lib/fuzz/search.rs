@@ -1,6 +1,6 @@
 //! The body of SearchRecords, and after a zero byte a value that its conditions are applied to.
 
-use ringlog_machine::search::{Conditions, FieldCondition, Matcher, Outcome, Request};
+use ringlog_machine::search::{Conditions, FieldCondition, Matcher, Operator, Outcome, Request};
 use serde_json::{Value, json};
 
 pub(super) fn run(input: &[u8]) -> bool {
@@ -16,7 +16,8 @@ pub(super) fn run(input: &[u8]) -> bool {
     let document = serde_json::from_slice::<Value>(value).unwrap_or_default();
     for FieldCondition { pointer, .. } in request.conditions.fields {
         if let Some(found) = document.pointer(&pointer).filter(|it| it.is_string() || it.is_i64()) {
-            let fields = vec![FieldCondition { pointer, value: found.to_string() }];
+            let fields =
+                vec![FieldCondition { pointer, operator: Operator::Equal, value: found.to_string() }];
             assert_eq!(outcome(&Conditions { fields, ..Conditions::default() }, value), Some(Outcome::Match));
         }
     }

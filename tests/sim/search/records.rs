@@ -2,7 +2,9 @@
 
 use super::broker::Broker;
 use crate::rng::Rng;
-use ringlog_machine::search::{Binary, Conditions, Content, FieldCondition, HeaderCondition, Match};
+use ringlog_machine::search::{
+    Binary, Conditions, Content, FieldCondition, HeaderCondition, Match, Operator,
+};
 use ringlog_storage::batch::{BatchBuilder, BatchInfo, Record, TimestampType, peek, records_of};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::read_plan::ReadPlan;
@@ -69,7 +71,9 @@ pub fn conditions(rng: &mut Rng, wall_ms: i64) -> Conditions {
         headers: word().map(|word| HeaderCondition { name: "trace".into(), value: Some(word) }).collect(),
         contains: word().collect(),
         regexes: word().map(|word| format!("^{word}$")).collect(),
-        fields: word().map(|value| FieldCondition { pointer: "/state".into(), value }).collect(),
+        fields: word()
+            .map(|value| FieldCondition { pointer: "/state".into(), operator: Operator::Equal, value })
+            .collect(),
         ignore_case: rng.percent(20),
         since_ms: rng.percent(20).then(|| wall_ms - rng.below(3_000) as i64),
         until_ms: rng.percent(10).then(|| wall_ms - rng.below(1_000) as i64),
