@@ -1,5 +1,6 @@
 //! Payloads and schemas that serializers rarely or never write. `tests/clients/test_schemas.py` has the usual ones.
 
+use base64::prelude::*;
 use prost_reflect::prost::encoding::encode_varint;
 
 use super::*;
@@ -72,6 +73,24 @@ fn avro_blocks_may_carry_their_size() {
 fn an_invalid_avro_default_is_ignored() {
     let schema = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"double","default":null}]}"#;
     assert_eq!(avro(schema, &f64::NAN.to_le_bytes()).unwrap(), r#"{"a":"NaN"}"#);
+}
+
+#[test]
+fn avro_names_may_have_hyphens_and_any_letters() {
+    let schema = r#"{"type":"record","name":"R","namespace":"my-db.2026","fields":[
+        {"name":"größe","type":{"type":"enum","name":"E","symbols":["X-L"]}},{"name":"b","type":"my-db.2026.E"}]}"#;
+    assert_eq!(avro(schema, &[0, 0]).unwrap(), r#"{"größe":"X-L","b":"X-L"}"#);
+}
+
+#[test]
+fn a_protobuf_schema_may_be_a_descriptor() {
+    let decode = |syntax: &[u8]| {
+        let int32 = [&field(1, b"id")[..], &[24, 1, 40, 5]].concat();
+        let file = [field(4, &[field(1, b"M"), field(2, &int32)].concat()), field(12, syntax)].concat();
+        decode_with_schema("PROTOBUF", &BASE64_STANDARD.encode(file), &[0, 8, 7])
+    };
+    assert_eq!(decode(b"proto3").unwrap(), r#"{"id":7}"#);
+    assert_refused(decode(b"editions"), "unsupported syntax");
 }
 
 #[test]

@@ -1,5 +1,8 @@
-//! Compiles `.proto` text. Imports come only from the registry and the built-in types, never from the file system.
+//! Compiles `.proto` text or a descriptor. Imports come only from the registry and the built-in types, never from the file system.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, EnumOptions, FieldDescriptorProto, FileDescriptorProto,
@@ -36,8 +39,7 @@ fn add(
         return Ok(file);
     }
     check_name_length(name.len())?;
-    let parsed = protox::file::File::from_source(name, text).map_err(|error| format!("{name}: {error}"))?;
-    let mut file = FileDescriptorProto::from(parsed);
+    let mut file = parse(name, text).map_err(|cause| format!("{name}: {cause}"))?;
     for import in &file.dependency {
         if let Some(text) = builtin::source(import) {
             add(pool, scopes, import, &text)?;
@@ -52,6 +54,23 @@ fn add(
     file.dependency = pool.files().map(|file| file.name().to_owned()).collect();
     pool.add_file_descriptor_proto(file).map_err(|error| format!("{name}: {error}"))?;
     pool.get_file_by_name(name).ok_or_else(|| format!("{name} was not compiled"))
+}
+
+/// Most serializers register a descriptor in base64, and some registries return it unchanged. Source text is never
+/// valid base64, because every statement has a semicolon or a brace.
+fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
+    let Ok(bytes) = STANDARD.decode(text.trim()) else {
+        return protox::file::File::from_source(name, text)
+            .map(Into::into)
+            .map_err(|error| error.to_string());
+    };
+    let mut file = FileDescriptorProto::decode(&bytes[..]).map_err(|error| error.to_string())?;
+    file.name = Some(name.to_owned());
+    file.syntax.take_if(|syntax| syntax.is_empty());
+    match file.syntax() {
+        "" | "proto2" | "proto3" => Ok(file),
+        other => Err(format!("unsupported syntax {other}")),
+    }
 }
 
 /// The length of a scope's name, once for each member, and the same for the scopes within it.

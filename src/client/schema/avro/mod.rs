@@ -1,6 +1,8 @@
 //! Avro to JSON. `apache-avro` parses the schema. The payload is converted here in one pass, because the library's
 //! values lose the scale of decimals and the order of maps, and its limits are global.
 
+mod names;
+
 use std::collections::HashMap;
 
 use apache_avro::schema::{InnerDecimalSchema, Name, Schema, UnionSchema, UuidSchema};
@@ -40,6 +42,7 @@ pub(super) struct Avro {
 }
 
 pub(super) fn compile(source: &Source) -> Result<Avro, String> {
+    names::accept_all();
     // As fields of one record, the schemas are parsed in order and can use any earlier type.
     let (mut fields, mut complexity) = (Vec::new(), 0);
     for text in source.references.iter().map(|(_, text)| text).chain([&source.text]) {
