@@ -2,7 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `registry` | the flags; fetches a schema with its references |
+//! | `registry/` | the REST client and its flags |
 //! | `cache` | compiled schemas and failures by id |
 //! | `avro`, `protobuf` | compile a schema, and decode a payload with it |
 //! | `json` | the bounded output |
@@ -13,7 +13,8 @@ mod avro;
 mod cache;
 mod json;
 mod protobuf;
-mod registry;
+#[doc(hidden)]
+pub mod registry;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use super::client::records::Record;
 use cache::Cache;
 pub use registry::RegistryArgs;
-use registry::{Registry, Source};
+use registry::{Lookup, Registry, RegistryError, Source};
 use ringlog_server::clock::monotonic_ms;
 
 /// The longest qualified name of a type. Compilers copy it for every member.
@@ -82,6 +83,14 @@ pub struct Decoder {
 }
 
 impl Decoder {
+    pub fn new(registry: Registry) -> Decoder {
+        Decoder { registry, cache: Cache::default() }
+    }
+
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// Returns `None` for bytes that are not in the wire format.
     pub fn decode(&self, bytes: &[u8]) -> Result<Option<Decoded>, DecodeError> {
         unframe(bytes).map(|(id, payload)| self.schema(id)?.decode(id, payload)).transpose()
@@ -108,7 +117,13 @@ impl Decoder {
 
     fn schema(&self, id: u32) -> Result<Arc<Schema>, DecodeError> {
         self.cache.get(id, monotonic_ms, || {
-            let source = self.registry.fetch(id)?;
+            let failed = |error: RegistryError| DecodeError::other("fetch", id, &error.message);
+            let found = self.registry.find(Lookup::Id(id)).map_err(failed)?;
+            let mut document = found.ok_or(DecodeError::UnknownSchema(id))?;
+            if document.schema_type == "JSON" {
+                document.references.clear();
+            }
+            let source = self.registry.resolve(document).map_err(failed)?;
             let schema =
                 Schema::compile(&source).map_err(|cause| DecodeError::other("compile", id, &cause))?;
             Ok((schema, source.bytes()))

@@ -1,0 +1,253 @@
+//! The client of any registry with Confluent's REST API.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `args` | the flags |
+//! | `source` | fetches a schema with its references |
+
+mod args;
+mod source;
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Mutex;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use ureq::http::{Method, Request, Response, StatusCode, Uri};
+
+use crate::failure::Failure;
+use crate::secret;
+pub use args::RegistryArgs;
+use ringlog_machine::security::Secret;
+pub use source::Lookup;
+pub(super) use source::Source;
+
+/// Enough for the names of several hundred thousand subjects.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// The longest message of a registry that an error quotes.
+const MESSAGE_CHARS_MAX: usize = 4_000;
+
+#[derive(Debug)]
+pub struct Registry {
+    url: String,
+    credentials: Option<Credentials>,
+    agent: ureq::Agent,
+    /// Ends the message of HTTP 401 and 403.
+    access_advice: &'static str,
+    /// The last connection failure of a lookup, and its time. Without it, every new schema id would wait for a timeout.
+    outage: Mutex<Option<(RegistryError, u64)>>,
+}
+
+#[derive(Debug)]
+pub enum Credentials {
+    /// `USER:PASSWORD`.
+    Basic(Secret),
+    Token(Secret),
+    TokenFile(PathBuf),
+}
+
+/// A schema as a registry returns it.
+#[derive(Debug, Deserialize)]
+pub struct Document {
+    pub id: Option<u32>,
+    pub version: Option<i32>,
+    #[serde(rename = "schemaType", default = "avro", deserialize_with = "or_avro")]
+    pub schema_type: String,
+    pub schema: String,
+    #[serde(default, deserialize_with = "or_empty")]
+    pub references: Vec<Reference>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Reference {
+    pub name: String,
+    pub subject: String,
+    pub version: i32,
+}
+
+#[derive(Debug, Clone)]
+pub struct RegistryError {
+    /// The HTTP status, if the registry refused the request.
+    pub status: Option<u16>,
+    /// Confluent's error code, such as 40401.
+    pub code: Option<u32>,
+    pub message: String,
+}
+
+impl Registry {
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
+        self.request(Method::GET, path, None)
+    }
+
+    /// `path` has no leading slash, and its names are [`percent_encoded`].
+    pub fn request<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, RegistryError> {
+        self.read(self.send(&method, path, body)?, RESPONSE_BYTES_MAX)
+    }
+
+    /// The same registry for another user. `access_advice` ends the message when that user is refused.
+    pub fn with_credentials(
+        &self,
+        credentials: Option<Credentials>,
+        access_advice: &'static str,
+    ) -> Registry {
+        let (url, agent) = (self.url.clone(), self.agent.clone());
+        Registry { url, credentials, agent, access_advice, outage: Mutex::default() }
+    }
+
+    /// Whether requests are encrypted or stay on this host.
+    pub fn is_confidential(&self) -> bool {
+        let uri: Uri = self.url.parse().expect("the URL was checked");
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        uri.scheme_str() == Some("https")
+            || host == "localhost"
+            || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
+    fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Response<ureq::Body>, RegistryError> {
+        let authorization = self.credentials.as_ref().map(Credentials::header).transpose()?;
+        let call = || {
+            let mut request = Request::builder().method(method).uri(format!("{}/{path}", self.url));
+            if let Some(value) = &authorization {
+                request = request.header("Authorization", value);
+            }
+            let Some(body) = body else { return self.run(request.body(())?) };
+            self.run(
+                request
+                    .header("Content-Type", "application/vnd.schemaregistry.v1+json")
+                    .body(body.to_string())?,
+            )
+        };
+        let response = match call() {
+            // The registry may have closed a pooled connection. Only a deletion is not idempotent.
+            Err(ureq::Error::Io(_)) if method != Method::DELETE => call(),
+            other => other,
+        };
+        response.map_err(|error| {
+            format!("{}: {error}; check that the schema registry runs there", self.url).into()
+        })
+    }
+
+    fn run(&self, request: Request<impl ureq::AsSendBody>) -> Result<Response<ureq::Body>, ureq::Error> {
+        self.agent.run(self.agent.configure_request(request).http_status_as_error(false).build())
+    }
+
+    fn read<T: DeserializeOwned>(
+        &self,
+        mut response: Response<ureq::Body>,
+        bytes_max: usize,
+    ) -> Result<T, RegistryError> {
+        let (body, url) =
+            (response.body_mut().with_config().limit(bytes_max as u64).read_to_vec(), &self.url);
+        let body = body.map_err(|error| match error {
+            ureq::Error::BodyExceedsLimit(_) => {
+                format!("the response is larger than {} MiB", bytes_max >> 20)
+            }
+            other => format!("{url}: {other}"),
+        })?;
+        if !response.status().is_success() {
+            return Err(self.refusal(response.status(), &body));
+        }
+        serde_json::from_slice(&body).map_err(|_| {
+            format!("{url} did not respond like a schema registry; check --schema-registry").into()
+        })
+    }
+
+    fn refusal(&self, status: StatusCode, body: &[u8]) -> RegistryError {
+        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        let code = body["error_code"].as_u64().and_then(|code| code.try_into().ok());
+        let reason = body["message"].as_str().unwrap_or_default().trim_end_matches('.');
+        let reason = format!("{reason:.MESSAGE_CHARS_MAX$}");
+        let returned = format!("{} returned HTTP {status}", self.url);
+        let advice = if matches!(status.as_u16(), 401 | 403) { self.access_advice } else { "" };
+        let message = match (status.as_u16(), code) {
+            (300..=399, _) => format!("{returned}; redirects are not followed"),
+            (404, None | Some(404)) => format!("{returned}; check --schema-registry"),
+            _ if reason.is_empty() => format!("{returned}{advice}"),
+            (404 | 409 | 422, Some(code)) => format!("{reason} (error {code})"),
+            _ => format!("{returned}: {reason}{advice}"),
+        };
+        RegistryError { status: Some(status.as_u16()), code, message }
+    }
+}
+
+impl Credentials {
+    fn header(&self) -> Result<String, String> {
+        Ok(match self {
+            Credentials::Basic(pair) => format!("Basic {}", STANDARD.encode(pair.expose())),
+            Credentials::Token(token) => format!("Bearer {}", token.expose()),
+            Credentials::TokenFile(path) => format!("Bearer {}", secret::from_file(path)?.expose().trim()),
+        })
+    }
+}
+
+impl fmt::Display for RegistryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl From<String> for RegistryError {
+    fn from(message: String) -> RegistryError {
+        RegistryError { status: None, code: None, message }
+    }
+}
+
+impl From<RegistryError> for Failure {
+    fn from(error: RegistryError) -> Failure {
+        Failure::failed(error.message)
+    }
+}
+
+/// Turns a missing subject, version, schema or subject setting into `None`. A wrong URL also returns status 404, but
+/// none of these error codes.
+pub fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
+    match result {
+        Err(RegistryError { code: Some(40401..=40403 | 40408), .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+pub fn percent_encoded(segment: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    segment.bytes().map(encode).collect()
+}
+
+fn avro() -> String {
+    "AVRO".to_owned()
+}
+
+fn or_avro<'de, D: Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    Ok(Option::deserialize(input)?.unwrap_or_else(avro))
+}
+
+fn or_empty<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Reference>, D::Error> {
+    Ok(Option::deserialize(input)?.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_is_one_path_segment() {
+        assert_eq!(percent_encoded("../a b?é.proto"), "..%2Fa%20b%3F%C3%A9.proto");
+    }
+}

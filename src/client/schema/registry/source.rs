@@ -1,0 +1,114 @@
+//! Fetches a schema with all that it references, to decode or encode records.
+
+use std::collections::HashSet;
+use std::sync::PoisonError;
+
+use ureq::http::Method;
+use uuid::Uuid;
+
+use super::{Document, Reference, Registry, RegistryError, percent_encoded};
+use crate::schema::cache::FAILURE_MS;
+use crate::schema::check_name_length;
+use ringlog_server::clock::monotonic_ms;
+
+/// The limits for one schema together with all that it references.
+const SOURCE_BYTES_MAX: usize = 4 << 20;
+const REFERENCES_MAX: usize = 500;
+const FETCH_MS_MAX: u64 = 60_000;
+
+#[derive(Debug, Clone, Copy)]
+pub enum Lookup<'a> {
+    Id(u32),
+    Guid(Uuid),
+    /// The latest version of this subject.
+    Latest(&'a str),
+}
+
+/// The text of a schema.
+pub(crate) struct Source {
+    pub schema_type: String,
+    pub text: String,
+    /// The name and text of every direct or indirect reference, each after its own references.
+    pub references: Vec<(String, String)>,
+}
+
+impl Source {
+    pub(crate) fn bytes(&self) -> usize {
+        self.text.len() + self.references.iter().map(|(_, text)| text.len()).sum::<usize>()
+    }
+}
+
+impl Registry {
+    /// Returns `None` if the registry has no such schema or subject.
+    pub(crate) fn find(&self, lookup: Lookup) -> Result<Option<Document>, RegistryError> {
+        let (path, id) = match lookup {
+            Lookup::Id(id) => (format!("schemas/ids/{id}"), Some(id)),
+            Lookup::Guid(guid) => (format!("schemas/guids/{guid}"), None),
+            Lookup::Latest(subject) => {
+                (format!("subjects/{}/versions/latest", percent_encoded(subject)), None)
+            }
+        };
+        Ok(self.document(&path)?.map(|document| Document { id: id.or(document.id), ..document }))
+    }
+
+    /// Fetches the direct and indirect references.
+    pub(crate) fn resolve(&self, root: Document) -> Result<Source, RegistryError> {
+        let mut fetch = Fetch {
+            registry: self,
+            deadline_ms: monotonic_ms() + FETCH_MS_MAX,
+            bytes: 0,
+            seen: HashSet::new(),
+            references: Vec::new(),
+        };
+        fetch.resolve(&root)?;
+        Ok(Source { schema_type: root.schema_type, text: root.schema, references: fetch.references })
+    }
+
+    fn document(&self, path: &str) -> Result<Option<Document>, RegistryError> {
+        let outage = || self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((error, _)) = outage().as_ref().filter(|(_, ms)| monotonic_ms() < ms + FAILURE_MS) {
+            return Err(error.clone());
+        }
+        let response = self.send(&Method::GET, path, None);
+        let response = response.inspect_err(|error| *outage() = Some((error.clone(), monotonic_ms())))?;
+        super::optional(self.read(response, SOURCE_BYTES_MAX))
+    }
+}
+
+/// The requests for the references of one schema.
+struct Fetch<'a> {
+    registry: &'a Registry,
+    deadline_ms: u64,
+    bytes: usize,
+    seen: HashSet<String>,
+    references: Vec<(String, String)>,
+}
+
+impl Fetch<'_> {
+    fn resolve(&mut self, document: &Document) -> Result<(), RegistryError> {
+        let size = |it: &Reference| size_of::<Reference>() + it.name.len() + it.subject.len();
+        self.bytes += document.schema.len() + document.references.iter().map(size).sum::<usize>();
+        if self.bytes > SOURCE_BYTES_MAX {
+            return Err(format!("it is larger than {} MiB", SOURCE_BYTES_MAX >> 20).into());
+        }
+        for Reference { name, subject, version } in &document.references {
+            if !self.seen.insert(name.clone()) {
+                continue;
+            }
+            if self.seen.len() > REFERENCES_MAX {
+                return Err(format!("it has more than {REFERENCES_MAX} references").into());
+            }
+            if monotonic_ms() > self.deadline_ms {
+                return Err(format!("its references took more than {} s", FETCH_MS_MAX / 1000).into());
+            }
+            check_name_length(subject.len())?;
+            // Records outlive the soft deletion of their schemas.
+            let path = format!("subjects/{}/versions/{version}?deleted=true", percent_encoded(subject));
+            let missing = || format!("the registry has no version {version} of the subject {subject}");
+            let referenced = self.registry.document(&path)?.ok_or_else(missing)?;
+            self.resolve(&referenced)?;
+            self.references.push((name.clone(), referenced.schema));
+        }
+        Ok(())
+    }
+}
