@@ -9,13 +9,13 @@ use super::attempts::Attempts;
 use super::error::{ApiError, Result};
 use super::lock;
 use super::params::Params;
+use super::registry::RegistryAccess;
 use super::session::Session;
 use super::tokens::{Entry, SESSIONS_MAX, Tokens};
 use ringlog_client::client::profile::{Login, Profile};
 use ringlog_client::client::token::TokenSource;
 use ringlog_client::client::{Client, login};
 use ringlog_client::failure::Failure;
-use ringlog_client::schema::Decoder;
 use ringlog_client::{ConnectArgs, secret};
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
@@ -42,7 +42,7 @@ struct Logins {
     profile: Arc<Profile>,
     /// In the order of preference.
     mechanisms: Vec<Mechanism>,
-    decoder: Option<Arc<Decoder>>,
+    registry: Option<RegistryAccess>,
     attempts: Mutex<Attempts>,
 }
 
@@ -50,14 +50,14 @@ impl Access {
     /// One session with the command line's credentials, which lasts as long as the process.
     pub fn with_token(
         connect: &ConnectArgs,
-        decoder: Option<Arc<Decoder>>,
+        registry: Option<RegistryAccess>,
         token: &str,
     ) -> std::result::Result<Access, Failure> {
         let settings = connect.security.resolve()?;
         let bootstrap = connect.addresses(&settings);
         let profile = settings.profile.for_console(settings.profile.login.clone());
         let client = Client::connect_with(&bootstrap, connect.timeout, profile)?;
-        let (session, mut tokens) = (Arc::new(Session::new(client, decoder)), Tokens::new());
+        let (session, mut tokens) = (Arc::new(Session::new(client, registry)), Tokens::new());
         let inserted = tokens.insert(token, Entry { session, user: None, used_ms: 0, ends_ms: u64::MAX });
         assert!(inserted.is_ok(), "the table was empty");
         Ok(Access { tokens: Mutex::new(tokens), logins: None })
@@ -66,7 +66,7 @@ impl Access {
     /// Fails unless the listener requires SASL, since no other listener can check a password.
     pub fn with_logins(
         connect: &ConnectArgs,
-        decoder: Option<Arc<Decoder>>,
+        registry: Option<RegistryAccess>,
     ) -> std::result::Result<Access, Failure> {
         let (settings, mut mechanisms) = connect.security.resolve_without_login()?;
         let bootstrap = connect.addresses(&settings);
@@ -90,7 +90,7 @@ impl Access {
             timeout_ms: connect.timeout,
             profile: settings.profile,
             mechanisms,
-            decoder,
+            registry,
             attempts: Mutex::default(),
         };
         Ok(Access { tokens: Mutex::new(Tokens::new()), logins: Some(logins) })
@@ -125,7 +125,7 @@ impl Access {
     /// Checks the credentials with a broker, and returns the token of a new session.
     pub fn log_in(&self, params: &Params, address: IpAddr) -> Result<String> {
         let logins = self.logins.as_ref().ok_or_else(|| self.no_session())?;
-        let session = Arc::new(Session::new(logins.connect(params, address)?, logins.decoder.clone()));
+        let session = Arc::new(Session::new(logins.connect(params, address)?, logins.registry.clone()));
         let (token, user, now_ms) = (secret::random_text(), session.user.clone(), monotonic_ms());
         let entry = Entry { session, user: user.clone(), used_ms: now_ms, ends_ms: now_ms + SESSION_MS_MAX };
         let replaced = lock(&self.tokens).insert(&token, entry);

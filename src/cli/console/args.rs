@@ -53,6 +53,10 @@ pub(crate) struct ConsoleArgs {
     pub(super) beside_broker: bool,
     #[command(flatten)]
     pub(super) registry: RegistryArgs,
+    /// Send each user's password or token to the registry, so that it applies that user's ACLs
+    #[arg(long, help_heading = "Schema registry options", requires_all = ["login", "schema_registry"],
+        conflicts_with_all = ["schema_registry_auth_file", "schema_registry_token_file"])]
+    pub(super) schema_registry_login: bool,
     #[command(flatten)]
     pub(super) connect: ConnectArgs,
 }

@@ -7,6 +7,7 @@
 //! | `browser` | the Host and Origin checks, and the security headers |
 //! | `bodies` | the memory of request bodies |
 //! | `access` | maps a token to its session; login and logout |
+//! | `registry` | whose credentials go to the schema registry |
 //! | `tokens`, `attempts` | the tables of sessions and of failed logins |
 //! | `session`, `params`, `error` | what a route works with |
 //! | `api/` | the routes of the front end, which the build script embeds from `web/` |
@@ -19,6 +20,7 @@ mod bodies;
 mod browser;
 mod error;
 mod params;
+mod registry;
 mod server;
 mod session;
 mod tokens;
@@ -64,14 +66,14 @@ pub(super) fn run(args: &ConsoleArgs) -> Result<(), Failure> {
     let cannot_start = |error| Failure::failed(format!("cannot start the console: {error}"));
     let address = listener.local_addr().map_err(cannot_start)?;
     let site = Site { origin: args.url.clone(), has_tls: tls.is_some(), is_behind_proxy: args.behind_proxy };
-    let (mut url, decoder) = (site.url(address), args.registry.decoder()?);
+    let (mut url, registry) = (site.url(address), registry::RegistryAccess::new(args)?);
     let access = if args.login {
-        Access::with_logins(&args.connect, decoder)?
+        Access::with_logins(&args.connect, registry)?
     } else {
         let token = secret::random_text();
         // Browsers send a fragment neither to the server nor in `Referer`.
         url = format!("{url}#token={token}");
-        Access::with_token(&args.connect, decoder, &token)?
+        Access::with_token(&args.connect, registry, &token)?
     };
     let certificates = tls.iter().map(|tls| ("console".to_owned(), tls.certificates())).collect();
     let _reloader = Reloader::start(certificates, HOUSEKEEPING_MS, |_| ()).map_err(cannot_start)?;

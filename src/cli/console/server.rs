@@ -88,6 +88,7 @@ impl Console {
                 "login": self.access.has_logins(),
                 "read_only": self.is_read_only,
                 "schema_registry": session.decoder.is_some(),
+                "schema_changes": session.registry.as_ref().is_some_and(|access| access.allows_changes()),
                 "version": ringlog_server::version::get(),
             })),
             "logout" => {

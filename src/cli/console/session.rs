@@ -5,6 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 
 use super::lock;
+use super::registry::RegistryAccess;
 use ringlog_client::client::Client;
 use ringlog_client::schema::Decoder;
 
@@ -16,6 +17,7 @@ pub(super) struct Session {
     pub user: Option<String>,
     /// Set by `--schema-registry`.
     pub decoder: Option<Arc<Decoder>>,
+    pub registry: Option<RegistryAccess>,
     /// Never connects. New clients copy its credentials and broker addresses.
     template: Mutex<Client>,
     idle: Mutex<Vec<Client>>,
@@ -29,10 +31,12 @@ pub(super) struct Lease<'a> {
 }
 
 impl Session {
-    pub fn new(client: Client, decoder: Option<Arc<Decoder>>) -> Session {
+    pub fn new(client: Client, registry: Option<RegistryAccess>) -> Session {
+        let registry = registry.map(|access| access.for_session(client.profile().login.as_ref()));
         Session {
             user: client.profile().login.as_ref().and_then(|login| login.user()),
-            decoder,
+            decoder: registry.as_ref().map(|access| Arc::clone(&access.decoder)),
+            registry,
             template: Mutex::new(client.fork()),
             idle: Mutex::new(vec![client]),
             states: Mutex::default(),
