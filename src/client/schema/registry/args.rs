@@ -86,6 +86,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_https_and_loopback_are_confidential() {
+        let is_confidential = |url: &str| {
+            let args = RegistryArgs { schema_registry: Some(url.to_owned()), ..RegistryArgs::default() };
+            args.registry().unwrap().unwrap().is_confidential()
+        };
+        assert!(
+            ["https://r.invalid", "http://localhost:1", "http://[::1]:1"].into_iter().all(is_confidential)
+        );
+        assert!(!["http://r.invalid", "http://127.0.0.1.invalid"].into_iter().any(is_confidential));
+    }
+
+    #[test]
     fn a_url_may_have_a_path_but_no_credentials() {
         assert_eq!(base_url("https://r:1/apis/ccompat/v7/").unwrap(), "https://r:1/apis/ccompat/v7");
         for url in ["", "r:8081", "file:///x", "http://u:p@r", "http://a,http://b", "http://r/?x"] {

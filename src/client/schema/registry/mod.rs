@@ -195,6 +195,14 @@ impl Credentials {
     }
 }
 
+impl RegistryError {
+    /// Whether a subject, version, schema or subject setting does not exist. A wrong URL also returns status 404, but
+    /// none of these error codes.
+    pub fn is_missing(&self) -> bool {
+        matches!(self.code, Some(40401..=40403 | 40408))
+    }
+}
+
 impl fmt::Display for RegistryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
@@ -213,11 +221,10 @@ impl From<RegistryError> for Failure {
     }
 }
 
-/// Turns a missing subject, version, schema or subject setting into `None`. A wrong URL also returns status 404, but
-/// none of these error codes.
+/// Turns what [is missing](RegistryError::is_missing) into `None`.
 pub fn optional<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
     match result {
-        Err(RegistryError { code: Some(40401..=40403 | 40408), .. }) => Ok(None),
+        Err(error) if error.is_missing() => Ok(None),
         other => other.map(Some),
     }
 }
