@@ -27,6 +27,7 @@ mod quota;
 mod recover_quorum;
 mod remote;
 mod restore;
+mod schema;
 mod start;
 pub mod start_args;
 mod store;
@@ -74,6 +75,8 @@ enum Command {
     Consume(consume::ConsumeArgs),
     /// Find records by key, header, text, JSON field or time, inside the brokers
     Search(search::SearchArgs),
+    /// List, get, register, check or delete the schemas of a registry
+    Schema(schema::SchemaArgs),
     /// List, describe, configure, reset or delete consumer groups and share groups
     Group(group::GroupArgs),
     /// List, describe or abort transactions
@@ -141,6 +144,7 @@ pub fn run() -> ExitCode {
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),
         Command::Search(args) => search::run(&args),
+        Command::Schema(args) => schema::run(&args),
         Command::Group(args) => group::run(args),
         Command::Transaction(args) => transaction::run(&args),
         Command::Cluster(args) => cluster::run(args),
