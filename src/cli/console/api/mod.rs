@@ -5,6 +5,7 @@ mod groups;
 mod latency;
 mod lists;
 mod records;
+mod schemas;
 mod security;
 mod topics;
 mod transactions;
@@ -15,11 +16,12 @@ use super::error::{ApiError, Result};
 use super::params::Params;
 use super::session::Session;
 
-const TABLE: [&[Route]; 7] = [
+const TABLE: [&[Route]; 8] = [
     cluster::ROUTES,
     groups::ROUTES,
     latency::ROUTES,
     records::ROUTES,
+    schemas::ROUTES,
     security::ROUTES,
     topics::ROUTES,
     transactions::ROUTES,

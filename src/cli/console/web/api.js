@@ -2,7 +2,7 @@
 
 const TIMEOUT_MS = 90_000;
 
-export const session = { user: '', login: false, read_only: false, schema_registry: false, version: '' };
+export const session = { user: '', login: false, read_only: false, schema_registry: false, schema_changes: false, version: '' };
 
 export class ApiError extends Error {
   /**

@@ -26,6 +26,7 @@ const PATHS = {
   plus: 'M12 5v14M5 12h14',
   refresh: 'M20 14a8 8 0 1 1-1-6M20 3v6h-6',
   right: 'M10 6l6 6-6 6',
+  schemas: 'M9 4Q6 4 6 7v2q0 3-3 3 3 0 3 3v2q0 3 3 3M15 4q3 0 3 3v2q0 3 3 3-3 0-3 3v2q0 3-3 3',
   search: 'M4 11a7 7 0 1 0 14 0a7 7 0 1 0-14 0M16 16l4 4',
   security: 'M12 3l8 3v5q0 7-8 10-8-3-8-10V6z',
   theme: `${RING}M12 3v18M12 9l4-4M12 14l7-7M12 19l8-8`,

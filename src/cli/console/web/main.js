@@ -5,13 +5,14 @@ import { routes as cluster } from './pages/cluster.js';
 import { routes as groups } from './pages/groups.js';
 import { routes as latency } from './pages/latency.js';
 import { routes as records } from './pages/records.js';
+import { routes as schemas } from './pages/schemas.js';
 import { routes as security } from './pages/security.js';
 import { routes as topics } from './pages/topics.js';
 import { routes as transactions } from './pages/transactions.js';
 import { ApiError, card, empty, failure, get, link, page, redraw, session } from './ui.js';
 import { View } from './view.js';
 
-const ROUTES = Object.entries({ ...cluster, ...latency, ...records, ...topics, ...groups, ...transactions, ...security });
+const ROUTES = Object.entries({ ...cluster, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security });
 
 let visit = new AbortController();
 /** @type {ReturnType<typeof showFrame> | null} */
