@@ -14,7 +14,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct DescribeLatencyRequest(pub Query);
+#[serde(default)]
+pub struct DescribeLatencyRequest {
+    #[serde(flatten)]
+    pub query: Query,
+    /// Requests the latencies that the broker has recorded in the last minutes. Earlier releases ignore it.
+    pub with_past: bool,
+    /// Requests the metrics of the health checks. Earlier releases ignore it.
+    pub with_readings: bool,
+}
 
 /// A `telemetry::sample::Sample`, already encoded by a worker thread.
 #[derive(Clone, Debug, Serialize, Deserialize)]

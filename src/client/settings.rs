@@ -43,6 +43,12 @@ pub struct Setting {
     /// Only [`Resource::describe_with`] requests it.
     #[serde(skip)]
     pub documentation: Option<StrBytes>,
+    /// Whether a change needs a restart.
+    #[serde(skip)]
+    pub is_read_only: bool,
+    /// Whether the broker withholds the value.
+    #[serde(skip)]
+    pub is_sensitive: bool,
 }
 
 impl Resource<'_> {
@@ -80,6 +86,8 @@ impl Resource<'_> {
                 value: it.value.map(|value| value.to_string()),
                 source: source(it.config_source),
                 documentation: it.documentation,
+                is_read_only: it.read_only,
+                is_sensitive: it.is_sensitive,
             }));
         }
         settings.sort_by(|a, b| a.name.cmp(&b.name));

@@ -19,6 +19,7 @@ mod executors;
 mod health;
 mod listen;
 mod peering;
+mod recording;
 mod sampler;
 mod security;
 mod space;
@@ -48,6 +49,7 @@ use data_dir::Directories;
 pub use executors::shards_by_cores;
 use executors::{Placements, not_started, start_control, start_shards, wait_for_shards, watched};
 use futures_lite::future::block_on;
+use recording::Recording;
 use ringlog_api::table::slot_name;
 use ringlog_machine::config::security::Protocol;
 use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
@@ -102,6 +104,7 @@ pub struct Broker {
     listeners: Vec<TcpListener>,
     _reloader: Reloader,
     http: Option<HttpServer>,
+    recording: Recording,
     shards: Vec<ExecutorJoinHandle<bool>>,
     control: ExecutorJoinHandle<()>,
     threads: Vec<JoinHandle<()>>,
@@ -146,7 +149,8 @@ impl Broker {
         let reloader = security::start_reloader(&node.security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
-        let http = http_listener.map(|listener| start_http(listener, &node)).transpose()?;
+        let metrics = Arc::new(all_metrics(&node));
+        let http = http_listener.map(|listener| start_http(listener, &node, &metrics)).transpose()?;
         let identity = stored.version.directory_id;
         let (milestones, reached) = milestones();
         let control = start_control(Arc::clone(&node), stored, peering, milestones, &placements)?;
@@ -162,6 +166,7 @@ impl Broker {
                 return Err(ended.map_or_else(|e| not_started("the control executor", &e), |()| why));
             }
         };
+        let recording = Recording::start(&node, metrics)?;
         let (listeners, mut threads) = accept_clients(clients, &node)?;
         threads.extend(space::start_threads(&node)?);
         node.lifecycle.is_serving.store(true, Ordering::Release);
@@ -172,6 +177,7 @@ impl Broker {
             listeners,
             _reloader: reloader,
             http,
+            recording,
             shards,
             control,
             threads,
@@ -224,6 +230,7 @@ impl Broker {
         let (tell, left) = oneshot::channel();
         self.node.control.send(ControlMessage::Leave { tell });
         let _ = block_on(left);
+        self.recording.stop();
         for mailbox in self.node.mailboxes.iter() {
             mailbox.send(Message::Stop);
         }
@@ -261,15 +268,23 @@ impl Broker {
     }
 }
 
-fn start_http(listener: TcpListener, node: &Arc<NodeState>) -> Result<HttpServer, String> {
-    let metrics = Metrics::for_shards(node.counters.clone(), &node.control_plane.counters)
+fn all_metrics(node: &Arc<NodeState>) -> Metrics {
+    Metrics::for_shards(node.counters.clone(), &node.control_plane.counters)
         .with_backend(Backend::of(&node.settings.file).name())
         .with_peers(Arc::clone(&node.control_plane.peers))
         .with_disk(Arc::clone(&node.data_dirs.room))
         .with_collector(sampler::Sampler::new(node))
         .with_collector(Arc::clone(&node.security.metrics))
         .with_collector(health::io_metrics(node))
-        .with_request_times(node.counters.clone(), Arc::clone(&node.control_plane.counters), slot_name);
+        .with_request_times(node.counters.clone(), Arc::clone(&node.control_plane.counters), slot_name)
+}
+
+fn start_http(
+    listener: TcpListener,
+    node: &Arc<NodeState>,
+    metrics: &Arc<Metrics>,
+) -> Result<HttpServer, String> {
+    let metrics = Arc::clone(metrics);
     let source: Arc<dyn Source> =
         Arc::new(health::Health { node: Arc::clone(node), metrics, catch_up: Mutex::default() });
     http::serve_with(listener, source, node.security.http_tls.clone())

@@ -38,11 +38,15 @@ use crate::search::Searches;
 use crate::security::Security;
 use crate::telemetry::cluster::ClusterCounters;
 use crate::telemetry::counters::ShardCounters;
+use crate::telemetry::io::IoMetrics;
 use crate::telemetry::peers::PeerMetrics;
+use crate::telemetry::recorder::Recorder;
+use crate::telemetry::sample::Sample;
 use connections::Connections;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
 use ringlog_machine::files::directories::is_open_file_limit;
+use ringlog_machine::latency::Query;
 use ringlog_machine::metadata::sharding::{Holders, Sharding};
 use ringlog_machine::metadata::{Capacity, Image};
 use ringlog_machine::partition::Quotas;
@@ -81,6 +85,7 @@ pub(crate) struct SharedState<M> {
     pub connections: Connections,
     pub security: Arc<Security>,
     pub searches: Arc<Searches>,
+    pub recorder: Arc<Recorder>,
     /// The store of tiered storage, if that is enabled.
     pub remote: Option<Arc<Remote>>,
     pub lifecycle: Lifecycle,
@@ -184,10 +189,19 @@ impl<M> SharedState<M> {
             replicas: Replicas { shards_copying: per_shard(shards).into(), ..Replicas::default() },
             connections: Connections::new(shards),
             security: Arc::new(security),
+            recorder: Arc::new(Recorder::new()),
             remote: None,
             lifecycle: Lifecycle::default(),
             perturb: Source::current().into(),
         }
+    }
+
+    /// Reads the latency counters, which is too much work for a shard's thread. `name` returns the API of a slot.
+    pub fn latency_sample(&self, query: &Query, name: fn(usize) -> &'static str) -> Sample {
+        let devices = self.data_dirs.devices();
+        let io = IoMetrics { shards: self.counters.clone(), devices: Box::new(move || devices.clone()) };
+        let sample = Sample::collect(query, &io, &self.control_plane.counters, name);
+        Sample { node_id: self.node_id, incarnation: self.identity.incarnation, ..sample }
     }
 
     /// Reserves descriptors for the connections with the other brokers of this image.

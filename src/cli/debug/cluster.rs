@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use super::collection::{Collection, Output, pretty};
 use crate::{cluster, disk, group, latency, topic, transaction};
 use ringlog_api::audit;
+use ringlog_api::describe_latency::DescribeLatencyRequest;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::profile::Profile;
 use ringlog_client::client::{Client, wire_text};
 use ringlog_client::failure::Failure;
 use ringlog_client::settings::{BROKER, Resource, TOPIC};
-use ringlog_machine::latency::Query;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -107,8 +107,11 @@ fn start_broker(collection: &Collection, parent: &Client, node: i32) {
     });
     let mut client = parent.fork();
     collection.start(&format!("broker-{node}/latency.jsonl"), move |out| {
-        let mut sample =
-            || out.line(&json!(latency::describe(&mut client, node, Query::default()).map_err(message)?));
+        let mut sample = || {
+            out.line(&json!(
+                latency::describe(&mut client, node, &DescribeLatencyRequest::default()).map_err(message)?
+            ))
+        };
         sample()?;
         thread::sleep(SAMPLE_INTERVAL);
         sample()

@@ -4,17 +4,16 @@ use ringlog_api::describe_latency::{DescribeLatencyRequest, DescribeLatencyRespo
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::latency::Query;
 use ringlog_server::telemetry::sample::Sample;
 
 /// Takes one sample of the broker `node`, in one attempt.
-pub(crate) fn describe(client: &mut Client, node: i32, query: Query) -> Result<Sample> {
+pub(crate) fn describe(client: &mut Client, node: i32, request: &DescribeLatencyRequest) -> Result<Sample> {
     let refused = |code, message| ClientError::Kafka {
         code,
         what: format!("latency of broker {node}"),
         message: Some(message),
     };
-    match client.call_node(node, &DescribeLatencyRequest(query), caps::ANY) {
+    match client.call_node(node, request, caps::ANY) {
         Ok(DescribeLatencyResponse(Ok(sample))) => serde_json::from_str(sample.get()).map_err(|error| {
             ClientError::Malformed { peer: format!("broker {node}"), what: error.to_string() }
         }),

@@ -297,7 +297,7 @@ impl Client {
     }
 
     /// The same, where it takes at most so long to make it.
-    fn open(&mut self, peer: &str, timeout_ms: u64) -> Result<&mut Connection> {
+    pub fn open(&mut self, peer: &str, timeout_ms: u64) -> Result<&mut Connection> {
         if !self.connections.contains_key(peer) {
             let connection = self.new_connection(peer, timeout_ms)?;
             self.connections.insert(peer.to_owned(), connection);

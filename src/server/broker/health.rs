@@ -23,7 +23,7 @@ const NOT_SERVING: &str = "the broker is not in service yet";
 /// See the module's documentation.
 pub(super) struct Health {
     pub node: Arc<NodeState>,
-    pub metrics: Metrics,
+    pub metrics: Arc<Metrics>,
     pub catch_up: Mutex<CatchUp>,
 }
 

@@ -26,6 +26,9 @@ pub mod metrics;
 pub mod peers;
 pub(crate) mod probe;
 mod process;
+#[doc(hidden)]
+pub mod readings;
+pub(crate) mod recorder;
 pub mod replication;
 pub mod report;
 pub mod requests;

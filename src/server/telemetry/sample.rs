@@ -2,8 +2,10 @@
 
 use super::cluster::ClusterCounters;
 use super::counters::ShardCounters;
+use super::history::Past;
 use super::io::{ClassReport, IoMetrics};
 use super::metrics::Counter;
+use super::readings::Readings;
 use super::report::{ApiReport, ExecutorReport, Report, SlowRequest, Stall};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::runtime::stalls::PAUSES;
@@ -39,6 +41,12 @@ pub struct Sample {
     pub io: Vec<ClassReport>,
     /// Other events that can delay requests, by the names of their metrics.
     pub events: BTreeMap<String, u64>,
+    /// The minutes before this sample, if they were requested and the broker has recorded them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub past: Option<Past>,
+    /// Set if they were requested, except by brokers of earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub readings: Option<Readings>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -113,7 +121,7 @@ impl Sample {
 
     /// Removes the partitions of the topics that `is_visible` refuses.
     pub(crate) fn hide_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
-        for sampled in &mut self.slowest {
+        for sampled in self.slowest.iter_mut().chain(self.past.iter_mut().flat_map(Past::requests)) {
             let partition = &mut sampled.request.partition;
             partition.take_if(|name| !name.rsplit_once('/').is_some_and(|(topic, _)| is_visible(topic)));
         }

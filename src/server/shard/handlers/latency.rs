@@ -1,37 +1,53 @@
 //! DescribeLatency. Worker threads read and encode the counters, and the shard only applies the ACLs.
 
 use super::Call;
-use crate::runtime::blocking::blocking;
+use crate::clock::monotonic_ms;
+use crate::runtime::blocking::{blocking, blocking_in_pool};
 use crate::shard::access;
-use crate::telemetry::io::IoMetrics;
+use crate::telemetry::history::Past;
 use crate::telemetry::sample::Sample;
 use ringlog_api::access::Authorized;
 use ringlog_api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
 use ringlog_api::table::slot_name;
-use ringlog_machine::latency::Query;
 use ringlog_machine::security::acl::{Operation, ResourceType};
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// A scrape's work grows with the partitions. So it is reused for one millisecond per partition, up to this time.
+const REUSE_MS_MAX: u64 = 15_000;
 
 pub(super) async fn describe(
     call: &Call,
     request: Authorized<DescribeLatencyRequest>,
 ) -> DescribeLatencyResponse {
     // Boxed, because every API's task is as large as the largest handler.
-    DescribeLatencyResponse(Ok(Box::pin(sample(call, request.into_inner().0)).await))
+    DescribeLatencyResponse(Ok(Box::pin(sample(call, request.into_inner())).await))
 }
 
-async fn sample(call: &Call, query: Query) -> Box<RawValue> {
+async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
+    let DescribeLatencyRequest { mut query, with_past, with_readings } = request;
     let node = Arc::clone(&call.shard.shared);
     let collect = move || {
-        let devices = node.data_dirs.devices();
-        let io = IoMetrics { shards: node.counters.clone(), devices: Box::new(move || devices.clone()) };
-        let sample = Sample::collect(&query, &io, &node.control_plane.counters, slot_name);
-        Sample { node_id: node.node_id, incarnation: node.identity.incarnation, ..sample }
+        let past = with_past.then(|| node.recorder.past(&query)).flatten();
+        query.since_ms = past.as_ref().map(Past::cursor_ms).or(query.since_ms);
+        Sample { past, ..node.latency_sample(&query, slot_name) }
     };
     let mut sample = blocking(collect).await;
+    if with_readings {
+        let node = &call.shard.shared;
+        let reuse_ms = REUSE_MS_MAX.min(node.replicas.partitions.load(Ordering::Relaxed) as u64);
+        let (recorder, oldest_ms) = (Arc::clone(&node.recorder), monotonic_ms().saturating_sub(reuse_ms));
+        sample.readings = blocking_in_pool(&node.recorder.pool, move || recorder.readings(oldest_ms)).await;
+    }
     let image = call.shard.image();
     let access = access::of(call, &image);
-    sample.hide_topics(|topic| access.permits(Operation::Describe, ResourceType::Topic, topic));
+    let is_visible = |kind, name: &str| access.permits(Operation::Describe, kind, name);
+    sample.hide_topics(|topic| is_visible(ResourceType::Topic, topic));
+    if let Some(readings) = &mut sample.readings {
+        readings.hide_lags(|group, topic| {
+            is_visible(ResourceType::Group, group) && is_visible(ResourceType::Topic, topic)
+        });
+    }
     blocking(move || to_raw_value(&sample).expect("a sample has only numbers and strings")).await
 }

@@ -43,7 +43,8 @@ impl Window<'_> {
             }
         }
         let missing = self.tracks.iter().filter(|(broker, track)| {
-            sampled.get(broker).copied().unwrap_or(0) < seconds.end - seconds.start.max(track.first_second)
+            let first = track.first_second.min(self.history.recorded_from.unwrap_or(i64::MAX));
+            sampled.get(broker).copied().unwrap_or(0) < seconds.end - seconds.start.max(first)
         });
         let cells = bands.iter().map(|(band, sum)| json!([band, sum.count, sum.dominant_stage().name()]));
         json!({

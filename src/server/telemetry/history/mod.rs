@@ -6,10 +6,12 @@
 
 mod area;
 mod heatmap;
+mod past;
 #[cfg(test)]
 mod tests;
 
 pub use area::Area;
+pub use past::Past;
 
 use super::histogram::{BUCKETS, range_of};
 use super::io::ClassReport;
@@ -17,6 +19,7 @@ use super::report::{ApiReport, Counts, ticks_us};
 use super::requests::{ALIKE_BUCKETS, SECONDS_KEPT_MS};
 use super::sample::{Sample, SampledRequest, SampledStall};
 use ringlog_machine::latency::{KEPT_MINUTES, Stage};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -29,6 +32,8 @@ const BANDS: usize = BUCKETS / ALIKE_BUCKETS;
 #[derive(Debug, Default)]
 pub struct History {
     tracks: BTreeMap<i32, Track>,
+    /// The earliest second that any broker has recorded itself. A broker that lacks a later one is missing.
+    recorded_from: Option<i64>,
 }
 
 /// The history of one broker.
@@ -43,8 +48,8 @@ struct Track {
     intervals: VecDeque<Interval>,
 }
 
-/// The difference of two samples.
-#[derive(Debug)]
+/// The difference of two samples. It is part of DescribeLatency's wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Interval {
     /// The last whole second before the later sample arrived, since 1970.
     second: i64,
@@ -62,11 +67,12 @@ struct Interval {
 }
 
 /// The requests in one band. There are about 15,000 for each broker, so it is compact.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Cell {
     band: usize,
     counts: [u32; ALIKE_BUCKETS],
     /// Sums, by the stage's discriminant.
+    #[serde(deserialize_with = "past::known_stages")]
     stages_us: [f32; Stage::COUNT],
 }
 
@@ -85,10 +91,17 @@ impl History {
     }
 
     /// Records the result of a query, which has arrived at `now_ms`.
-    pub fn record(&mut self, broker: i32, now_ms: i64, result: Result<Sample, String>) {
+    pub fn record(&mut self, broker: i32, now_ms: i64, mut result: Result<Sample, String>) {
         let now = now_ms / 1_000;
         let track =
             self.tracks.entry(broker).or_insert_with(|| Track { first_second: now, ..Track::default() });
+        if let Ok(sample) = &mut result
+            && let Some(past) = sample.past.take()
+        {
+            track.restore(past, now_ms.saturating_sub(sample.wall_ms));
+            let first = track.intervals.front().map(|interval| interval.second);
+            self.recorded_from = self.recorded_from.into_iter().chain(first).min();
+        }
         // The upper bound applies after the clock was set back.
         track.intervals.retain(|interval| (now - KEPT_SECONDS..now).contains(&interval.second));
         track.error = result.map(|sample| track.add(now_ms, sample)).err();

@@ -196,3 +196,17 @@ fn a_pause_explains_the_requests_of_its_broker_and_those_that_waited_for_it() {
         assert!(cause.contains(expected), "{cause} lacks {expected}");
     }
 }
+
+#[test]
+fn a_late_client_continues_the_history_of_a_broker_on_its_own_clock() {
+    let (mut own, mut late, broker) = (History::default(), History::default(), Broker::default());
+    for (second, ms) in [(100, 1), (101, 900), (102, 1)] {
+        own.record(1, second * 1_000 + SKEW_MS, Ok(broker.serve(1, Stage::Sync, ms).sample(second)));
+    }
+    let sample = Sample { past: own.past(1), ..broker.serve(1, Stage::Sync, 1).sample(103) };
+    late.record(1, 103_000, Ok(serde_json::from_value(json!(sample)).unwrap()));
+    late.record(2, 103_000, Err("it is down".to_owned()));
+    assert_eq!(ms(&explain(&late, 100..101)["mean_us"]), 900);
+    assert_eq!(explain(&late, 0..200)["count"], 3);
+    assert_eq!(columns(&late, 103, 4, "missing"), json!([[], [2], [2], [2]]));
+}

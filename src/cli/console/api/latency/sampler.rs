@@ -1,5 +1,6 @@
 //! Samples the brokers every second for one session. Each broker has its own thread, so a frozen one delays no other.
 //!
+//! The first sample brings the history that the broker has recorded, as far as the user's ACLs allow.
 //! Sampling continues for ten minutes after the last view, so that a visit to another page leaves no gap.
 
 use std::collections::BTreeSet;
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
+use ringlog_api::describe_latency::DescribeLatencyRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::latency::Query;
 
@@ -166,7 +168,8 @@ fn run(sampler: &Weak<Sampler>, mut client: Client, broker: i32, _slot: ThreadSl
         let mut has_failed = false;
         for (key, cursor_ms) in due {
             let query = Query { api: Some(key.api.clone()), shard: key.shard, since_ms: Some(cursor_ms) };
-            let (result, arrived_ms) = (describe(&mut client, broker, query), wall_ms());
+            let request = DescribeLatencyRequest { query, with_past: cursor_ms == 0, with_readings: false };
+            let (result, arrived_ms) = (describe(&mut client, broker, &request), wall_ms());
             has_failed |= result.as_ref().is_err_and(ClientError::is_retriable);
             let Some(sampler) = sampler.upgrade() else { return };
             match result {

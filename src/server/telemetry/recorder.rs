@@ -1,0 +1,76 @@
+//! A broker's recent latencies and metrics, for clients that connect after an incident. No shard takes its locks.
+
+use super::history::{History, Past};
+use super::metrics::Metrics;
+use super::readings::{PastReadings, Reading, Readings};
+use super::sample::Sample;
+use crate::clock::{monotonic_ms, wall_ms};
+use crate::host::workers::Pool;
+use ringlog_machine::latency::Query;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+/// The APIs whose latencies are recorded. A busy one costs about 2 MB.
+const APIS: [&str; 2] = ["Produce", "Fetch"];
+/// The key of this broker in its own histories.
+const OWN: i32 = 0;
+
+pub(crate) struct Recorder {
+    /// Weak, because the metrics refer to the state that holds the recorder.
+    pub metrics: OnceLock<Weak<Metrics>>,
+    /// Runs scrapes, which wait for shards and other brokers.
+    pub pool: Pool,
+    latencies: [Mutex<History>; APIS.len()],
+    /// The latest reading for a client, and the periodic ones.
+    readings: Mutex<(Option<Reading>, PastReadings)>,
+}
+
+impl Recorder {
+    pub fn new() -> Recorder {
+        Recorder {
+            metrics: OnceLock::new(),
+            pool: Pool::limited("scrape", 1),
+            latencies: Default::default(),
+            readings: Mutex::default(),
+        }
+    }
+
+    /// Adds a second to each history.
+    pub fn record_latencies(&self, sample: impl Fn(&Query) -> Sample) {
+        for (api, history) in APIS.into_iter().zip(&self.latencies) {
+            let mut history = lock(history);
+            let query =
+                Query { api: Some(api.to_owned()), shard: None, since_ms: Some(history.cursor_ms(OWN)) };
+            history.record(OWN, wall_ms(), Ok(sample(&query)));
+        }
+    }
+
+    /// `None` unless the query selects all shards of a recorded API.
+    pub fn past(&self, query: &Query) -> Option<Past> {
+        let index = APIS.iter().position(|api| query.shard.is_none() && query.api.as_deref() == Some(api))?;
+        lock(&self.latencies[index]).past(OWN)
+    }
+
+    /// Adds a periodic reading. It blocks.
+    pub fn record_metrics(&self) {
+        let (latest, past) = &mut *lock(&self.readings);
+        if let Some(reading) = self.scrape() {
+            *latest = None;
+            past.push(reading);
+        }
+    }
+
+    /// The readings, of which the first was taken at `oldest_ms` or later. It blocks.
+    pub fn readings(&self, oldest_ms: u64) -> Option<Readings> {
+        let (latest, past) = &mut *lock(&self.readings);
+        *latest = latest.take().filter(|reading| reading.uptime_ms >= oldest_ms).or_else(|| self.scrape());
+        Some(past.with_current(latest.as_ref()?))
+    }
+
+    fn scrape(&self) -> Option<Reading> {
+        Some(Reading::parse(monotonic_ms(), &self.metrics.get()?.upgrade()?.encode()))
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
