@@ -9,10 +9,10 @@
 //!
 //! Any producer can write records and schemas, so both are untrusted.
 
-mod avro;
+pub mod avro;
 mod cache;
 mod json;
-mod protobuf;
+pub mod protobuf;
 #[doc(hidden)]
 pub mod registry;
 #[cfg(test)]

@@ -35,13 +35,13 @@ const MICROS: i64 = 1_000_000;
 const NANOS: i64 = 1_000_000_000;
 
 #[derive(Debug)]
-pub(super) struct Avro {
+pub struct Avro {
     root: Schema,
     /// The definitions of all named types. Elsewhere they appear only as references.
     named: HashMap<Name, Schema>,
 }
 
-pub(super) fn compile(source: &Source) -> Result<Avro, String> {
+pub fn compile(source: &Source) -> Result<Avro, String> {
     names::accept_all();
     // As fields of one record, the schemas are parsed in order and can use any earlier type.
     let (mut fields, mut complexity) = (Vec::new(), 0);

@@ -19,7 +19,7 @@ const MEMBERS_MAX: usize = 10_000;
 /// The limit for the scopes of all members together. The compiler stores and searches each qualified name.
 const SCOPE_BYTES_MAX: usize = 8 << 20;
 
-pub(in crate::schema) fn compile(source: &Source) -> Result<FileDescriptor, String> {
+pub fn compile(source: &Source) -> Result<FileDescriptor, String> {
     // A copy that has the well-known types.
     let mut pool = DescriptorPool::global();
     let mut scopes = 0;

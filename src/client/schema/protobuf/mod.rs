@@ -12,7 +12,7 @@ use prost_reflect::{
 
 use super::json::{Writer, check_depth};
 use super::{take, unsigned, varint};
-pub(super) use compile::compile;
+pub use compile::compile;
 
 /// The most memory for one decoded record, by the estimates below. Two bytes of payload can be a message.
 const MEMORY_BYTES_MAX: usize = 256 << 20;

@@ -25,7 +25,7 @@ use crate::secret;
 pub use args::RegistryArgs;
 use ringlog_machine::security::Secret;
 pub use source::Lookup;
-pub(super) use source::Source;
+pub use source::Source;
 
 /// Enough for the names of several hundred thousand subjects.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;

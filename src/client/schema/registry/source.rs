@@ -25,7 +25,7 @@ pub enum Lookup<'a> {
 }
 
 /// The text of a schema.
-pub(crate) struct Source {
+pub struct Source {
     pub schema_type: String,
     pub text: String,
     /// The name and text of every direct or indirect reference, each after its own references.
