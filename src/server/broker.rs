@@ -51,10 +51,11 @@ use executors::{Placements, not_started, start_control, start_shards, wait_for_s
 use futures_lite::future::block_on;
 use recording::Recording;
 use ringlog_api::table::slot_name;
-use ringlog_machine::config::security::Protocol;
+use ringlog_machine::config::security::ListenerConfig;
 use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
 use ringlog_machine::files::version_file;
 use ringlog_machine::metadata::{Capacity, Image, Registration};
+use ringlog_machine::security::Secret;
 use ringlog_storage::disk::Disk;
 use socket2::SockRef;
 use std::net::{Shutdown, SocketAddr, TcpListener};
@@ -204,10 +205,18 @@ impl Broker {
         )
     }
 
-    /// The protocol and the advertised address of each client listener.
+    /// The settings and the advertised address of each client listener.
     #[doc(hidden)]
-    pub fn endpoints(&self) -> impl Iterator<Item = (Protocol, &(String, u16))> {
-        self.node.security.listeners.iter().map(|listener| (listener.config.protocol, &listener.advertised))
+    pub fn endpoints(&self) -> impl Iterator<Item = (&ListenerConfig, &(String, u16))> {
+        self.node.security.listeners.iter().map(|listener| (&listener.config, &listener.advertised))
+    }
+
+    /// A user of the bootstrap user file, preferably a super user, and its first password.
+    #[doc(hidden)]
+    pub fn bootstrap_user(&self) -> Option<(String, Secret)> {
+        let config = &self.node.security.config;
+        let users = bootstrap::read(config.bootstrap_user_file.as_ref()?).ok()?;
+        users.into_iter().min_by_key(|(user, _)| !config.acl.super_users.contains(user))
     }
 
     /// What its threads share, and where clients connect.

@@ -1,4 +1,4 @@
-//! The HTTP server of the broker's HTTP port and of the console.
+//! The HTTP server of the broker's HTTP port, the console and the schema registry.
 //!
 //! One thread runs all connections on a tokio runtime of its own, and worker threads run whatever blocks. It replaces
 //! `axum::serve`, which has no TLS and limits neither the number of connections nor their time.

@@ -6,8 +6,12 @@
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
 /// The name of each crate's top logger.
-const ROOTS: [(&str, &str); 3] =
-    [("ringlog_server", "ringlog"), ("ringlog_client", "ringlog::cli"), ("ringlog_cli", "ringlog::cli")];
+const ROOTS: [(&str, &str); 4] = [
+    ("ringlog_server", "ringlog"),
+    ("ringlog_client", "ringlog::cli"),
+    ("ringlog_cli", "ringlog::cli"),
+    ("ringlog_registry", "ringlog::registry"),
+];
 
 /// A longer name fails to compile.
 const NAME_BYTES_MAX: usize = 64;

@@ -35,7 +35,10 @@ pub(super) fn start(broker: &Broker, address: SocketAddr, log_format: LogFormat)
 
 fn spawn(broker: &Broker, address: SocketAddr, log_format: LogFormat) -> io::Result<Option<ChildStdin>> {
     // A listener without TLS needs no trust settings.
-    let listener = broker.endpoints().min_by_key(|(protocol, _)| protocol.has_tls());
+    let listener = broker
+        .endpoints()
+        .map(|(config, address)| (config.protocol, address))
+        .min_by_key(|(protocol, _)| protocol.has_tls());
     let (protocol, (host, port)) = listener.expect("a broker has a client listener");
     let mut child = Command::new(std::env::current_exe()?)
         .args(["console", "--beside-broker", "--listen", &address.to_string()])

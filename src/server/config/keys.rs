@@ -3,7 +3,7 @@
 use super::listeners;
 
 /// The flags that have a key, each with the key of Kafka's that also sets it.
-pub const FLAGS: [(&str, Option<&str>); 18] = [
+pub const FLAGS: [(&str, Option<&str>); 19] = [
     ("data-dir", Some("log.dirs")),
     ("listen", Some(listeners::LISTENERS)),
     ("advertise", Some(listeners::ADVERTISED)),
@@ -22,6 +22,7 @@ pub const FLAGS: [(&str, Option<&str>); 18] = [
     ("ephemeral", None),
     ("bootstrap-user-file", None),
     ("console", None),
+    ("registry", None),
 ];
 
 pub const VOTERS: &str = "controller.quorum.voters";

@@ -75,7 +75,8 @@ fn credential(user: &str, password: &Secret, hash: ScramHash) -> CredentialChang
     CredentialChange { user: user.to_owned(), hash, credential }
 }
 
-fn read(path: &Path) -> Result<BTreeMap<String, Secret>, String> {
+/// The users of a bootstrap user file, with their passwords.
+pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, Secret>, String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))

@@ -1,9 +1,13 @@
 //! The client side of TLS: for commands, for HTTPS requests, and for the broker that dials a peer.
 
 use super::identity::Identity;
-use super::trust::{ServerVerifier, Trust};
-use ringlog_machine::config::security::PemSource;
+use super::store::read_trusted;
+use super::trust::{Role, ServerVerifier, Trust};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringlog_machine::config::security::{Passwords, PemSource, TlsConfig};
 use rustls::client::{Resumption, WantsClientCert};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{ClientConfig, ConfigBuilder};
 use std::sync::Arc;
 
@@ -26,6 +30,36 @@ pub fn client_config(
     };
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
+}
+
+/// The certificate that a client of this listener has to trust, or `None` if the system's CAs suffice.
+///
+/// A CA also covers the other brokers and renewed certificates. It is searched in the `ca.pem` that `ringlog tls init` puts
+/// beside the certificate, in the truststore and in the chain. The last resort is the listener's own certificate.
+#[doc(hidden)]
+pub fn trust_anchor_pem(listener: &TlsConfig) -> Option<String> {
+    let chain = Identity::read(&listener.certificate, &listener.key).ok()?.chain;
+    let (leaf, others) = chain.split_first()?;
+    let accepts = |trust: Arc<Trust>| trust.verify(Role::Server, leaf, others, UnixTime::now()).is_ok();
+    if Trust::load(None).is_ok_and(accepts) {
+        return None;
+    }
+    let beside = match &listener.certificate {
+        PemSource::File { setting, path, .. } => Some(PemSource::File {
+            setting: setting.clone(),
+            path: path.with_file_name("ca.pem"),
+            passwords: Passwords::default(),
+        }),
+        PemSource::Inline { .. } => None,
+    };
+    let stored = beside.iter().chain(&listener.trust).flat_map(|it| read_trusted(it).unwrap_or_default());
+    let is_anchor =
+        |der: &CertificateDer<'static>| Trust::new(None, std::slice::from_ref(der)).is_ok_and(accepts);
+    let anchor = stored.chain(chain.iter().rev().cloned()).find(is_anchor)?;
+    Some(format!(
+        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+        STANDARD.encode(&anchor[..])
+    ))
 }
 
 pub(super) fn builder(

@@ -27,7 +27,7 @@ mod stream;
 pub(crate) mod testing;
 mod trust;
 
-pub use client::client_config;
+pub use client::{client_config, trust_anchor_pem};
 pub(crate) use https::store_config;
 pub use https::{http_agent, http_agent_with};
 pub use peer::{PeerTls, node_uri};
