@@ -1,8 +1,41 @@
 //! A schema registry with Confluent's REST API. It is a client of the brokers, and keeps its state in a compacted topic.
+//!
+//! Only the last three rows do I/O. The HTTP server and the logins are in `ringlog-cli`.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `format/` | parsing, identity and compatibility of Avro, Protobuf and JSON Schema |
+//! | `error`, `subject`, `content`, `record` | error codes, names, what an id stands for, and the topic's records |
+//! | `state`, `follower` | apply records; decide what to fetch |
+//! | `command`, `register`, `references`, `settings` | decide on a request |
+//! | `write` | the protocol that commits a decision |
+//! | `topic`, `store` | the requests to the brokers, and the shell that runs them |
+//! | `acl` | ACLs by subject |
+//! | `api/` | the routes |
 
 #![deny(clippy::print_stderr)]
 
+#[doc(hidden)]
+pub mod acl;
+#[doc(hidden)]
+pub mod api;
+mod command;
+mod content;
+#[doc(hidden)]
+pub mod error;
+mod follower;
 mod format;
+mod record;
+mod references;
+mod register;
+mod settings;
+mod state;
+#[doc(hidden)]
+pub mod store;
+mod subject;
+#[doc(hidden)]
+pub mod topic;
+mod write;
 
 #[doc(hidden)]
 pub use format::exercise_schemas;

@@ -1,0 +1,171 @@
+//! Confluent's REST API, without the HTTP server: the routes and the permission that each needs.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `request` | parses the path, the query and the body |
+//! | `schemas` | lookups by id, and listings, which span subjects |
+//! | `subjects` | the routes of one subject |
+
+mod request;
+mod schemas;
+mod subjects;
+
+use std::cell::Cell;
+
+use serde_json::{Value, json};
+
+use crate::acl::Caller;
+use crate::command::Command;
+use crate::error::{Code, Error, Result};
+use crate::format::Format;
+use crate::record::{Setting, Version};
+use crate::state::State;
+use crate::store::Store;
+use crate::{references, settings};
+use request::Request;
+use ringlog_machine::security::acl::Operation;
+
+/// A response with status 200.
+pub struct Reply {
+    pub body: String,
+    /// Whether the request has changed the state.
+    pub is_change: bool,
+}
+
+/// Handles a request, and blocks. `target` is the path with the query.
+pub fn handle(store: &Store, caller: &dyn Caller, method: &str, target: &str, body: &[u8]) -> Result<Reply> {
+    let request = Request::parse(target, body)?;
+    let handler = Handler { store, caller, method, request, is_change: Cell::new(false) };
+    let body = match handler.route()? {
+        // A bare schema, or a list that is already encoded.
+        Value::String(text) => text,
+        document => document.to_string(),
+    };
+    Ok(Reply { body, is_change: handler.is_change.get() })
+}
+
+struct Handler<'a> {
+    store: &'a Store,
+    caller: &'a dyn Caller,
+    method: &'a str,
+    request: Request<'a>,
+    is_change: Cell<bool>,
+}
+
+impl Handler<'_> {
+    fn route(&self) -> Result<Value> {
+        let path: Vec<_> = self.request.path.iter().map(String::as_str).collect();
+        let subject = |name| self.request.subject(name);
+        match (self.method, &path[..]) {
+            ("GET" | "POST", [""]) => Ok(json!({})),
+            ("GET", ["schemas", "types"]) => Ok(json!(["JSON", "PROTOBUF", "AVRO"])),
+            ("GET", ["schemas", "ids", id, rest @ ..]) => schemas::by_id(self, id, rest),
+            ("GET", ["schemas", "guids", guid, rest @ ..]) => schemas::by_guid(self, guid, rest),
+            ("GET", ["schemas"]) => schemas::list(self),
+            ("GET", ["subjects"]) => schemas::subjects(self),
+            ("GET", ["contexts"]) => schemas::contexts(self),
+            (_, ["subjects", name, rest @ ..]) => subjects::route(self, subject(name)?, rest),
+            ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) if rest.len() <= 1 => {
+                subjects::check(self, &subject(name)?, rest.first().copied())
+            }
+            (_, ["config"]) => self.setting(Setting::Config, subject("")?),
+            (_, ["config", name]) => self.setting(Setting::Config, subject(name)?),
+            (_, ["mode"]) => self.setting(Setting::Mode, subject("")?),
+            (_, ["mode", name]) => self.setting(Setting::Mode, subject(name)?),
+            (_, ["" | "schemas" | "subjects" | "contexts" | "compatibility", ..]) if self.method != "GET" => {
+                Err(self.wrong_method())
+            }
+            _ => Err(no_route()),
+        }
+    }
+
+    fn setting(&self, setting: Setting, scope: String) -> Result<Value> {
+        if self.method == "GET" {
+            return self.get_setting(setting, &scope);
+        }
+        self.require(Operation::Alter, &scope)?;
+        self.write(match (self.method, setting) {
+            ("DELETE", _) => Command::Reset { scope, setting },
+            ("PUT", Setting::Config) => Command::SetConfig { scope, request: self.request.fields()?.into() },
+            ("PUT", Setting::Mode) => {
+                let mode = settings::parse_mode(&Value::from(self.request.fields()?)["mode"])?;
+                if mode == "IMPORT" {
+                    // An import chooses ids, which all subjects share.
+                    self.require(Operation::Alter, "")?;
+                }
+                Command::SetMode { scope, mode, is_forced: self.request.flag("force") }
+            }
+            _ => return Err(self.wrong_method()),
+        })
+    }
+
+    fn get_setting(&self, setting: Setting, scope: &str) -> Result<Value> {
+        if !scope.is_empty() {
+            self.require(Operation::Describe, scope)?;
+        }
+        let inherits =
+            scope == self.request.context || scope.is_empty() || self.request.flag("defaultToGlobal");
+        self.read(&|state| {
+            if inherits || state.setting(setting, scope).is_some() {
+                return Ok(settings::effective(state, setting, scope));
+            }
+            let code = if setting == Setting::Config { Code::NoSubjectConfig } else { Code::NoSubjectMode };
+            Err(code.error(format!("Subject '{scope}' has no setting of its own; add defaultToGlobal=true")))
+        })
+    }
+
+    fn require(&self, operation: Operation, subject: &str) -> Result<()> {
+        if self.caller.allows(operation, &[subject])? == [true] {
+            return Ok(());
+        }
+        let subject = if subject.is_empty() { "*" } else { subject };
+        Err(Code::Forbidden.error(format!(
+            "The ACLs do not allow {operation:?} on subject '{subject}'; grant it with `ringlog acl add --subject`"
+        )))
+    }
+
+    /// Runs a query on the latest state.
+    fn read<T>(&self, query: &dyn Fn(&State) -> Result<T>) -> Result<T> {
+        self.store.refresh()?;
+        self.read_cached(query)
+    }
+
+    fn read_cached<T>(&self, query: &dyn Fn(&State) -> Result<T>) -> Result<T> {
+        query(self.store.follower().state())
+    }
+
+    fn write(&self, command: Command) -> Result<Value> {
+        let (reply, is_change) = self.store.write(command)?;
+        self.is_change.set(is_change);
+        Ok(reply)
+    }
+
+    /// A version, with its schema in the requested format.
+    fn show(&self, state: &State, version: &Version) -> Result<Value> {
+        let mut document = version.to_json();
+        if self.request.text("format") == "serialized" && version.content.format == Format::Protobuf {
+            document["schema"] = references::parse_version(state, version)?.serialized().into();
+        }
+        Ok(document)
+    }
+
+    /// Whether `deleted` and `deletedOnly` select an item of a list.
+    fn lists(&self, is_deleted: bool) -> bool {
+        match self.request.flag("deletedOnly") {
+            true => is_deleted,
+            false => !is_deleted || self.request.flag("deleted"),
+        }
+    }
+
+    fn wrong_method(&self) -> Error {
+        Code::MethodNotAllowed.error(format!("This route does not accept {}", self.method))
+    }
+}
+
+fn no_route() -> Error {
+    Code::NoRoute.error("The registry has no such route")
+}
+
+fn no_schema() -> Error {
+    Code::SchemaNotFound.error("Schema not found")
+}

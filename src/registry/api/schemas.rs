@@ -1,0 +1,169 @@
+//! Lookups by id, and listings. They reveal only the subjects that the caller may see.
+//!
+//! Checking an ACL can wait for a broker, so it never happens inside a query, which locks the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::{Handler, no_route, no_schema};
+use crate::error::{Code, Result};
+use crate::record::Version;
+use crate::state::{LATEST, State};
+use crate::subject;
+use ringlog_machine::security::acl::Operation;
+
+/// The versions that have an id or a guid. The first one defines the schema.
+type Uses<'q> = &'q dyn for<'a> Fn(&'a State) -> Box<dyn Iterator<Item = &'a Version> + 'a>;
+
+pub(super) fn by_id(handler: &Handler<'_>, id: &str, path: &[&str]) -> Result<Value> {
+    let id = id.parse().map_err(|_| no_schema())?;
+    let hint = handler.request.subject(handler.request.text("subject"))?;
+    // A record that has not been read yet could select another context.
+    if handler.read_cached(&|state| {
+        Ok(state.contexts().nth(1).is_some() && context_of(state, id, &hint).is_none())
+    })? {
+        let _ = handler.store.refresh();
+    }
+    let uses: Uses<'_> = &|state| {
+        let context = context_of(state, id, &hint).unwrap_or_default().to_owned();
+        let defined = state.schema(&context, id).map(|it| it.fingerprint);
+        Box::new(
+            state
+                .by_id
+                .get(id)
+                .rev()
+                .filter(move |it| it.context() == context && Some(it.fingerprint) == defined),
+        )
+    };
+    match path {
+        [] => get(handler, uses),
+        ["schema"] => Ok(get(handler, uses)?["schema"].take()),
+        ["subjects"] => list_uses(handler, uses, |it| json!(it.subject)),
+        ["versions"] => list_uses(handler, uses, |it| json!({"subject": it.subject, "version": it.number})),
+        _ => Err(no_route()),
+    }
+}
+
+/// A consumer sends an unqualified subject, which selects the first context in which that subject has the id.
+fn context_of<'a>(state: &'a State, id: i32, hint: &'a str) -> Option<&'a str> {
+    let has_id =
+        |context: &&str| state.versions(&subject::qualify(context, hint), true).any(|it| it.id == id);
+    match subject::split(hint) {
+        ("", name) if !name.is_empty() => state.contexts().find(has_id),
+        (context, _) => Some(context),
+    }
+}
+
+pub(super) fn by_guid(handler: &Handler<'_>, guid: &str, path: &[&str]) -> Result<Value> {
+    let guid = guid.parse().map_err(|_| no_schema())?;
+    let uses: Uses<'_> = &|state| Box::new(state.by_guid.get(guid));
+    match path {
+        [] => get(handler, uses),
+        ["ids"] => list_uses(handler, uses, |it| json!({"context": context_name(it.context()), "id": it.id})),
+        _ => Err(no_route()),
+    }
+}
+
+/// An id never changes its schema, so a known one needs no request to the brokers. Any of its subjects grants access.
+fn get(handler: &Handler<'_>, uses: Uses<'_>) -> Result<Value> {
+    let query = |state: &State| {
+        let version = uses(state).next().ok_or_else(no_schema)?;
+        let mut document = version.content.to_json();
+        document["schema"] = handler.show(state, version)?["schema"].take();
+        document["guid"] = json!(version.guid);
+        if handler.request.flag("fetchMaxId") {
+            document["maxId"] = state.highest_id(version.context()).into();
+        }
+        Ok((version.subject.clone(), document))
+    };
+    if handler.request.flag("fetchMaxId") {
+        handler.store.refresh()?;
+    }
+    let (first, document) = handler.read_cached(&query).or_else(|_| handler.read(&query))?;
+    if handler.caller.allows(Operation::Read, &[&first])? == [true] {
+        return Ok(document);
+    }
+    let refreshed = handler.store.refresh();
+    let all = handler.read_cached(&|state| Ok(uses(state).map(|it| (it.subject.clone(), ())).collect()))?;
+    if allowed(handler, Operation::Read, all)?.is_empty() {
+        refreshed?;
+        return Err(Code::Forbidden.error("The ACLs do not allow Read on any subject with this schema"));
+    }
+    Ok(document)
+}
+
+fn list_uses(handler: &Handler<'_>, uses: Uses<'_>, show: fn(&Version) -> Value) -> Result<Value> {
+    let all = handler.read(&|state| {
+        uses(state).next().ok_or_else(no_schema)?;
+        let mut listed: Vec<_> = uses(state).filter(|it| handler.lists(it.is_deleted)).collect();
+        listed.sort_by_key(|it| (it.context(), &it.subject, it.number));
+        Ok(listed.into_iter().map(|it| (it.subject.clone(), show(it))).collect())
+    })?;
+    let mut items: Vec<_> =
+        allowed(handler, Operation::Describe, all)?.into_iter().map(|(_, it)| it).collect();
+    items.dedup();
+    Ok(handler.request.page(items)?.collect())
+}
+
+/// The items on whose subject the operation is allowed.
+fn allowed<T>(
+    handler: &Handler<'_>,
+    operation: Operation,
+    mut items: Vec<(String, T)>,
+) -> Result<Vec<(String, T)>> {
+    let subjects: Vec<_> = items.iter().map(|(subject, _)| subject.as_str()).collect();
+    let mut results = handler.caller.allows(operation, &subjects)?.into_iter();
+    items.retain(|_| results.next() == Some(true));
+    Ok(items)
+}
+
+/// The allowed subjects that `subjectPrefix` selects, and whether each is soft-deleted. `:*:` stands for all contexts.
+fn selected(handler: &Handler<'_>, operation: Operation) -> Result<Vec<(String, bool)>> {
+    let request = &handler.request;
+    let given = request.all("subjectPrefix").next().unwrap_or(":*:");
+    let prefix = request.subject(given.trim_start_matches(":*:"))?;
+    let is_everywhere = given.starts_with(":*:") && request.context.is_empty();
+    let all = handler.read(&|state| {
+        let mut subjects = BTreeMap::new();
+        for context in state.contexts().filter(|it| is_everywhere || *it == subject::context(&prefix)) {
+            for version in
+                state.with_prefix(&subject::qualify(context, &prefix)).filter(|it| it.context() == context)
+            {
+                *subjects.entry(version.subject.clone()).or_insert(true) &= version.is_deleted;
+            }
+        }
+        Ok(subjects.into_iter().collect())
+    })?;
+    allowed(handler, operation, all)
+}
+
+pub(super) fn subjects(handler: &Handler<'_>) -> Result<Value> {
+    let listed = selected(handler, Operation::Describe)?.into_iter().filter(|(_, it)| handler.lists(*it));
+    Ok(handler.request.page(listed)?.map(|(subject, _)| subject).collect())
+}
+
+pub(super) fn contexts(handler: &Handler<'_>) -> Result<Value> {
+    let subjects = selected(handler, Operation::Describe)?;
+    let contexts: BTreeSet<_> = subjects.iter().map(|(it, _)| subject::context(it)).chain([""]).collect();
+    Ok(handler.request.page(contexts)?.map(context_name).collect())
+}
+
+fn context_name(prefix: &str) -> &str {
+    if prefix.is_empty() { "." } else { prefix.trim_matches(':') }
+}
+
+pub(super) fn list(handler: &Handler<'_>) -> Result<Value> {
+    let (request, subjects) = (&handler.request, selected(handler, Operation::Read)?);
+    let (with_deleted, is_latest_only) = (request.flag("deleted"), request.flag("latestOnly"));
+    handler.read_cached(&|state| {
+        let is_latest = |it: &Version| {
+            state.version(&it.subject, LATEST, with_deleted).is_ok_and(|last| last.number == it.number)
+        };
+        let versions = subjects.iter().flat_map(|(subject, _)| state.versions(subject, with_deleted));
+        let page = request.page(versions.filter(|it| !is_latest_only || is_latest(it)))?;
+        // Text needs a fraction of the memory of a tree.
+        let documents: Vec<_> = page.map(|it| it.to_json().to_string()).collect();
+        Ok(format!("[{}]", documents.join(",")).into())
+    })
+}
