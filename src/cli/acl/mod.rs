@@ -32,6 +32,7 @@ const EXAMPLES: &str = "\
 Examples:
   ringlog acl add --user alice --producer --topic orders
   ringlog acl add --user bob --consumer --topic orders --group billing
+  ringlog acl add --user ci --operation read,write --subject orders- --prefixed
   ringlog acl add --user ops --operation describe,alter --cluster
   ringlog acl remove --user alice --all";
 

@@ -9,6 +9,7 @@ use crate::user::user_name;
 use ringlog_client::failure::Failure;
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use ringlog_machine::security::authorizer::is_valid_range;
+use ringlog_registry::acl::RESOURCE_PREFIX;
 
 #[derive(Args, Debug)]
 pub(super) struct Selection {
@@ -25,6 +26,9 @@ pub(super) struct Selection {
     /// Transactional id, or '*' for all; repeatable
     #[arg(long = "transactional-id", value_name = "ID")]
     transactional_ids: Vec<String>,
+    /// Subject of the schema registry, or '*' for all; repeatable. It is stored as the topic subject:NAME
+    #[arg(long = "subject", value_name = "NAME", value_parser = subject)]
+    subjects: Vec<String>,
     /// The cluster itself
     #[arg(long)]
     cluster: bool,
@@ -35,10 +39,11 @@ pub(super) struct Selection {
     /// idempotent-write
     #[arg(long = "operation", value_name = "OPERATION,...", value_delimiter = ',', value_parser = operation)]
     operations: Vec<Operation>,
-    /// A producer's operations: write, describe and create on topics, write and describe on transactional ids
+    /// A producer's operations: write, describe and create on topics, write and describe on transactional ids,
+    /// read and write on subjects
     #[arg(long, requires = "topics", conflicts_with_all = ["operations", "cluster", "deny"])]
     producer: bool,
-    /// A consumer's operations: read and describe on topics, read on groups
+    /// A consumer's operations: read and describe on topics, read on groups and subjects
     #[arg(long, requires = "topics", conflicts_with_all = ["operations", "cluster", "deny"])]
     consumer: bool,
     /// The ACLs deny, which overrides those that allow
@@ -52,6 +57,15 @@ pub(super) struct Selection {
 fn operation(text: &str) -> Result<Operation, String> {
     Operation::from_name(text.trim())
         .ok_or_else(|| format!("`{text}` is not an operation; --help lists them"))
+}
+
+/// The resource name. That of `*` is the prefix of all subjects.
+fn subject(text: &str) -> Result<String, String> {
+    match text {
+        "" => Err("name a subject, or '*' for all".to_owned()),
+        "*" => Ok(RESOURCE_PREFIX.to_owned()),
+        _ => Ok(format!("{RESOURCE_PREFIX}{text}")),
+    }
 }
 
 /// Brokers compare addresses, so a host name would never match.
@@ -71,14 +85,14 @@ impl Selection {
         if self.users.is_empty() {
             return Err(Failure::usage("add --user"));
         } else if resources.is_empty() {
-            return Err(Failure::usage("add --topic, --group, --transactional-id or --cluster"));
+            return Err(Failure::usage("add --topic, --group, --transactional-id, --subject or --cluster"));
         } else if self.operations.is_empty() && !self.producer && !self.consumer {
             return Err(Failure::usage("add --operation, --producer or --consumer"));
         }
         let hosts = if self.hosts.is_empty() { vec!["*".to_owned()] } else { self.hosts.clone() };
         let mut entries = BTreeSet::new();
         for (resource_type, name) in resources {
-            let operations = self.operations_on(resource_type);
+            let operations = self.operations_on(resource_type, name);
             if operations.is_empty() {
                 return Err(Failure::usage(
                     "--group needs --consumer, and --transactional-id needs --producer",
@@ -95,7 +109,7 @@ impl Selection {
                     principal: format!("User:{user}"),
                     resource_type,
                     name: name.to_owned(),
-                    pattern_type: self.pattern_of(resource_type),
+                    pattern_type: self.pattern_of(resource_type, name),
                     operation: *operation,
                     permission: if self.deny { Permission::Deny } else { Permission::Allow },
                     host: host.clone(),
@@ -122,11 +136,13 @@ impl Selection {
                 && match is_effective && is_prefix {
                     true => name.starts_with(&entry.name),
                     false => {
-                        entry.pattern_type == self.pattern_of(*resource_type) && covers(&entry.name, name)
+                        entry.pattern_type == self.pattern_of(*resource_type, name)
+                            && covers(&entry.name, name)
                     }
                 }
         };
-        let (resources, operations) = (self.resources(), self.operations_on(entry.resource_type));
+        let (resources, operations) =
+            (self.resources(), self.operations_on(entry.resource_type, &entry.name));
         let has_operation = |wanted: &Operation| {
             *wanted == entry.operation || (is_effective && entry.operation == Operation::All)
         };
@@ -142,6 +158,7 @@ impl Selection {
     fn resources(&self) -> Vec<(ResourceType, &str)> {
         let named = [
             (ResourceType::Topic, &self.topics),
+            (ResourceType::Topic, &self.subjects),
             (ResourceType::Group, &self.groups),
             (ResourceType::TransactionalId, &self.transactional_ids),
         ];
@@ -150,8 +167,9 @@ impl Selection {
         named.chain(self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME))).collect()
     }
 
-    fn pattern_of(&self, resource_type: ResourceType) -> PatternType {
-        if self.prefixed && resource_type != ResourceType::Cluster {
+    fn pattern_of(&self, resource_type: ResourceType, name: &str) -> PatternType {
+        let is_every_subject = resource_type == ResourceType::Topic && name == RESOURCE_PREFIX;
+        if is_every_subject || (self.prefixed && resource_type != ResourceType::Cluster) {
             PatternType::Prefixed
         } else {
             PatternType::Literal
@@ -159,12 +177,17 @@ impl Selection {
     }
 
     /// The roles grant what the options of the same names in kafka-acls grant.
-    fn operations_on(&self, resource_type: ResourceType) -> Vec<Operation> {
+    fn operations_on(&self, resource_type: ResourceType, name: &str) -> Vec<Operation> {
         use Operation::{Create, Describe, Read, Write};
+        let is_subject = name.starts_with(RESOURCE_PREFIX);
         let roles: [(bool, ResourceType, &[Operation]); 4] = [
-            (self.producer, ResourceType::Topic, &[Write, Describe, Create]),
+            (
+                self.producer,
+                ResourceType::Topic,
+                if is_subject { &[Read, Write] } else { &[Write, Describe, Create] },
+            ),
             (self.producer, ResourceType::TransactionalId, &[Write, Describe]),
-            (self.consumer, ResourceType::Topic, &[Read, Describe]),
+            (self.consumer, ResourceType::Topic, if is_subject { &[Read] } else { &[Read, Describe] }),
             (self.consumer, ResourceType::Group, &[Read]),
         ];
         let granted = roles.into_iter().filter(|(is_given, kind, _)| *is_given && *kind == resource_type);
