@@ -25,9 +25,11 @@ mod options_doc;
 mod panic;
 mod quota;
 mod recover_quorum;
+mod registry;
 mod remote;
 mod restore;
 mod schema;
+mod serving;
 mod start;
 pub mod start_args;
 mod store;
@@ -67,6 +69,8 @@ enum Command {
     Start(start::StartCommand),
     /// Serve the web console
     Console(console::ConsoleArgs),
+    /// Serve the schema registry
+    Registry(registry::Args),
     /// Create, list, describe, alter, trim or delete topics
     Topic(topic::TopicArgs),
     /// Write lines from standard input to a topic
@@ -140,6 +144,7 @@ pub fn run() -> ExitCode {
     let result = match cli.command {
         Command::Start(args) => start::run(args),
         Command::Console(args) => console::run(&args),
+        Command::Registry(args) => registry::run(&args),
         Command::Topic(args) => topic::run(args),
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),

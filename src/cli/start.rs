@@ -1,8 +1,8 @@
 //! `ringlog start`: run a broker.
 
 mod addresses;
+mod children;
 mod command;
-mod console;
 mod flags;
 mod listeners;
 mod notice;
@@ -28,7 +28,7 @@ use std::sync::{Arc, mpsc};
 
 /// Runs a broker until it receives a signal to stop.
 pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
-    let Resolved { command: StartCommand { args, ephemeral, console, .. }, settings, notices } =
+    let Resolved { command: StartCommand { args, ephemeral, console, registry, .. }, settings, notices } =
         resolve(command, std::env::vars_os(), addresses::host_name).map_err(report)?;
     if let Some(cores) = &args.cores {
         // Before any thread starts: those that are not pinned stay there too.
@@ -66,9 +66,9 @@ pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     is_ready.store(true, Ordering::Release);
     // Clients are served, whoever is told of it or not.
     let _ = print_line(&broker.ready_line());
-    let console = console.and_then(|address| console::start(&broker, address, log_format));
+    let children = children::start(&broker, console, registry, log_format);
     let _ = told.recv();
-    drop(console);
+    drop(children);
     broker.stop();
     Ok(())
 }

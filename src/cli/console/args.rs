@@ -1,17 +1,13 @@
 //! The flags of `ringlog console`.
 
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::net::SocketAddr;
 
 use clap::Args;
 
 use super::browser;
-use crate::start_args::{self, LogFormat};
+use crate::serving::{ServeArgs, listen_address};
 use ringlog_client::ConnectArgs;
 use ringlog_client::schema::RegistryArgs;
-use ringlog_machine::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
-use ringlog_server::tls::ServerTls;
 
 pub(crate) const DEFAULT_ADDRESS: &str = "127.0.0.1:9680";
 
@@ -33,24 +29,14 @@ pub(crate) struct ConsoleArgs {
     /// The URL that users open, such as `https://console.example.com`
     #[arg(long, requires = "login", value_parser = browser::origin)]
     pub(super) url: Option<String>,
-    /// Serve HTTPS with this certificate chain, as PEM
-    #[arg(long, value_name = "FILE")]
-    cert: Option<PathBuf>,
-    /// Private key of --cert, as PEM [default: in the certificate's file]
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    key: Option<PathBuf>,
     /// A reverse proxy serves HTTPS and sets X-Forwarded-For
     #[arg(long, requires = "url")]
     pub(super) behind_proxy: bool,
     /// Refuse all changes, whatever the ACLs allow
     #[arg(long)]
     pub(super) read_only: bool,
-    /// Log format
-    #[arg(long, value_name = "FORMAT", default_value = "text")]
-    pub(super) log_format: LogFormat,
-    /// Set by `ringlog start --console`: stop at the end of standard input
-    #[arg(long, hide = true)]
-    pub(super) beside_broker: bool,
+    #[command(flatten)]
+    pub(super) serve: ServeArgs,
     #[command(flatten)]
     pub(super) registry: RegistryArgs,
     /// Send each user's password or token to the registry, so that it applies that user's ACLs
@@ -59,16 +45,6 @@ pub(crate) struct ConsoleArgs {
     pub(super) schema_registry_login: bool,
     #[command(flatten)]
     pub(super) connect: ConnectArgs,
-}
-
-/// `HOST:PORT`, or `:PORT` for all interfaces.
-pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let mut address = start_args::listen_address(text)?;
-    if address.starts_with(':') {
-        address.insert_str(0, "0.0.0.0");
-    }
-    let found = address.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
-    found.ok_or_else(|| format!("the host name of `{text}` does not resolve"))
 }
 
 impl ConsoleArgs {
@@ -81,30 +57,11 @@ impl ConsoleArgs {
             )
         } else if is_exposed && self.url.is_none() {
             Err("add --url with the URL that users open, such as https://console.example.com")
-        } else if self.url.is_some() && self.cert.is_none() && !self.behind_proxy {
+        } else if self.url.is_some() && !self.serve.has_tls() && !self.behind_proxy {
             Err("passwords need HTTPS; add --cert and --key, or --behind-proxy")
         } else {
             Ok(())
         }
-    }
-
-    pub(super) fn server_tls(&self) -> Result<Option<Arc<ServerTls>>, String> {
-        let Some(cert) = &self.cert else { return Ok(None) };
-        let file = |flag: &str, path: &PathBuf| PemSource::File {
-            setting: flag.to_owned(),
-            path: path.clone(),
-            passwords: Passwords::default(),
-        };
-        let config = TlsConfig {
-            certificate: file("--cert", cert),
-            key: file("--key", self.key.as_ref().unwrap_or(cert)),
-            trust: None,
-            client_auth: ClientAuth::None,
-            principal_rules: String::new(),
-            protocols: vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()],
-            cipher_suites: Vec::new(),
-        };
-        ServerTls::load(&config).map(Some)
     }
 }
 

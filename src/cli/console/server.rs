@@ -15,11 +15,12 @@ use tokio::sync::Semaphore;
 
 use super::access::Access;
 use super::api::{self, Route};
-use super::bodies::{Bodies, LARGE_BYTES_MAX, SMALL_BYTES_MAX};
-use super::browser::{self, Site, header};
+use super::browser::{self, Site};
 use super::error::{ApiError, Result};
 use super::params::{Params, quote_large_integers};
 use super::session::Session;
+use crate::serving::bodies::{Bodies, LARGE_BYTES_MAX, SMALL_BYTES_MAX};
+use crate::serving::headers::header;
 use ringlog_machine::config::security::is_sensitive;
 use ringlog_server::http::{Config, Context, Server, acquire};
 use ringlog_server::logging;
@@ -175,13 +176,13 @@ async fn route(console: Arc<Console>, logins: Turns, context: Context, request: 
     let address = console.site.browser_address(&head.headers, context.peer.ip());
     let (session, body, turn) = if name == "login" {
         // The body comes first, so that a slow sender does not hold up other logins.
-        let body = console.bodies.read(body, SMALL_BYTES_MAX).await?;
+        let body = console.bodies.read(body, SMALL_BYTES_MAX).await.map_err(ApiError::too_large)?;
         (None, body, acquire(&logins.0).await)
     } else {
         let token = header(&head.headers, "authorization").strip_prefix("Bearer ").unwrap_or_default();
         let turns = console.access.session(token)?.state::<Turns>();
         let turn = acquire(&turns.0).await;
-        let body = console.bodies.read(body, LARGE_BYTES_MAX).await?;
+        let body = console.bodies.read(body, LARGE_BYTES_MAX).await.map_err(ApiError::too_large)?;
         // The session may have ended during the wait.
         (Some(console.access.session(token)?), body, turn)
     };

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 const CONSOLE: &str = "console";
+const REGISTRY: &str = "registry";
 const EPHEMERAL: &str = "ephemeral";
 const USER_FILE: &str = "bootstrap-user-file";
 
@@ -29,6 +30,7 @@ pub(crate) struct StartCommand {
     pub(super) more_data_dirs: Vec<PathBuf>,
     pub(super) ephemeral: bool,
     pub(super) console: Option<SocketAddr>,
+    pub(super) registry: Option<SocketAddr>,
     pub(super) bootstrap_user_file: Option<String>,
     /// The flags that are on the command line. The others hold defaults, which a file or the environment overrides.
     pub(super) given: Vec<&'static str>,
@@ -48,15 +50,18 @@ impl Args for StartCommand {
         let user_file = Arg::new("bootstrap_user_file").long(USER_FILE).value_name("FILE").help(
             "File of NAME=PASSWORD lines: the users that a cluster creates once, such as the first admin",
         );
-        let console = Arg::new(CONSOLE)
-            .long(CONSOLE)
-            .value_name("HOST:PORT")
-            .num_args(0..=1)
-            .default_missing_value("on")
-            .value_parser(super::console::address)
+        let child = |name| {
+            Arg::new(name).long(name).value_name("HOST:PORT").num_args(0..=1).default_missing_value("on")
+        };
+        let registry = child(REGISTRY)
+            .value_parser(super::children::registry_address)
+            .help("Also run the schema registry, on this address or 127.0.0.1:8081");
+        let console = child(CONSOLE)
+            .value_parser(super::children::console_address)
             .help("Also run the web console, on this loopback address or 127.0.0.1:9680");
         let command = StartArgs::augment_args(command)
             .arg(console)
+            .arg(registry)
             .arg(ephemeral)
             .arg(user_file)
             .after_help(AFTER_HELP);
@@ -93,6 +98,7 @@ impl FromArgMatches for StartCommand {
                 .collect(),
             bootstrap_user_file: matches.get_one::<String>(&id(USER_FILE)).cloned(),
             console: matches.get_one::<Option<SocketAddr>>(CONSOLE).copied().flatten(),
+            registry: matches.get_one::<Option<SocketAddr>>(REGISTRY).copied().flatten(),
             ephemeral: matches.get_flag(EPHEMERAL),
             given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect(),
         })

@@ -27,7 +27,8 @@ struct Chooser<'a> {
 
 /// Removes the keys that stand for flags from `entries`, and applies them to `command`.
 pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: &mut Vec<Problem>) -> Chosen {
-    let StartCommand { args, more_data_dirs, ephemeral, console, bootstrap_user_file, given } = command;
+    let StartCommand { args, more_data_dirs, ephemeral, console, registry, bootstrap_user_file, given } =
+        command;
     let listeners::Listeners { bound, advertised } = listeners::take(entries, problems);
     let node_id = node_id(entries, problems);
     let log_dirs = strongest([entries.take("log.dir"), entries.take("log.dirs")]);
@@ -58,7 +59,8 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
         LogFormat::from_str(text, true)
             .map_err(|_| format!("`{text}` is not a log format; write text or json"))
     });
-    chooser.set("console", None, console, super::console::address);
+    chooser.set("console", None, console, super::children::console_address);
+    chooser.set("registry", None, registry, super::children::registry_address);
     chooser.set("ephemeral", None, ephemeral, boolean);
     chooser.set("bootstrap-user-file", None, bootstrap_user_file, |text| Ok(Some(text.to_owned())));
 

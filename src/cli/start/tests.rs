@@ -45,7 +45,7 @@ fn assert_refused(file: &str, line: usize, part: &str) {
 fn every_flag_has_a_key_and_a_variable() {
     let values = "data-dir=/a,b listen=h:1 advertise=h:2 http=off node-id=7 peer-listen=h:3 peer-advertise=h:4 \
                   voters=7@h:4,8@g:4 join=g:5,g:6 rack=r shards=3 control-core=0 log=warn log-format=json \
-                  bootstrap-user-file=u console=127.0.0.1:7";
+                  bootstrap-user-file=u console=127.0.0.1:7 registry=127.0.0.1:8";
     let values = format!("{values} cores={}", host::allowed_cores().unwrap()[0]);
     let spelled = |name: fn(&str) -> String, separator: &str| {
         let pairs = values.split_whitespace().filter_map(|pair| pair.split_once('='));
@@ -55,7 +55,10 @@ fn every_flag_has_a_key_and_a_variable() {
         let command = resolved.unwrap().command;
         format!(
             "{:?} {} {:?} {:?}",
-            command.args, command.ephemeral, command.bootstrap_user_file, command.console
+            command.args,
+            command.ephemeral,
+            command.bootstrap_user_file,
+            (command.console, command.registry)
         )
     };
     let by_flags = shown(run("", "", &(spelled(|flag| format!("--{flag}"), " ") + "--ephemeral")));

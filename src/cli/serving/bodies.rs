@@ -3,28 +3,26 @@
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody, to_bytes};
-use axum::http::StatusCode;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::error::{ApiError, Result};
 use ringlog_server::http::acquire;
 
 /// Every connection may hold a body of this size.
-pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
-pub(super) const LARGE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
+pub(crate) const LARGE_BYTES_MAX: usize = 16 << 20;
 const LARGE_BODIES_MAX: usize = 4;
 /// Enough for an offset reset of 100,000 partitions.
 const PARSED_BYTES_MAX: u32 = 160 << 20;
 const PARSED_TOTAL_BYTES_MAX: usize = 256 << 20;
 
-pub(super) struct Bodies {
+pub(crate) struct Bodies {
     large: Arc<Semaphore>,
     parsed: Arc<Semaphore>,
 }
 
 /// A body, with the memory to parse it.
-pub(super) struct Received {
+pub(crate) struct Received {
     bytes: Bytes,
     _permits: (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit),
 }
@@ -41,16 +39,15 @@ impl Bodies {
         Bodies { large, parsed }
     }
 
-    /// Waits while other requests use the memory.
-    pub async fn read(&self, body: Body, bytes_max: usize) -> Result<Received> {
-        let too_large = |message| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message);
+    /// Waits while other requests use the memory. An error means that the body is too large.
+    pub async fn read(&self, body: Body, bytes_max: usize) -> Result<Received, String> {
         let length = body.size_hint().upper().unwrap_or(u64::MAX).min(bytes_max as u64);
         let large = if length > SMALL_BYTES_MAX as u64 { Some(acquire(&self.large).await) } else { None };
-        let bytes = to_bytes(body, bytes_max).await.map_err(|_| {
-            too_large(format!("the request is incomplete or larger than {} KiB", bytes_max >> 10))
-        })?;
+        let bytes = to_bytes(body, bytes_max)
+            .await
+            .map_err(|_| format!("the request is incomplete or larger than {} KiB", bytes_max >> 10))?;
         let cost = parsed_bytes(&bytes).ok_or_else(|| {
-            too_large(format!("the request's JSON needs more than {} MiB of memory", PARSED_BYTES_MAX >> 20))
+            format!("the request's JSON needs more than {} MiB of memory", PARSED_BYTES_MAX >> 20)
         })?;
         let parsed = Arc::clone(&self.parsed).acquire_many_owned(cost).await.expect("no semaphore is closed");
         Ok(Received { bytes, _permits: (large, parsed) })

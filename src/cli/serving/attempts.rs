@@ -1,4 +1,4 @@
-//! Limits failed logins by browser address. Brokers cannot, because they see only the console's address.
+//! Limits failed logins by client address. Brokers cannot, because they see only this server's address.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,0 +1,161 @@
+//! `ringlog start --console` and `--registry`. Each is a child process, so its bugs and its allocations stay out of the broker.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::process::{ChildStdin, Command, Stdio};
+
+use crate::serving::{CHILD_ADVICE, listen_address};
+use crate::start_args::LogFormat;
+use crate::{console, registry};
+use ringlog_client::client::bracketed;
+use ringlog_machine::config::security::{ListenerConfig, Mechanism, Protocol};
+use ringlog_server::broker::Broker;
+use ringlog_server::logging;
+use ringlog_server::tls::trust_anchor_pem;
+
+/// An address, `on` or `off`.
+fn address(text: &str, default: &str) -> Result<Option<SocketAddr>, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "off" | "false" | "0" => Ok(None),
+        "on" | "true" | "1" => listen_address(default).map(Some),
+        _ => listen_address(text).map(Some),
+    }
+}
+
+pub(super) fn console_address(text: &str) -> Result<Option<SocketAddr>, String> {
+    match address(text, console::DEFAULT_ADDRESS)? {
+        Some(address) if !address.ip().is_loopback() => {
+            Err(format!("`{text}` is not a loopback address; for other hosts, run `ringlog console --login`"))
+        }
+        address => Ok(address),
+    }
+}
+
+pub(super) fn registry_address(text: &str) -> Result<Option<SocketAddr>, String> {
+    address(text, registry::DEFAULT_ADDRESS)
+}
+
+/// Starts the children. Each stops when its pipe closes, which also happens if the broker is killed.
+pub(super) fn start(
+    broker: &Broker,
+    console: Option<SocketAddr>,
+    registry: Option<SocketAddr>,
+    log_format: LogFormat,
+) -> Vec<ChildStdin> {
+    // A listener without TLS needs no trust settings.
+    let endpoint = broker.endpoints().min_by_key(|(listener, _)| listener.protocol.has_tls());
+    let (listener, (host, port)) = endpoint.expect("a broker has a client listener");
+    let bootstrap = format!("{}:{port}", bracketed(host));
+    let has_properties = std::env::var_os("RINGLOG_COMMAND_CONFIG").is_some();
+    let mut parent = Parent { broker, listener, bootstrap, has_properties, log_format, pipes: Vec::new() };
+    let log = |name: &str, error: io::Error| logging::error!(%error, "cannot start the {name}; the broker keeps running");
+    let registry =
+        registry.and_then(|address| parent.registry(address).map_err(|it| log("registry", it)).ok());
+    if let Some(Err(error)) = console.map(|address| parent.console(address, registry)) {
+        log("console", error);
+    }
+    parent.pipes
+}
+
+struct Parent<'a> {
+    broker: &'a Broker,
+    /// The listener that the children connect to.
+    listener: &'a ListenerConfig,
+    bootstrap: String,
+    /// Whether the children inherit client properties, which replace the derived trust and credentials.
+    has_properties: bool,
+    log_format: LogFormat,
+    pipes: Vec<ChildStdin>,
+}
+
+impl Parent<'_> {
+    /// Returns the address at which this host reaches the registry.
+    fn registry(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let is_exposed = !address.ip().is_loopback();
+        let is_broker_open = self.listener.protocol == Protocol::Plaintext
+            && listen_address(&self.listener.bind).is_ok_and(|bound| !bound.ip().is_loopback());
+        if is_exposed && !is_broker_open {
+            return Err(io::Error::other(
+                "--registry needs a loopback address unless other hosts can reach a PLAINTEXT listener; \
+                 for them, run `ringlog registry serve`",
+            ));
+        }
+        // The console needs the port now, and must not send passwords to another program that has it.
+        let mut address =
+            TcpListener::bind(address).and_then(|probe| probe.local_addr()).map_err(|error| {
+                io::Error::other(format!(
+                    "cannot listen on {address}: {error}; set another address with --registry"
+                ))
+            })?;
+        let mut command = self.command(&["registry", "serve"], address)?;
+        command.args(is_exposed.then_some("--allow-anonymous"));
+        if let Some(sasl) = self.listener.sasl.as_ref().filter(|_| !self.has_properties) {
+            let mechanism = sasl
+                .mechanisms
+                .iter()
+                .filter(|it| **it != Mechanism::OAuthBearer)
+                .min_by_key(|it| **it == Mechanism::Plain);
+            let (mechanism, (user, password)) = mechanism
+                .zip(self.broker.bootstrap_user())
+                .ok_or_else(|| io::Error::other(format!("it needs a user; {CHILD_ADVICE}")))?;
+            command.arg(format!("--sasl-user={user}")).args(["--sasl-mechanism", mechanism.name()]);
+            command.env("RINGLOG_SASL_PASSWORD", password.expose());
+        }
+        self.spawn("registry", command)?;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                Ipv6Addr::LOCALHOST.into()
+            });
+        }
+        Ok(address)
+    }
+
+    fn console(&mut self, address: SocketAddr, registry: Option<SocketAddr>) -> io::Result<()> {
+        let mut command = self.command(&["console"], address)?;
+        if let Some(registry) = registry {
+            command.arg(format!("--schema-registry=http://{registry}"));
+            command.args(self.listener.protocol.has_sasl().then_some("--schema-registry-login"));
+        }
+        self.spawn("console", command)
+    }
+
+    fn command(&self, subcommand: &[&str], address: SocketAddr) -> io::Result<Command> {
+        let anchor = self.listener.tls.as_ref().filter(|_| !self.has_properties).and_then(trust_anchor_pem);
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .args(subcommand)
+            .args(["--beside-broker", "--listen", &address.to_string(), "--bootstrap", &self.bootstrap])
+            .arg(format!("-Xsecurity.protocol={}", self.listener.protocol.name()))
+            .args(anchor.map(|pem| format!("-Xssl.ca.pem={pem}")))
+            .args(self.listener.protocol.has_sasl().then_some("--login"))
+            .args((self.log_format == LogFormat::Json).then_some("--log-format=json"));
+        Ok(command)
+    }
+
+    fn spawn(&mut self, name: &'static str, mut command: Command) -> io::Result<()> {
+        let mut child = command.stdin(Stdio::piped()).spawn()?;
+        let pipe = child.stdin.take();
+        std::thread::Builder::new().name(name.into()).spawn(move || {
+            if let Some(status) = child.wait().ok().filter(|status| !status.success()) {
+                logging::error!(%status, "the {name} has failed; the broker keeps running");
+            }
+        })?;
+        self.pipes.extend(pipe);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_is_loopback_or_a_switch() {
+        assert_eq!(console_address("TRUE"), Ok(console::DEFAULT_ADDRESS.parse().ok()));
+        assert_eq!(registry_address("on"), Ok("127.0.0.1:8081".parse().ok()));
+        assert_eq!(console_address("off"), Ok(None));
+        assert!(console_address(":9680").unwrap_err().contains("--login"));
+    }
+}
