@@ -2,15 +2,13 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { createServer, request } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 
-import { MARKUP, PASSWORD, cluster, press, see, test } from './harness.mjs';
-
-async function logIn(page, user, password = PASSWORD) {
-  await page.getByLabel('User', { exact: true }).fill(user);
-  await page.getByLabel('Password', { exact: true }).fill(password);
-  await page.keyboard.press('Enter');
-}
+import { logIn } from './actions.mjs';
+import { BINARY, launch, printed } from './cluster.mjs';
+import { MARKUP, cluster, press, see, test } from './harness.mjs';
 
 test('a wrong token shows no data, and the right one leaves the URL', async ({ open }) => {
   const { token } = await cluster.console();
@@ -76,4 +74,39 @@ test('a wrong Host or Origin is refused', async ({ open, after }) => {
   await page.close();
   // The harness must have noticed both the violation and the other origin.
   assert.match(page.problems.splice(0).join(), /TrustedHTML.*requested http/s);
+});
+
+test('the console works under a path, whether the proxy keeps or strips it', async ({ open, after }) => {
+  const prefix = '/Tools/ringlog';
+  await cluster.console({ login: true });
+  const [cert, key] = ['pem', 'key'].map((kind) => readFileSync(`${cluster.directory}/tls/node-1/server.${kind}`));
+  let strips = false;
+  const proxy = createTlsServer({ cert, key }, (asked, response) => {
+    const { url, method, headers } = asked;
+    if (!url.startsWith(prefix)) return response.writeHead(404).end();
+    const relay = (reply) => reply.pipe(response.writeHead(reply.statusCode, reply.headers));
+    const sent = request(`http://${address}${url.slice(strips ? prefix.length : 0)}`, { method, headers }, relay);
+    return asked.pipe(sent.on('error', () => response.destroy()));
+  }).listen(0, '127.0.0.1');
+  await once(proxy, 'listening');
+  const origin = `https://127.0.0.1:${proxy.address().port}`;
+  const child = launch([BINARY, 'console', '-b', cluster.bootstrap, '--login', '--listen', '127.0.0.1:0', '--url', origin + prefix, '--behind-proxy', '--json']);
+  after(() => Promise.all([child.stop(), proxy.close()]));
+  const { address, url } = JSON.parse((await printed(child, /^\{.*\}/s))[0]);
+  assert.equal(url, `${origin}${prefix}/`);
+
+  // A probe has no token, and names the pod as the host.
+  for (const [path, status] of [['/health', 200], [`${prefix}/health`, 200], [`${prefix}/`, 403]]) {
+    const [response] = await once(request(`http://${address}${path}`, { headers: { Host: 'pod.invalid' } }).end(), 'response');
+    assert.equal(response.resume().statusCode, status, path);
+  }
+  const page = await open('/', { server: { origin, prefix } });
+  await page.goto(`${origin}${prefix}#/groups?filter=none${encodeURIComponent(MARKUP)}`);
+  await logIn(page, 'admin');
+  await see(page, `Nothing contains “none${MARKUP}”`);
+  assert.deepEqual(await page.evaluate(() => Object.keys(localStorage)), [`token${prefix}`]);
+  strips = true;
+  await press(page, 'Log out');
+  await see(page, 'Use your credentials');
+  assert.equal(page.url(), url);
 });

@@ -17,19 +17,19 @@ export function launchBrowser() {
 }
 
 /** Keeps the server's headers for the document, because they hold the content security policy. */
-async function serveFromTree(route) {
-  const { pathname } = new URL(route.request().url());
+async function serveFromTree(route, prefix) {
+  const pathname = new URL(route.request().url()).pathname.slice(prefix.length);
   const path = `${ROOT}/src/cli/console/web${pathname}`;
   await route.fulfill(pathname === '/' ? { response: await route.fetch(), path: `${path}index.html` } : { path });
 }
 
 /**
  * Opens a view, such as `/topics?filter=a`, in a new browser profile. `user`, `flags` and `login` choose the console,
- * or `server` gives the `origin` and `token` of another. Other options, such as `viewport`, go to Playwright. The page
+ * or `server` gives the `origin`, `prefix` and `token` of another. Other options, such as `viewport`, go to Playwright. The page
  * gets `problems`, and `visit(path)`, which opens another view and is much cheaper than a new page.
  */
 export async function openPage(browser, path, { user, flags, login, server, ...options } = {}) {
-  const { origin, token } = server ?? await cluster.console({ user, flags, login });
+  const { origin, token, prefix = '' } = server ?? await cluster.console({ user, flags, login });
   const defaults = { viewport: { width: 1360, height: 860 }, reducedMotion: 'reduce', timezoneId: 'UTC' };
   const page = await browser.newPage({ ...defaults, ignoreHTTPSErrors: true, ...options });
   page.setDefaultTimeout(PATIENCE_MS);
@@ -38,13 +38,14 @@ export async function openPage(browser, path, { user, flags, login, server, ...o
   page.on('console', (message) => {
     // Chromium logs policy violations as errors, but also every request that the API refuses.
     const { url } = message.location();
-    if (message.type() === 'error' && !url.startsWith(`${origin}/api/`)) page.problems.push(`${url}: ${message.text()}`);
+    if (message.type() === 'error' && !url.startsWith(`${origin}${prefix}/api/`)) page.problems.push(`${url}: ${message.text()}`);
   });
   page.on('request', (request) => new URL(request.url()).origin === origin || page.problems.push(`requested ${request.url()}`));
-  if (process.env.CONSOLE_ASSETS === 'tree') await page.route((url) => !url.pathname.startsWith('/api/'), serveFromTree);
+  const isFile = ({ pathname }) => pathname !== prefix && !pathname.startsWith(`${prefix}/api/`);
+  if (process.env.CONSOLE_ASSETS === 'tree') await page.route(isFile, (route) => serveFromTree(route, prefix));
   const store = (given) => location.origin === given.origin && (localStorage.token ??= given.token);
   if (token) await page.addInitScript(store, { origin, token });
-  page.visit = (view) => page.goto(`${origin}/#${view}`);
+  page.visit = (view) => page.goto(`${origin}${prefix}/#${view}`);
   await page.visit(path);
   return page;
 }

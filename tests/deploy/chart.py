@@ -155,6 +155,9 @@ def test_all_features() -> None:
 
     address = start_console(namespace).wait_for(console).address
     client.shell(f"curl -fsS --cacert /ca --resolve {console}:{address} https://{console}/")
+    container = namespace.get("deployments/ringlog-console", "apps")["spec"]["template"]["spec"]["containers"][0]
+    for probe in (container["livenessProbe"]["httpGet"], container["readinessProbe"]["httpGet"]):
+        client.shell(f"curl -fsSk {probe['scheme']}://{address}:9680{probe['path']}")
     monitor = namespace.get("podmonitors/ringlog", "monitoring.coreos.com")["spec"]
     assert monitor["selector"] == brokers(namespace)["spec"]["selector"]
     assert "ringlog_raft_state" in client.shell("curl -fsS http://ringlog-0:9640/metrics")

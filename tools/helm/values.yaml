@@ -76,7 +76,7 @@ sasl:
 console:
   enabled: false
   readOnly: false
-  # The HTTPS URL that users open. It creates a Service, and needs SASL. Without it, use `kubectl port-forward`.
+  # The HTTPS URL that users open, which may have a path. It creates a Service, and needs SASL. Without it, use `kubectl port-forward`.
   url: ""
   # With a URL, set one of these: a Secret with tls.crt and tls.key, or that your proxy serves HTTPS.
   tlsSecret: ""

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Args;
 
-use super::browser;
+use super::prefix::{PublicUrl, public_url};
 use crate::serving::{ServeArgs, listen_address};
 use ringlog_client::ConnectArgs;
 use ringlog_client::schema::RegistryArgs;
@@ -26,9 +26,9 @@ pub(crate) struct ConsoleArgs {
     /// Let each user log in with their own SASL password or token
     #[arg(long, conflicts_with_all = ["sasl_user", "sasl_password_file", "sasl_token_file"])]
     pub(super) login: bool,
-    /// The URL that users open, such as `https://console.example.com`
-    #[arg(long, requires = "login", value_parser = browser::origin)]
-    pub(super) url: Option<String>,
+    /// The URL that users open, such as `https://console.example.com` or `https://example.com/ringlog`
+    #[arg(long, requires = "login", value_parser = public_url)]
+    pub(super) url: Option<PublicUrl>,
     /// A reverse proxy serves HTTPS and sets X-Forwarded-For
     #[arg(long, requires = "url")]
     pub(super) behind_proxy: bool,

@@ -39,14 +39,14 @@ pub(super) fn origin(url: &str) -> std::result::Result<String, String> {
     match url.trim_end_matches('/').strip_prefix("https://").and_then(host_and_port) {
         Some((host, None | Some(443))) => Ok(format!("https://{host}")),
         Some((host, Some(port))) => Ok(format!("https://{host}:{port}")),
-        None => Err("write https://NAME or https://NAME:PORT, without a path".to_owned()),
+        None => Err("write https://NAME[:PORT][/PATH]".to_owned()),
     }
 }
 
 impl Site {
     /// The URL of the start page.
-    pub fn url(&self, bound: SocketAddr) -> String {
-        self.origin.clone().unwrap_or_else(|| self.direct_origin(&bound.to_string())) + "/"
+    pub fn url(&self, bound: SocketAddr, prefix: &str) -> String {
+        self.origin.clone().unwrap_or_else(|| self.direct_origin(&bound.to_string())) + prefix + "/"
     }
 
     fn direct_origin(&self, authority: &str) -> String {

@@ -3,6 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `args` | the flags, and which combinations are safe |
+//! | `prefix` | the path under which a proxy serves the console |
 //! | `server` | serves the front end, and checks, runs and logs each API request |
 //! | `browser` | the Host and Origin checks, and the security headers |
 //! | `access` | maps a token to its session; login and logout |
@@ -17,6 +18,7 @@ mod args;
 mod browser;
 mod error;
 mod params;
+mod prefix;
 mod registry;
 mod server;
 mod session;
@@ -40,8 +42,9 @@ pub(super) fn run(args: &ConsoleArgs) -> Result<(), Failure> {
     args.check().map_err(Failure::usage)?;
     let (process, listener, tls) = args.serve.start("console", args.listen)?;
     let address = process.address;
-    let site = Site { origin: args.url.clone(), has_tls: tls.is_some(), is_behind_proxy: args.behind_proxy };
-    let (mut url, registry) = (site.url(address), registry::RegistryAccess::new(args)?);
+    let (origin, prefix) = args.url.clone().map(|url| (Some(url.origin), url.prefix)).unwrap_or_default();
+    let site = Site { origin, has_tls: tls.is_some(), is_behind_proxy: args.behind_proxy };
+    let (mut url, registry) = (site.url(address, &prefix), registry::RegistryAccess::new(args)?);
     let access = if args.login {
         Access::with_logins(args, registry)?
     } else {
@@ -50,7 +53,7 @@ pub(super) fn run(args: &ConsoleArgs) -> Result<(), Failure> {
         url = format!("{url}#token={token}");
         Access::with_token(args, registry, &token)?
     };
-    let console = Console { site, access, bodies: Bodies::new(), is_read_only: args.read_only };
+    let console = Console { site, prefix, access, bodies: Bodies::new(), is_read_only: args.read_only };
     let console = console.serve(listener, tls).map_err(|error| process.cannot_start(&error))?;
     process.announce(&url, args.connect.json)?;
     while !process.stops_within(HOUSEKEEPING_MS) {

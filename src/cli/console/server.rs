@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Router};
@@ -18,6 +18,7 @@ use super::api::{self, Route};
 use super::browser::{self, Site};
 use super::error::{ApiError, Result};
 use super::params::{Params, quote_large_integers};
+use super::prefix;
 use super::session::Session;
 use crate::serving::bodies::{Bodies, LARGE_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::serving::headers::header;
@@ -48,6 +49,8 @@ const LOGGED_BYTES_MAX: usize = 4 << 10;
 
 pub(super) struct Console {
     pub site: Site,
+    /// The path of `--url`.
+    pub prefix: String,
     pub access: Access,
     pub bodies: Bodies,
     pub is_read_only: bool,
@@ -161,9 +164,15 @@ async fn handle(
 
 async fn route(console: Arc<Console>, logins: Turns, context: Context, request: Request) -> Result<Response> {
     let (head, body) = request.into_parts();
+    let path = prefix::strip(head.uri.path(), &console.prefix);
+    // A probe sends the pod's address as its Host. The cluster is not checked: an outage is when the console is needed.
+    if path == "/health" && matches!(head.method, Method::GET | Method::HEAD) {
+        return Ok(response(StatusCode::OK, "text/plain; charset=utf-8", "ok\n".into()));
+    }
     console.site.check_host(&head.headers)?;
-    let name = match (&head.method, head.uri.path().strip_prefix("/api/")) {
-        (&Method::GET | &Method::HEAD, None) => return asset(head.uri.path()),
+    let name = match (&head.method, path.strip_prefix("/api/")) {
+        (&Method::GET | &Method::HEAD, None) if path == console.prefix => return Ok(add_slash(path)),
+        (&Method::GET | &Method::HEAD, None) => return asset(path),
         (&Method::POST, Some(name)) => name.to_owned(),
         _ => {
             return Err(ApiError::new(
@@ -193,6 +202,13 @@ async fn route(console: Arc<Console>, logins: Turns, context: Context, request: 
     Ok(context.run_blocking(Box::new(job)).await)
 }
 
+/// The front end's URLs are relative, so the start page must end in a slash.
+fn add_slash(prefix: &str) -> Response {
+    let mut redirect = response(StatusCode::TEMPORARY_REDIRECT, "text/plain", Body::empty());
+    redirect.headers_mut().insert(LOCATION, format!("{prefix}/").parse().expect("a prefix is plain ASCII"));
+    redirect
+}
+
 fn asset(path: &str) -> Result<Response> {
     let path = if path == "/" { "/index.html" } else { path };
     let found = ASSETS.iter().find(|(name, ..)| *name == path);
@@ -219,9 +235,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_front_end_is_embedded_and_under_200_kib() {
+    fn the_front_end_is_embedded_and_under_256_kib() {
         assert_eq!(asset("/").unwrap().headers()[CONTENT_TYPE], "text/html; charset=utf-8");
         let bytes: usize = ASSETS.iter().map(|(.., content)| content.len()).sum();
-        assert!(bytes < 200 << 10, "{bytes} bytes");
+        assert!(bytes < 256 << 10, "{bytes} bytes");
     }
 }

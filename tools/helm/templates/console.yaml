@@ -49,8 +49,13 @@ spec:
           ports:
             - {name: console, containerPort: 9680}
           {{- if $console.url }}
+          {{- $scheme := empty $console.tlsSecret | ternary "HTTP" "HTTPS" }}
           readinessProbe:
-            tcpSocket: {port: console}
+            httpGet: {port: console, path: /health, scheme: {{ $scheme }}}
+          livenessProbe:
+            httpGet: {port: console, path: /health, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            failureThreshold: 6
           {{- end }}
           resources: {{ toJson $console.resources }}
           volumeMounts:

@@ -1,6 +1,8 @@
 // The client of the console's API. The token is in localStorage, because cookies are shared between ports.
 
 const TIMEOUT_MS = 90_000;
+/** Consoles under different paths of one site share the storage. */
+export const TOKEN_KEY = `token${location.pathname.replace(/\/[^/]*$/, '')}`;
 
 export const session = { user: '', login: false, read_only: false, schema_registry: false, schema_changes: false, version: '' };
 
@@ -25,12 +27,12 @@ export class ApiError extends Error {
  * @returns {Promise<any>}
  */
 export async function get(route, parameters = {}, signal) {
-  const token = localStorage.getItem('token');
+  const token = localStorage.getItem(TOKEN_KEY);
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
   let response;
   let body;
   try {
-    response = await fetch(`/api/${route}`, {
+    response = await fetch(`api/${route}`, {
       method: 'POST',
       headers: { 'Content-Type': 'application/json', ...(token && { Authorization: `Bearer ${token}` }) },
       body: JSON.stringify(parameters),
@@ -44,7 +46,7 @@ export async function get(route, parameters = {}, signal) {
   if (response.ok) return body;
   // A proxy's error page has no message of ours.
   const error = new ApiError(response.status, { error: `HTTP status ${response.status}`, ...body });
-  if (error.status === 401 && route !== 'login' && token === localStorage.getItem('token')) {
+  if (error.status === 401 && route !== 'login' && token === localStorage.getItem(TOKEN_KEY)) {
     dispatchEvent(new CustomEvent('unauthenticated', { detail: error }));
   }
   throw error;

@@ -1,5 +1,6 @@
 // What surrounds the pages: the sidebar, the theme, and the screens before a session exists.
 
+import { TOKEN_KEY } from './api.js';
 import {
   badge, button, card, empty, field, fill, formValues, get, h, icon, input, notice, select, session, whileBusy,
 } from './ui.js';
@@ -25,8 +26,8 @@ function switchTheme() {
 async function logOut() {
   // The browser forgets the token even if the console is down.
   await get('logout').catch(() => {});
-  localStorage.removeItem('token');
-  location.replace('/');
+  localStorage.removeItem(TOKEN_KEY);
+  location.replace('.');
 }
 
 const brand = () => h('div', { class: 'brand' }, h('img', { src: 'logo.svg', alt: '', width: 26, height: 26 }), 'Ringlog');
@@ -55,7 +56,7 @@ export function showFrame() {
   fill(document.body, skip, sidebar, main, h('div', { id: 'toasts', class: 'toasts', 'aria-live': 'polite' }));
   /** @param {string} section The first segment of the path. */
   const mark = (section) => {
-    const current = links.find((link) => link.hash === `#/${section}`);
+    const current = links.find((link) => link.hash === `#/${section === 'brokers' ? '' : section}`);
     for (const link of links) link.setAttribute('aria-current', link === current ? 'page' : 'false');
   };
   return { main, mark };
@@ -92,7 +93,7 @@ export function showLogin(mechanisms, hasExpired) {
   const submit = h('button', { class: 'button primary' }, 'Log in');
   const form = h('form', { class: 'stack' }, credentials, mechanisms.length > 1 && field('Mechanism', mechanism), problem, submit);
   const logIn = async () => {
-    localStorage.setItem('token', (await get('login', formValues(form))).token);
+    localStorage.setItem(TOKEN_KEY, (await get('login', formValues(form))).token);
     // Nothing that a page remembers may reach the next user.
     location.reload();
   };

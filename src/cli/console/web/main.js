@@ -1,5 +1,6 @@
 // Starts the session, and shows the page that the URL's fragment names.
 
+import { TOKEN_KEY } from './api.js';
 import { applyTheme, showEntry, showFrame, showLogin, showTokenHelp } from './frame.js';
 import { routes as cluster } from './pages/cluster.js';
 import { routes as groups } from './pages/groups.js';
@@ -12,7 +13,9 @@ import { routes as transactions } from './pages/transactions.js';
 import { ApiError, card, empty, failure, get, link, page, redraw, session } from './ui.js';
 import { View } from './view.js';
 
-const ROUTES = Object.entries({ ...cluster, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security });
+const ROUTES = Object.entries({
+  ...cluster, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security,
+});
 
 let visit = new AbortController();
 /** @type {ReturnType<typeof showFrame> | null} */
@@ -62,7 +65,7 @@ function route() {
 function takeToken() {
   const token = /^#token=([!-~]*)/.exec(location.hash)?.[1];
   if (token === undefined) return false;
-  localStorage.setItem('token', token);
+  localStorage.setItem(TOKEN_KEY, token);
   history.replaceState(null, '', '#/');
   return true;
 }
@@ -88,14 +91,14 @@ addEventListener('hashchange', () => {
 addEventListener('unauthenticated', (event) => {
   const { login, mechanisms = [] } = /** @type {CustomEvent<ApiError>} */ (event).detail.body;
   leave();
-  localStorage.removeItem('token');
+  localStorage.removeItem(TOKEN_KEY);
   if (login) showLogin(mechanisms, frame !== null);
   else showTokenHelp();
   frame = null;
 });
 
 // Another tab has logged in or out, or switched the theme.
-addEventListener('storage', ({ key }) => (key === 'theme' ? applyTheme() : location.reload()));
+addEventListener('storage', ({ key }) => (key === 'theme' ? applyTheme() : [TOKEN_KEY, null].includes(key) && location.reload()));
 
 addEventListener('keydown', (event) => {
   const box = document.querySelector('input[type=search]');
