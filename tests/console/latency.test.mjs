@@ -4,6 +4,7 @@ import { mkdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
+import { logIn } from './actions.mjs';
 import { BINARY, installed, launch, printed } from './cluster.mjs';
 import { MARKUP, PASSWORD, cluster, eventually, press, see, test, testWithDeadBroker } from './harness.mjs';
 
@@ -48,6 +49,7 @@ test('latency: an area is selected by mouse, keyboard and URL', async ({ open, a
   await see(region(page, 'Produce latency'), /of their time is in/);
   await drag(page);
   await region(page, 'Selected area').getByRole('table', { name: 'Stages' }).waitFor();
+  await Promise.all([page.waitForResponse((it) => it.request().postData()?.includes('"seconds":"60"')), press(page, '1 min')]);
   await press(page, 'Clear selection');
   await region(page, 'Slowest 1%').waitFor();
 
@@ -89,6 +91,35 @@ test('latency: needs Describe on the cluster, and hides other topics', async ({ 
   await cluster.cli(['acl', 'remove', '--user', 'monitor', '--operation', 'describe', '--cluster']);
   await see(page, 'needs the permission Describe on the cluster');
   assert(await page.getByLabel('Latency heatmap').isHidden());
+});
+
+test('latency: a spike is there for users who log in later, as far as their ACLs allow', async ({ open, after }) => {
+  await Promise.all([
+    cluster.cli(['user', 'create', 'on-call'], { input: `${PASSWORD}\n` }),
+    cluster.cli(['acl', 'add', '--user', 'on-call', '--operation', 'describe', '--cluster']),
+    cluster.cli(['topic', 'create', 'spiked', '--partitions', 1]),
+  ]);
+  const [{ leader }] = (await cluster.json(['topic', 'describe', 'spiked'])).topics[0].partitions;
+  const controller = (await cluster.json(['cluster', 'status'])).leader;
+  const follower = cluster.brokers[[1, 2, 3].find((id) => id !== leader && id !== controller)];
+  const producer = cluster.kafka(`spike${MARKUP}`).producer();
+  await producer.connect();
+  after(() => producer.disconnect());
+  const send = () => producer.send({ topic: 'spiked', messages: [{ value: 'x' }] });
+  await eventually(send);
+  const from = Math.floor(Date.now() / 1000) - 2;
+  follower.kill('SIGSTOP');
+  await Promise.all([send(), sleep(300).then(() => follower.kill('SIGCONT'))]);
+
+  const page = await open('/', { login: true });
+  for (const user of ['admin', 'on-call', 'reader']) {
+    await page.visit(`/latency?area=${from}-${from + 600}-0-999`);
+    await logIn(page, user);
+    await see(page, user === 'reader' ? 'needs the permission Describe on the cluster' : `spike${MARKUP}`);
+    assert.equal(await page.getByText('spiked/0').count() > 0, user === 'admin');
+    await press(page, 'Log out');
+    await see(page, 'Use your credentials');
+  }
 });
 
 test('latency: a slowed disk appears as sync or log', async ({ open, skip }) => {

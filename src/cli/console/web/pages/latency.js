@@ -9,7 +9,7 @@ import { Heatmap } from './latency/heatmap.js';
 
 const POLL_MS = 1000;
 const DEFAULT_API = 'Produce';
-const DEFAULT_SECONDS = '60';
+const DEFAULT_SECONDS = '600';
 const WINDOWS = [['60', '1 min'], ['300', '5 min'], ['600', '10 min']];
 
 /** @param {Area | null} area */
