@@ -16,7 +16,10 @@ export const PASSWORD = 'open sesame';
 export const PATIENCE_MS = 10_000 * Number(process.env.RINGLOG_TEST_PATIENCE ?? 3);
 export const BINARY = resolve(process.env.RINGLOG_BIN ?? `${ROOT}/target/release/ringlog`);
 export const CACHE = process.env.RINGLOG_TEST_CACHE ?? `${process.env.XDG_CACHE_HOME ?? `${homedir()}/.cache`}/ringlog-tests`;
+export const BROKER_SETTINGS = readFileSync(`${ROOT}/tests/clients/broker-settings`, 'utf8').trim().split('\n');
 const IDS = [1, 2, 3];
+/** A broker that a test may start, and must remove again. */
+export const SPARE = 4;
 
 /** Loads a package that tests/setup installed. */
 export const installed = createRequire(resolve(CACHE, 'browser/package.json'));
@@ -78,7 +81,7 @@ class Cluster {
       for (const child of children) child.kill('SIGKILL');
       rmSync(this.directory, { recursive: true, force: true, maxRetries: 5 });
     });
-    this.#basePort = await reservePorts(6);
+    this.#basePort = await reservePorts(2 * SPARE);
     this.bootstrap = IDS.map((id) => this.address(id)).join();
     writeFileSync(`${this.directory}/users`, ['admin', 'reader', 'nobody'].map((user) => `${user}=${PASSWORD}\n`).join(''));
     await Promise.all(IDS.map((id) => this.startBroker(id)));
@@ -92,9 +95,9 @@ class Cluster {
 
   /** Starts a broker, or restarts it after `brokers[id].stop()`. */
   async startBroker(id) {
-    const peer = (node) => this.address(node + IDS.length);
+    const peer = (node) => this.address(node + SPARE);
     const settings = [
-      ...readFileSync(`${ROOT}/tests/clients/broker-settings`, 'utf8').trim().split('\n'),
+      ...BROKER_SETTINGS,
       'default.replication.factor=3',
       'offsets.topic.num.partitions=6',
       'transaction.state.log.num.partitions=3',
@@ -109,7 +112,7 @@ class Cluster {
     this.brokers[id] = launch([
       BINARY, 'start', '--node-id', id, '--data-dir', `${this.directory}/${id}`, '--ephemeral', '--shards', 1, '--http', 'off',
       '--listen', `SASL_PLAINTEXT://${this.address(id)}`, '--bootstrap-user-file', `${this.directory}/users`,
-      '--peer-listen', peer(id), '--voters', IDS.map((node) => `${node}@${peer(node)}`).join(),
+      '--peer-listen', peer(id), ...id === SPARE ? ['--join', peer(1)] : ['--voters', IDS.map((node) => `${node}@${peer(node)}`).join()],
       ...settings.map((setting) => `--set=${setting}`),
     ]);
     await printed(this.brokers[id], /^ringlog ready/m);

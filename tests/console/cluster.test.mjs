@@ -34,9 +34,11 @@ test('a user without rights sees the brokers and nothing else', async ({ open })
   await run('group reset hidden --topic hidden --to earliest');
   const page = await open('/', { user: 'nobody' });
   await see(page, 'require Describe on the cluster');
+  await see(page, 'Health unknown');
   await see(page, cluster.address(1));
   const denied = ['/topics/hidden', '/topics/hidden/settings', '/groups/hidden', '/security', '/security/acls', '/security/quotas'];
   const empty = [['/topics', 'No topics'], ['/groups', 'No groups'], ['/transactions?show=all', 'No open transactions']];
+  denied.push('/topics/hidden/consumers', '/topics/hidden/acls', '/brokers/1', '/brokers/1/settings');
   for (const [path, text] of [...empty, ...denied.map((path) => [path, 'Not authorized'])]) {
     await page.visit(path);
     await see(page, text);
@@ -47,8 +49,9 @@ testWithDeadBroker('the administration pages name what a dead broker took with i
   const page = await open('/');
   await expectRow(page, cluster.address(3), /Fenced/);
   await see(page, 'Broker 3 is fenced');
-  await see(page, /partitions? without a leader/);
-  await see(page, 'under-replicated partitions');
+  await see(page, 'Partitions have no leader');
+  await see(page, 'Partitions are under-replicated');
+  await see(page, 'Broker 3 has not reported its metrics');
   await follow(page, 'Show topics');
   await page.getByLabel('Filter topics').fill('fragile');
   await expectRow(page, 'fragile', /^fragile\|1 offline\|3\|1\|–\|–$/);

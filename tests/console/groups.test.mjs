@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 
-import { attempt, expectRow, follow, records, run, submit, typed } from './actions.mjs';
+import { attempt, expectRow, follow, records, run, sortBy, submit, typed } from './actions.mjs';
 import { CACHE, launch } from './cluster.mjs';
 import { MARKUP, PASSWORD, cluster, eventually, press, see, test } from './harness.mjs';
 
@@ -23,9 +23,9 @@ test('a group shows its lag, and a reset commits what was previewed', async ({ o
   await attempt(page, 'Preview');
   await expectRow(page, 'lagged-0', /\|4\|10\|Skips 6$/);
   assert.deepEqual(await committed(group), [4]);
-  await cluster.produce('lagged', records(2));
+  await cluster.produce('lagged', records(1));
   await submit(page, 'Reset 1 partition');
-  await expectRow(page, 'lagged', /^lagged\|0\|10\|12\|2\|/);
+  await expectRow(page, 'lagged', /^lagged\|0\|10\|11\|1\|/);
   await follow(page, 'Members');
   await see(page, 'No members');
   await page.getByLabel('Lag is falling').waitFor();
@@ -76,4 +76,22 @@ test('groups of all types show their members, and a share group is changed', asy
   await press(page, 'Delete the offsets in shared');
   await submit(page, 'Delete', typed('shared'));
   await see(page, 'No offsets');
+});
+
+test('groups are sorted by lag across pages', async ({ open }) => {
+  await run('topic create ranked --partitions 1');
+  await cluster.produce('ranked', records(60));
+  const { origin, token } = await cluster.console();
+  const headers = { Origin: origin, 'Content-Type': 'application/json', Authorization: `Bearer ${token}` };
+  const name = (lag) => `ranked-${100 + lag}${MARKUP}`;
+  // Much cheaper than a command for each group.
+  for (let lag = 1; lag <= 52; lag++) {
+    const body = JSON.stringify({ group: name(lag), partitions: [{ topic: 'ranked', partition: 0, after: 60 - lag }] });
+    await eventually(async () => (await fetch(`${origin}/api/groups/reset`, { method: 'POST', headers, body })).ok);
+  }
+  const page = await open('/groups?filter=ranked');
+  await sortBy(page, 'Lag', name(52));
+  await press(page, 'Next page');
+  await expectRow(page, 'ranked', /^ranked-102.*ranked-101/);
+  await sortBy(page, 'Lag', name(1));
 });

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 
+import { attempt, submit } from './actions.mjs';
 import { launchBrowser, openPage } from './browser.mjs';
 import { cluster, eventually } from './cluster.mjs';
 import { press } from './harness.mjs';
@@ -17,6 +18,14 @@ const VIEWS = [
   ['topic-create', '/topics?', (page) => press(page, 'Create topic')],
   ['topic', '/topics/orders'],
   ['topic-settings', '/topics/orders/settings'],
+  ['topics-sorted', '/topics?sort=size_bytes&descending=true'],
+  ['topic-consumers', '/topics/orders/consumers', (page) => page.getByLabel('Lag is rising').first().waitFor({ state: 'attached' })],
+  ['topic-acls', '/topics/orders/acls'],
+  ['topic-delete-records', '/topics/payments', async (page) => {
+    await press(page, 'Delete records');
+    await page.getByLabel('Range').selectOption('back');
+    await attempt(page, 'Preview', { Records: 100 });
+  }],
   ['topic-compacted', '/topics/customers'],
   ['topic-transactions', '/topics/payments/transactions'],
   ['records', '/topics/orders/records'],
@@ -35,6 +44,9 @@ const VIEWS = [
   ['security-add-quota', '/security/quotas', (page) => press(page, 'Add quota')],
   ['latency', '/latency'],
   ['cluster', '/'],
+  ['broker-settings', '/brokers/3/settings'],
+  ['broker-decommission', '/brokers/3', (page) => press(page, 'Decommission')],
+  ['broker-maintenance', '/brokers/3?', (page) => press(page, 'Start maintenance').then(() => submit(page, 'Start'))],
   ['cluster-degraded', '/?', (page) => cluster.brokers[3].stop().then(() => page.locator('.notice.bad').first().waitFor())],
 ];
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 
-import { attempt, expectRow, follow, records, row, run, submit, typed } from './actions.mjs';
+import { attempt, expectRow, follow, records, row, run, sortBy, submit, typed } from './actions.mjs';
 import { MARKUP, cluster, eventually, press, see, test } from './harness.mjs';
 
 test('a topic is created, resized, configured and deleted', async ({ open }) => {
@@ -36,7 +36,7 @@ test('a topic is created, resized, configured and deleted', async ({ open }) => 
   assert(!(await run('topic list')).topics.some((it) => it.topic === 'stock'), 'browsing must not create it');
 });
 
-test('the topic list has pages, and shows a reader only its own topics', async ({ open, after }) => {
+test('the topic list has pages, sorts across them, and shows a reader only its own topics', async ({ open, after }) => {
   const topics = [...Array.from({ length: 52 }, (_, index) => `public-paged-${index + 10}`), 'secret-paged'];
   const admin = cluster.kafka().admin();
   await admin.connect();
@@ -54,10 +54,76 @@ test('the topic list has pages, and shows a reader only its own topics', async (
   await press(page, 'Delete topic');
   await attempt(page, 'Delete', typed('public-paged-61'));
   await see(page, 'TOPIC_AUTHORIZATION_FAILED');
+
+  const sorted = await open('/topics?filter=paged&page=2');
+  await sortBy(sorted, 'Size', 'public-paged-61');
+  await see(sorted, '1–50 of 53');
+  await sortBy(sorted, 'Topic', 'public-paged-10');
+  await sortBy(sorted, 'Topic', 'secret-paged');
+  await sorted.reload();
+  assert.equal(await sorted.locator('[aria-sort=descending]').textContent(), 'Topic');
 });
 
 test('a tiered topic shows its ranges and upload lag', async ({ open }) => {
   await run('topic create history --partitions 1 --config remote.storage.enable=true');
   await cluster.produce('history', records(7));
   await expectRow(await open('/topics/history'), '0 to 6', /\|0 to 6.+ B\|0 to 6\|None/);
+});
+
+test('a topic lists its consumers with their lag in it, and the ACLs that apply', async ({ open }) => {
+  const [group, user] = [`both${MARKUP}`, `clerk${MARKUP}`];
+  await Promise.all([['public-sales', 5], ['returns', 100]].map(async ([topic, count]) => {
+    await run(`topic create ${topic} --partitions 1`);
+    await cluster.produce(topic, records(count));
+    await run(`group reset --topic ${topic} --to 2`, group);
+    await run(`group reset ${topic}-only --topic ${topic} --to 0`);
+  }));
+  await run('acl add --user elsewhere --operation read --topic returns --group public-sales');
+  const page = await open('/topics/public-sales');
+  await follow(page, 'Consumers');
+  await expectRow(page, group, /\|Empty\|classic\|0\|3\|/);
+  await sortBy(page, 'Lag', 'public-sales-only');
+  assert.equal(await page.locator('tbody tr').count(), 2);
+
+  await follow(page, 'ACLs');
+  await expectRow(page, 'Allow read', /^User:reader\|Allow read\|topic public Prefix\|$/);
+  await press(page, 'Add ACLs');
+  await page.getByLabel('write', { exact: true }).check();
+  await submit(page, 'Add', { User: user });
+  await expectRow(page, user, /\|Allow write\|topic public-sales /);
+  await press(row(page, user), 'Remove ACL');
+  await submit(page, 'Remove', typed('public-sales'));
+  await expectRow(page, user, /^$/);
+
+  const reader = await open('/topics/public-sales/consumers', { user: 'reader' });
+  await expectRow(reader, 'Empty', /^public-sales-only\|[^<]*$/);
+});
+
+test('exactly the previewed records are deleted, after a confirmation', async ({ open }) => {
+  const fill = () => cluster.cli(['produce', 'trimmed', '--partition', 1], { input: `${MARKUP}\n`.repeat(10) });
+  const create = () => run('topic create trimmed --partitions 2').then(fill);
+  const starts = async () => (await run('topic describe trimmed')).topics[0].partitions.map((it) => it.log_start_offset);
+  await create();
+  const page = await open('/topics/trimmed');
+  await sortBy(page, 'Size', '1');
+  await press(page, 'Delete records');
+  await page.getByLabel('Range').selectOption('offset');
+  await attempt(page, 'Preview', { Partitions: MARKUP, Offset: 4 });
+  await page.getByRole('alert').waitFor();
+  await attempt(page, 'Preview', { Partitions: '' });
+  await see(page, 'beyond the end of trimmed-0');
+  await attempt(page, 'Preview', { Partitions: 1 });
+  await expectRow(page, 'trimmed-1', /\|4\|4\|6$/);
+  assert(await page.getByRole('button', { name: 'Delete 4 records' }).isDisabled());
+
+  await run('topic delete trimmed').then(create);
+  await attempt(page, 'Delete 4 records', typed('trimmed'));
+  await see(page, 'may have been recreated');
+  await page.getByLabel('Range').selectOption('latest');
+  await attempt(page, 'Preview');
+  await expectRow(page, 'trimmed-1', /\|10\|10\|0$/);
+  await fill();
+  assert.deepEqual(await starts(), [0, 0]);
+  await submit(page, 'Delete 10 records', typed('trimmed'));
+  assert.deepEqual(await starts(), [0, 10]);
 });

@@ -2,6 +2,7 @@
 #
 # Scrape each cluster as a job of its own whose name starts with "ringlog". The thresholds for consumer lag, errors and
 # latency depend on the workload: adjust them. `runbook` is a section of Ringlog's manual.
+# `ringlog cluster status` and the console evaluate the same rules, from src/cli/cluster/health/checks.rs.
 groups:
   - name: ringlog-cluster
     rules:

@@ -44,6 +44,11 @@ impl Entry {
         })
     }
 
+    /// Whether it applies to a topic: by name, by prefix or by the wildcard.
+    pub fn covers_topic(&self, topic: &str) -> bool {
+        self.resource_type == ResourceType::Topic && self.acl().covers(topic)
+    }
+
     pub(super) fn acl(&self) -> Acl {
         let Entry { principal, resource_type, name, pattern_type, operation, permission, host } =
             self.clone();

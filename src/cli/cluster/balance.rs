@@ -138,6 +138,18 @@ fn broker_in(status: &Status, node: i32, mode: BrokerMode) -> Result<Option<&Bro
     }
 }
 
+/// Whether a broker has given up all that its maintenance or decommission moves away, so that it can be stopped.
+pub fn is_vacated(status: &Status, broker: &BrokerStatus) -> bool {
+    let can_control = |it: &BrokerStatus| it.is_voter && !it.is_fenced && it.mode == BrokerMode::Active;
+    let must_hand_over = status.controller == broker.node && status.brokers.iter().any(can_control);
+    match broker.mode {
+        BrokerMode::Maintenance => !must_hand_over && broker.leaders_to_move == 0,
+        // A broker that is stopped already is unregistered next.
+        BrokerMode::Draining => broker.replicas == 0 && !broker.is_voter && !broker.is_fenced,
+        _ => false,
+    }
+}
+
 pub(super) fn decommission(connect: &ConnectArgs, args: &DecommissionArgs) -> Result<(), Failure> {
     let (mut client, &DecommissionArgs { node, force, no_wait }) = (connect.client()?, args);
     client.change_balance(Change::Decommission { node, force }, &format!("decommissioning broker {node}"))?;
@@ -148,10 +160,9 @@ pub(super) fn decommission(connect: &ConnectArgs, args: &DecommissionArgs) -> Re
             &format!("broker {node} is draining"),
         );
     }
-    // A broker that is stopped already is unregistered next.
-    let is_empty = |broker: &BrokerStatus| broker.replicas == 0 && !broker.is_voter && !broker.is_fenced;
-    let status =
-        wait(&mut client, |status| Ok(broker_in(status, node, BrokerMode::Draining)?.is_none_or(is_empty)))?;
+    let status = wait(&mut client, |status| {
+        Ok(broker_in(status, node, BrokerMode::Draining)?.is_none_or(|broker| is_vacated(status, broker)))
+    })?;
     let (state, text) = match broker_in(&status, node, BrokerMode::Draining)? {
         Some(_) => ("empty", format!("broker {node} is empty: stop it, and the cluster unregisters it")),
         None => ("removed", format!("broker {node} is removed")),
@@ -175,10 +186,8 @@ pub(super) fn maintenance(connect: &ConnectArgs, args: &MaintenanceArgs) -> Resu
     let mut client = connect.client()?;
     client.change_balance(Change::Maintenance { node, force }, &format!("maintenance of broker {node}"))?;
     let is_done = |status: &Status| {
-        let can_control = |it: &BrokerStatus| it.is_voter && !it.is_fenced && it.mode == BrokerMode::Active;
-        let must_hand_over = status.controller == node && status.brokers.iter().any(can_control);
         let broker = broker_in(status, node, BrokerMode::Maintenance)?;
-        Ok(no_wait || (!must_hand_over && broker.is_none_or(|broker| broker.leaders_to_move == 0)))
+        Ok(no_wait || broker.is_none_or(|broker| is_vacated(status, broker)))
     };
     let status = wait(&mut client, is_done)?;
     let leaders = broker_in(&status, node, BrokerMode::Maintenance)?.map_or(0, |broker| broker.leaders);

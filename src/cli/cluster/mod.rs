@@ -5,6 +5,7 @@ mod brokers;
 mod config;
 mod elect;
 mod features;
+mod health;
 mod list_moves;
 mod log;
 mod moves;
@@ -16,9 +17,10 @@ mod voters;
 use clap::{Args, Subcommand};
 use uuid::Uuid;
 
+pub(super) use balance::is_vacated;
 pub(super) use brokers::brokers;
 pub(super) use features::features_document;
-pub(super) use status::{Status, brokers_document, status_document};
+pub(super) use status::{Status, brokers_document, fallback_document, status_document};
 pub(super) use voters::lacks_controller;
 
 use ringlog_client::failure::Failure;

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::brokers::brokers;
+use super::health::{NO_CONTROLLER, Report, Survey};
 use super::moves::{self, Moves, moves};
 use super::tiers::Tiers;
 use super::voters::{Quorum, quorum};
@@ -26,6 +27,8 @@ use ringlog_machine::error::ErrorCode;
 
 /// Most partitions of a kind that are named to people.
 const NAMED_MAX: usize = 20;
+/// The same in a problem of the health report.
+const EXAMPLES_MAX: usize = 5;
 
 /// A broker, a member of the quorum, or both.
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -275,7 +278,17 @@ impl Status {
         Ok(Status { cluster_id, quorum, members, moving, warnings, tiers, balance })
     }
 
-    pub fn document(&self, catalog: &Catalog) -> Value {
+    fn health(&self, client: &mut Client, catalog: &Catalog) -> Report {
+        let mut survey = survey_metadata(&self.members, catalog, &self.moving);
+        survey.has_controller = true;
+        survey_brokers(&mut survey, client, &self.members);
+        for (alert, problem) in self.tiers.iter().flat_map(|tiers| &tiers.problems) {
+            survey.observe(alert, [problem.clone()]);
+        }
+        survey.report()
+    }
+
+    pub fn document(&self, client: &mut Client, catalog: &Catalog) -> Value {
         let mut document = common_document(&self.cluster_id, &self.members, catalog, &self.moving);
         document["leader"] = json!(self.quorum.leader_id.0);
         document["term"] = json!(self.quorum.leader_epoch);
@@ -284,19 +297,74 @@ impl Status {
         document["moving_partitions"] = moves::documents(&self.moving).into();
         document["tiered_storage"] = json!(self.tiers);
         document["warnings"] = json!(self.warnings);
+        document["health"] = json!(self.health(client, catalog));
         document
     }
 }
 
 /// The document of `cluster status`.
 pub fn status_document(client: &mut Client) -> ClientResult<Value> {
-    Ok(Status::fetch(client)?.document(&Catalog::fetch(client)?))
+    let (status, catalog) = (Status::fetch(client)?, Catalog::fetch(client)?);
+    Ok(status.document(client, &catalog))
 }
 
 /// The part of that document which needs neither a controller nor Describe on the cluster.
 pub fn brokers_document(client: &mut Client, catalog: &Catalog) -> ClientResult<Value> {
     let brokers = brokers(client)?;
     Ok(common_document(&brokers.cluster_id, &members(&Quorum::default(), &brokers), catalog, &Moves::new()))
+}
+
+/// The same with the health, for when the status has failed: with `quorum_error`, or else for lack of that permission.
+pub fn fallback_document(
+    client: &mut Client,
+    catalog: &Catalog,
+    quorum_error: Option<&str>,
+) -> ClientResult<Value> {
+    let brokers = brokers(client)?;
+    let members = members(&Quorum::default(), &brokers);
+    let mut survey = survey_metadata(&members, catalog, &Moves::new());
+    match quorum_error {
+        Some(error) => {
+            survey.observe(NO_CONTROLLER, [error.to_owned()]);
+            survey_brokers(&mut survey, client, &members);
+        }
+        None => survey.unchecked.push("the health checks need Describe on the cluster".to_owned()),
+    }
+    let mut document = common_document(&brokers.cluster_id, &members, catalog, &Moves::new());
+    document["health"] = json!(survey.report());
+    Ok(document)
+}
+
+/// The problems that the metadata show by name.
+fn survey_metadata(members: &[Member], catalog: &Catalog, moving: &Moves) -> Survey {
+    let mut survey = Survey::default();
+    let fenced = members.iter().filter(|member| member.state == "fenced");
+    survey.observe("RinglogBrokerFenced", fenced.map(|member| format!("broker {} is fenced", member.node)));
+    survey.observe("RinglogBrokerDegraded", members.iter().flat_map(degraded_warnings));
+    let (without, under) = unhealthy(catalog, moving);
+    for (alert, mut names) in
+        [("RinglogOfflinePartitions", without), ("RinglogUnderReplicatedPartitions", under)]
+    {
+        // The partitions of internal topics would crowd out all others.
+        names.sort_by_key(|name| name.starts_with("__"));
+        let count = counted(names.len(), "partition");
+        let joint = if names.len() > EXAMPLES_MAX { ", such as" } else { ":" };
+        survey.observe(
+            alert,
+            names.chunks(EXAMPLES_MAX).next().map(|first| format!("{count}{joint} {}", first.join(", "))),
+        );
+    }
+    survey
+}
+
+fn survey_brokers(survey: &mut Survey, client: &mut Client, members: &[Member]) {
+    for member in members {
+        match member.state {
+            "serving" => survey.add_broker(client, member.node),
+            "fenced" => survey.add_down_broker(member.node, "it is stopped, starting or cut off"),
+            _ => survey.unchecked.push(format!("quorum member {} is not a registered broker", member.node)),
+        }
+    }
 }
 
 fn common_document(cluster_id: &str, members: &[Member], catalog: &Catalog, moving: &Moves) -> Value {
@@ -323,8 +391,9 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     if connect.json {
         return print_json(&status_document(&mut client)?);
     }
-    let Status { cluster_id, quorum, members, moving, warnings, tiers, .. } = Status::fetch(&mut client)?;
-    let catalog = Catalog::fetch(&mut client)?;
+    let (status, catalog) = (Status::fetch(&mut client)?, Catalog::fetch(&mut client)?);
+    let health = status.health(&mut client, &catalog);
+    let Status { cluster_id, quorum, members, moving, warnings, tiers, .. } = status;
     let (without, under) = unhealthy(&catalog, &moving);
     let log: LogFigures = figures(&quorum.unknown_tagged_fields);
     print_escaped(&format!(
@@ -347,8 +416,9 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     print_names("without leader", &without)?;
     print_names("under-replicated", &under)?;
     print_names("moving", &moves::lines(&moving))?;
-    let mut warnings = members.iter().flat_map(degraded_warnings).chain(warnings);
-    warnings.try_for_each(|warning| print_escaped(&format!("warning: {warning}")))
+    let warnings: Vec<String> = members.iter().flat_map(degraded_warnings).chain(warnings).collect();
+    warnings.iter().try_for_each(|warning| print_escaped(&format!("warning: {warning}")))?;
+    health.lines(&warnings).iter().try_for_each(|line| print_escaped(line))
 }
 
 /// The first of the partitions of which this is said, if there are any.

@@ -16,6 +16,9 @@ pub(super) struct Tiers {
     deleted_archives: usize,
     #[serde(flatten)]
     summary: Summary,
+    /// Each with the name of its alert.
+    #[serde(skip)]
+    pub problems: Vec<(&'static str, String)>,
 }
 
 impl Tiers {
@@ -25,22 +28,34 @@ impl Tiers {
         let first = client.call_any(&request, caps::ANY).ok()?.0.ok().filter(|it| it.is_in_use)?;
         let mut tiers = Tiers { deleted_archives: first.deleted_archives, ..Tiers::default() };
         for broker in brokers {
-            let problem = match client.call_node(*broker, &request, caps::ANY) {
-                Ok(DescribeArchiveResponse(Ok(described))) => tiers.add(*described),
-                _ => Some("has not reported the state of tiered storage".to_owned()),
+            let Ok(DescribeArchiveResponse(Ok(described))) = client.call_node(*broker, &request, caps::ANY)
+            else {
+                warnings.push(format!("broker {broker} has not reported the state of tiered storage"));
+                continue;
             };
-            warnings.extend(problem.map(|problem| format!("broker {broker} {problem}")));
+            if let Some((alert, problem)) = tiers.add(*described) {
+                let text = format!("broker {broker} {problem}");
+                warnings.push(text.clone());
+                tiers.problems.push((alert, text));
+            }
         }
         Some(tiers)
     }
 
     /// Returns the broker's problem, if it has one.
-    fn add(&mut self, Described { store, store_error, summary, .. }: Described) -> Option<String> {
+    fn add(
+        &mut self,
+        Described { store, store_error, summary, .. }: Described,
+    ) -> Option<(&'static str, String)> {
         self.urls.extend(store.map(|store| store.url));
         self.summary.merge(&summary);
         let failing = counted(summary.failing_partitions, "partition");
-        let upload_error = summary.upload_error.map(|error| format!("cannot upload {failing}; {error}"));
-        store_error.map(|error| format!("cannot use the object store: {error}")).or(upload_error)
+        let upload_error = summary
+            .upload_error
+            .map(|error| ("RinglogUploadsFailing", format!("cannot upload {failing}; {error}")));
+        store_error
+            .map(|error| ("RinglogRemoteStoreFailing", format!("cannot use the object store: {error}")))
+            .or(upload_error)
     }
 }
 

@@ -116,7 +116,8 @@ pub fn list_document(client: &mut Client) -> Result<Value> {
 }
 
 /// The listed groups with their member counts, topics and lag. A group that cannot be described lacks those keys.
-pub fn summaries(client: &mut Client, listed: &[&Listed]) -> Result<Vec<Value>> {
+/// With a `topic`, only its partitions count.
+pub fn summaries(client: &mut Client, listed: &[&Listed], topic: Option<&str>) -> Result<Vec<Value>> {
     let mut batches = BTreeMap::<(i32, &str), Vec<&str>>::new();
     for it in listed {
         batches.entry((it.coordinator, it.type_name())).or_default().push(it.name());
@@ -125,6 +126,9 @@ pub fn summaries(client: &mut Client, listed: &[&Listed]) -> Result<Vec<Value>> 
     for ((node, kind), names) in batches {
         let Ok(kind) = GroupType::from_str(kind, true) else { continue };
         described.extend(describe_batch(client, node, kind, &names).unwrap_or_default());
+    }
+    for (_, lag) in described.values_mut() {
+        lag.0.retain(|at, _| topic.is_none_or(|topic| at.topic == topic));
     }
     GroupLag::add_available_bounds(
         client,
@@ -139,6 +143,7 @@ pub fn summaries(client: &mut Client, listed: &[&Listed]) -> Result<Vec<Value>> 
             document["members"] = json!(group.members.len());
             document["topic_count"] = json!(topics.len());
             document["first_topic"] = json!(topics.first());
+            document["topics"] = json!(topics);
             document["lag"] = json!((lag.unknown() < lag.0.len()).then(|| lag.total()));
             document["partitions_without_lag"] = json!(lag.unknown());
         }

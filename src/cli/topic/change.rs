@@ -22,6 +22,7 @@ use ringlog_client::client::offsets::Offsets;
 use ringlog_client::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
+use ringlog_client::units::Position;
 use ringlog_client::{partition, settings};
 use ringlog_machine::balance::Change;
 use ringlog_machine::error::ErrorCode;
@@ -294,9 +295,7 @@ fn has_partitions(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<
 pub fn trim(connect: &ConnectArgs, args: &TrimArgs) -> std::result::Result<(), Failure> {
     partition::check_topics(&args.partitions, std::slice::from_ref(&args.topic))?;
     let mut client = connect.client()?;
-    let only = partition::indexes(&args.partitions, &args.topic);
-    let partitions = partitions_of(&mut client, &args.topic, &only)?;
-    let offsets = client.retry(|client| client.resolve(&partitions, args.before))?;
+    let offsets = trim_offsets(&mut client, &args.topic, &args.partitions, args.before)?;
     let trimmed = client.retry(|client| trim_once(client, &offsets))?;
     if connect.json {
         let list: Vec<Value> = trimmed
@@ -312,8 +311,19 @@ pub fn trim(connect: &ConnectArgs, args: &TrimArgs) -> std::result::Result<(), F
     table.print()
 }
 
+/// The offsets of a position in some partitions of a topic, or in all.
+pub fn trim_offsets(
+    client: &mut Client,
+    topic: &str,
+    only: &[partition::Partition],
+    before: Position,
+) -> Result<Offsets> {
+    let partitions = partitions_of(client, topic, &partition::indexes(only, topic))?;
+    client.retry(|client| client.resolve(&partitions, before))
+}
+
 /// Returns the new log start offsets.
-fn trim_once(client: &mut Client, offsets: &Offsets) -> Result<Offsets> {
+pub fn trim_once(client: &mut Client, offsets: &Offsets) -> Result<Offsets> {
     let all: Vec<TopicPartition> = offsets.keys().cloned().collect();
     let mut trimmed = Offsets::new();
     for (leader, partitions) in client.by_leader(&all)? {

@@ -10,7 +10,7 @@ mod tiers;
 use clap::{Args, Subcommand};
 
 pub(super) use catalog::Catalog;
-pub(super) use change::{alter_topic, create_topic, delete_topic};
+pub(super) use change::{alter_topic, create_topic, delete_topic, trim_offsets, trim_once};
 pub(super) use show::{describe_document, list_document, partitions_document, summaries};
 
 use ringlog_client::failure::Failure;

@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::lists::Order;
+use super::topics::{previewed_offsets, selected_partitions};
 use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::group::listing::{self, Listed};
 use crate::group::{self, ResetArgs, delete, reset};
-use ringlog_client::client::TopicPartition;
-use ringlog_client::client::offsets::Offsets;
-use ringlog_client::{partition, units};
+use ringlog_client::output::counted;
+use ringlog_client::units;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("groups/list", list),
+    Route::read("groups/of-topic", of_topic),
     Route::read("groups/describe", describe),
     Route::read("groups/preview-reset", preview_reset),
     Route::change("groups/reset", apply_reset, &["group", "partitions"]),
@@ -25,9 +27,33 @@ fn list(session: &Session, params: &Params) -> Result<Value> {
     let (all, kind) = (lists::groups(session, &mut client)?, params.optional_text("type")?);
     let of_kind =
         all.groups.iter().filter(|it| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(it.type_name())));
-    let shown: Vec<&Listed> = of_kind.filter(|it| matches(it.name())).collect();
-    let rows = listing::summaries(&mut client, params.page(&shown)?)?;
+    let mut shown: Vec<&Listed> = of_kind.filter(|it| matches(it.name())).collect();
+    let order = Order::of(params)?;
+    order.sort_named(&mut shown, ("group", |it| it.name()), || {
+        lists::group_summaries(session, &mut client, &all)
+    })?;
+    let mut rows = listing::summaries(&mut client, params.page(&shown)?, None)?;
+    order.sort(&mut rows);
+    rows.iter_mut().for_each(|row| row["topics"] = Value::Null);
     Ok(json!({ "rows": rows, "total": shown.len(), "warnings": all.warnings }))
+}
+
+/// The groups with a commit or an assignment in a topic, and their lag in it.
+fn of_topic(session: &Session, params: &Params) -> Result<Value> {
+    let (mut client, topic) = (session.client(), params.text("topic")?);
+    client.retry(|client| client.topic(topic, false))?;
+    let all = lists::groups(session, &mut client)?;
+    let summaries = lists::group_summaries(session, &mut client, &all)?;
+    let reads =
+        |it: &&Listed| Some(summaries.get(it.name())?["topics"].as_array()?.iter().any(|name| name == topic));
+    let readers: Vec<&Listed> = all.groups.iter().filter(|it| reads(it) == Some(true)).collect();
+    let mut page = lists::page(params, &listing::summaries(&mut client, &readers, Some(topic))?, &["group"])?;
+    let mut warnings = all.warnings.clone();
+    if let unknown @ 1.. = all.groups.iter().filter(|it| reads(it).is_none()).count() {
+        warnings.push(format!("{} could not be described", counted(unknown, "group")));
+    }
+    page["warnings"] = json!(warnings);
+    Ok(page)
 }
 
 /// A page of the partitions or the members. In `group`, both lists are counts.
@@ -45,17 +71,14 @@ fn describe(session: &Session, params: &Params) -> Result<Value> {
     Ok(page)
 }
 
-/// `to` is a position as on the command line, and `partitions` is separated by commas.
+/// `to` is a position as on the command line.
 fn preview_reset(session: &Session, params: &Params) -> Result<Value> {
     let topic = params.optional_text("topic")?.filter(|topic| !topic.is_empty());
-    let partitions = params.optional_text("partitions")?.unwrap_or_default().split([',', ' ']);
-    let partitions =
-        partitions.filter(|it| !it.is_empty()).map(|it| partition::parse(it).map_err(ApiError::invalid));
     let args = ResetArgs {
         group: params.text("group")?.to_owned(),
         topics: topic.into_iter().map(str::to_owned).collect(),
         all_topics: topic.is_none(),
-        partitions: partitions.collect::<Result<_>>()?,
+        partitions: selected_partitions(params)?,
         to: units::position(params.text("to")?).map_err(ApiError::invalid)?,
         dry_run: true,
         share: false,
@@ -65,13 +88,8 @@ fn preview_reset(session: &Session, params: &Params) -> Result<Value> {
 
 /// Commits exactly the offsets of a preview, even if the logs have grown since.
 fn apply_reset(session: &Session, params: &Params) -> Result<Value> {
-    let mut offsets = Offsets::new();
-    for row in lists::items(params, "partitions")?.iter().cloned().map(Params) {
-        offsets
-            .insert(TopicPartition::new(row.text("topic")?, row.number("partition")?), row.number("after")?);
-    }
-    reset::apply(&mut session.client(), params.text("group")?, &offsets)?;
-    Ok(json!({}))
+    reset::apply(&mut session.client(), params.text("group")?, &previewed_offsets(params)?)?;
+    Ok(lists::changed(session))
 }
 
 fn delete_group(session: &Session, params: &Params) -> Result<Value> {

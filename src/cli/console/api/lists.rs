@@ -1,16 +1,19 @@
-//! Long lists: filtering, paging, and each session's cache of topic and group names.
+//! Long lists: filtering, sorting, paging, and each session's cache of topic and group names.
 //!
 //! Kafka's APIs cannot list a page of names. A list is therefore reused for a time proportional to its length, which
 //! gives a viewer the same cost in a large cluster as in a small one. The visible rows are always described afresh.
 
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Session};
 use crate::console::lock;
-use crate::group::listing::Listing;
-use crate::topic::Catalog;
+use crate::group::listing::{self, Listing};
+use crate::topic::{self, Catalog};
 use ringlog_client::client::Client;
 use ringlog_server::clock::monotonic_ms;
 
@@ -18,6 +21,8 @@ use ringlog_server::clock::monotonic_ms;
 const REUSE_MS_MAX: u64 = 15_000;
 /// A list that was requested this soon after a change may come from a broker that has not applied it.
 const SETTLE_MS: u64 = 1_000;
+/// The most topics or groups that one request describes.
+const BATCH_MAX: usize = 1_000;
 
 struct Cache<T> {
     list: Option<Arc<T>>,
@@ -54,24 +59,106 @@ impl<T> Cache<T> {
 struct Lists {
     topics: Mutex<Cache<Catalog>>,
     groups: Mutex<Cache<Listing>>,
+    topic_summaries: Mutex<Cache<Summaries>>,
+    group_summaries: Mutex<Cache<Summaries>>,
+}
+
+/// The rows of a whole list by name. Only sorting by a figure and a topic's consumers need them.
+pub(super) type Summaries = BTreeMap<String, Value>;
+
+/// `fetch` also returns the length of its list.
+fn cached<T>(cache: &Mutex<Cache<T>>, fetch: impl FnOnce() -> Result<(usize, T)>) -> Result<Arc<T>> {
+    let now_ms = monotonic_ms();
+    if let Some(list) = lock(cache).get(now_ms) {
+        return Ok(list);
+    }
+    let (length, list) = fetch()?;
+    Ok(lock(cache).put(now_ms, length, list))
 }
 
 pub(super) fn topics(session: &Session, client: &mut Client) -> Result<Arc<Catalog>> {
-    let (lists, now_ms) = (session.state::<Lists>(), monotonic_ms());
-    if let Some(catalog) = lock(&lists.topics).get(now_ms) {
-        return Ok(catalog);
-    }
-    let catalog = Catalog::fetch(client)?;
-    Ok(lock(&lists.topics).put(now_ms, catalog.partitions, catalog))
+    cached(&session.state::<Lists>().topics, || Ok(Catalog::fetch(client).map(|it| (it.partitions, it))?))
 }
 
 pub(super) fn groups(session: &Session, client: &mut Client) -> Result<Arc<Listing>> {
-    let (lists, now_ms) = (session.state::<Lists>(), monotonic_ms());
-    if let Some(listing) = lock(&lists.groups).get(now_ms) {
-        return Ok(listing);
+    cached(&session.state::<Lists>().groups, || {
+        Ok(Listing::fetch_available(client).map(|it| (it.groups.len(), it))?)
+    })
+}
+
+pub(super) fn topic_summaries(session: &Session, client: &mut Client) -> Result<Arc<Summaries>> {
+    cached(&session.state::<Lists>().topic_summaries, || {
+        let (topics, mut all) = (client.retry(Client::all_topics)?, Summaries::new());
+        for batch in topics.chunks(BATCH_MAX) {
+            all.extend(batch.iter().map(|it| it.name.clone()).zip(topic::summaries(client, batch)?));
+        }
+        Ok((topics.iter().map(|topic| topic.partitions.len()).sum(), all))
+    })
+}
+
+pub(super) fn group_summaries(
+    session: &Session,
+    client: &mut Client,
+    of: &Listing,
+) -> Result<Arc<Summaries>> {
+    cached(&session.state::<Lists>().group_summaries, || {
+        let mut all = Summaries::new();
+        for batch in of.groups.iter().collect::<Vec<_>>().chunks(BATCH_MAX) {
+            all.extend(
+                batch.iter().map(|it| it.name().to_owned()).zip(listing::summaries(client, batch, None)?),
+            );
+        }
+        Ok((all.len(), all))
+    })
+}
+
+/// The order that the parameters `sort` and `descending` select. `sort` is a key of the rows, or a path such as `a/b`.
+pub(super) struct Order<'a> {
+    key: Option<&'a str>,
+    is_descending: bool,
+}
+
+impl Order<'_> {
+    pub fn of(params: &Params) -> Result<Order<'_>> {
+        Ok(Order { key: params.optional_text("sort")?, is_descending: params.flag("descending") })
     }
-    let listing = Listing::fetch_available(client)?;
-    Ok(lock(&lists.groups).put(now_ms, listing.groups.len(), listing))
+
+    /// Equal rows keep their order, and unknown values come last in both directions.
+    pub fn sort<T: Borrow<Value>>(&self, rows: &mut [T]) {
+        if self.key.is_some() {
+            rows.sort_by(|a, b| self.compare(self.value(a.borrow()), self.value(b.borrow())));
+        }
+    }
+
+    /// Sorts items that are in the order of their names, whose key is `name_key`. Only other keys need the `summaries`.
+    pub fn sort_named<T: Copy>(
+        &self,
+        items: &mut Vec<T>,
+        (name_key, name): (&str, fn(&T) -> &str),
+        summaries: impl FnOnce() -> Result<Arc<Summaries>>,
+    ) -> Result<()> {
+        if self.key.is_some_and(|key| key != name_key) {
+            let all = summaries()?;
+            let value = |item| all.get(name(item)).map_or(&Value::Null, |row| self.value(row));
+            let mut keyed: Vec<_> = items.iter().map(|item| (value(item), *item)).collect();
+            keyed.sort_by(|a, b| self.compare(a.0, b.0));
+            *items = keyed.into_iter().map(|(_, item)| item).collect();
+        } else if self.is_descending {
+            items.reverse();
+        }
+        Ok(())
+    }
+
+    fn value<'v>(&self, row: &'v Value) -> &'v Value {
+        self.key.unwrap_or_default().split('/').fold(row, |value, key| &value[key])
+    }
+
+    fn compare(&self, a: &Value, b: &Value) -> Ordering {
+        // Integers decide between offsets that are equal as floats.
+        let [left, right] = [a, b].map(|value| (value.as_f64(), value.as_i64(), value.as_str()));
+        let order = left.partial_cmp(&right).expect("JSON has no NaN");
+        a.is_null().cmp(&b.is_null()).then(if self.is_descending { order.reverse() } else { order })
+    }
 }
 
 /// Drops the cached lists, and returns the response to a change.
@@ -79,6 +166,8 @@ pub(super) fn changed(session: &Session) -> Value {
     let (lists, now_ms) = (session.state::<Lists>(), monotonic_ms());
     lock(&lists.topics).invalidate(now_ms);
     lock(&lists.groups).invalidate(now_ms);
+    lock(&lists.topic_summaries).invalidate(now_ms);
+    lock(&lists.group_summaries).invalidate(now_ms);
     json!({})
 }
 
@@ -92,7 +181,8 @@ pub(super) fn filter(params: &Params) -> Result<impl Fn(&str) -> bool> {
 pub(super) fn page(params: &Params, rows: &[Value], keys: &[&str]) -> Result<Value> {
     let matches = filter(params)?;
     let is_wanted = |row: &&Value| keys.iter().any(|key| matches(row[*key].as_str().unwrap_or_default()));
-    let rows: Vec<&Value> = rows.iter().filter(is_wanted).collect();
+    let mut rows: Vec<&Value> = rows.iter().filter(is_wanted).collect();
+    Order::of(params)?.sort(&mut rows);
     Ok(json!({ "rows": params.page(&rows)?, "total": rows.len() }))
 }
 
@@ -133,6 +223,16 @@ mod tests {
         }
         cache.put(50 + SETTLE_MS, 10_000, ());
         assert!(cache.get(2_000).is_some());
+    }
+
+    #[test]
+    fn sorting_is_numeric_and_exact_and_puts_unknown_values_last() {
+        let rows = [None, Some(i64::MAX), Some(10), Some(i64::MAX - 1), Some(9)]
+            .map(|lag| json!({ "a": { "lag": lag } }));
+        for (descending, order) in [(false, [2, 3, 1, 0]), (true, [3, 2, 4, 0])] {
+            let params = Params(json!({ "sort": "a/lag", "descending": descending, "offset": 1 }));
+            assert_eq!(page(&params, &rows, &["name"]).unwrap()["rows"], json!(order.map(|at| &rows[at])));
+        }
     }
 
     #[test]

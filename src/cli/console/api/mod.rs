@@ -1,5 +1,6 @@
 //! The routes under `/api/`. Only the console's own front end calls them, so they may change in any release.
 
+mod brokers;
 mod cluster;
 mod groups;
 mod latency;
@@ -7,6 +8,7 @@ mod lists;
 mod records;
 mod schemas;
 mod security;
+mod settings;
 mod topics;
 mod transactions;
 
@@ -16,13 +18,15 @@ use super::error::{ApiError, Result};
 use super::params::Params;
 use super::session::Session;
 
-const TABLE: [&[Route]; 8] = [
+const TABLE: [&[Route]; 10] = [
+    brokers::ROUTES,
     cluster::ROUTES,
     groups::ROUTES,
     latency::ROUTES,
     records::ROUTES,
     schemas::ROUTES,
     security::ROUTES,
+    settings::ROUTES,
     topics::ROUTES,
     transactions::ROUTES,
 ];

@@ -77,17 +77,20 @@ fn delete_user(session: &Session, params: &Params) -> Result<Value> {
     Ok(json!({}))
 }
 
+/// All ACLs, or those that apply to `topic`.
 fn acls(session: &Session, params: &Params) -> Result<Value> {
-    let (mut client, matches) = (session.client(), lists::filter(params)?);
+    let (mut client, topic) = (session.client(), params.optional_text("topic")?);
     let all = match acl::describe(&mut client) {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
             return Ok(json!({ "rows": [], "total": 0, "mode": "off" }));
         }
         result => result?,
     };
-    let shown: Vec<&Entry> = all.iter().filter(|it| matches(&it.principal) || matches(&it.name)).collect();
-    let rows: Value = params.page(&shown)?.iter().map(|entry| entry.document()).collect();
-    Ok(json!({ "rows": rows, "total": shown.len(), "mode": acl::mode(&mut client).ok() }))
+    let shown = all.iter().filter(|entry| topic.is_none_or(|topic| entry.covers_topic(topic)));
+    let rows: Vec<Value> = shown.map(|entry| entry.document().into()).collect();
+    let mut page = lists::page(params, &rows, &["principal", "name"])?;
+    page["mode"] = json!(acl::mode(&mut client).ok());
+    Ok(page)
 }
 
 fn entries(params: &Params) -> Result<Vec<Entry>> {
@@ -118,7 +121,9 @@ fn quotas(session: &Session, params: &Params) -> Result<Value> {
     let matches = lists::filter(params)?;
     let mut all = quota::describe(&mut session.client(), &quota::Entity::new())?;
     all.retain(|entry| matches(&quota::shown(&entry.entity)));
-    Ok(json!({ "rows": params.page(&all)?, "total": all.len() }))
+    let mut rows: Vec<Value> = all.iter().map(|entry| json!(entry)).collect();
+    lists::Order::of(params)?.sort(&mut rows);
+    Ok(json!({ "rows": params.page(&rows)?, "total": all.len() }))
 }
 
 /// `values` has a text such as `10MB` for each quota to set, and an empty one for each to remove.

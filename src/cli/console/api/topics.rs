@@ -2,8 +2,12 @@
 
 use serde_json::{Value, json};
 
+use super::lists::Order;
 use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::topic::{self, AlterArgs, CreateArgs};
+use ringlog_client::client::offsets::Offsets;
+use ringlog_client::client::{TopicPartition, shown_id};
+use ringlog_client::partition::{self, Partition};
 use ringlog_client::units;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -13,6 +17,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::change("topics/create", create, &["topic", "partitions", "replication_factor", "settings"]),
     Route::change("topics/alter", alter, &["topic", "partitions", "replication_factor"]),
     Route::change("topics/delete", delete, &["topic"]),
+    Route::read("topics/preview-trim", preview_trim),
+    Route::change("topics/trim", trim, &["topic", "partitions"]),
 ];
 
 fn list(session: &Session, params: &Params) -> Result<Value> {
@@ -23,10 +29,14 @@ fn list(session: &Session, params: &Params) -> Result<Value> {
         Some("internal") => topic.internal,
         _ => !topic.internal,
     });
-    let names: Vec<&str> = shown.map(|topic| topic.name.as_str()).filter(|name| matches(name)).collect();
+    let mut names: Vec<&str> = shown.map(|topic| topic.name.as_str()).filter(|name| matches(name)).collect();
+    let order = Order::of(params)?;
+    order.sort_named(&mut names, ("topic", |name| name), || lists::topic_summaries(session, &mut client))?;
     let mut visible = client.topics_named(params.page(&names)?)?;
     visible.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(json!({ "rows": topic::summaries(&mut client, &visible)?, "total": names.len() }))
+    let mut rows = topic::summaries(&mut client, &visible)?;
+    order.sort(&mut rows);
+    Ok(json!({ "rows": rows, "total": names.len() }))
 }
 
 fn summary(session: &Session, params: &Params) -> Result<Value> {
@@ -38,10 +48,18 @@ fn summary(session: &Session, params: &Params) -> Result<Value> {
 fn partitions(session: &Session, params: &Params) -> Result<Value> {
     let (mut client, name) = (session.client(), params.text("topic")?);
     let mut found = client.retry(|client| client.topic(name, false))?;
-    let total = found.partitions.len();
-    found.partitions = params.page(&found.partitions)?.to_vec();
-    let document = topic::partitions_document(&mut client, &found)?;
-    Ok(json!({ "rows": document["partitions"], "total": total, "import": document["import"] }))
+    let (total, is_sorted) = (found.partitions.len(), params.optional_text("sort")?.is_some());
+    if !is_sorted {
+        found.partitions = params.page(&found.partitions)?.to_vec();
+    }
+    let mut document = topic::partitions_document(&mut client, &found)?;
+    let mut rows = lists::take(&mut document["partitions"]);
+    for row in &mut rows {
+        row["leader_bytes"] = row["size_bytes"][row["leader"].to_string()].clone();
+    }
+    Order::of(params)?.sort(&mut rows);
+    let rows = if is_sorted { params.page(&rows)? } else { &rows };
+    Ok(json!({ "rows": rows, "total": total, "import": document["import"] }))
 }
 
 /// `settings` has one `NAME=VALUE` per line.
@@ -77,4 +95,57 @@ fn alter(session: &Session, params: &Params) -> Result<Value> {
 fn delete(session: &Session, params: &Params) -> Result<Value> {
     topic::delete_topic(&mut session.client(), params.text("topic")?)?;
     Ok(lists::changed(session))
+}
+
+/// The log start offsets before and after deleting the records before the position `to`.
+fn preview_trim(session: &Session, params: &Params) -> Result<Value> {
+    let (mut client, name, only) = (session.client(), params.text("topic")?, selected_partitions(params)?);
+    partition::check_topics(&only, &[name.to_owned()])?;
+    let position = units::position(params.text("to")?).map_err(ApiError::invalid)?;
+    let id = client.retry(|client| client.topic(name, false))?.id;
+    let offsets = topic::trim_offsets(&mut client, name, &only, position)?;
+    let all: Vec<TopicPartition> = offsets.keys().cloned().collect();
+    let (starts, ends) = client.retry(|client| Ok((client.earliest(&all)?, client.latest(&all)?)))?;
+    let mut rows = Vec::new();
+    for (at, offset) in offsets {
+        let (start, end) = (starts[&at], ends[&at]);
+        if offset > end {
+            return Err(ApiError::invalid(format!(
+                "offset {offset} is beyond the end of {at}, which is {end}"
+            )));
+        }
+        rows.push(json!({ "topic": name, "partition": at.partition, "before": start, "after": offset.max(start), "end": end }));
+    }
+    Ok(json!({ "id": shown_id(&id), "partitions": rows }))
+}
+
+/// Deletes exactly the records of a preview, even if the logs have grown since.
+fn trim(session: &Session, params: &Params) -> Result<Value> {
+    let (mut client, name, offsets) = (session.client(), params.text("topic")?, previewed_offsets(params)?);
+    let id = client.retry(|client| client.topic(name, false))?.id;
+    // To a broker, the offset -1 means everything.
+    if shown_id(&id) != params.text("id")?
+        || offsets.iter().any(|(at, offset)| at.topic != name || *offset < 0)
+    {
+        return Err(ApiError::invalid(
+            "the preview does not match the topic, which may have been recreated; preview again",
+        ));
+    }
+    client.retry(|client| topic::trim_once(client, &offsets))?;
+    Ok(lists::changed(session))
+}
+
+/// The parameter `partitions` of a preview, which is separated by commas.
+pub(super) fn selected_partitions(params: &Params) -> Result<Vec<Partition>> {
+    let texts = params.optional_text("partitions")?.unwrap_or_default().split([',', ' ']);
+    texts.filter(|it| !it.is_empty()).map(|it| partition::parse(it).map_err(ApiError::invalid)).collect()
+}
+
+/// The parameter `partitions` of a change, which has the rows of its preview.
+pub(super) fn previewed_offsets(params: &Params) -> Result<Offsets> {
+    let rows = lists::items(params, "partitions")?.iter().cloned().map(Params);
+    rows.map(|row| {
+        Ok((TopicPartition::new(row.text("topic")?, row.number("partition")?), row.number("after")?))
+    })
+    .collect()
 }

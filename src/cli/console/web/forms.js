@@ -143,11 +143,22 @@ export function formDialog({ title, submit, onsubmit, danger, wide }, ...childre
  * @param {Child[]} consequences
  */
 export function confirmByName({ name, ...options }, ...consequences) {
+  const slot = h('div');
+  const { form, submitButton } = formDialog({ danger: true, ...options }, h('div', null, consequences), slot);
+  fill(slot, nameField(name, submitButton));
+  form.confirmation.focus();
+}
+
+/**
+ * Disables a button until the name is typed.
+ * @param {string} name
+ * @param {HTMLButtonElement} submitButton
+ */
+export function nameField(name, submitButton) {
   const typed = input('confirmation');
   const shown = h('code', { class: 'exact' }, name);
-  const { submitButton } = formDialog({ danger: true, ...options },
-    h('div', null, consequences), field('Type the name to confirm', typed, shown));
   const check = () => (submitButton.disabled = typed.value !== name && typed.value !== shown.textContent);
   typed.addEventListener('input', check);
   check();
+  return field('Type the name to confirm', typed, shown);
 }

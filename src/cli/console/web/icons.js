@@ -10,6 +10,7 @@ const PATHS = {
   close: 'M6 6l12 12M18 6 6 18',
   cluster: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h0M8 17h0',
   copy: 'M9 9h11v11H9zM5 15H4V4h11v1',
+  down: 'M12 5v14M6 13l6 6 6-6',
   download: 'M12 4v11M7 10l5 5 5-5M5 20h14',
   edit: 'M4 20l1-5L16 4l4 4L9 19zM13 7l4 4',
   error: `${RING}M12 8v5M12 16h0`,

@@ -2,6 +2,7 @@
 
 import { TOKEN_KEY } from './api.js';
 import { applyTheme, showEntry, showFrame, showLogin, showTokenHelp } from './frame.js';
+import { routes as brokers } from './pages/brokers.js';
 import { routes as cluster } from './pages/cluster.js';
 import { routes as groups } from './pages/groups.js';
 import { routes as latency } from './pages/latency.js';
@@ -14,7 +15,7 @@ import { ApiError, card, empty, failure, get, link, page, redraw, session } from
 import { View } from './view.js';
 
 const ROUTES = Object.entries({
-  ...cluster, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security,
+  ...cluster, ...brokers, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security,
 });
 
 let visit = new AbortController();

@@ -1,4 +1,4 @@
-// Tables, with filtering and pagination that the URL remembers.
+// Tables, with filtering, sorting and pagination that the URL remembers.
 
 import { h } from './dom.js';
 import { MISSING, number } from './format.js';
@@ -14,6 +14,7 @@ import { button, empty } from './widgets.js';
  * @property {boolean} [numeric] Aligned to the right.
  * @property {boolean} [optional] Hidden in a narrow window.
  * @property {string} [class]
+ * @property {string} [sort] The key by which the route of a `pagedTable` sorts.
  */
 
 /**
@@ -44,15 +45,33 @@ export function tableRow({ columns, onrow }, row) {
   return h('tr', onrow && { class: 'clickable', onclick }, cells);
 }
 
+/** @typedef {{ sort?: string, descending: boolean }} Order */
+/** @typedef {Order & { onsort: (order: Order) => void }} Sorting */
+
+/**
+ * The first click on a numeric column puts its largest values first.
+ * @param {Column} column
+ * @param {Sorting} [sorting]
+ */
+function heading(column, sorting) {
+  const { title, sort, numeric = false } = column;
+  const attributes = { scope: 'col', class: classes(column), 'aria-label': title ? null : 'Actions' };
+  if (!sort || !sorting) return h('th', attributes, title);
+  const isSorted = sort === sorting.sort;
+  const onclick = () => sorting.onsort({ sort, descending: isSorted ? !sorting.descending : numeric });
+  const direction = sorting.descending ? 'descending' : 'ascending';
+  return h('th', { ...attributes, 'aria-sort': isSorted ? direction : null }, h('button', { type: 'button', onclick }, title, icon('down')));
+}
+
 /**
  * @param {TableOptions} options
  * @param {unknown[]} rows
+ * @param {Sorting} [sorting]
  * @returns {Child}
  */
-export function table(options, rows) {
+export function table(options, rows, sorting) {
   if (!rows.length) return options.empty ?? empty(`No ${options.label.toLowerCase()}`);
-  const titles = options.columns.map((column) =>
-    h('th', { scope: 'col', class: classes(column), 'aria-label': column.title ? null : 'Actions' }, column.title));
+  const titles = options.columns.map((column) => heading(column, sorting));
   return h('div', { class: 'table scroll' },
     h('table', { 'aria-label': options.label },
       h('thead', null, h('tr', null, titles)),
@@ -84,7 +103,7 @@ function pager(page, total, open) {
 
 /**
  * @typedef {object} Paging
- * @property {(range: { filter: string, offset: number, limit: number }) => Promise<any>} load Returns `{ rows, total }`.
+ * @property {(range: Order & { filter: string, offset: number, limit: number }) => Promise<any>} load Returns `{ rows, total }`.
  * @property {string} [filter] The label of the filter box, if there is one.
  * @property {Child} [controls] Shown beside the filter box.
  * @property {(data: any) => Child} [above] Shown above the rows, for warnings.
@@ -99,24 +118,30 @@ function pager(page, total, open) {
 export function pagedTable(view, options) {
   const load = async () => {
     const filter = view.query.filter ?? '';
+    const order = { sort: view.query.sort, descending: Boolean(view.query.descending) };
     const wanted = Math.max(parseInt(view.query.page ?? '') || 1, 1);
     /** @param {number} page */
-    const fetchPage = (page) => options.load({ filter, offset: (page - 1) * PAGE_ROWS, limit: PAGE_ROWS });
+    const fetchPage = (page) => options.load({ filter, ...order, offset: (page - 1) * PAGE_ROWS, limit: PAGE_ROWS });
     const data = await fetchPage(wanted);
     // Deletions can remove the last page.
     const page = Math.min(wanted, Math.ceil(data.total / PAGE_ROWS) || 1);
-    return { filter, page, data: page === wanted ? data : await fetchPage(page) };
+    return { filter, order, page, data: page === wanted ? data : await fetchPage(page) };
   };
   /** @param {number} page */
   const open = (page) => {
     view.setQuery({ page: page > 1 && page });
     region.reload();
   };
-  const region = view.live(load, ({ filter, page, data }) => [
+  /** @param {Order} order */
+  const onsort = (order) => {
+    view.setQuery(order);
+    open(1);
+  };
+  const region = view.live(load, ({ filter, order, page, data }) => [
     options.above?.(data),
     filter && !data.rows.length
       ? empty('No matches', `Nothing contains “${filter}”.`, { icon: 'search' })
-      : table(options, data.rows),
+      : table(options, data.rows, { ...order, onsort }),
     data.total > PAGE_ROWS && pager(page, Number(data.total), open),
   ], options.everyMs);
   let timer = 0;

@@ -1,14 +1,13 @@
 // The start page: problems, latency, brokers, moves, disks and the metadata quorum.
 
-import { card, change, changeButton, facts, fill, format, formDialog, h, link, meter, notice, page, stat, stats, table } from '../ui.js';
+import { card, change, changeButton, facts, fill, format, formDialog, h, link, meter, navigate, notice, page, stat, stats, table } from '../ui.js';
 import { detail, messages, tag } from './common.js';
 import { latencyPanel } from './latency.js';
 
 /** @typedef {import('../ui.js').Column} Column */
-/** @typedef {[tone: import('../ui.js').Tone, title: string, detail: import('../ui.js').Child]} Problem */
 
-/** A disk that is fuller than this is a problem. */
-const NEARLY_FULL = 0.9;
+/** @type {Record<string, import('../ui.js').Tone>} */
+const SEVERITIES = { critical: 'bad', warning: 'warn' };
 
 /** @param {number | undefined} bytes */
 const rate = (bytes) => (bytes === undefined ? format.MISSING : `${format.bytes(bytes)}/s`);
@@ -19,42 +18,31 @@ const usedShare = ({ free_bytes: free, total_bytes: total }) => (total ? 1 - fre
 /** @param {any} member */
 const isServing = (member) => member.state === 'serving' && member.link?.is_up !== false;
 
-/** @param {{ count: number, first: string[] }} partitions */
-function named({ count, first }) {
-  const rest = count > first.length ? ` and ${format.number(count - first.length)} more` : '';
-  return [`${first.join(', ')}${rest}. `, link('Show topics', ['topics'], { show: 'unhealthy' })];
+/** @param {{ state: string, problems: unknown[] }} health The server decides it, as for `ringlog cluster status`. */
+function healthBadge({ state, problems }) {
+  if (state === 'healthy') return tag('Healthy', 'ok');
+  return problems.length ? tag(format.count(problems.length, 'problem'), SEVERITIES[state]) : tag('Health unknown', 'warn');
 }
 
-/**
- * The most severe come first.
- * @param {any} status
- */
-function problems(status) {
-  /** @type {Problem[]} */
-  const found = [];
-  const { partitions_without_leader: offline, under_replicated_partitions: under } = status;
-  if (status.quorum_error) found.push(['bad', 'The controller does not respond', format.sentence(status.quorum_error)]);
-  for (const member of status.members) {
-    const broker = `Broker ${member.node}`;
-    if (member.state === 'fenced') found.push(['bad', `${broker} is fenced`, 'It is stopped, starting or cut off, and serves no clients.']);
-    else if (member.link?.is_up === false) found.push(['bad', `${broker} is unreachable`, 'The controller has no connection to it.']);
-    for (const { path, evidence, is_demoted: isDemoted } of member.degraded) {
-      const subject = path ? `Data directory ${path} of broker ${member.node}` : broker;
-      found.push(['warn', `${subject} is ${isDemoted ? 'degraded and demoted' : 'degraded'}`, format.sentence(evidence)]);
-    }
-  }
-  if (offline.count) found.push(['bad', `${format.count(offline.count, 'partition')} without a leader`, named(offline)]);
-  if (under.count) found.push(['warn', format.count(under.count, 'under-replicated partition'), named(under)]);
-  for (const directory of status.directories ?? []) {
-    const [disk, path] = [`A disk of broker ${directory.node}`, directory.path];
-    if (directory.state !== 'online') found.push(['bad', `${disk} is offline`, `The state of ${path} is ${directory.state}.`]);
-    else if (directory.is_full) found.push(['bad', `${disk} is full`, `${path} refuses writes.`]);
-    else if (usedShare(directory) > NEARLY_FULL) found.push(['warn', `${disk} is nearly full`, path]);
-  }
-  const blocked = status.balance?.blocked ?? [];
-  if (blocked.length) found.push(['warn', 'The balancer is blocked', messages(blocked)]);
-  if (status.warnings?.length) found.push(['info', 'Limited redundancy', messages(status.warnings)]);
-  return ['bad', 'warn', 'info'].flatMap((tone) => found.filter((problem) => problem[0] === tone));
+/** @param {any} problem */
+function problemNotice({ alert, severity, title, details, runbook }) {
+  return notice(SEVERITIES[severity], title, messages(details), detail([
+    alert.endsWith('Partitions') && [link('Show topics', ['topics'], { show: 'unhealthy' }), ' · '],
+    alert === 'RinglogConsumerLag' && [link('Show groups', ['groups'], { sort: 'lag', descending: true }), ' · '],
+    alert,
+    h('span', { class: 'optional' }, ` · ${runbook}`),
+  ]));
+}
+
+/** @param {any} status */
+function healthNotices({ health: { problems, unchecked }, warnings = [], balance }) {
+  const shown = problems.flatMap((/** @type {any} */ problem) => problem.details);
+  const notes = [...balance?.blocked ?? [], ...warnings].filter((text) => !shown.includes(text));
+  return [
+    ...problems.map(problemNotice),
+    unchecked.length > 0 && notice('warn', 'Not everything was checked', messages(unchecked)),
+    notes.length > 0 && notice('info', 'Notes', messages(notes)),
+  ].filter(Boolean);
 }
 
 /** @param {any} status */
@@ -63,7 +51,7 @@ function totals(status) {
   const serving = status.members.filter(isServing);
   /** @param {string} key */
   const sum = (key) => rate(serving.some((it) => key in it) ? serving.reduce((all, it) => all + (it[key] ?? 0), 0) : undefined);
-  const unhealthy = status.partitions_without_leader.count + status.under_replicated_partitions.count;
+  const unhealthy = status.partitions_without_leader + status.under_replicated_partitions;
   const tone = serving.length < status.members.length ? 'bad' : undefined;
   return stats(
     stat('Brokers', `${serving.length} of ${status.members.length}`, { detail: status.quorum_error ? 'last known' : 'serving', tone }),
@@ -79,7 +67,7 @@ function brokers(status) {
   const share = (row) => status.balance?.brokers.find((/** @type {any} */ broker) => broker.node === row.node);
   /** @type {Column[]} */
   const columns = [
-    { title: 'Broker', class: 'nowrap', cell: (row) => [row.node, ' ', row.role === 'leader' && tag('controller', 'info')] },
+    { title: 'Broker', class: 'nowrap', cell: (row) => [link(row.node, ['brokers', row.node]), ' ', row.role === 'leader' && tag('controller', 'info')] },
     {
       title: 'State',
       cell: (row) => status.quorum_error ? tag('unknown') : [
@@ -98,8 +86,10 @@ function brokers(status) {
       { title: 'Sent', numeric: true, optional: true, cell: (row) => (isServing(row) ? rate(row.sent_bytes_per_s) : null) },
       { title: 'Version', optional: true, cell: (row) => row.version });
   }
-  const subtitle = status.is_denied && 'Traffic, disks, moves and the quorum require Describe on the cluster.';
-  return card({ title: 'Brokers', subtitle }, table({ label: 'Brokers', columns }, status.members));
+  const subtitle = status.is_denied
+    ? 'Traffic, disks, moves and the quorum require Describe on the cluster.'
+    : 'Open a broker for its settings, maintenance and decommission.';
+  return card({ title: 'Brokers', subtitle }, table({ label: 'Brokers', columns, onrow: (row) => navigate(['brokers', row.node]) }, status.members));
 }
 
 /** @param {{ topic?: string, partition?: number }} move Empty for all moves. */
@@ -113,7 +103,7 @@ function cancelMoves({ topic, partition }) {
 }
 
 /** @type {Column[]} */
-const MOVE_COLUMNS = [
+export const MOVE_COLUMNS = [
   { title: 'Partition', cell: (row) => link(`${row.topic}-${row.partition}`, ['topics', row.topic]) },
   { title: 'Replicas', optional: true, cell: (row) => `${row.from.join(', ')} → ${row.to.join(', ')}` },
   { title: 'Reason', optional: true, cell: (row) => tag(row.reason.replaceAll('_', ' ')) },
@@ -155,7 +145,7 @@ const DISK_COLUMNS = [
     title: 'Space',
     numeric: true,
     cell: (row) => row.total_bytes && [
-      meter(usedShare(row), 'Used', usedShare(row) > NEARLY_FULL ? 'bad' : 'info'),
+      meter(usedShare(row), 'Used', row.is_full ? 'bad' : 'info'),
       ` ${format.percent(usedShare(row))}`,
       detail(`${format.bytes(row.free_bytes)} free`),
     ],
@@ -196,15 +186,13 @@ function clusterPage(view) {
   const notices = h('div', { class: 'stack', style: { gap: '8px' } });
   const load = async () => {
     const status = await view.get('cluster/status').catch((error) => {
-      fill(health, tag('Status unknown', 'warn'));
+      fill(health, tag('Health unknown', 'warn'));
       throw error;
     });
-    const found = problems(status);
-    const count = found.filter(([tone]) => tone !== 'info').length;
-    fill(health, count ? tag(format.count(count, 'problem'), found[0][0]) : !status.is_denied && tag('Healthy', 'ok'));
+    fill(health, healthBadge(status.health));
     if (id.textContent !== status.cluster_id) fill(id, status.cluster_id);
     // A screen reader would announce an unchanged problem again.
-    const drawn = found.map((problem) => notice(...problem));
+    const drawn = healthNotices(status);
     if (drawn.map((it) => it.textContent).join('') !== notices.textContent) fill(notices, drawn);
     return status;
   };

@@ -1,6 +1,6 @@
-// Parts that several pages share, among them the settings of topics and groups.
+// Parts that several pages share, among them the settings of brokers, topics and groups.
 
-import { badge, card, change, changeButton, field, format, formDialog, h, input, link, notice, pagedTable, segmented } from '../ui.js';
+import { badge, card, change, changeButton, field, format, formDialog, h, input, link, notice, pagedTable, segmented, select } from '../ui.js';
 
 /** @typedef {import('../ui.js').View} View */
 
@@ -64,7 +64,8 @@ export function partitionList(partitions) {
 }
 
 /** @param {string} text */
-const wrapped = (text) => h('div', { class: 'mono', style: { 'overflow-wrap': 'anywhere', 'min-width': '11ch' } }, text);
+const wrapped = (text) => h('div', { class: 'mono', style: { 'overflow-wrap': 'anywhere', 'min-width': '11ch' } },
+  text.split(/(?<=\.)/).map((part) => [part, h('wbr')]));
 
 /** @param {any} setting */
 function withUnit({ name, value }) {
@@ -74,42 +75,49 @@ function withUnit({ name, value }) {
 }
 
 /**
- * @param {object} owner
+ * @param {Record<string, string>} owner
  * @param {any} setting
  */
-function editSetting(owner, { name, value, documentation }) {
+function editSetting(owner, { name, value, documentation, source, is_sensitive: isSecret }) {
+  const scopes = [[owner.broker, `Broker ${owner.broker}`], ['all', 'All brokers without a value of their own']];
   formDialog({
     title: 'Change setting',
     submit: 'Save',
-    onsubmit: (values) => change('settings/change', { ...owner, name, value: values.value.trim() }).then(() => `Changed ${name}`),
-  }, field(name, input('value', { value }), documentation));
+    onsubmit: (values) => change('settings/change', { ...owner, ...values, name, value: values.value.trim() }).then(() => `Changed ${name}`),
+  },
+  field(name, input('value', { value, type: isSecret && 'password' }), documentation),
+  owner.broker && field('Apply to', select('broker', scopes, { value: source === 'cluster' ? 'all' : owner.broker })));
 }
 
 /**
- * @param {object} owner
+ * @param {Record<string, string>} owner
  * @param {any} setting
  */
-function resetSetting(owner, { name, value }) {
+function resetSetting(owner, { name, value, source }) {
+  const isShared = source === 'cluster';
   formDialog({
     title: 'Reset setting',
     submit: 'Reset',
-    onsubmit: () => change('settings/change', { ...owner, name }).then(() => `Reset ${name}`),
-  }, h('p', null, 'The default of the cluster replaces ', h('code', null, `${name}=${value}`), ' at once.'));
+    onsubmit: () => change('settings/change', { ...(isShared ? { broker: 'all' } : owner), name }).then(() => `Reset ${name}`),
+  }, h('p', null, 'The inherited value replaces ', h('code', null, name, value !== null && `=${value}`), ' at once', isShared && ', on all brokers', '.'));
 }
 
-/** @param {View} view Its parameters name a topic or a group. */
+/** @param {any} setting The ACL mode can lock users out or expose the cluster, so it is left to its command. */
+const fixedBy = ({ name, is_read_only: isFixed }) => detail(isFixed ? 'Set at start' : name === 'ringlog.acl.mode' && 'Use the CLI');
+
+/** @param {View} view Its parameters name a broker, a topic or a group. */
 export function settingsCard(view) {
   return card({}, pagedTable(view, {
     label: 'Settings',
     filter: 'Filter settings',
     load: (range) => view.get('settings/list', { ...view.params, ...range }),
     columns: [
-      { title: 'Setting', cell: (row) => [wrapped(row.name), h('div', { class: 'muted small optional' }, row.documentation)] },
-      { title: 'Value', cell: (row) => [wrapped(row.value || format.MISSING), detail(withUnit(row))] },
-      { title: 'Source', optional: true, cell: (row) => tag(row.source, row.is_own ? 'info' : 'neutral') },
+      { title: 'Setting', sort: 'name', cell: (row) => [wrapped(row.name), h('div', { class: 'muted small optional' }, row.documentation)] },
+      { title: 'Value', cell: (row) => [row.is_sensitive ? tag('hidden') : wrapped(row.value || format.MISSING), detail(withUnit(row))] },
+      { title: 'Source', sort: 'source', optional: true, cell: (row) => tag(row.source, row.is_own ? 'info' : 'neutral') },
       {
         title: '',
-        cell: (row) => [
+        cell: (row) => fixedBy(row) || [
           row.is_own && rowButton(`Reset ${row.name}`, 'refresh', () => resetSetting(view.params, row)),
           rowButton(`Change ${row.name}`, 'edit', () => editSetting(view.params, row)),
         ],

@@ -1,22 +1,21 @@
 // Classic, consumer and share groups: lag and its trend, members, settings and offset resets.
 
 import {
-  card, change, changeButton, confirmByName, empty, field, fill, format, formDialog, formValues, h, href, input, link,
-  navigate, notice, page, pagedTable, select, session, sparkline, stat, stats, table, tabs,
+  card, change, changeButton, confirmByName, empty, field, fill, format, h, href, input, link,
+  navigate, notice, page, pagedTable, select, session, sparkline, stat, stats, tabs,
 } from '../ui.js';
 import { choice, detail, incomplete, partitionList, rowButton, settingsCard, tag, topicLink } from './common.js';
+import { partitionsField, positionFields, previewDialog } from './preview.js';
+import { direction } from './trend.js';
 
 /** @typedef {import('../ui.js').View} View */
 /** @typedef {import('../ui.js').Column} Column */
 
 const TREND_SAMPLES = 40;
-/** Fewer samples can all lie between two commits. */
-const TREND_SAMPLES_MIN = 4;
 /** A group that has not been visible for this long starts a new trend. */
 const TREND_GAP_MS = 20_000;
-/** A smaller change, relative to the lag, is the noise of periodic commits. */
-const STEADY_SHARE = 0.1;
-const PREVIEW_ROWS = 500;
+/** @type {Record<string, import('../ui.js').Tone>} */
+const TREND_TONES = { rising: 'warn', falling: 'ok' };
 
 /** @type {Map<string, { time: number, lags: (number | null)[] }>} */
 const trends = new Map();
@@ -24,9 +23,10 @@ const trends = new Map();
 /**
  * Records the lag of a group, and adds its recent lags as `trend`.
  * @param {any} group
+ * @param {string} [topic] Set if the lag is that of one topic.
  */
-function withTrend(group) {
-  const [key, time] = [JSON.stringify([session.user, group.group]), performance.now()];
+function withTrend(group, topic) {
+  const [key, time] = [JSON.stringify([session.user, group.group, topic]), performance.now()];
   for (const [other, trend] of trends) if (time - trend.time > TREND_GAP_MS) trends.delete(other);
   // The sum of only some partitions would look like progress.
   const isKnown = (group.lag ?? null) !== null && !group.partitions_without_lag;
@@ -37,14 +37,10 @@ function withTrend(group) {
 
 /** @param {{ trend: (number | null)[] }} group */
 function trendLine({ trend }) {
-  const known = trend.filter((lag) => lag !== null);
-  if (!known.length) return null;
-  if (known.length < TREND_SAMPLES_MIN) return sparkline(trend, 'Recent lag', 'neutral');
-  // Lag rises between commits, so the lowest values of both halves are compared.
-  const half = Math.ceil(known.length / 2);
-  const rise = Math.min(...known.slice(-half)) - Math.min(...known.slice(0, half));
-  if (Math.abs(rise) <= STEADY_SHARE * Math.max(...known)) return sparkline(trend, 'Lag is steady', 'neutral');
-  return rise > 0 ? sparkline(trend, 'Lag is rising', 'warn') : sparkline(trend, 'Lag is falling', 'ok');
+  if (trend.every((lag) => lag === null)) return null;
+  const found = direction(trend);
+  const line = sparkline(trend, found ? `Lag is ${found}` : 'Recent lag', TREND_TONES[found ?? ''] ?? 'neutral');
+  return h('span', { class: 'muted small nowrap' }, line, ' ', h('span', { class: 'trend', 'aria-hidden': true }, found));
 }
 
 /** @param {any} group */
@@ -56,28 +52,48 @@ function stateBadge({ state }) {
   return tag(state, state === 'Empty' || state === 'Dead' ? 'neutral' : 'warn');
 }
 
+/** @type {Column[]} */
+const GROUP_COLUMNS = [
+  { title: 'Group', sort: 'group', cell: (row) => link(row.group, ['groups', row.group]) },
+  { title: 'State', sort: 'state', cell: stateBadge },
+  { title: 'Type', sort: 'type', optional: true, class: 'nowrap', cell: (row) => row.type },
+  { title: 'Topics', optional: true, cell: (row) => row.first_topic && [row.first_topic, row.topic_count > 1 && ` and ${row.topic_count - 1} more`] },
+  { title: 'Members', sort: 'members', numeric: true, optional: true, cell: (row) => format.number(row.members) },
+  { title: 'Lag', sort: 'lag', numeric: true, cell: lagText },
+  { title: 'Trend', optional: true, cell: trendLine },
+];
+
+/**
+ * @param {{ rows: unknown[] }} list
+ * @param {string} [topic]
+ */
+const withTrends = (list, topic) => ({ ...list, rows: list.rows.map((row) => withTrend(row, topic)) });
+
+/** @param {View} view Its parameters name a topic. */
+export function topicConsumers(view) {
+  const subtitle = 'Groups with a commit or an assignment in this topic, and their lag in it.';
+  return card({ title: 'Consumer groups', subtitle }, pagedTable(view, {
+    label: 'Groups',
+    filter: 'Filter groups',
+    load: async (range) => withTrends(await view.get('groups/of-topic', { ...view.params, ...range }), view.params.topic),
+    above: incomplete,
+    empty: empty('No groups', 'Consumers without a group are not listed, nor are groups that you may not describe.', { icon: 'groups' }),
+    onrow: (row) => navigate(['groups', row.group]),
+    columns: GROUP_COLUMNS.filter(({ title }) => title !== 'Topics'),
+  }));
+}
+
 /** @param {View} view */
 function listPage(view) {
   return page({ title: 'Groups' }, card({}, pagedTable(view, {
     label: 'Groups',
     filter: 'Filter groups',
     controls: choice(view, 'type', [['', 'All'], ['classic', 'Classic'], ['consumer', 'Consumer'], ['share', 'Share']]),
-    load: async (range) => {
-      const data = await view.get('groups/list', { type: view.query.type, ...range });
-      return { ...data, rows: data.rows.map(withTrend) };
-    },
+    load: async (range) => withTrends(await view.get('groups/list', { type: view.query.type, ...range })),
     above: incomplete,
     empty: empty('No groups', 'A group appears when a consumer joins it, if you have permission to describe it.', { icon: 'groups' }),
     onrow: (row) => navigate(['groups', row.group]),
-    columns: [
-      { title: 'Group', cell: (row) => link(row.group, ['groups', row.group]) },
-      { title: 'State', cell: stateBadge },
-      { title: 'Type', optional: true, class: 'nowrap', cell: (row) => row.type },
-      { title: 'Topics', optional: true, cell: (row) => row.first_topic && [row.first_topic, row.topic_count > 1 && ` and ${row.topic_count - 1} more`] },
-      { title: 'Members', numeric: true, optional: true, cell: (row) => format.number(row.members) },
-      { title: 'Lag', numeric: true, cell: lagText },
-      { title: 'Trend', optional: true, cell: trendLine },
-    ],
+    columns: GROUP_COLUMNS,
   })));
 }
 
@@ -97,65 +113,24 @@ const PREVIEW_COLUMNS = [
   { title: 'Effect', cell: effect },
 ];
 
-/** The position of a reset, and the value that it needs. */
-function positionFields() {
-  const number = { type: 'number', min: 0, required: true };
-  /** @type {Record<string, HTMLElement>} */
-  const fields = {
-    time: field('Local time', input('value', { type: 'datetime-local', step: 1, required: true })),
-    offset: field('Offset', input('value', number)),
-    back: field('Records', input('value', { ...number, min: 1 })),
-  };
-  const slot = h('div');
-  const choices = [['earliest', 'The start'], ['latest', 'The end'], ['time', 'A time'], ['offset', 'An offset'], ['back', 'Before the end']];
-  const to = select('to', choices);
-  to.addEventListener('input', () => fill(slot, fields[to.value]));
-  return h('div', { class: 'fields' }, field('Reset to', to), slot);
-}
+const POSITIONS = [['earliest', 'The start'], ['latest', 'The end'], ['time', 'A time'], ['offset', 'An offset'], ['back', 'Before the end']];
 
-/** @param {Record<string, string>} values */
-const position = ({ to, value }) => ({ time: `@${new Date(value).getTime()}`, offset: value, back: `-${value}` })[to] ?? to;
-
-/**
- * The first submission previews. The second commits exactly those offsets, unless a field has changed.
- * @param {View} view
- */
+/** @param {View} view */
 async function resetOffsets(view) {
   const { group } = await view.get('groups/describe', { ...view.params, limit: 0 });
   const topics = group.topics.length > 1 ? [['', 'All committed partitions'], ...group.topics] : group.topics;
-  const preview = h('div', { class: 'stack', 'aria-live': 'polite' });
-  /** @type {unknown[] | null} */
-  let planned = null;
-  /** @param {unknown[] | null} rows */
-  const show = (rows) => {
-    planned = rows;
-    fill(submitButton, rows ? `Reset ${format.count(rows.length, 'partition')}` : 'Preview');
-    submitButton.classList.toggle('danger', Boolean(rows));
-    fill(preview, rows && [
-      table({ label: 'New offsets', columns: PREVIEW_COLUMNS }, rows.slice(0, PREVIEW_ROWS)),
-      detail(rows.length > PREVIEW_ROWS && `The first ${PREVIEW_ROWS} partitions are shown.`),
-    ]);
-  };
-  const { form, submitButton } = formDialog({
+  previewDialog({
     title: 'Reset offsets',
-    submit: 'Preview',
-    wide: true,
-    onsubmit: async (values) => {
-      if (planned) return change('groups/reset', { ...view.params, partitions: planned }).then(() => 'Offsets were reset');
-      const plan = await view.get('groups/preview-reset', { ...view.params, ...values, to: position(values) });
-      if (JSON.stringify(values) === JSON.stringify(formValues(form))) show(plan.partitions);
-      return false;
-    },
+    columns: PREVIEW_COLUMNS,
+    preview: (values) => view.get('groups/preview-reset', { ...view.params, ...values }),
+    submit: (rows) => `Reset ${format.count(rows.length, 'partition')}`,
+    apply: ({ partitions }) => change('groups/reset', { ...view.params, partitions }).then(() => 'Offsets were reset'),
   },
   group.members > 0 && notice('warn', `The group has ${format.count(group.members, 'member')}`, 'Stop its consumers before the reset.'),
   h('div', { class: 'fields' },
     field('Topic', group.topics.length ? select('topic', topics) : input('topic', { required: true })),
-    field('Partitions', input('partitions', { placeholder: 'All, or 0, 3, …' }))),
-  positionFields(),
-  preview);
-  form.addEventListener('input', () => show(null));
-  // A double click on Preview must not commit.
-  submitButton.addEventListener('click', (event) => event.detail > 1 && event.preventDefault());
+    partitionsField()),
+  positionFields('Reset to', POSITIONS));
 }
 
 /** @param {string} group */
@@ -234,11 +209,11 @@ function tablePage(view, tab, hint, columns) {
 
 /** @param {View} view */
 const offsetsPage = (view) => tablePage(view, 'Offsets', 'The group has no commits and no assignments.', [
-  { title: 'Topic', cell: (row) => topicLink(row.topic) },
-  { title: 'Partition', numeric: true, cell: (row) => row.partition },
-  { title: 'Committed', numeric: true, optional: true, cell: (row) => format.number(row.committed_offset) },
-  { title: 'End offset', numeric: true, optional: true, cell: (row) => format.number(row.end_offset) },
-  { title: 'Lag', numeric: true, cell: (row) => format.number(row.lag) },
+  { title: 'Topic', sort: 'topic', cell: (row) => topicLink(row.topic) },
+  { title: 'Partition', sort: 'partition', numeric: true, cell: (row) => row.partition },
+  { title: 'Committed', sort: 'committed_offset', numeric: true, optional: true, cell: (row) => format.number(row.committed_offset) },
+  { title: 'End offset', sort: 'end_offset', numeric: true, optional: true, cell: (row) => format.number(row.end_offset) },
+  { title: 'Lag', sort: 'lag', numeric: true, cell: (row) => format.number(row.lag) },
   { title: 'Member', optional: true, cell: (row) => (row.member_ids.length > 1 ? `${row.member_ids.length} members` : detail(row.member_id)) },
   {
     title: '',
@@ -255,8 +230,8 @@ function assignment({ assignment: current, target_assignment: target }) {
 
 /** @param {View} view */
 const membersPage = (view) => tablePage(view, 'Members', 'No consumer is in this group now.', [
-  { title: 'Client', cell: (row) => [row.client_id, detail(row.member_id), detail(row.instance_id && `Instance ${row.instance_id}`)] },
-  { title: 'Host', optional: true, cell: (row) => h('span', { class: 'mono' }, row.host.replace(/^\//, '')) },
+  { title: 'Client', sort: 'client_id', cell: (row) => [row.client_id, detail(row.member_id), detail(row.instance_id && `Instance ${row.instance_id}`)] },
+  { title: 'Host', sort: 'host', optional: true, cell: (row) => h('span', { class: 'mono' }, row.host.replace(/^\//, '')) },
   { title: 'Protocol', optional: true, cell: (row) => [row.type, detail(row.epoch !== null && `Epoch ${row.epoch}`)] },
   { title: 'Assignment', cell: assignment },
 ]);

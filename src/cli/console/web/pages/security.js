@@ -74,17 +74,18 @@ const usersPage = (view) => securityPage(view, ['Create user', () => editUser()]
   load: (range) => view.get('users/list', range),
   empty: empty('No users', 'Users log in with a password on listeners that require SASL.', { icon: 'user' }),
   columns: [
-    { title: 'User', cell: (row) => [row.user, ' ', row.is_super && tag('super user', 'info')] },
+    { title: 'User', sort: 'user', cell: (row) => [row.user, ' ', row.is_super && tag('super user', 'info')] },
     { title: 'Mechanisms', optional: true, cell: (row) => row.credentials.map((/** @type {any} */ it) => tag(it.mechanism)) },
     { title: 'Access', class: 'nowrap', cell: (row) => (row.is_super ? 'Everything' : link('Show ACLs', ['security', 'acls'], { filter: `User:${row.user}` })) },
     { title: '', cell: (row) => [rowButton('Change password', 'edit', () => editUser(row.user)), rowButton('Delete user', 'trash', () => deleteUser(row))] },
   ],
 });
 
-function addAcls() {
+/** @param {string} [topic] */
+function addAcls(topic) {
   const type = select('resource', Object.keys(OPERATIONS));
   const target = [
-    field('Name', input('name', { required: true, placeholder: '* for all' })),
+    field('Name', input('name', { required: true, value: topic, placeholder: '* for all' })),
     field('Match', select('pattern', [['literal', 'Exact name'], ['prefixed', 'Prefix']])),
   ];
   const [names, operations] = [h('div', { class: 'fields' }), h('div', { class: 'fields', role: 'group', 'aria-label': 'Operations' })];
@@ -123,7 +124,8 @@ function removeAcl(acl) {
     submit: 'Remove',
     name: acl.name,
     onsubmit: () => change('acls/remove', { acls: [acl] }).then(() => 'Removed the ACL'),
-  }, `This ACL ${acl.permission === 'deny' ? 'denies' : 'allows'} ${acl.operation} on ${acl.resource} ${acl.name} for ${acl.principal}.`);
+  }, `This ACL ${acl.permission === 'deny' ? 'denies' : 'allows'} ${acl.operation} on ${acl.resource} ${acl.name} for ${acl.principal}.`,
+  acl.pattern === 'prefixed' && ' It applies to every name with this prefix.');
 }
 
 /** @param {{ mode: string | null }} list */
@@ -132,20 +134,33 @@ function modeNotice({ mode }) {
   return mode === 'log' && notice('warn', 'ACLs are not enforced', 'Denials are only audited until ', h('code', null, 'ringlog acl mode enforce'), '.');
 }
 
-/** @param {View} view */
-const aclsPage = (view) => securityPage(view, ['Add ACLs', addAcls], {
+/**
+ * @param {View} view Its parameters may name a topic.
+ * @returns {Parameters<typeof pagedTable>[1]}
+ */
+const aclTable = (view) => ({
   label: 'ACLs',
   filter: 'Filter by principal or name',
-  load: (range) => view.get('acls/list', range),
+  load: (range) => view.get('acls/list', { ...view.params, ...range }),
   above: modeNotice,
   empty: empty('No ACLs', 'An ACL allows or denies a user an operation on a resource.', { icon: 'security' }),
   columns: [
-    { title: 'Principal', cell: (row) => [row.principal, detail(row.host !== '*' && `from ${row.host}`)] },
-    { title: 'Operation', cell: (row) => [tag(row.permission, row.permission === 'deny' ? 'bad' : 'ok'), ' ', row.operation] },
-    { title: 'Resource', cell: (row) => [h('span', { class: 'muted' }, row.resource), ` ${row.name} `, row.pattern === 'prefixed' && tag('prefix')] },
+    { title: 'Principal', sort: 'principal', cell: (row) => [row.principal, detail(row.host !== '*' && `from ${row.host}`)] },
+    { title: 'Operation', sort: 'operation', cell: (row) => [tag(row.permission, row.permission === 'deny' ? 'bad' : 'ok'), ' ', row.operation] },
+    { title: 'Resource', sort: 'name', cell: (row) => [h('span', { class: 'muted' }, row.resource), ` ${row.name} `, row.pattern === 'prefixed' && tag('prefix')] },
     { title: '', cell: (row) => rowButton('Remove ACL', 'trash', () => removeAcl(row)) },
   ],
 });
+
+/** @param {View} view */
+const aclsPage = (view) => securityPage(view, ['Add ACLs', () => addAcls()], aclTable(view));
+
+/** @param {View} view */
+export function topicAcls(view) {
+  const subtitle = 'By name, by prefix or for all topics. Super users need none.';
+  const actions = changeButton('Add ACLs', () => addAcls(view.params.topic), { icon: 'plus' });
+  return card({ title: 'ACLs that apply to this topic', subtitle, actions }, pagedTable(view, aclTable(view)));
+}
 
 /** @param {Record<string, string | null>} entity A null name stands for the default. */
 function entityName(entity) {
@@ -196,7 +211,9 @@ const quotasPage = (view) => securityPage(view, ['Add quota', () => editQuotas()
   empty: empty('No quotas', 'A quota limits the traffic of a user or client id.', { icon: 'filter' }),
   columns: [
     { title: 'Applies to', cell: (row) => entityName(row.entity) },
-    ...QUOTAS.map(({ key, title, show }) => ({ title, numeric: true, cell: (/** @type {any} */ row) => row.values[key] && show(row.values[key]) })),
+    ...QUOTAS.map(({ key, title, show }) => ({
+      title, sort: `values/${key}`, numeric: true, cell: (/** @type {any} */ row) => row.values[key] && show(row.values[key]),
+    })),
     { title: '', cell: (row) => [rowButton('Change quotas', 'edit', () => editQuotas(row)), rowButton('Remove quotas', 'trash', () => removeQuotas(row))] },
   ],
 });

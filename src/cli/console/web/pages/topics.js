@@ -1,10 +1,13 @@
-// The list of topics, and a topic's partitions, settings and open transactions.
+// The list of topics, and a topic's tabs and actions.
 
 import {
   card, change, changeButton, confirmByName, empty, field, format, formDialog, h, href, input, link, navigate, notice, page,
-  pagedTable, stat, stats, tabs, textarea,
+  pagedTable, session, stat, stats, tabs, textarea,
 } from '../ui.js';
 import { choice, detail, settingsCard, tag, topicLink } from './common.js';
+import { topicConsumers } from './groups.js';
+import { partitionsField, positionFields, previewDialog } from './preview.js';
+import { topicAcls } from './security.js';
 import { topicTransactions } from './transactions.js';
 
 /** @typedef {import('../ui.js').View} View */
@@ -73,6 +76,29 @@ function deleteTopic(topic) {
 }
 
 /** @param {View} view */
+function deleteRecords(view) {
+  const { topic } = view.params;
+  /** @param {any[]} rows */
+  const deleted = (rows) => rows.reduce((sum, row) => sum + BigInt(row.after) - BigInt(row.before), 0n);
+  previewDialog({
+    title: 'Delete records',
+    name: topic,
+    columns: [
+      { title: 'Partition', cell: (row) => `${topic}-${row.partition}` },
+      { title: 'New start offset', numeric: true, optional: true, cell: (row) => format.number(row.after) },
+      { title: 'Deleted', numeric: true, cell: (row) => format.number(deleted([row])) },
+      { title: 'Kept', numeric: true, cell: (row) => format.number(BigInt(row.end) - BigInt(row.after)) },
+    ],
+    preview: (values) => view.get('topics/preview-trim', { topic, ...values }),
+    submit: (rows) => `Delete ${format.count(deleted(rows), 'record')}`,
+    apply: (plan) => change('topics/trim', { topic, ...plan }).then(() => 'Deleted the records'),
+  },
+  h('p', null, 'This deletes the oldest records, even if no group has read them. It cannot be undone. Counts are estimated from offsets.'),
+  partitionsField(),
+  positionFields('Range', [['time', 'Before a time'], ['offset', 'Before an offset'], ['back', 'All but the last'], ['latest', 'Everything']]));
+}
+
+/** @param {View} view */
 function listPage(view) {
   const actions = changeButton('Create topic', createTopic, { kind: 'primary', icon: 'plus' });
   return page({ title: 'Topics', actions }, card({}, pagedTable(view, {
@@ -86,12 +112,12 @@ function listPage(view) {
     },
     onrow: (row) => navigate(['topics', row.topic]),
     columns: [
-      { title: 'Topic', cell: (row) => topicLink(row.topic) },
+      { title: 'Topic', sort: 'topic', cell: (row) => topicLink(row.topic) },
       { title: 'Health', cell: health },
-      { title: 'Partitions', numeric: true, optional: true, cell: (row) => format.number(row.partitions) },
-      { title: 'Replicas', numeric: true, optional: true, cell: (row) => row.replication_factor },
-      { title: 'Records', numeric: true, cell: (row) => format.number(row.records) },
-      { title: 'Size', numeric: true, optional: true, cell: (row) => format.bytes(row.size_bytes) },
+      { title: 'Partitions', sort: 'partitions', numeric: true, optional: true, cell: (row) => format.number(row.partitions) },
+      { title: 'Replicas', sort: 'replication_factor', numeric: true, optional: true, cell: (row) => row.replication_factor },
+      { title: 'Records', sort: 'records', numeric: true, optional: true, cell: (row) => format.number(row.records) },
+      { title: 'Size', sort: 'size_bytes', numeric: true, cell: (row) => format.bytes(row.size_bytes) },
     ],
   })));
 }
@@ -106,11 +132,13 @@ export function topicPage(view, tab, ...children) {
   const { topic } = view.params;
   const actions = [
     changeButton('Resize', () => resizeTopic(view), { icon: 'edit' }),
+    changeButton('Delete records', () => deleteRecords(view), { kind: 'danger' }),
     changeButton('Delete topic', () => deleteTopic(topic), { kind: 'danger', icon: 'trash' }),
   ];
   const url = href(['topics', topic]);
+  const names = ['Partitions', 'Records', 'Consumers', ...session.schema_registry ? ['Schemas'] : [], 'Settings', 'ACLs', 'Transactions'];
   return page({ title: topic, crumbs: [link('Topics', ['topics'])], actions },
-    tabs([['Partitions', url], ['Records', `${url}/records`], ['Settings', `${url}/settings`], ['Transactions', `${url}/transactions`]], tab),
+    tabs(names.map((name, index) => [name, index ? `${url}/${name.toLowerCase()}` : url]), tab),
     children);
 }
 
@@ -122,12 +150,12 @@ function replicas({ replicas: all, isr, lag }) {
 
 /** @type {Column[]} */
 const PARTITION_COLUMNS = [
-  { title: 'Partition', cell: (row) => row.partition },
-  { title: 'Leader', cell: (row) => (row.leader < 0 ? tag('none', 'bad') : row.leader) },
+  { title: 'Partition', sort: 'partition', cell: (row) => row.partition },
+  { title: 'Leader', sort: 'leader', cell: (row) => (row.leader < 0 ? tag('none', 'bad') : row.leader) },
   { title: 'Replicas', class: 'nowrap', cell: replicas },
-  { title: 'Start offset', numeric: true, optional: true, cell: (row) => format.number(row.log_start_offset) },
-  { title: 'End offset', numeric: true, cell: (row) => format.number(row.end_offset) },
-  { title: 'Size', numeric: true, optional: true, cell: (row) => format.bytes(row.size_bytes[row.leader]) },
+  { title: 'Start offset', sort: 'log_start_offset', numeric: true, optional: true, cell: (row) => format.number(row.log_start_offset) },
+  { title: 'End offset', sort: 'end_offset', numeric: true, cell: (row) => format.number(row.end_offset) },
+  { title: 'Size', sort: 'leader_bytes', numeric: true, optional: true, cell: (row) => format.bytes(row.leader_bytes) },
 ];
 
 /**
@@ -210,6 +238,8 @@ function partitionsPage(view) {
 export const routes = {
   '/topics': listPage,
   '/topics/:topic': partitionsPage,
+  '/topics/:topic/consumers': (view) => topicPage(view, 'Consumers', topicConsumers(view)),
+  '/topics/:topic/acls': (view) => topicPage(view, 'ACLs', topicAcls(view)),
   '/topics/:topic/settings': (view) => topicPage(view, 'Settings', settingsCard(view)),
   '/topics/:topic/transactions': (view) => topicPage(view, 'Transactions', topicTransactions(view)),
 };

@@ -31,10 +31,10 @@ function listPage(view) {
     above: incomplete,
     empty: none(),
     columns: [
-      { title: 'Transactional id', cell: (row) => [row.transactional_id, detail(`Producer ${row.producer_id}`)] },
-      { title: 'State', optional: true, cell: (row) => tag(row.state, row.open_ms === null ? 'neutral' : 'info') },
-      { title: 'Open for', numeric: true, cell: (row) => format.duration(row.open_ms) },
-      { title: 'Timeout', numeric: true, optional: true, cell: (row) => format.duration(row.timeout_ms) },
+      { title: 'Transactional id', sort: 'transactional_id', cell: (row) => [row.transactional_id, detail(`Producer ${row.producer_id}`)] },
+      { title: 'State', sort: 'state', optional: true, cell: (row) => tag(row.state, row.open_ms === null ? 'neutral' : 'info') },
+      { title: 'Open for', sort: 'open_ms', numeric: true, cell: (row) => format.duration(row.open_ms) },
+      { title: 'Timeout', sort: 'timeout_ms', numeric: true, optional: true, cell: (row) => format.duration(row.timeout_ms) },
       { title: 'Partitions', optional: true, cell: (row) => partitionList(row.partitions ?? []) },
       {
         title: '',
@@ -60,10 +60,10 @@ export function topicTransactions(view) {
     everyMs: TOPIC_POLL_MS,
     empty: none(),
     columns: [
-      { title: 'Partition', cell: (row) => row.partition },
+      { title: 'Partition', sort: 'partition', cell: (row) => row.partition },
       { title: 'Transactional id', cell: owner },
       { title: 'Producer', numeric: true, optional: true, cell: (row) => row.producer_id },
-      { title: 'First offset', numeric: true, cell: (row) => format.number(row.first_offset) },
+      { title: 'First offset', sort: 'first_offset', numeric: true, cell: (row) => format.number(row.first_offset) },
       {
         title: '',
         cell: (row) => row.hanging && abortButton('transactions/abort-hanging', row,

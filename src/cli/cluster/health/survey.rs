@@ -1,0 +1,54 @@
+//! Requests the metrics of the health checks from a broker.
+
+use serde::Deserialize;
+
+use super::Survey;
+use ringlog_api::describe_latency::DescribeLatencyRequest;
+use ringlog_client::client::error::{ClientError, Result};
+use ringlog_client::client::{Client, caps};
+use ringlog_machine::latency::Query;
+use ringlog_server::clock::wall_ms;
+use ringlog_server::telemetry::readings::Readings;
+
+/// A frozen broker must not cost the whole `--timeout`. A scrape itself waits up to 2 s for other brokers.
+const WAIT_MS: u64 = 4_000;
+
+/// The part of a latency sample that is needed here.
+#[derive(Deserialize)]
+struct Sample {
+    #[serde(default)]
+    readings: Readings,
+}
+
+impl Survey {
+    /// Tries once. A broker that does not respond is what a failed scrape is to Prometheus.
+    pub fn add_broker(&mut self, client: &mut Client, node: i32) {
+        self.scrapes.now_s = wall_ms() as f64 / 1e3;
+        match fetch(client, node) {
+            Ok(readings) => drop(self.scrapes.brokers.insert(node, readings)),
+            Err(ClientError::Unsupported { .. }) => {
+                drop(self.scrapes.brokers.insert(node, Readings::default()))
+            }
+            Err(error) if error.is_retriable() => self.add_down_broker(node, &error.problem()),
+            Err(error) => self.unchecked.push(error.problem()),
+        }
+    }
+
+    pub fn add_down_broker(&mut self, node: i32, cause: &str) {
+        self.observe("RinglogBrokerDown", [format!("broker {node}: {cause}")]);
+        self.unchecked.push(format!("broker {node} has not reported its metrics"));
+    }
+}
+
+fn fetch(client: &mut Client, node: i32) -> Result<Readings> {
+    // This query selects no latencies.
+    let query = Query { api: Some(String::new()), shard: None, since_ms: Some(u64::MAX) };
+    let request = DescribeLatencyRequest { query, with_past: false, with_readings: true };
+    let (peer, wait_ms) = (client.peer_of(node)?, WAIT_MS.min(client.timeout_ms()));
+    let response = client.open(&peer, wait_ms)?.call(&request, caps::ANY, wait_ms);
+    let response = response.inspect_err(|error| client.drop_if_broken(&peer, error))?;
+    let sample =
+        response.0.map_err(|error| ClientError::kafka(error.code.0, format!("metrics of broker {node}")))?;
+    let parsed = serde_json::from_str(sample.get()).map(|sample: Sample| sample.readings);
+    parsed.map_err(|error| ClientError::Malformed { peer, what: error.to_string() })
+}

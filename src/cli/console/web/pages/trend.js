@@ -1,0 +1,35 @@
+// The direction of a group's lag. Lag rises between commits, so a change is compared with that swing, and never with
+// the size of the lag: a large backlog would hide any growth.
+
+/** Fewer samples can all lie between two commits. */
+const SAMPLES_MIN = 4;
+/** In a steady swing, the lows and the highs drift by at most this share of its height. */
+const DRIFT_SHARE = 0.25;
+
+/**
+ * The largest increase from one sample to a later one.
+ * @param {number[]} lags
+ */
+const rise = (lags) => Math.max(...lags.map((lag, index) => lag - Math.min(...lags.slice(0, index + 1))));
+
+/** @param {number[]} lags */
+const isRising = (lags) => lags.length >= SAMPLES_MIN && lags[lags.length - 1] - lags[0] > 2 * rise(lags.toReversed());
+
+/**
+ * @param {(number | null)[]} samples The oldest first. Null if the lag was unknown.
+ * @returns {'rising' | 'falling' | 'steady' | 'varying' | null} Null until there are enough samples.
+ */
+export function direction(samples) {
+  const lags = samples.slice(samples.lastIndexOf(null) + 1).map(Number);
+  if (lags.length < SAMPLES_MIN) return null;
+  const half = Math.ceil(lags.length / 2);
+  const [early, late] = [lags.slice(0, half), lags.slice(-half)];
+  if (isRising(late)) return 'rising';
+  if (isRising(late.toReversed())) return 'falling';
+  if (isRising(lags)) return 'rising';
+  if (isRising(lags.toReversed())) return 'falling';
+  const height = Math.max(...lags) - Math.min(...lags);
+  const swings = [early, late].every((part) => Math.min(rise(part), rise(part.toReversed())) >= height / 2);
+  const stays = [Math.min, Math.max].every((edge) => Math.abs(edge(...late) - edge(...early)) <= DRIFT_SHARE * height);
+  return swings && stays ? 'steady' : 'varying';
+}
