@@ -3,6 +3,7 @@
 
 mod builtin;
 mod compile;
+pub mod tokens;
 
 use bytes::Bytes;
 use prost_reflect::prost::encoding::{WireType, decode_key};

@@ -7,7 +7,7 @@
 //! | `compatibility` | compares two schemas |
 //! | `print` | prints source |
 //! | `descriptor` | reads and writes descriptors |
-//! | `options`, `tokens` | the values of options; a scan of source before it is parsed |
+//! | `options` | the values of options |
 
 mod compatibility;
 mod compile;
@@ -16,7 +16,6 @@ mod options;
 mod print;
 #[cfg(test)]
 mod tests;
-mod tokens;
 mod validate;
 
 use std::collections::HashSet;
@@ -28,6 +27,7 @@ use prost_reflect::prost_types::{
     UninterpretedOption,
 };
 use prost_reflect::{DescriptorPool, FileDescriptor};
+use ringlog_client::schema::protobuf::tokens;
 use ringlog_client::schema::registry::Source;
 
 use super::{Origin, SCHEMA_BYTES_MAX, check_size, check_source_size};

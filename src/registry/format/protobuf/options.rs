@@ -6,8 +6,7 @@ use std::fmt::{self, Display};
 use std::iter::Peekable;
 
 use prost_reflect::prost_types::UninterpretedOption;
-
-use super::tokens::{Tokens, is_word};
+use ringlog_client::schema::protobuf::tokens::{Tokens, is_word};
 
 const DEPTH_MAX: usize = 32;
 const MALFORMED: &str = "an option has a malformed value";

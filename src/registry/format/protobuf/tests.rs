@@ -168,6 +168,7 @@ fn nesting_and_expansion_are_limited() {
     assert_refused(Protobuf, &format!("extend {}a {{}}", "a . ".repeat(600)), "longer than 1024");
     let ranges = format!("message M {{ extensions {}1 [a = '{}']; }}", "1,".repeat(2000), "x".repeat(2000));
     assert_refused(Protobuf, &ranges, "options of extension ranges");
+    assert!(decode_with_schema("PROTOBUF", &ranges, &[0]).unwrap_err().contains("extension ranges"));
     let long = "x".repeat(50_000);
     assert!(exercise_schemas("PROTOBUF", &format!("/*{long}*/ option go_package = '{long}'; //{long}"), ""));
 }

@@ -1,11 +1,11 @@
 //! Splits `.proto` text into tokens, and refuses text that would exhaust the parser's memory.
 
-/// The parser copies the name after `extend` for each field, and the options of `extensions` for each range.
-const NAME_BYTES_MAX: usize = 1024;
+use crate::schema::check_name_length;
+
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// Names and numbers with their dots, quoted strings, and single other characters. Comments are skipped.
-pub(super) struct Tokens<'a>(pub &'a str);
+pub struct Tokens<'a>(pub &'a str);
 
 impl<'a> Iterator for Tokens<'a> {
     type Item = &'a str;
@@ -38,11 +38,12 @@ impl<'a> Iterator for Tokens<'a> {
     }
 }
 
-pub(super) fn is_word(byte: u8) -> bool {
+pub fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.')
 }
 
-pub(super) fn check_source(text: &str) -> Result<(), String> {
+/// The parser copies the name after `extend` for each field, and the options of `extensions` for each range.
+pub fn check_source(text: &str) -> Result<(), String> {
     let (mut tokens, mut previous) = (Tokens(text), "");
     let (mut name_bytes, mut copied_bytes) = (0, 0);
     // Within an `extensions` statement: the number of ranges, and of open brackets and braces.
@@ -69,9 +70,7 @@ pub(super) fn check_source(text: &str) -> Result<(), String> {
         if brackets > 0 {
             copied_bytes += ranges * (bytes_before - tokens.0.len());
         }
-        if name_bytes > NAME_BYTES_MAX {
-            return Err(format!("a name is longer than {NAME_BYTES_MAX} bytes"));
-        }
+        check_name_length(name_bytes)?;
         if copied_bytes > COPIED_BYTES_MAX {
             return Err(format!("the options of extension ranges exceed {COPIED_BYTES_MAX} bytes"));
         }
