@@ -1,6 +1,8 @@
 //! Converts between an encoded `FileDescriptorProto` and a file with uninterpreted options. It uses dynamic messages,
 //! because the generated types drop custom options.
 
+use std::collections::HashMap;
+
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::uninterpreted_option::NamePart;
@@ -8,7 +10,7 @@ use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
 
 use super::options::{self, Fields, Node, check_depth, float, quote};
-use super::{Budget, camel_case};
+use super::{Budget, Declaration, camel_case, declarations};
 
 const UNINTERPRETED: &str = "uninterpreted_option";
 const CUSTOM_OPTION_NUMBER_MIN: u32 = 1000;
@@ -49,10 +51,15 @@ pub(super) fn decode(
 
 /// The names in `file` must be qualified. An option without a matching definition has no encoding, and is left out.
 pub(super) fn encode(pool: &DescriptorPool, file: &FileDescriptorProto) -> Result<Vec<u8>, String> {
+    // A copy of a well-known file can be newer than the one in the pool.
+    let declared: HashMap<_, _> = declarations(file)?.into_iter().collect();
+    let is_enum = |name: &str| {
+        matches!(declared.get(name), Some(Declaration::Enum(_))) || pool.get_enum_by_name(name).is_some()
+    };
     let mut file = dynamic(pool, "FileDescriptorProto", file)?;
     visit(&mut file, &mut |element| {
         if element.descriptor().name() == "FieldDescriptorProto" {
-            complete_field(pool, element);
+            complete_field(element, is_enum);
         }
         let Some(options) = options_of(element) else { return Ok(()) };
         let list = take_uninterpreted(options);
@@ -73,12 +80,12 @@ pub(super) fn encode(pool: &DescriptorPool, file: &FileDescriptorProto) -> Resul
 }
 
 /// Sets what a compiler derives, and runtimes expect.
-fn complete_field(pool: &DescriptorPool, field: &mut DynamicMessage) {
+fn complete_field(field: &mut DynamicMessage, is_enum: impl Fn(&str) -> bool) {
     let [name, type_name] = ["name", "type_name"].map(|key| {
         field.get_field_by_name(key).and_then(|it| it.as_str().map(str::to_owned)).unwrap_or_default()
     });
     if !field.has_field_by_name("type") {
-        let kind = if pool.get_enum_by_name(&type_name).is_some() { Type::Enum } else { Type::Message };
+        let kind = if is_enum(type_name.trim_start_matches('.')) { Type::Enum } else { Type::Message };
         field.set_field_by_name("type", Value::EnumNumber(kind.into()));
     }
     if !field.has_field_by_name("json_name") {

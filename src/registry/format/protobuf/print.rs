@@ -99,10 +99,9 @@ impl<'a> Printer<'a> {
         self.reserved(ranges.collect(), FIELD_NUMBER_MAX, &message.reserved_name)?;
         for it in self.ordered(&message.extension_range, |it| it.start()) {
             let options = bracketed(&self.options(uninterpreted!(it))?);
-            self.line(&format!(
-                "extensions {}{options};",
-                range(it.start(), it.end().saturating_sub(1), FIELD_NUMBER_MAX)
-            ))?;
+            // The parser refuses options after a single number.
+            let range = range(it.start(), it.end().saturating_sub(1), FIELD_NUMBER_MAX);
+            self.line(&format!("extensions {range}{options};"))?;
         }
         // A group is also a message, whose position follows from that of its field.
         let has_groups = message.field.iter().any(|field| field.r#type() == Type::Group);
@@ -253,7 +252,10 @@ impl<'a> Printer<'a> {
     }
 
     fn reserved(&mut self, ranges: Vec<(i32, i32)>, max: i32, names: &[String]) -> Printed {
-        let ranges = self.ordered(ranges, |it| *it).into_iter().map(|(first, last)| range(first, last, max));
+        let ranges = self
+            .ordered(ranges, |it| *it)
+            .into_iter()
+            .map(|(first, last)| if first == last { first.to_string() } else { range(first, last, max) });
         let names = self.ordered(names, |it| *it).into_iter().map(|name| quote(name.as_bytes()));
         ranges.chain(names).try_for_each(|item| self.line(&format!("reserved {item};")))
     }
@@ -337,11 +339,7 @@ fn is_map_entry(message: &DescriptorProto) -> bool {
 }
 
 fn range(first: i32, last: i32, max: i32) -> String {
-    match last {
-        _ if last == first => first.to_string(),
-        _ if last >= max => format!("{first} to max"),
-        _ => format!("{first} to {last}"),
-    }
+    if last >= max { format!("{first} to max") } else { format!("{first} to {last}") }
 }
 
 fn bracketed(options: &[String]) -> String {

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use prost_reflect::prost::Message;
 use prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 use prost_reflect::{DescriptorPool, DynamicMessage};
 use ringlog_client::schema::decode_with_schema;
@@ -34,6 +35,7 @@ const PROTO2: &str = r#"message M {
       optional E e = 5 [default = B]; repeated int32 f = 6 [packed = true];
       message First {} repeated group Second = 9 { optional M m = 1; } message Third {}
       oneof o { group Fourth = 8 {} } extensions 100 to max; extend M { optional bool x = 100; }
+      extensions 50 to 50 [verification = UNVERIFIED];
     } enum E { A = 2; B = 1; reserved 5 to max; }"#;
 
 /// The descriptor that generated code would post, from the library's own compiler.
@@ -125,6 +127,11 @@ fn references_supply_types_and_options() {
 
 #[test]
 fn well_known_files_can_be_registered() {
+    let newer =
+        parse(Protobuf, "package google.protobuf; message Empty { optional E e = 1; } enum E { A = 0; }");
+    let file =
+        FileDescriptorProto::decode(&STANDARD.decode(newer.serialized().unwrap()).unwrap()[..]).unwrap();
+    assert_eq!(file.message_type[0].field[0].r#type().as_str_name(), "TYPE_ENUM");
     for name in ["google/protobuf/timestamp.proto", "google/protobuf/descriptor.proto"] {
         let file = DescriptorPool::global().get_file_by_name(name).unwrap();
         let schema = parse(Protobuf, &STANDARD.encode(file.encode_to_vec()));
