@@ -60,8 +60,7 @@ fn add(
 /// valid base64, because every statement has a semicolon or a brace.
 fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     let Ok(bytes) = STANDARD.decode(text.trim()) else {
-        super::tokens::check_source(text)?;
-        return protox::file::File::from_source(name, text)
+        return protox::file::File::from_source(name, &super::tokens::guard(text)?)
             .map(Into::into)
             .map_err(|error| error.to_string());
     };

@@ -1,4 +1,4 @@
-//! Splits `.proto` text into tokens, and refuses text that would exhaust the parser's memory.
+//! Scans `.proto` text before it is parsed, so that it cannot exhaust the parser's memory or stack.
 
 use crate::schema::check_name_length;
 
@@ -16,7 +16,7 @@ impl<'a> Iterator for Tokens<'a> {
             let (end, is_comment) = match text.as_bytes() {
                 [] => return None,
                 [b'/', b'/', ..] | [b'#', ..] => (text.find('\n'), true),
-                [b'/', b'*', ..] => (text[2..].find("*/").map(|at| at + 4), true),
+                [b'/', b'*', ..] => (block_comment_end(text.as_bytes()), true),
                 [quote @ (b'"' | b'\''), rest @ ..] => {
                     let mut is_escaped = false;
                     let end = rest.iter().position(|byte| {
@@ -42,8 +42,42 @@ pub fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.')
 }
 
+/// Returns text with the same meaning that is safe to parse.
+pub fn guard(text: &str) -> Result<String, String> {
+    let text = escape_non_ascii(text.trim_start_matches('\u{feff}'));
+    check_copies(&text).map(|()| text)
+}
+
+/// The libraries' lexers use a stack frame for each non-ASCII byte of a string or comment, but not for an escape.
+pub fn escape_non_ascii(text: &str) -> String {
+    let (mut out, mut is_escaped) = (String::with_capacity(text.len()), false);
+    for byte in text.bytes() {
+        match byte {
+            0..0x80 => out.push(byte.into()),
+            // An invalid escape stays invalid.
+            _ if is_escaped => out.push('_'),
+            _ => out.extend(byte.escape_ascii().map(char::from)),
+        }
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    out
+}
+
+/// The parser lets block comments nest.
+fn block_comment_end(text: &[u8]) -> Option<usize> {
+    let (mut at, mut depth) = (2, 1);
+    while depth > 0 {
+        (at, depth) = match text.get(at..at + 2)? {
+            b"/*" => (at + 2, depth + 1),
+            b"*/" => (at + 2, depth - 1),
+            _ => (at + 1, depth),
+        };
+    }
+    Some(at)
+}
+
 /// The parser copies the name after `extend` for each field, and the options of `extensions` for each range.
-pub fn check_source(text: &str) -> Result<(), String> {
+fn check_copies(text: &str) -> Result<(), String> {
     let (mut tokens, mut previous) = (Tokens(text), "");
     let (mut name_bytes, mut copied_bytes) = (0, 0);
     // Within an `extensions` statement: the number of ranges, and of open brackets and braces.

@@ -8,6 +8,7 @@ use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::uninterpreted_option::NamePart;
 use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
+use ringlog_client::schema::protobuf::tokens::escape_non_ascii;
 
 use super::options::{self, Fields, Node, check_depth, float, quote};
 use super::{Budget, Declaration, camel_case, declarations};
@@ -67,13 +68,14 @@ pub(super) fn encode(pool: &DescriptorPool, file: &FileDescriptorProto) -> Resul
             list.iter().filter_map(Value::as_message).map(|it| it.transcode_to()).collect();
         for (name, values) in options::read(&list.map_err(invalid)?, |name| Ok(name.to_owned()))? {
             for value in values {
-                if let Ok(option) =
-                    DynamicMessage::parse_text_format(options.descriptor(), &format!("{name}: {value}"))
-                {
+                let text = escape_non_ascii(&format!("{name}: {value}"));
+                if let Ok(option) = DynamicMessage::parse_text_format(options.descriptor(), &text) {
                     options.transcode_from(&option).map_err(invalid)?;
                 }
             }
         }
+        // Source can name this field like an option.
+        options.clear_field_by_name(UNINTERPRETED);
         Ok(())
     })?;
     Ok(file.encode_to_vec())

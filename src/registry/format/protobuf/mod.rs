@@ -153,9 +153,9 @@ fn read(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     if tokens::Tokens(text).next() == Some("edition") {
         return Err(NO_EDITIONS.to_owned());
     }
-    tokens::check_source(text)?;
     // The debug format has the line and column.
-    let parsed = protox::file::File::from_source(name, text).map_err(|error| format!("{error:?}"))?;
+    let parsed =
+        protox::file::File::from_source(name, &tokens::guard(text)?).map_err(|error| format!("{error:?}"))?;
     let mut file = FileDescriptorProto { source_code_info: None, ..parsed.into() };
     file.message_type.iter_mut().for_each(move_map_entries_last);
     Ok(file)

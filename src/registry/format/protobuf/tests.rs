@@ -176,7 +176,13 @@ fn nesting_and_expansion_are_limited() {
     let ranges = format!("message M {{ extensions {}1 [a = '{}']; }}", "1,".repeat(2000), "x".repeat(2000));
     assert_refused(Protobuf, &ranges, "options of extension ranges");
     assert!(decode_with_schema("PROTOBUF", &ranges, &[0]).unwrap_err().contains("extension ranges"));
-    let long = "x".repeat(50_000);
+    assert_refused(Protobuf, &format!("/* /* */ ' */ {ranges}"), "options of extension ranges");
+}
+
+#[test]
+fn long_strings_and_comments_fit_the_stack() {
+    assert_refused(Protobuf, r"option go_package = '\é';", "escape");
+    let long = "😀a".repeat(4_000);
     assert!(exercise_schemas("PROTOBUF", &format!("/*{long}*/ option go_package = '{long}'; //{long}"), ""));
 }
 
