@@ -19,6 +19,7 @@
 //! | `properties` | `properties`, `values` |
 //! | `credentials` | `credentials` |
 //! | `schema` | `schema` |
+//! | `registry` | `registry` |
 //! | `backup` | `objects`, `catalog` |
 
 mod backup;
@@ -32,6 +33,7 @@ mod key_index;
 mod metadata;
 mod peer;
 mod properties;
+mod registry;
 mod requests;
 mod sasl;
 mod schema;
@@ -49,7 +51,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -68,6 +70,7 @@ pub const TARGETS: [Target; 18] = [
     Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },
     Target { name: "catalog", run: backup::run_catalog, seeds: backup::catalog_seeds },
     Target { name: "schema", run: schema::run, seeds: schema::seeds },
+    Target { name: "registry", run: registry::run, seeds: registry::seeds },
 ];
 
 /// An input whose first bytes choose a parser or its options.
