@@ -4,7 +4,7 @@ use crate::schema::check_name_length;
 
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
-/// Names and numbers with their dots, quoted strings, and single other characters. Comments are skipped.
+/// Names and numbers with their dots, quoted strings, and single other characters. Valid comments are skipped.
 pub struct Tokens<'a>(pub &'a str);
 
 impl<'a> Iterator for Tokens<'a> {
@@ -16,7 +16,10 @@ impl<'a> Iterator for Tokens<'a> {
             let (end, is_comment) = match text.as_bytes() {
                 [] => return None,
                 [b'/', b'/', ..] | [b'#', ..] => (text.find('\n'), true),
-                [b'/', b'*', ..] => (block_comment_end(text.as_bytes()), true),
+                [b'/', b'*', ..] => {
+                    let end = text[2..].find("*/").map(|at| at + 4);
+                    (end, end.is_some_and(|end| !text[2..end].contains("/*")))
+                }
                 [quote @ (b'"' | b'\''), rest @ ..] => {
                     let mut is_escaped = false;
                     let end = rest.iter().position(|byte| {
@@ -45,6 +48,10 @@ pub fn is_word(byte: u8) -> bool {
 /// Returns text with the same meaning that is safe to parse.
 pub fn guard(text: &str) -> Result<String, String> {
     let text = escape_non_ascii(text.trim_start_matches('\u{feff}'));
+    // The parser refuses these too, but first scans the rest of the text for each nested comment.
+    if let Some(token) = Tokens(&text).find(|token| token.starts_with("/*") || token.contains('\n')) {
+        return Err(format!("a string or comment is not closed, or a comment contains `/*`: {token:.60}"));
+    }
     check_copies(&text).map(|()| text)
 }
 
@@ -61,19 +68,6 @@ pub fn escape_non_ascii(text: &str) -> String {
         is_escaped = byte == b'\\' && !is_escaped;
     }
     out
-}
-
-/// The parser lets block comments nest.
-fn block_comment_end(text: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (2, 1);
-    while depth > 0 {
-        (at, depth) = match text.get(at..at + 2)? {
-            b"/*" => (at + 2, depth + 1),
-            b"*/" => (at + 2, depth - 1),
-            _ => (at + 1, depth),
-        };
-    }
-    Some(at)
 }
 
 /// The parser copies the name after `extend` for each field, and the options of `extensions` for each range.

@@ -176,7 +176,7 @@ fn nesting_and_expansion_are_limited() {
     let ranges = format!("message M {{ extensions {}1 [a = '{}']; }}", "1,".repeat(2000), "x".repeat(2000));
     assert_refused(Protobuf, &ranges, "options of extension ranges");
     assert!(decode_with_schema("PROTOBUF", &ranges, &[0]).unwrap_err().contains("extension ranges"));
-    assert_refused(Protobuf, &format!("/* /* */ ' */ {ranges}"), "options of extension ranges");
+    assert_refused(Protobuf, &"/* /* */".repeat(100), "a comment contains `/*`");
 }
 
 #[test]
