@@ -14,23 +14,29 @@ use serde_json::{Map, Value, json};
 
 use super::client::TopicPartition;
 use super::client::records::Record;
-use super::schema::Decoder;
+use super::schema::{Decoder, Part, SchemaId};
 
 /// A record as a JSON document.
 pub fn to_json(at: &TopicPartition, record: &Record) -> Value {
     Value::Object(to_object(at, record))
 }
 
-/// The same as text, with a decoded key or value in place of its bytes. `produce` refuses such a line because of the
-/// added fields: it could not encode the value again.
+/// The same as text, with a decoded key or value in place of its bytes.
 pub fn to_decoded_line(at: &TopicPartition, record: &Record, decoder: &Decoder) -> String {
     let mut fields: BTreeMap<String, String> =
         to_object(at, record).into_iter().map(|(name, value)| (name, value.to_string())).collect();
-    for (name, result) in decoder.decode_record(record) {
-        match result {
+    for part in Part::BOTH {
+        let name = part.name();
+        match decoder.decode(record, part) {
             Ok(None) => {}
             Ok(Some(decoded)) => {
-                let schema = json!({ "format": decoded.format, "id": decoded.schema_id });
+                let mut schema = match decoded.schema_id {
+                    SchemaId::Number(id) => json!({ "format": decoded.format, "id": id }),
+                    SchemaId::Guid(guid) => json!({ "format": decoded.format, "guid": guid }),
+                };
+                if let Some(message) = decoded.message {
+                    schema["message"] = message.into();
+                }
                 fields.remove(&format!("{name}_base64"));
                 fields.insert(format!("{name}_schema"), schema.to_string());
                 fields.insert(name.to_owned(), decoded.json);
@@ -83,6 +89,20 @@ pub struct Line {
     pub record: Record,
     /// Partition, where the line names one.
     pub partition: Option<i32>,
+    /// Of the key and the value.
+    pub forms: [Form; 2],
+}
+
+/// How a line gives a key or a value.
+#[derive(Debug, Default, PartialEq)]
+pub enum Form {
+    /// It is encoded if the topic has a schema.
+    #[default]
+    Text,
+    /// It is never encoded.
+    Bytes,
+    /// The record holds JSON, which must be encoded.
+    Decoded { id: SchemaId, message: Option<Box<str>> },
 }
 
 const EXPECTED: &str = r#"write one object per line, like {"key":"k","value":"v"}"#;
@@ -116,10 +136,10 @@ pub fn from_json(line: &[u8]) -> Result<Line, String> {
         "value_base64",
         "headers",
     ];
-    if fields.contains_key("key_schema") || fields.contains_key("value_schema") {
-        return Err("a decoded record cannot be produced; read it without --schema-registry".to_owned());
-    }
-    if let Some(name) = fields.keys().find(|name| !KNOWN.contains(&name.as_str())) {
+    const OF_DECODING: [&str; 4] = ["key_schema", "value_schema", "key_error", "value_error"];
+    if let Some(name) =
+        fields.keys().find(|name| !KNOWN.iter().chain(&OF_DECODING).any(|known| known == name))
+    {
         return Err(format!(
             "unknown field `{name}`; use {}, or omit --format json to send each line as a value",
             KNOWN.join(", ")
@@ -130,14 +150,19 @@ pub fn from_json(line: &[u8]) -> Result<Line, String> {
         Some(value) => parsed::<Option<i64>>(value).ok_or_else(|| format!("`{name}` is not an integer")),
     };
     let partition = integer("partition")?.map(i32::try_from).transpose();
+    let ((key, key_form), (value, value_form)) = (field(&fields, "key")?, field(&fields, "value")?);
     let record = Record {
         offset: 0,
         timestamp_ms: integer("timestamp_ms")?.unwrap_or(-1),
-        key: field(&fields, "key")?,
-        value: field(&fields, "value")?,
+        key,
+        value,
         headers: fields.get("headers").map_or(Ok(Vec::new()), |list| headers(list))?,
     };
-    Ok(Line { record, partition: partition.map_err(|_| "`partition` is out of range".to_owned())? })
+    Ok(Line {
+        record,
+        forms: [key_form, value_form],
+        partition: partition.map_err(|_| "`partition` is out of range".to_owned())?,
+    })
 }
 
 /// What a value says, if it is of that type.
@@ -145,12 +170,28 @@ fn parsed<'a, T: Deserialize<'a>>(value: &'a RawValue) -> Option<T> {
     serde_json::from_str(value.get()).ok()
 }
 
-fn field(fields: &Fields<'_>, name: &str) -> Result<Option<Bytes>, String> {
-    match (fields.get(&format!("{name}_base64")), fields.get(name)) {
-        (Some(encoded), _) => from_base64(encoded).map(Some),
-        (None, Some(value)) => text_or_json(value),
-        (None, None) => Ok(None),
-    }
+fn field(fields: &Fields<'_>, name: &str) -> Result<(Option<Bytes>, Form), String> {
+    let get =
+        |suffix| fields.iter().find(|(it, _)| it.strip_prefix(name) == Some(suffix)).map(|(_, value)| *value);
+    Ok(match (get("_base64"), get(""), get("_schema")) {
+        (Some(encoded), ..) => (Some(from_base64(encoded)?), Form::Bytes),
+        (None, Some(value), Some(schema)) => {
+            let form =
+                decoded_form(schema).ok_or_else(|| format!(r#"`{name}_schema` is not like {{"id":3}}"#))?;
+            (Some(value.get().to_owned().into()), form)
+        }
+        (None, Some(value), None) => (text_or_json(value)?, Form::Text),
+        (None, None, _) => (None, Form::Text),
+    })
+}
+
+fn decoded_form(schema: &RawValue) -> Option<Form> {
+    let fields: Fields<'_> = parsed(schema)?;
+    let id = match fields.get("id") {
+        Some(id) => SchemaId::Number(parsed(id)?),
+        None => SchemaId::Guid(parsed(fields.get("guid")?)?),
+    };
+    Some(Form::Decoded { id, message: fields.get("message").map_or(Some(None), |name| parsed(name))? })
 }
 
 fn text_or_json(value: &RawValue) -> Result<Option<Bytes>, String> {
@@ -173,7 +214,8 @@ fn headers(list: &RawValue) -> Result<Vec<(String, Option<Bytes>)>, String> {
     list.into_iter().flatten().map(header).collect()
 }
 
-fn header(pair: &RawValue) -> Result<(String, Option<Bytes>), String> {
+/// Reads `[name, value]`.
+pub fn header(pair: &RawValue) -> Result<(String, Option<Bytes>), String> {
     let wrong = || format!("the header {pair} is not [name, value]");
     let (name, value): (String, &RawValue) = parsed(pair).ok_or_else(wrong)?;
     let object: Option<Fields<'_>> = value.get().starts_with('{').then(|| parsed(value)).flatten();
@@ -198,7 +240,8 @@ mod tests {
             headers in proptest::collection::vec((".{0,5}", bytes()), 0..3), partition in 0..100i32) {
             let record = Record { offset: 0, timestamp_ms, key, value, headers };
             let line = to_json(&TopicPartition::new("t", partition), &record).to_string();
-            prop_assert_eq!(from_json(line.as_bytes()).unwrap(), Line { record, partition: Some(partition) });
+            let line = from_json(line.as_bytes()).unwrap();
+            prop_assert_eq!((line.record, line.partition), (record, Some(partition)));
         }
     }
 
@@ -227,7 +270,7 @@ mod tests {
             ("x", "invalid JSON at column 1: expected value; write one object per line"),
             ("[]", "not a JSON object"),
             (r#"{"vlaue":"x"}"#, "unknown field `vlaue`"),
-            (r#"{"value":1,"value_schema":{}}"#, "without --schema-registry"),
+            (r#"{"value":1,"value_schema":{}}"#, "`value_schema` is not like"),
             (r#"{"partition":"x"}"#, "`partition` is not an integer"),
             (r#"{"value_base64":"?"}"#, "is not base64"),
             (r#"{"value":"\ud800"}"#, "invalid JSON string"),

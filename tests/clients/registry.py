@@ -4,6 +4,7 @@ import contextlib
 import json
 import ssl
 import threading
+import uuid
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -29,6 +30,9 @@ class Registry(ThreadingHTTPServer):
             if stored.get("schemaType") == "AVRO":
                 del stored["schemaType"]
             self.documents[key] = self.documents["schemas", "ids", str(stored["id"])] = stored
+            stored["guid"] = str(uuid.uuid4())
+            self.documents["schemas", "guids", stored["guid"]] = stored
+            self.documents["subjects", subject, "versions", "latest"] = stored
         return self.documents[key]
 
 

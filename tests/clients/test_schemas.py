@@ -9,6 +9,7 @@ import datetime
 import http.client
 import json
 import os
+import pty
 import re
 import ssl
 import subprocess
@@ -19,6 +20,7 @@ from pathlib import Path
 from confluent_kafka import Producer
 from confluent_kafka.serialization import SerializationContext
 from harness import ROOT, same, test
+
 from registry import mock_registry
 
 BINARY = os.environ.get("RINGLOG_BIN") or os.path.join(ROOT, "target/release/ringlog")
@@ -68,6 +70,14 @@ ORDER_DESCRIPTOR = """name: 'order.proto' syntax: 'proto3'
         nested_type { name: 'TagsEntry' options { map_entry: true }
             field { name: 'key' number: 1 type: TYPE_STRING }
             field { name: 'value' number: 2 type: TYPE_BYTES } } } }"""
+NESTED_TEXT = """syntax = 'proto3';
+    message M { map<int32, int32> m = 1; message A { int32 id = 1; } message B { string name = 1; } }"""
+NESTED_DESCRIPTOR = """name: 'nested.proto' syntax: 'proto3' message_type { name: 'M'
+    field { name: 'm' number: 1 label: LABEL_REPEATED type: TYPE_MESSAGE type_name: 'MEntry' }
+    nested_type { name: 'MEntry' options { map_entry: true }
+        field { name: 'key' number: 1 type: TYPE_INT32 } field { name: 'value' number: 2 type: TYPE_INT32 } }
+    nested_type { name: 'A' field { name: 'id' number: 1 type: TYPE_INT32 } }
+    nested_type { name: 'B' field { name: 'name' number: 1 type: TYPE_STRING } } }"""
 
 
 @contextlib.contextmanager
@@ -92,8 +102,8 @@ def running(*args):
 def write(t, address, records):
     t.bootstrap = address
     topic, producer = t.topic(), Producer({"bootstrap.servers": address})
-    for key, value in records:
-        producer.produce(topic, value, key)
+    for key, value, *headers in records:
+        producer.produce(topic, value, key, headers=headers)
     same(producer.flush(30), 0, "unsent records")
     return topic
 
@@ -194,6 +204,117 @@ def serializers(t, address):
             same(found, [records[offset] for offset in offsets], condition)
         rows = console_search(t, registry.url, {"topic": topic, "fields": ["/state=REFUNDED"]})
         same([json.loads(row["value"]["text"]) for row in rows], [DECODED] * 3, "the console's values")
+
+
+def produce(t, topic, lines, *args):
+    command = [BINARY, "produce", topic, "-b", t.bootstrap, *args]
+    return subprocess.run(command, input=lines, capture_output=True, text=True, timeout=60, check=False)
+
+
+def stored(t, topic):
+    records = t.run(BINARY, "consume", topic, "-b", t.bootstrap, "--export").json_lines()
+    return [{name: part for name, part in it.items() if name.startswith(("key", "value", "headers"))} for it in records]
+
+
+def nested_messages():
+    from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(text_format.Parse(NESTED_DESCRIPTOR, descriptor_pb2.FileDescriptorProto()))
+    a, b = (message_factory.GetMessageClass(pool.FindMessageTypeByName(name)) for name in ("M.A", "M.B"))
+    return a(id=7), b(name="x"), b()
+
+
+@test(timeout_s=90, fixture=broker)
+def round_trip(t, address):
+    """Ids in headers, unions and nested messages decode, and produce turns the output into the serializers' bytes."""
+    from confluent_kafka import schema_registry
+    from confluent_kafka.schema_registry.avro import AvroSerializer
+    from confluent_kafka.schema_registry.json_schema import JSONSerializer
+    from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+
+    union = json.dumps([{**CUSTOMER, "name": name, "namespace": "my-shop"} for name in ("Paid", "Refunded")])
+    expected = [{"@type": "my-shop.Refunded", "id": 7}, {"n": 7}, {"id": 7}, {"name": "x"}, {"name": ""}] * 2
+    with mock_registry() as registry:
+        client, records = schema_registry.SchemaRegistryClient({"url": registry.url}), []
+        for place in (schema_registry.prefix_schema_id_serializer, schema_registry.header_schema_id_serializer):
+            conf = {"schema.id.serializer": place}
+            for name, serialize, value in [
+                ("union", AvroSerializer(client, union, conf=conf), ("my-shop.Refunded", {"id": 7})),
+                ("json", JSONSerializer('{"title": "Count"}', client, conf=conf), {"n": 7}),
+                *(("nested", ProtobufSerializer(type(it), client, conf), it) for it in nested_messages()),
+            ]:
+                key, body = (SerializationContext(name, part, []) for part in ("key", "value"))
+                records.append((serialize(value, key), serialize(value, body), *key.headers, *body.headers))
+        topic = write(t, address, [*records, *avro_records(client), *protobuf_records(client, registry)])
+        decoded = ringlog(t, registry.url, "consume", topic, "-e", "--json")
+        for part in ("key", "value"):
+            same([record.get(part) for record in decoded.json_lines()[:10]], expected, part)
+        same(ringlog(t, registry.url, "search", topic, "--field=/id>=7", "-f%o").out, "0257")
+        same(ringlog(t, registry.url, "search", topic, "--field=/@type=my-shop.Paid").out, "")
+        blind = t.run(BINARY, "search", topic, "-b", address, "--field=/id=7", check=False)
+        assert blind.code == 1 and "use --schema-registry" in blind.err, blind
+        assert "only their bytes" in t.run(BINARY, "search", topic, "-b", address, "--contains=REFUNDED").err
+
+        exported = t.run(BINARY, "consume", topic, "-b", address, "--export")
+        for lines in (decoded.out, exported.out):
+            copy = t.topic()
+            same(produce(t, copy, lines, "--format=json", "--schema-registry", registry.url).stderr, "")
+            same(stored(t, copy), stored(t, topic))
+        assert "without --schema-registry" in produce(t, copy, decoded.out, "--format=json").stderr
+
+        registry.documents["subjects", "nested-value", "versions", "1"]["schema"] = NESTED_TEXT
+        same(ringlog(t, registry.url, "consume", topic, "-c", 10).json_lines(), expected, "with map<> in the text")
+
+
+@test(fixture=broker)
+def typed_json(t, address):
+    """produce encodes with the topic's subjects, and plain text gets a refusal or a warning."""
+    topic = write(t, address, [])
+    with mock_registry() as registry:
+        flags = ("-K", "=", "--schema-registry", registry.url)
+        assert f"no subject {topic}-value" in produce(t, topic, "k=text\n", *flags).stderr
+        same(produce(t, topic, "text\n").stderr, "")
+        value = registry.register(f"{topic}-value", {"schema": json.dumps(CUSTOMER)})["id"]
+        key = registry.register("name", {"schema": '"string"'})["id"]
+        result = produce(t, topic, 'a={"id": 1}\nb={"id": "x"}\n', *flags)
+        assert result.returncode == 1 and re.search("line 2: .*/id: expected .* 1 record was", result.stderr), result
+        same(produce(t, topic, 'd=\nc={"id": 2}\n', "-Z", "--key-schema=name", *flags).stderr, "")
+        result = produce(t, topic, "text\n")
+        assert result.returncode == 0 and "plain text may break" in result.stderr, result
+        same(produce(t, topic, "e=text\n", "--value-schema=none", *flags).stderr, "")
+        same(
+            [tuple(part and part.encode() for part in record.values()) for record in stored(t, topic)[1:]],
+            [
+                (b"a", framed(value, b"\2")),
+                (framed(key, b"\2d"), None),
+                (framed(key, b"\2c"), framed(value, b"\4")),
+                (None, b"text"),
+                (b"e", b"text"),
+            ],
+        )
+        for record in [(None, b"\xff\0"), (None, b"\2", ("__value_schema_id", b"?"))]:
+            search = ringlog(t, registry.url, "search", write(t, address, [record]), "--field=/id=1", check=False)
+            assert search.code == 1 and "schema id" in search.err, search
+
+
+@test(fixture=broker)
+def terminal(t, address):
+    """Records cannot control a terminal, and a pipe gets their exact bytes."""
+    text = "é\t\x1b[2J\x9b\u202e"
+    topic = write(t, address, [(b"\x9b", text.encode(), ("\a", b"\r"))])
+
+    def shown(*args):
+        reader, writer = pty.openpty()
+        with open(reader, "rb") as screen, open(writer, "wb") as output:
+            subprocess.run([BINARY, *args, topic, "-c1", "-b", address], stdout=output, timeout=60, check=True)
+            return screen.readline().decode().rstrip()
+
+    for command in ("search", "consume"):
+        same(shown(command, "-f", r"%s %k %h\n"), "é\t" + r"\u{1b}[2J\u{9b}\u{202e} \x9b \u{7}=\r")
+        line = shown(command, "--json")
+        assert line.isprintable() and json.loads(line)["value"] == text, line
+        same(t.run(BINARY, command, topic, "-c1", "-b", address).out, f"{text}\n")
 
 
 @test(fixture=broker)

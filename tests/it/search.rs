@@ -58,7 +58,7 @@ fn a_search_prints_the_lines_of_a_filtered_consume() {
     };
     let all = newest_first(&command(&broker, "consume t -e --json").done().out);
     assert_eq!(all.len(), 300);
-    let cases: [Case; 10] = [
+    let cases: [Case; 11] = [
         ("t", |_| true),
         ("--key 4", |n| n % 10 == 4),
         ("--key-base64 /wA=", |n| n == 3),
@@ -66,6 +66,7 @@ fn a_search_prints_the_lines_of_a_filtered_consume() {
         ("--contains refunded", |_| false),
         ("--contains refunded --ignore-case", |n| n % 5 == 0),
         ("--field /customer/id=3 --regex Refund(ed)?", |n| n % 7 == 3 && n % 5 == 0),
+        ("--field /*/id>=3 --field /customer/id!=5", |n| matches!(n % 7, 3 | 4 | 6)),
         ("--since 100 --until 200", |n| (100..200).contains(&n)),
         ("--partition t-1 --from 25", |n| n % 3 == 1 && n >= 75),
         ("--from -2", |n| n >= 294),

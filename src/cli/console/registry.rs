@@ -53,7 +53,7 @@ impl RegistryAccess {
     pub fn for_session(&self, login: Option<&Login>) -> RegistryAccess {
         let Pages::User = self.pages else { return self.clone() };
         let registry = self.decoder.registry().with_credentials(login.and_then(credentials), "");
-        RegistryAccess { decoder: Arc::new(Decoder::new(registry)), pages: Pages::User }
+        RegistryAccess { decoder: Arc::new(Decoder::for_session(registry)), pages: Pages::User }
     }
 
     /// The client of the Schemas pages.

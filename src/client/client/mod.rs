@@ -126,6 +126,11 @@ impl Client {
         self
     }
 
+    /// Sets the time for an operation, and for a broker's response.
+    pub(crate) fn with_timeout(self, timeout_ms: u64) -> Client {
+        Client { timeout_ms, silence_ms: timeout_ms, ..self }
+    }
+
     /// Milliseconds that one operation may take, retries included.
     pub fn timeout_ms(&self) -> u64 {
         self.timeout_ms

@@ -1,5 +1,6 @@
 //! The form in which `consume` prints a record: literal bytes and kcat's `%` tokens.
 
+use super::terminal;
 use crate::client::TopicPartition;
 use crate::client::records::Record;
 use crate::units;
@@ -86,16 +87,16 @@ impl Format {
     }
 
     /// Writes a record to `out`. Null keys and values are written as nothing.
-    pub fn write(&self, at: &TopicPartition, record: &Record, out: &mut Vec<u8>) {
+    pub fn write(&self, at: &TopicPartition, record: &Record, is_terminal: bool, out: &mut Vec<u8>) {
         let size = |bytes: Option<usize>| bytes.map_or("-1".to_owned(), |size| size.to_string());
         for token in &self.0 {
             match token {
                 Token::Literal(bytes) => out.extend_from_slice(bytes),
-                Token::Value => out.extend_from_slice(record.value.as_deref().unwrap_or_default()),
-                Token::Key => out.extend_from_slice(record.key.as_deref().unwrap_or_default()),
+                Token::Value => write_data(record.value.as_deref().unwrap_or_default(), is_terminal, out),
+                Token::Key => write_data(record.key.as_deref().unwrap_or_default(), is_terminal, out),
                 Token::ValueSize => out.extend(size(record.value.as_ref().map(|v| v.len())).bytes()),
                 Token::KeySize => out.extend(size(record.key.as_ref().map(|k| k.len())).bytes()),
-                Token::Headers => write_headers(record, out),
+                Token::Headers => write_headers(record, is_terminal, out),
                 Token::Topic => out.extend_from_slice(at.topic.as_bytes()),
                 Token::Partition => out.extend(at.partition.to_string().bytes()),
                 Token::Offset => out.extend(record.offset.to_string().bytes()),
@@ -105,15 +106,19 @@ impl Format {
     }
 }
 
+fn write_data(bytes: &[u8], is_terminal: bool, out: &mut Vec<u8>) {
+    if is_terminal { terminal::write_text(bytes, out) } else { out.extend_from_slice(bytes) }
+}
+
 /// `name=value,name=value`; a null value is `NULL`, as kcat has it.
-fn write_headers(record: &Record, out: &mut Vec<u8>) {
+fn write_headers(record: &Record, is_terminal: bool, out: &mut Vec<u8>) {
     for (index, (name, value)) in record.headers.iter().enumerate() {
         if index > 0 {
             out.push(b',');
         }
-        out.extend_from_slice(name.as_bytes());
+        write_data(name.as_bytes(), is_terminal, out);
         out.push(b'=');
-        out.extend_from_slice(value.as_deref().unwrap_or(b"NULL"));
+        write_data(value.as_deref().unwrap_or(b"NULL"), is_terminal, out);
     }
 }
 
@@ -131,7 +136,7 @@ mod tests {
             headers: vec![("a".into(), Some(Bytes::from_static(b"1"))), ("b".into(), None)],
         };
         let mut out = Vec::new();
-        parse(format).unwrap().write(&TopicPartition::new("t", 2), &record, &mut out);
+        parse(format).unwrap().write(&TopicPartition::new("t", 2), &record, false, &mut out);
         String::from_utf8(out).unwrap()
     }
 

@@ -5,6 +5,7 @@ mod fetch;
 mod format;
 mod printer;
 mod share;
+mod terminal;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};

@@ -1,19 +1,20 @@
 //! The output of `consume` and `search`.
 
 use std::collections::HashSet;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 use std::sync::Arc;
 
 use clap::Args;
 
 use super::export::incomplete;
 use super::format::{self, Format, Style};
+use super::terminal;
 use crate::client::TopicPartition;
 use crate::client::records::Record;
 use crate::failure::Failure;
 use crate::output::warn;
 use crate::property::{self, Property};
-use crate::schema::Decoder;
+use crate::schema::{Decoder, Part};
 use crate::{record_json, units};
 use ringlog_server::text::LINE_BYTES_MAX;
 
@@ -44,6 +45,7 @@ type Separator = Vec<u8>;
 pub(crate) struct Printer {
     out: BufWriter<io::StdoutLock<'static>>,
     style: Style,
+    is_terminal: bool,
     pub(crate) count: u64,
     count_max: u64,
     line: Vec<u8>,
@@ -70,6 +72,7 @@ impl Printer {
         Printer {
             out,
             style,
+            is_terminal: io::stdout().is_terminal(),
             count: 0,
             count_max: count.unwrap_or(u64::MAX),
             line: Vec::new(),
@@ -100,10 +103,18 @@ impl Printer {
                 writeln!(self.line, "{}", record_json::to_decoded_line(at, record, decoder))
                     .expect("a vector grows")
             }
-            (Style::Format(format), None) => format.write(at, record, &mut self.line),
+            (Style::Format(format), None) => format.write(at, record, self.is_terminal, &mut self.line),
             (Style::Format(format), Some(decoder)) => {
-                format.write(at, &decoded(at, record, decoder, &mut self.warned), &mut self.line);
+                format.write(
+                    at,
+                    &decoded(at, record, decoder, &mut self.warned),
+                    self.is_terminal,
+                    &mut self.line,
+                );
             }
+        }
+        if self.is_terminal && self.style == Style::Json {
+            self.line = terminal::json(&self.line);
         }
         if self.is_export && self.line.len() > LINE_BYTES_MAX {
             return Err(incomplete(&format!(
@@ -123,11 +134,10 @@ impl Printer {
 /// The record with its key and value as text. Undecodable bytes stay, with one warning for each cause.
 fn decoded(at: &TopicPartition, record: &Record, decoder: &Decoder, warned: &mut HashSet<String>) -> Record {
     let mut copy = record.clone();
-    for ((name, result), bytes) in
-        decoder.decode_record(record).into_iter().zip([&mut copy.key, &mut copy.value])
-    {
-        match result {
-            Ok(Some(decoded)) => *bytes = Some(decoded.into_text().into()),
+    for part in Part::BOTH {
+        let name = part.name();
+        match decoder.decode(record, part) {
+            Ok(Some(decoded)) => part.set(&mut copy, Some(decoded.into_text().into())),
             Err(error) if warned.len() < WARNINGS_MAX && warned.insert(error.to_string()) => {
                 warn(format_args!("the {name} at offset {} of {at} is not decoded: {error}", record.offset));
             }

@@ -13,7 +13,8 @@ use super::{InputFormat, LINES_AHEAD_MAX, ProduceArgs};
 use crate::client::records::Record;
 use crate::failure::Failure;
 use crate::property;
-use crate::record_json::{self, Line};
+use crate::record_json::{self, Form, Line};
+use crate::schema::Part;
 use ringlog_server::clock::wall_ms;
 use ringlog_server::telemetry::stderr;
 use ringlog_server::text;
@@ -56,6 +57,8 @@ pub type Item = Result<(u64, Line), Failure>;
 pub struct Input {
     format: InputFormat,
     is_raw: bool,
+    /// Whether values are JSON for a schema.
+    is_encoded: bool,
     key_separator: Option<Vec<u8>>,
     key: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
@@ -65,13 +68,14 @@ pub struct Input {
 
 impl Input {
     /// As the options say.
-    pub fn new(args: &ProduceArgs) -> Input {
+    pub fn new(args: &ProduceArgs, is_encoded: bool) -> Input {
         let header = |(name, value): &(String, String)| (name.clone(), Some(Bytes::from(value.clone())));
         let key_separator = args.key_separator.clone().or_else(|| property::key_separator(&args.properties));
         // Input that contains such a separator is never valid text.
         let is_binary = |bytes: &[u8]| bytes.contains(&0) || str::from_utf8(bytes).is_err();
         Input {
             format: args.format,
+            is_encoded,
             is_raw: args.raw || key_separator.as_deref().is_some_and(is_binary),
             key_separator,
             key: args.key.clone().map(Bytes::from),
@@ -115,27 +119,29 @@ impl Input {
         }
     }
 
-    /// Whether the line is blank and cannot be a record. In input without keys, a blank line is a value like any other.
+    /// Whether the line is blank and cannot be a record. In plain input without keys, a blank line is a value like any other.
     fn skips(&self, line: &[u8]) -> bool {
         line.trim_ascii().is_empty()
             && match (self.format, &self.key_separator) {
                 (InputFormat::Json, _) => true,
                 (InputFormat::Lines, Some(separator)) => find(separator, line).is_none(),
-                (InputFormat::Lines, None) => false,
+                (InputFormat::Lines, None) => self.is_encoded && !self.empty_as_null,
             }
     }
 
     fn parse(&self, line: Vec<u8>) -> Result<Line, String> {
         let mut parsed = match self.format {
             InputFormat::Json => record_json::from_json(&line)?,
-            InputFormat::Lines => Line { record: self.split(Bytes::from(line))?, partition: None },
+            InputFormat::Lines => {
+                Line { record: self.split(Bytes::from(line))?, partition: None, forms: Default::default() }
+            }
         };
         let record = &mut parsed.record;
         if record.timestamp_ms < 0 {
             record.timestamp_ms = wall_ms();
         }
         if let Some(key) = &self.key {
-            record.key = Some(key.clone());
+            (record.key, parsed.forms[Part::Key as usize]) = (Some(key.clone()), Form::Text);
         }
         if self.empty_as_null {
             record.key = record.key.take().filter(|key| !key.is_empty());
@@ -172,6 +178,7 @@ mod tests {
         Input {
             format: InputFormat::Lines,
             is_raw: false,
+            is_encoded: false,
             key_separator: separator.map(|text| text.as_bytes().to_vec()),
             key: None,
             headers: vec![("h".into(), Some(Bytes::from_static(b"1")))],
@@ -207,6 +214,7 @@ mod tests {
         for blank in [&b""[..], b" \t"] {
             assert!(json.skips(blank) && input(Some(":")).skips(blank));
             assert!(!input(None).skips(blank));
+            assert!(Input { is_encoded: true, ..input(None) }.skips(blank));
         }
         assert!(!input(Some("\t")).skips(b"\t"), "an empty key and an empty value");
         assert!(!json.skips(b"x") && !input(Some(":")).skips(b"x"));

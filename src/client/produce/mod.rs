@@ -5,6 +5,8 @@
 
 mod input;
 mod lines;
+mod plain;
+mod schemas;
 mod sender;
 
 use std::io::{self, IsTerminal};
@@ -21,10 +23,14 @@ use super::failure::Failure;
 use super::output::{print_json, progress};
 use super::partition::{self, Partition};
 use super::property::{self, Property};
+use super::record_json::Line;
 use super::stop::Stop;
 use super::{ConnectArgs, units};
 use input::{Ahead, Input, Item};
+use plain::Plain;
+pub use plain::has_encoded_values;
 use ringlog_server::telemetry::stderr::say;
+use schemas::{SchemaArgs, Schemas};
 use sender::Sender;
 pub use sender::send_one;
 
@@ -34,6 +40,7 @@ Each line of standard input is one record. The input can be UTF-8 or UTF-16, wit
 Examples:
   echo hello | ringlog produce orders
   ringlog produce orders --key-separator : < orders.txt
+  ringlog produce orders --schema-registry http://localhost:8081 < orders.jsonl
   ringlog consume orders --export | ringlog produce copy --format json";
 
 /// Options of `ringlog produce`.
@@ -55,7 +62,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "FORMAT", default_value = "lines")]
     format: InputFormat,
     /// Send the exact bytes of each line: split at LF only, and do not decode the input
-    #[arg(long)]
+    #[arg(long, conflicts_with = "schema_registry")]
     raw: bool,
     /// Split each line into key and value at the first occurrence of TEXT; accepts escapes like \t and \x1f
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator)]
@@ -92,6 +99,8 @@ pub struct ProduceArgs {
     /// Disable idempotence: a retry can then write a record twice
     #[arg(long)]
     no_idempotence: bool,
+    #[command(flatten)]
+    schemas: SchemaArgs,
 }
 
 impl ProduceArgs {
@@ -147,8 +156,15 @@ const INPUT_WAIT: Duration = Duration::from_millis(100);
 pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
     partition::check_topics(args.partition.as_slice(), &[args.topic().to_owned()])?;
     let stop = Stop::install()?;
-    let mut sender = Sender::open(args.connect.client()?.with_short_tries(), args)?;
-    let input = Input::new(args);
+    let mut schemas = Schemas::open(&args.schemas, args.topic())?;
+    let input = Input::new(args, schemas.is_some());
+    let client = args.connect.client()?.with_short_tries();
+    let mut plain = Plain { topic: args.topic(), client: (!args.raw).then(|| client.fork()) };
+    let mut prepare = |line: &mut Line| match &mut schemas {
+        Some(schemas) => schemas.encode(&mut line.record, &line.forms),
+        None => plain.check(line),
+    };
+    let mut sender = Sender::open(client, args)?;
     let (lines, received) = mpsc::sync_channel(LINES_AHEAD_MAX);
     let ahead = Arc::new(Ahead::default());
     let counted = ahead.clone();
@@ -159,7 +175,7 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
         true => indicatif::ProgressBar::hidden(),
         false => progress(None, "{spinner} {human_pos} records sent  {per_sec}"),
     };
-    let mut pumped = pump(&mut sender, &received, &ahead, &stop, &bar);
+    let mut pumped = pump(&mut sender, &mut prepare, &received, &ahead, &stop, &bar);
     // An interrupt is a clean end only if it drops no input.
     if pumped.is_ok() && received.recv_timeout(INPUT_WAIT).is_ok() {
         pumped = Err(Failure::failed("interrupted before the end of the input"));
@@ -189,6 +205,7 @@ fn with_progress(failure: &Failure, args: &ProduceArgs, sender: &Sender) -> Fail
 
 fn pump(
     sender: &mut Sender,
+    prepare: &mut impl FnMut(&mut Line) -> Result<(), String>,
     received: &mpsc::Receiver<Item>,
     ahead: &Ahead,
     stop: &Stop,
@@ -206,8 +223,9 @@ fn pump(
         };
         match next {
             Ok(item) => {
-                let (number, line) = item?;
+                let (number, mut line) = item?;
                 ahead.remove(&line.record);
+                prepare(&mut line).map_err(|cause| Failure::failed(format!("line {number}: {cause}")))?;
                 sender.add(number, line)?;
             }
             Err(RecvTimeoutError::Timeout) => {}

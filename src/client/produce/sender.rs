@@ -440,7 +440,7 @@ mod tests {
         (sender.partitions, sender.count_due) = (1, 0);
         let key = (0..u8::MAX).map(|byte| vec![byte]).find(|key| partition_of_key(key, 2) == 1).unwrap();
         let record = Record { key: Some(Bytes::from(key)), ..Record::default() };
-        sender.add(1, Line { record, partition: None }).unwrap();
+        sender.add(1, Line { record, partition: None, forms: Default::default() }).unwrap();
         assert!(sender.buffers.contains_key(&1), "it still knows of one alone");
     }
 }

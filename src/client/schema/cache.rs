@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::{DecodeError, Schema};
+use super::{DecodeError, Schema, SchemaId};
 
 /// How long a failure is reused. A schema never changes, so it does not expire.
 pub(super) const FAILURE_MS: u64 = 30_000;
 /// The cache is emptied when the estimated size of what was added exceeds this.
-const BYTES_MAX: usize = 256 << 20;
+pub(super) const BYTES_MAX: usize = 256 << 20;
+pub(super) const SESSION_BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 4 << 10;
 /// Each descriptor pool has its own copy of the well-known types.
 const POOL_BYTES: usize = 512 << 10;
@@ -18,20 +19,27 @@ const BYTES_PER_TEXT_BYTE: usize = 32;
 /// A result and its time. Only the callers that need this schema wait while it loads.
 type Entry = Arc<OnceLock<(Result<Arc<Schema>, DecodeError>, u64)>>;
 
-#[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<State>);
+#[derive(Debug)]
+pub(super) struct Cache {
+    state: Mutex<State>,
+    bytes_max: usize,
+}
 
 #[derive(Debug, Default)]
 struct State {
-    entries: HashMap<u32, Entry>,
+    entries: HashMap<SchemaId, Entry>,
     bytes: usize,
 }
 
 impl Cache {
+    pub(super) fn new(bytes_max: usize) -> Cache {
+        Cache { state: Mutex::default(), bytes_max }
+    }
+
     /// `load` returns the schema and the size of its text.
     pub(super) fn get(
         &self,
-        id: u32,
+        id: SchemaId,
         now_ms: impl Fn() -> u64,
         load: impl FnOnce() -> Result<(Schema, usize), DecodeError>,
     ) -> Result<Arc<Schema>, DecodeError> {
@@ -56,17 +64,17 @@ impl Cache {
         result.clone()
     }
 
-    fn charge(&self, id: u32, bytes: usize) {
+    fn charge(&self, id: SchemaId, bytes: usize) {
         let mut state = self.lock();
         state.bytes += bytes;
-        if state.bytes > BYTES_MAX {
+        if state.bytes > self.bytes_max {
             state.entries.retain(|other, _| *other == id);
             state.bytes = bytes;
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -74,24 +82,26 @@ impl Cache {
 mod tests {
     use super::*;
 
+    const ID: SchemaId = SchemaId::Number(1);
+
     fn unknown() -> Result<(Schema, usize), DecodeError> {
-        Err(DecodeError::UnknownSchema(1))
+        Err(DecodeError::UnknownSchema(ID))
     }
 
     #[test]
     fn failures_expire_and_schemas_do_not() {
-        let (cache, found) = (Cache::default(), || Ok((Schema::Json, 2)));
-        assert!(cache.get(1, || 0, unknown).is_err());
-        assert!(cache.get(1, || FAILURE_MS - 1, found).is_err());
-        assert!(cache.get(1, || FAILURE_MS, found).is_ok());
-        assert!(cache.get(1, || 100 * FAILURE_MS, unknown).is_ok());
+        let (cache, found) = (Cache::new(BYTES_MAX), || Ok((Schema::Json, 2)));
+        assert!(cache.get(ID, || 0, unknown).is_err());
+        assert!(cache.get(ID, || FAILURE_MS - 1, found).is_err());
+        assert!(cache.get(ID, || FAILURE_MS, found).is_ok());
+        assert!(cache.get(ID, || 100 * FAILURE_MS, unknown).is_ok());
     }
 
     #[test]
     fn a_full_cache_keeps_only_the_newest_entry() {
-        let cache = Cache::default();
+        let cache = Cache::new(BYTES_MAX);
         for id in 0..=BYTES_MAX / ENTRY_BYTES {
-            cache.get(id as u32, || 0, unknown).unwrap_err();
+            cache.get(SchemaId::Number(id as u32), || 0, unknown).unwrap_err();
         }
         assert_eq!(cache.lock().entries.len(), 1);
     }

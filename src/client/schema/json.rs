@@ -6,14 +6,17 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+/// The member that names a union's branch or a message's type.
+pub(super) const TYPE: &str = "@type";
+
 const DEPTH_MAX: usize = 100;
-const BYTES_MAX: usize = 64 << 20;
+pub(super) const BYTES_MAX: usize = 64 << 20;
 /// A few bytes can encode billions of nulls, so the limit also depends on the payload's size.
 const BYTES_BASE: usize = 1 << 20;
 const BYTES_PER_PAYLOAD_BYTE: usize = 1 << 10;
 /// Printing a decimal takes quadratic time.
-const DECIMAL_BYTES_MAX: usize = 1 << 10;
-const DECIMAL_SCALE_MAX: u64 = 1 << 14;
+pub(super) const DECIMAL_BYTES_MAX: usize = 1 << 10;
+pub(super) const DECIMAL_SCALE_MAX: u64 = 1 << 14;
 
 pub(super) struct Writer {
     text: Vec<u8>,

@@ -1,17 +1,24 @@
-//! Decodes keys and values in Confluent's wire format to JSON: a zero byte, a 32-bit schema id, and the payload.
+//! Converts keys and values between Confluent's wire format and JSON.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `registry/` | the REST client and its flags |
+//! | `frame` | the schema id, in a prefix or a header |
 //! | `cache` | compiled schemas and failures by id |
-//! | `avro`, `protobuf` | compile a schema, and decode a payload with it |
-//! | `json` | the bounded output |
+//! | `avro/`, `protobuf/` | compile a schema, and decode or encode a payload with it |
+//! | `json` | the bounded output of decoding |
+//! | `encoder/`, `input` | encoding, and its bounded input |
+//! | `json_schema` | validates JSON before it is produced |
 //!
 //! Any producer can write records and schemas, so both are untrusted.
 
 pub mod avro;
 mod cache;
+mod encoder;
+mod frame;
+mod input;
 mod json;
+mod json_schema;
 pub mod protobuf;
 #[doc(hidden)]
 pub mod registry;
@@ -23,8 +30,11 @@ use std::sync::Arc;
 
 use super::client::records::Record;
 use cache::Cache;
+pub use encoder::Encoder;
+use frame::Frame;
+pub use frame::{Part, SchemaId};
 pub use registry::RegistryArgs;
-use registry::{Lookup, Registry, RegistryError, Source};
+use registry::{Registry, RegistryError, Source};
 use ringlog_server::clock::monotonic_ms;
 
 /// The longest qualified name of a type. Compilers copy it for every member.
@@ -39,7 +49,9 @@ pub struct Decoded {
     pub json: String,
     /// `avro`, `protobuf` or `json`.
     pub format: &'static str,
-    pub schema_id: u32,
+    pub schema_id: SchemaId,
+    /// The Protobuf type, unless it is the schema's first.
+    pub message: Option<String>,
 }
 
 impl Decoded {
@@ -53,15 +65,15 @@ impl Decoded {
     }
 }
 
-/// Why bytes that start with a schema id were not decoded.
+/// Why a key or value with a schema id was not decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DecodeError {
-    UnknownSchema(u32),
+    UnknownSchema(SchemaId),
     Other(String),
 }
 
 impl DecodeError {
-    fn other(action: &str, schema_id: u32, cause: &str) -> DecodeError {
+    fn other(action: &str, schema_id: SchemaId, cause: &str) -> DecodeError {
         DecodeError::Other(format!("cannot {action} schema {schema_id}: {cause:.CAUSE_CHARS_MAX$}"))
     }
 }
@@ -84,41 +96,35 @@ pub struct Decoder {
 
 impl Decoder {
     pub fn new(registry: Registry) -> Decoder {
-        Decoder { registry, cache: Cache::default() }
+        Decoder { registry, cache: Cache::new(cache::BYTES_MAX) }
+    }
+
+    /// A decoder with a small cache, for one of many users.
+    pub fn for_session(registry: Registry) -> Decoder {
+        Decoder { registry, cache: Cache::new(cache::SESSION_BYTES_MAX) }
     }
 
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// Returns `None` for bytes that are not in the wire format.
-    pub fn decode(&self, bytes: &[u8]) -> Result<Option<Decoded>, DecodeError> {
-        unframe(bytes).map(|(id, payload)| self.schema(id)?.decode(id, payload)).transpose()
-    }
-
-    /// The same for a key. A binary 64-bit integer or UUID can start with a zero byte, so a key of that size is
-    /// taken as raw if no schema fits.
-    pub fn decode_key(&self, bytes: &[u8]) -> Result<Option<Decoded>, DecodeError> {
-        let (Some((id, payload)), 8 | 16) = (unframe(bytes), bytes.len()) else { return self.decode(bytes) };
+    /// Returns `None` for a part that is null or has no schema id.
+    pub fn decode(&self, record: &Record, part: Part) -> Result<Option<Decoded>, DecodeError> {
+        let frame = Frame::read(record, part).map_err(DecodeError::Other)?;
+        let Some(Frame { id, body, is_doubtful }) = frame else { return Ok(None) };
         match self.schema(id) {
-            Err(DecodeError::UnknownSchema(_)) => Ok(None),
-            schema => Ok(schema?.decode(id, payload).ok()),
+            Err(DecodeError::UnknownSchema(_)) if is_doubtful => Ok(None),
+            Ok(schema) if is_doubtful && matches!(id, SchemaId::Number(_)) => {
+                Ok(schema.decode(id, &body).ok())
+            }
+            schema => schema?.decode(id, &body).map(Some),
         }
     }
 
-    /// The results for `key` and `value`, with those names.
-    pub(super) fn decode_record(
-        &self,
-        record: &Record,
-    ) -> [(&'static str, Result<Option<Decoded>, DecodeError>); 2] {
-        let [key, value] = [&record.key, &record.value].map(|bytes| bytes.as_deref().unwrap_or_default());
-        [("key", self.decode_key(key)), ("value", self.decode(value))]
-    }
-
-    fn schema(&self, id: u32) -> Result<Arc<Schema>, DecodeError> {
+    fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, DecodeError> {
         self.cache.get(id, monotonic_ms, || {
             let failed = |error: RegistryError| DecodeError::other("fetch", id, &error.message);
-            let found = self.registry.find(Lookup::Id(id)).map_err(failed)?;
+            let found = self.registry.find(id.lookup()).map_err(failed)?;
             let mut document = found.ok_or(DecodeError::UnknownSchema(id))?;
             if document.schema_type == "JSON" {
                 document.references.clear();
@@ -131,16 +137,10 @@ impl Decoder {
     }
 }
 
-/// The schema id and the payload. Registries assign positive 32-bit integers.
-fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
-    (i32::from_be_bytes(*id) > 0).then_some((u32::from_be_bytes(*id), payload))
-}
-
 #[derive(Debug)]
 enum Schema {
     Avro(Box<avro::Avro>),
-    Protobuf(prost_reflect::FileDescriptor),
+    Protobuf(protobuf::Messages),
     /// The payload is JSON already. It is not validated against the schema.
     Json,
 }
@@ -149,20 +149,21 @@ impl Schema {
     fn compile(source: &Source) -> Result<Schema, String> {
         match source.schema_type.as_str() {
             "AVRO" => avro::compile(source).map(|schema| Schema::Avro(Box::new(schema))),
-            "PROTOBUF" => protobuf::compile(source).map(Schema::Protobuf),
+            "PROTOBUF" => protobuf::compile(source)
+                .map(|file| Schema::Protobuf(protobuf::Messages::new(file, &source.text))),
             "JSON" => Ok(Schema::Json),
             other => Err(format!("unsupported schema type {other}")),
         }
     }
 
-    fn decode(&self, schema_id: u32, payload: &[u8]) -> Result<Decoded, DecodeError> {
-        let (format, json) = match self {
-            Schema::Avro(schema) => ("avro", avro::decode(schema, payload)),
-            Schema::Protobuf(file) => ("protobuf", protobuf::decode(file, payload)),
-            Schema::Json => ("json", json::compact(payload)),
+    fn decode(&self, schema_id: SchemaId, payload: &[u8]) -> Result<Decoded, DecodeError> {
+        let (format, result) = match self {
+            Schema::Avro(schema) => ("avro", avro::decode(schema, payload).map(|json| (json, None))),
+            Schema::Protobuf(messages) => ("protobuf", protobuf::decode(messages, payload)),
+            Schema::Json => ("json", json::compact(payload).map(|json| (json, None))),
         };
-        let json = json.map_err(|cause| DecodeError::other("decode with", schema_id, &cause))?;
-        Ok(Decoded { json, format, schema_id })
+        let (json, message) = result.map_err(|cause| DecodeError::other("decode with", schema_id, &cause))?;
+        Ok(Decoded { json, format, schema_id, message })
     }
 }
 
@@ -170,7 +171,10 @@ impl Schema {
 pub fn decode_with_schema(schema_type: &str, text: &str, payload: &[u8]) -> Result<String, String> {
     let source =
         Source { schema_type: schema_type.to_owned(), text: text.to_owned(), references: Vec::new() };
-    Ok(Schema::compile(&source)?.decode(1, payload).map_err(|error| error.to_string())?.json)
+    Ok(Schema::compile(&source)?
+        .decode(SchemaId::Number(1), payload)
+        .map_err(|error| error.to_string())?
+        .json)
 }
 
 fn check_name_length(bytes: usize) -> Result<(), String> {
@@ -189,6 +193,10 @@ fn varint(input: &mut &[u8]) -> Result<u64, String> {
 
 fn zigzag(input: &mut &[u8]) -> Result<i64, String> {
     varint(input).map(|bits| (bits >> 1) as i64 ^ -((bits & 1) as i64))
+}
+
+fn put_zigzag(number: i64, out: &mut Vec<u8>) {
+    prost_reflect::prost::encoding::encode_varint(((number << 1) ^ (number >> 63)) as u64, out);
 }
 
 /// A zigzag integer that is a length or an index.

@@ -34,10 +34,10 @@ fn assert_refused(result: Result<String, String>, cause: &str) {
 }
 
 #[test]
-fn only_a_zero_byte_and_a_positive_id_start_a_frame() {
-    assert_eq!(unframe(b"\0\0\0\x01\x02x"), Some((258, &b"x"[..])));
+fn text_and_small_integers_have_no_schema_id() {
+    assert_eq!(SchemaId::split(b"\0\0\0\x01\x02x"), Some((SchemaId::Number(258), &b"x"[..])));
     for bytes in [&b""[..], b"plain text", &7i32.to_be_bytes(), &7i64.to_be_bytes(), b"\0\xff\0\0\0"] {
-        assert_eq!(unframe(bytes), None);
+        assert_eq!(SchemaId::split(bytes), None);
     }
 }
 
@@ -115,11 +115,22 @@ fn avro_is_bounded() {
 }
 
 #[test]
-fn message_indexes_skip_generated_map_entries() {
-    let text =
-        "syntax = 'proto3'; message A {} message B { map<int32, bool> m = 1; message C { int32 c = 1; } }";
-    assert_eq!(decode_with_schema("PROTOBUF", text, &[4, 2, 0, 8, 7]).unwrap(), r#"{"c":7}"#);
-    assert_refused(decode_with_schema("PROTOBUF", text, &[4, 2, 2]), "message index");
+fn message_indexes_may_count_or_skip_generated_map_entries() {
+    let decode = |map: &str, index: u8, payload: &[u8]| {
+        let text = format!(
+            "syntax = 'proto3'; message M {{ {map} message A {{ int32 a = 1; }} message B {{ int32 b = 2; }} }}"
+        );
+        decode_with_schema("PROTOBUF", &text, &[&[4, 0, 2 * index], payload].concat())
+    };
+    let map = "map<int32, bool> m = 1;";
+    for entries in [0, 1] {
+        assert_eq!(decode(map, entries, &[8, 7]).unwrap(), r#"{"a":7}"#);
+        assert_eq!(decode(map, entries + 1, &[16, 7]).unwrap(), r#"{"b":7}"#);
+    }
+    assert_refused(decode(map, 1, &[]), "can mean M.A or M.B");
+    assert_refused(decode(map, 3, &[]), "out of range");
+    let written = "message E { option map_entry = true; int32 key = 1; bool value = 2; }";
+    assert_eq!(decode(written, 1, &[]).unwrap(), r#"{"a":0}"#);
 }
 
 #[test]

@@ -1,18 +1,21 @@
 //! The conditions of a search, and which of them run in the client.
 
+use std::collections::BTreeSet;
 use std::mem::take;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
+use super::connections::lock;
+use super::field;
 use crate::client::records::Record;
 use crate::failure::Failure;
-use crate::schema::Decoder;
+use crate::schema::{Decoded, Decoder, Part};
 use crate::units::{self, Position};
 use ringlog_machine::search::{
-    Binary, Conditions, FieldCondition, HeaderCondition, Matcher, Operator, Outcome,
+    Binary, Conditions, GapCause, HeaderCondition, MATCHER_VERSION, Matcher, Outcome, Request, Response,
 };
 
 const HEADING: &str = "Conditions";
@@ -38,7 +41,8 @@ pub struct ConditionArgs {
     /// Ignore case in --contains and --regex
     #[arg(short, long, help_heading = HEADING)]
     pub ignore_case: bool,
-    /// The value is JSON and has this field, as in /customer/id=7; repeatable
+    /// The value is JSON and has this field, as in /customer/id=7. Also !=, <, <=, > and >=, and * for any element;
+    /// repeatable
     #[arg(long = "field", value_name = "POINTER=VALUE", help_heading = HEADING)]
     pub fields: Vec<String>,
     /// The timestamp is TIME or later: an age like 2h, an RFC 3339 time, or milliseconds since 1970
@@ -65,12 +69,6 @@ impl ConditionArgs {
             Some((name, value)) => HeaderCondition { name: name.into(), value: Some(value.into()) },
             None => HeaderCondition { name: text.clone(), value: None },
         };
-        let field = |text: &String| match text.split_once('=') {
-            Some((pointer, value)) => {
-                Ok(FieldCondition { pointer: pointer.into(), operator: Operator::Equal, value: value.into() })
-            }
-            None => Err(format!("`{text}` is not POINTER=VALUE, as in /customer/id=7")),
-        };
         let time = |text: &Option<String>| text.as_ref().map(|text| time_ms(text, now_ms)).transpose();
         let (since_ms, until_ms) = (time(&self.since)?, time(&self.until)?);
         if since_ms.zip(until_ms).is_some_and(|(since, until)| since >= until) {
@@ -82,7 +80,7 @@ impl ConditionArgs {
             contains: self.contains.clone(),
             regexes: self.regexes.clone(),
             ignore_case: self.ignore_case,
-            fields: self.fields.iter().map(field).collect::<Result<_, _>>()?,
+            fields: self.fields.iter().map(|text| field::parse(text)).collect::<Result<_, _>>()?,
             since_ms,
             until_ms,
         })
@@ -108,28 +106,59 @@ pub struct Filter {
     pub(super) stored: Conditions,
     /// Those on decoded records. Brokers never contact the schema registry.
     decoded: Option<(Matcher, Arc<Decoder>)>,
+    /// The text and field conditions of `stored`, and the brokers that are too old to apply them.
+    contents: Option<Matcher>,
+    outdated: Mutex<BTreeSet<i32>>,
+}
+
+/// Removes the text and field conditions.
+fn take_contents(all: &mut Conditions) -> Conditions {
+    let (contains, regexes, fields) =
+        (take(&mut all.contains), take(&mut all.regexes), take(&mut all.fields));
+    Conditions { contains, regexes, fields, ..Conditions::default() }
+}
+
+fn apply(matcher: &Matcher, record: &Record, key: Option<&[u8]>, value: Option<&[u8]>) -> Outcome {
+    let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref()));
+    matcher.test(record.timestamp_ms, key, value, headers)
 }
 
 impl Filter {
     pub fn new(args: &ConditionArgs, decoder: Option<&Arc<Decoder>>, now_ms: i64) -> Result<Filter, Failure> {
         let mut stored = args.parse(now_ms).map_err(Failure::usage)?;
         Matcher::new(&stored).map_err(Failure::usage)?;
-        let Some(decoder) = decoder.filter(|_| !args.raw) else {
-            return Ok(Filter { stored, decoded: None });
+        let compile = |some: Conditions| {
+            let some = (some != Conditions::default())
+                .then_some(Conditions { ignore_case: args.ignore_case, ..some });
+            some.as_ref().map(Matcher::new).transpose().map_err(Failure::usage)
         };
-        let local = Conditions {
-            key: stored.key.take_if(|_| args.key.is_some()),
-            contains: take(&mut stored.contains),
-            regexes: take(&mut stored.regexes),
-            fields: take(&mut stored.fields),
-            ..Conditions::default()
-        };
-        if local == Conditions::default() {
-            return Ok(Filter { stored, decoded: None });
+        let mut decoded = None;
+        if let Some(decoder) = decoder.filter(|_| !args.raw) {
+            let key = stored.key.take_if(|_| args.key.is_some());
+            decoded =
+                compile(Conditions { key, ..take_contents(&mut stored) })?.zip(Some(Arc::clone(decoder)));
         }
-        let matcher =
-            Matcher::new(&Conditions { ignore_case: args.ignore_case, ..local }).map_err(Failure::usage)?;
-        Ok(Filter { stored, decoded: Some((matcher, Arc::clone(decoder))) })
+        let contents = compile(take_contents(&mut stored.clone()))?;
+        Ok(Filter { stored, decoded, contents, outdated: Mutex::default() })
+    }
+
+    /// Sends a request to the broker `node`. If that would miss records, it gets no text or field conditions, and
+    /// [`Self::test`] applies them.
+    pub(super) fn send<E>(
+        &self,
+        node: i32,
+        mut request: Request,
+        mut call: impl FnMut(Request) -> Result<Response, E>,
+    ) -> Result<Response, E> {
+        if !lock(&self.outdated).contains(&node) {
+            let response = call(request.clone())?;
+            if self.contents.is_none() || response.matcher_version >= MATCHER_VERSION {
+                return Ok(response);
+            }
+            lock(&self.outdated).insert(node);
+        }
+        take_contents(&mut request.conditions);
+        call(Request { matches_max: None, ..request })
     }
 
     /// Whether Fetch is no substitute for SearchRecords.
@@ -146,30 +175,81 @@ impl Filter {
         if self.stored.since_ms.is_some_and(|ms| record.timestamp_ms < ms) {
             return Ok(Outcome::NoMatch);
         }
+        if let Some(matcher) = self.contents.as_ref().filter(|_| !lock(&self.outdated).is_empty()) {
+            return Ok(apply(matcher, record, record.key.as_deref(), record.value.as_deref()));
+        }
         let Some((matcher, decoder)) = &self.decoded else { return Ok(Outcome::Match) };
         let wanted = matcher.conditions();
         let has_text = !wanted.contains.is_empty() || !wanted.regexes.is_empty();
         // A part that no condition examines is not decoded, so it cannot cause a gap.
-        let key = record.key.as_ref().filter(|_| has_text || wanted.key.is_some());
-        let key = key.map_or(Ok(None), |bytes| decoder.decode_key(bytes));
-        let key = key.map_err(|error| format!("cannot decode the key: {error}"))?.map(|it| it.into_text());
+        let decode = |part: Part, is_examined: bool| {
+            let decoded = if is_examined { decoder.decode(record, part) } else { Ok(None) };
+            decoded.map_err(|error| format!("cannot decode the {}: {error}", part.name()))
+        };
+        let key = decode(Part::Key, has_text || wanted.key.is_some())?.map(Decoded::into_text);
         let key = key.as_ref().map(String::as_bytes).or(record.key.as_deref());
         if wanted.key.as_ref().is_some_and(|wanted| key != Some(&wanted.0[..])) {
             return Ok(Outcome::NoMatch);
         }
-        let value = record.value.as_ref().filter(|_| has_text || !wanted.fields.is_empty());
-        let value = value.map_or(Ok(None), |bytes| decoder.decode(bytes));
-        let value =
-            value.map_err(|error| format!("cannot decode the value: {error}"))?.map(|it| it.into_text());
-        let value = value.as_ref().map(String::as_bytes).or(record.value.as_deref());
-        let headers = record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref()));
-        Ok(matcher.test(record.timestamp_ms, key, value, headers))
+        let decoded = decode(Part::Value, has_text || !wanted.fields.is_empty())?.map(Decoded::into_text);
+        let value = decoded.as_ref().map(String::as_bytes).or(record.value.as_deref());
+        match apply(matcher, record, key, value) {
+            // A decoded string has no fields, wherever its schema id was.
+            Outcome::Gap(GapCause::Undecodable, _)
+                if decoded.is_some() && !has_text && !matches!(value, Some([b'{' | b'[', ..])) =>
+            {
+                Ok(Outcome::NotJson)
+            }
+            Outcome::NotJson if decoded.is_none() && is_binary(value.unwrap_or_default()) => {
+                Err("cannot decode the value: it is binary, and has no schema id".to_owned())
+            }
+            outcome => Ok(outcome),
+        }
     }
+}
+
+fn is_binary(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_err() || bytes.iter().any(|byte| *byte < b'\t')
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_older_broker_gets_no_conditions_that_it_would_misread() {
+        let (fields, contains) = (vec!["/n>=90".into()], vec!["ü".into()]);
+        let args = ConditionArgs { key: Some("k".into()), fields, contains, ..ConditionArgs::default() };
+        let filter = Filter::new(&args, None, 0).unwrap();
+        let sent = |node, matcher_version| {
+            let (mut sent, conditions) = (Vec::new(), filter.stored.clone());
+            let request = Request {
+                topic: uuid::Uuid::nil(),
+                partition: 0,
+                offsets: 0..1,
+                last_epoch: -1,
+                read_committed: false,
+                remote: false,
+                conditions,
+                matches_max: None,
+            };
+            let call = |request: Request| {
+                sent.push(request.conditions);
+                Ok::<_, ()>(Response { matcher_version, ..Response::default() })
+            };
+            filter.send(node, request, call).unwrap();
+            sent
+        };
+        let both =
+            [filter.stored.clone(), Conditions { key: filter.stored.key.clone(), ..Conditions::default() }];
+        assert_eq!(sent(1, 0), both);
+        assert_eq!(sent(1, 0), both[1..]);
+        assert_eq!(sent(2, MATCHER_VERSION), both[..1]);
+        for (n, outcome) in [(100, Outcome::Match), (9, Outcome::NoMatch)] {
+            let value = Some(format!(r#"{{"n":{n},"s":"\u00fc"}}"#).into());
+            assert_eq!(filter.test(&Record { value, ..Record::default() }), Ok(outcome));
+        }
+    }
 
     #[test]
     fn a_time_is_an_age_a_date_or_milliseconds() {

@@ -3,6 +3,7 @@
 mod calls;
 mod connections;
 mod driver;
+mod field;
 mod filter;
 mod report;
 mod scan;
@@ -20,7 +21,9 @@ pub use scan::fetch_record;
 use super::ConnectArgs;
 use super::consume::{FormatArgs, Printer};
 use super::failure::Failure;
+use super::output::warn;
 use super::partition::{self, Partition};
+use super::produce::has_encoded_values;
 use super::schema::RegistryArgs;
 use super::stop::Stop;
 use super::units::{self, Position};
@@ -38,6 +41,7 @@ All conditions must hold. The exit status is 1 if any offsets could not be searc
 Examples:
   ringlog search orders --key 42
   ringlog search orders payments --header trace=abc --since 2h --newest --count 20
+  ringlog search orders --field '/total>=90' --field '/items/*/sku=a'
   ringlog search orders --field /customer/id=7 --regex 'refund(ed)?' --json";
 
 /// Options of `ringlog search`.
@@ -109,8 +113,19 @@ pub fn run(args: &SearchArgs) -> Result<(), Failure> {
     };
     let (read_committed, remote) = (client.read_committed, args.remote);
     let query = Query { targets, from: args.from, filter, read_committed, remote, uses_fetch: false, plan };
+    let ConditionArgs { contains, regexes, raw, .. } = &args.conditions;
+    let may_need_registry = decoder.is_none() && !raw && contains.len() + regexes.len() > 0;
     let printer = Printer::new(&args.output, args.connect.json, args.count, decoder);
     let mut report = Report::new(printer, Stop::install()?);
     let result = search(&client, &Arc::default(), query, &mut report);
-    report.finish(result)
+    let found_nothing = result.as_ref().is_ok_and(|summary| summary.totals.matches == 0);
+    report.finish(result)?;
+    for topic in
+        topics.iter().filter(|topic| may_need_registry && found_nothing && has_encoded_values(&client, topic))
+    {
+        warn(format_args!(
+            "warning: {topic} has encoded records, and only their bytes were searched; add --schema-registry URL"
+        ));
+    }
+    Ok(())
 }

@@ -70,7 +70,7 @@ fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
     let Query { targets, filter, plan, read_committed, remote, .. } = collector.query;
     let target = &targets[scan.partition];
     let wants_first = plan.order != Order::Newest && !filter.decodes();
-    let request = SearchRecordsRequest(Request {
+    let request = Request {
         topic: target.topic_id,
         partition: target.at.partition,
         offsets: scan.offsets.clone(),
@@ -79,16 +79,21 @@ fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
         remote: *remote,
         conditions: filter.stored.clone(),
         matches_max: u32::try_from(plan.count).ok().filter(|_| wants_first),
-    });
+    };
     let (peer, silence_ms) = (client.peer_of(scan.node)?, client.silence_ms().max(SILENCE_MS_MIN));
     let connection = client.connection(&peer)?;
-    let response =
-        connection.call(&request, caps::ANY, silence_ms)?.0.map_err(|error| ClientError::Kafka {
-            code: error.code,
-            what: format!("broker {}", scan.node),
-            message: Some(error.message),
-        })?;
-    connection.throttle(response.throttle_ms);
+    let response = filter.send(scan.node, request, |request| -> Result<_> {
+        let response =
+            connection.call(&SearchRecordsRequest(request), caps::ANY, silence_ms)?.0.map_err(|error| {
+                ClientError::Kafka {
+                    code: error.code,
+                    what: format!("broker {}", scan.node),
+                    message: Some(error.message),
+                }
+            })?;
+        connection.throttle(response.throttle_ms);
+        Ok(response)
+    })?;
     let gaps = response.gaps.into_iter().map(|gap| (gap.offsets, describe(gap.cause, &gap.detail)));
     collector.scanned = Scanned {
         gaps: gaps.collect(),

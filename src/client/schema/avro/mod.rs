@@ -1,16 +1,20 @@
 //! Avro to JSON. `apache-avro` parses the schema. The payload is converted here in one pass, because the library's
 //! values lose the scale of decimals and the order of maps, and its limits are global.
 
+mod encode;
 mod names;
+mod union;
 
 use std::collections::HashMap;
 
-use apache_avro::schema::{InnerDecimalSchema, Name, Schema, UnionSchema, UuidSchema};
+use apache_avro::schema::{InnerDecimalSchema, Name, RecordSchema, Schema, UnionSchema, UuidSchema};
 use chrono::{DateTime, NaiveTime, SecondsFormat};
 use serde_json::{Value, json};
 
-use super::json::Writer;
+use super::json::{TYPE, Writer};
 use super::{Source, check_name_length, take, unsigned, zigzag};
+pub(super) use encode::encode;
+use union::{Shapes, branch_name};
 
 /// The attributes that affect decoding. The parser would refuse an invalid default, which registries accept.
 const ATTRIBUTES: [&str; 11] = [
@@ -27,6 +31,9 @@ const ATTRIBUTES: [&str; 11] = [
     "scale",
 ];
 
+/// The attribute that carries a default past the parser, as JSON text.
+const DEFAULT: &str = "default_json";
+
 /// The limit for the sum of the depths of all JSON values. The parser copies a type for each record around it.
 const COMPLEXITY_MAX: usize = 2_000_000;
 
@@ -39,6 +46,13 @@ pub struct Avro {
     root: Schema,
     /// The definitions of all named types. Elsewhere they appear only as references.
     named: HashMap<Name, Schema>,
+}
+
+impl Avro {
+    /// The definition of a reference, if it has one.
+    fn resolve<'a>(&'a self, schema: &'a Schema) -> &'a Schema {
+        if let Schema::Ref { name } = schema { self.named.get(name).unwrap_or(schema) } else { schema }
+    }
 }
 
 pub fn compile(source: &Source) -> Result<Avro, String> {
@@ -69,8 +83,11 @@ fn strip(schema: &mut Value, depth: usize, complexity: &mut usize) -> Result<(),
     let strip_child = |child: &mut Value| strip(child, depth + 1, complexity);
     match schema {
         Value::Object(attributes) => {
+            let default = attributes.get("default").map(Value::to_string);
             attributes.retain(|name, value| ATTRIBUTES.contains(&name.as_str()) && !value.is_null());
-            attributes.values_mut().try_for_each(strip_child)
+            attributes.values_mut().try_for_each(strip_child)?;
+            attributes.extend(default.map(|text| (DEFAULT.to_owned(), text.into())));
+            Ok(())
         }
         Value::Array(items) => items.iter_mut().try_for_each(strip_child),
         Value::String(name) => check_name_length(name.len()),
@@ -101,7 +118,8 @@ fn extract_named(schema: &mut Schema, named: &mut HashMap<Name, Schema>) -> Resu
 }
 
 pub(super) fn decode(avro: &Avro, payload: &[u8]) -> Result<String, String> {
-    let mut reader = Reader { named: &avro.named, input: payload, out: Writer::for_payload(payload) };
+    let mut reader =
+        Reader { avro, unions: HashMap::new(), input: payload, out: Writer::for_payload(payload) };
     match &avro.root {
         // Confluent's serializers omit the length of top-level bytes.
         Schema::Bytes => reader.out.bytes(std::mem::take(&mut reader.input))?,
@@ -116,33 +134,51 @@ pub(super) fn decode(avro: &Avro, payload: &[u8]) -> Result<String, String> {
 
 /// Every value writes something and every recursive type opens an object, so the writer bounds time and stack.
 struct Reader<'a> {
-    named: &'a HashMap<Name, Schema>,
+    avro: &'a Avro,
+    /// By address. Counting for each value would take quadratic time.
+    unions: HashMap<*const UnionSchema, Shapes>,
     input: &'a [u8],
     out: Writer,
 }
 
 impl Reader<'_> {
     fn value(&mut self, schema: &Schema) -> Result<(), String> {
-        match schema {
-            Schema::Ref { name } => {
-                self.value(self.named.get(name).ok_or_else(|| format!("the type {name} is not defined"))?)
-            }
-            Schema::Union(union) => {
-                let index = unsigned(&mut self.input)?;
-                self.value(union.variants().get(index).ok_or("a union index is out of range")?)
-            }
+        match self.avro.resolve(schema) {
+            Schema::Ref { name } => Err(format!("the type {name} is not defined")),
+            Schema::Union(union) => self.union(union),
             Schema::Record(record) => {
                 self.out.open("{")?;
-                for field in &record.fields {
-                    self.out.key(&field.name)?;
-                    self.value(&field.schema)?;
-                }
+                self.fields(record)?;
                 self.out.close("}")
             }
             Schema::Array(array) => self.blocks(&array.items, false),
             Schema::Map(map) => self.blocks(&map.types, true),
-            _ => scalar(schema, &mut self.input, &mut self.out),
+            other => scalar(other, &mut self.input, &mut self.out),
         }
+    }
+
+    fn fields(&mut self, record: &RecordSchema) -> Result<(), String> {
+        record.fields.iter().try_for_each(|it| self.out.key(&it.name).and_then(|()| self.value(&it.schema)))
+    }
+
+    fn union(&mut self, union: &UnionSchema) -> Result<(), String> {
+        let (avro, branches) = (self.avro, union.variants());
+        let branch =
+            avro.resolve(branches.get(unsigned(&mut self.input)?).ok_or("a union index is out of range")?);
+        let count = || Shapes::count(branches.iter().map(|it| avro.resolve(it)));
+        if matches!(branches, [Schema::Null, _] | [_, Schema::Null])
+            || !self.unions.entry(union).or_insert_with(count).is_ambiguous(branch, self.input)
+        {
+            return self.value(branch);
+        }
+        self.out.open("{")?;
+        self.out.key(TYPE)?;
+        self.out.string(branch_name(branch))?;
+        match branch {
+            Schema::Record(record) => self.fields(record)?,
+            _ => self.out.key("value").and_then(|()| self.value(branch))?,
+        }
+        self.out.close("}")
     }
 
     fn blocks(&mut self, items: &Schema, is_map: bool) -> Result<(), String> {

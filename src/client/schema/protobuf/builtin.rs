@@ -68,6 +68,9 @@ pub(super) fn source(import: &str) -> Option<String> {
         ("confluent/type" | "confluent/types", "decimal") => {
             ("confluent.type", "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }")
         }
+        ("confluent/type", "variant") => {
+            ("confluent.type", "message Variant { bytes metadata = 1; bytes value = 2; }")
+        }
         ("google/type", file) => ("google.type", GOOGLE_TYPES.iter().find(|(name, _)| *name == file)?.1),
         _ => return None,
     };

@@ -58,7 +58,7 @@ fn add(
 
 /// Most serializers register a descriptor in base64, and some registries return it unchanged. Source text is never
 /// valid base64, because every statement has a semicolon or a brace.
-fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
+pub(super) fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     let Ok(bytes) = STANDARD.decode(text.trim()) else {
         return protox::file::File::from_source(name, &super::tokens::guard(text)?)
             .map(Into::into)
@@ -115,8 +115,6 @@ fn strip_message(message: &mut DescriptorProto, scope_bytes: usize) -> Result<()
     strip_fields(&mut message.field)?;
     strip_fields(&mut message.extension)?;
     message.enum_type.iter_mut().try_for_each(strip_enum)?;
-    // Message indexes count the messages in the text, so those generated for `map<K, V>` go last.
-    message.nested_type.sort_by_key(|nested| nested.options.as_ref().is_some_and(MessageOptions::map_entry));
     message.nested_type.iter_mut().try_for_each(|nested| strip_message(nested, scope_bytes))
 }
 

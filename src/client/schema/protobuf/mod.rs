@@ -3,17 +3,21 @@
 
 mod builtin;
 mod compile;
+mod encode;
+mod indexes;
 pub mod tokens;
 
 use bytes::Bytes;
 use prost_reflect::prost::encoding::{WireType, decode_key};
 use prost_reflect::{
-    DynamicMessage, FileDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+    DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
 };
 
-use super::json::{Writer, check_depth};
-use super::{take, unsigned, varint};
+use super::json::{TYPE, Writer, check_depth};
+use super::{take, varint};
 pub use compile::compile;
+pub(super) use encode::encode;
+pub(super) use indexes::Messages;
 
 /// The most memory for one decoded record, by the estimates below. Two bytes of payload can be a message.
 const MEMORY_BYTES_MAX: usize = 256 << 20;
@@ -22,24 +26,27 @@ const VALUE_BYTES: usize = 64;
 
 const OPTIONS: SerializeOptions = SerializeOptions::new().stringify_64_bit_integers(false);
 
-pub(super) fn decode(file: &FileDescriptor, mut payload: &[u8]) -> Result<String, String> {
-    let descriptor = indexed_message(file, &mut payload)?;
+/// Returns the JSON, and the message's name unless it is the file's first.
+pub(super) fn decode(messages: &Messages, mut payload: &[u8]) -> Result<(String, Option<String>), String> {
+    let types = messages.read(&mut payload)?;
     let mut printer = Printer { out: Writer::for_payload(payload), budget: Budget(MEMORY_BYTES_MAX) };
-    let message = printer.budget.decode(descriptor, Bytes::copy_from_slice(payload))?;
+    let mut decode =
+        |it: &MessageDescriptor| printer.budget.decode(it.clone(), Bytes::copy_from_slice(payload));
+    let message = match &types[..] {
+        [only] => decode(only)?,
+        [a, b] => {
+            let [as_a, as_b] =
+                [a, b].map(|it| decode(it).ok().filter(|it| it.unknown_fields().next().is_none()));
+            as_a.xor(as_b).ok_or_else(|| {
+                let (a, b) = (a.full_name(), b.full_name());
+                format!("the message index can mean {a} or {b}; declare nested messages before map fields")
+            })?
+        }
+        _ => return Err("a message index is out of range".to_owned()),
+    };
     printer.message(&message)?;
-    Ok(printer.out.finish())
-}
-
-/// Reads the path to the message type: a count and that many indexes. An empty path selects the first message.
-fn indexed_message(file: &FileDescriptor, input: &mut &[u8]) -> Result<MessageDescriptor, String> {
-    const MISSING: &str = "a message index is out of range";
-    let count = unsigned(input)?;
-    let mut message = file.messages().nth(if count == 0 { 0 } else { unsigned(input)? }).ok_or(MISSING)?;
-    for _ in 1..count {
-        let child = message.child_messages().nth(unsigned(input)?);
-        message = child.filter(|child| !child.is_map_entry()).ok_or(MISSING)?;
-    }
-    Ok(message)
+    let named = Some(message.descriptor()).filter(|it| Some(it) != messages.first().as_ref());
+    Ok((printer.out.finish(), named.map(|it| it.full_name().to_owned())))
 }
 
 /// The remaining bytes of [`MEMORY_BYTES_MAX`].
@@ -141,7 +148,7 @@ impl Printer {
 
     fn any(&mut self, url: &str, descriptor: Option<MessageDescriptor>, bytes: &Bytes) -> Result<(), String> {
         self.out.open("{")?;
-        self.out.key("@type")?;
+        self.out.key(TYPE)?;
         self.out.string(url)?;
         match descriptor.map(|descriptor| self.budget.decode(descriptor, bytes.clone())).transpose()? {
             Some(inner) if inner.descriptor().package_name() != "google.protobuf" => self.fields(&inner)?,

@@ -17,7 +17,7 @@ const HEADING: &str = "Schema registry options";
 /// The options of commands that use a registry.
 #[derive(Args, Debug, Clone, Default)]
 pub struct RegistryArgs {
-    /// Decode Avro, Protobuf and JSON Schema records with the schemas of this registry
+    /// Convert Avro, Protobuf and JSON Schema records from or to JSON with the schemas of this registry
     #[arg(long, help_heading = HEADING, value_name = "URL")]
     schema_registry: Option<String>,
     /// File with USER:PASSWORD for the registry

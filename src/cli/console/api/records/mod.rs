@@ -1,18 +1,19 @@
 //! The routes of the Records page. None of them joins a group or creates a topic.
 
+mod produce;
 mod query;
 mod results;
 mod row;
 mod searches;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session};
 use ringlog_client::client::records::Record;
 use ringlog_client::client::{Client, TopicPartition};
+use ringlog_client::record_json;
 use ringlog_client::search::fetch_record;
-use ringlog_client::{produce, record_json};
-use ringlog_server::clock::{monotonic_ms, wall_ms};
+use ringlog_server::clock::monotonic_ms;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("records/search", searches::start),
@@ -21,7 +22,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::read("records/tail", searches::tail),
     Route::read("records/get", get),
     Route::read("records/export", export),
-    Route::change("records/produce", produce, &["topic", "partition"]),
+    Route::read("records/schemas", produce::schemas),
+    Route::change("records/produce", produce::send, &["topic", "partition"]),
 ];
 
 /// One part of an export ends after this many bytes, or after this time.
@@ -39,12 +41,16 @@ fn read(client: &mut Client, topic: &str, position: &Params) -> Result<(TopicPar
     Ok((at, record))
 }
 
-fn get(session: &Session, params: &Params) -> Result<Value> {
-    let (at, record) = read(&mut session.client(), params.text("topic")?, params)?;
+fn existing(session: &Session, topic: &str, position: &Params) -> Result<Record> {
+    let (at, record) = read(&mut session.client(), topic, position)?;
     let missing =
         || format!("{at} has no record at this offset; retention or compaction may have removed it");
-    let record = record.ok_or_else(|| ApiError::not_found(missing()))?;
-    Ok(row::build(at.partition, &record, session.decoder.as_deref(), row::WHOLE))
+    record.ok_or_else(|| ApiError::not_found(missing()))
+}
+
+fn get(session: &Session, params: &Params) -> Result<Value> {
+    let record = existing(session, params.text("topic")?, params)?;
+    Ok(row::build(params.number("partition")?, &record, session.decoder.as_deref(), row::WHOLE))
 }
 
 /// Returns a prefix of the requested records, whole and as `consume --json` prints them.
@@ -69,19 +75,4 @@ fn export(session: &Session, params: &Params) -> Result<Value> {
         }
     }
     Ok(json!({"taken": lines.len() + missing, "missing": missing, "lines": lines}))
-}
-
-fn produce(session: &Session, params: &Params) -> Result<Value> {
-    let mut fields = Map::new();
-    for name in ["key", "key_base64", "value", "value_base64"] {
-        fields.extend(params.optional_text(name)?.map(|text| (name.to_owned(), text.into())));
-    }
-    let headers = query::list(params, "headers")?.iter().map(|it| json!([it["name"], it["value"]]));
-    fields.insert("headers".into(), headers.collect());
-    let mut line =
-        record_json::from_json(Value::Object(fields).to_string().as_bytes()).map_err(ApiError::invalid)?;
-    line.partition = params.optional_number("partition")?;
-    line.record.timestamp_ms = wall_ms();
-    let (partition, offset) = produce::send_one(session.new_client(), params.text("topic")?, line)?;
-    Ok(json!({"partition": partition, "offset": offset.map(|offset| offset.to_string())}))
 }

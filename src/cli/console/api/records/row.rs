@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use ringlog_client::client::records::Record;
-use ringlog_client::schema::{DecodeError, Decoded, Decoder};
+use ringlog_client::schema::{DecodeError, Decoded, Decoder, Part};
 
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
@@ -19,14 +19,10 @@ pub(super) const PREVIEW: Limits = Limits { bytes: 2 << 10, headers: 16 };
 pub(super) const WHOLE: Limits = Limits { bytes: 16 << 20, headers: 10_000 };
 
 pub(super) fn build(partition: i32, record: &Record, decoder: Option<&Decoder>, limits: Limits) -> Value {
-    let key = record
-        .key
-        .as_ref()
-        .map(|it| data(it, decoder.and_then(|by| by.decode_key(it).transpose()), limits.bytes));
-    let value = record
-        .value
-        .as_ref()
-        .map(|it| data(it, decoder.and_then(|by| by.decode(it).transpose()), limits.bytes));
+    let [key, value] = Part::BOTH.map(|part| {
+        let decoded = decoder.and_then(|decoder| decoder.decode(record, part).transpose());
+        part.of(record).map(|bytes| data(bytes, decoded, limits.bytes))
+    });
     let mut is_truncated = key.iter().chain(&value).any(|it| it["truncated"] == true);
     let (mut headers, mut room) = (Vec::new(), limits.bytes);
     for (name, value) in record.headers.iter().take(limits.headers) {

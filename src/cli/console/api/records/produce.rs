@@ -1,0 +1,121 @@
+//! Produces a new record, or an existing one again.
+//!
+//! | Parameter | Meaning |
+//! |---|---|
+//! | `value` | text, which is encoded if `source` or the topic has a schema |
+//! | `value_plain`, `value_base64` | text and bytes that are never encoded |
+//! | `source` | the `partition`, `offset` and `timestamp_ms` of a record in this topic |
+//! | `keep_value`, `keep_headers` | copy that part of `source`, whose bytes a browser's form would not preserve |
+//! | `headers` | each has `name` and `value`, or `keep`: the index of a header of `source` |
+//!
+//! The key has the same parameters as the value.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::{ApiError, Params, Result, Session, existing, query};
+use ringlog_client::client::records::Record;
+use ringlog_client::produce::{has_encoded_values, send_one};
+use ringlog_client::record_json::{self, Line};
+use ringlog_client::schema::{Decoder, Encoder, Part};
+use ringlog_server::clock::wall_ms;
+
+/// What the topic's consumers expect of a key and a value.
+pub(super) fn schemas(session: &Session, params: &Params) -> Result<Value> {
+    let topic = params.text("topic")?;
+    let [key, value] = Part::BOTH.map(|part| {
+        let latest = |decoder: &Decoder| Encoder::latest(decoder.registry(), &part.subject(topic));
+        match session.decoder.as_deref().map_or(Ok(None), latest) {
+            Ok(Some(encoder)) => json!({"schema": encoder.label()}),
+            Ok(None) => {
+                json!({"has_ids": part == Part::Value && has_encoded_values(&session.client(), topic)})
+            }
+            Err(error) => json!({"error": error}),
+        }
+    });
+    Ok(json!({"key": key, "value": value}))
+}
+
+pub(super) fn send(session: &Session, params: &Params) -> Result<Value> {
+    let topic = params.text("topic")?;
+    let source = source(session, topic, &Params(params.0["source"].clone()))?;
+    let source = source.as_ref();
+    let mut record =
+        Record { timestamp_ms: wall_ms(), headers: headers(params, source)?, ..Record::default() };
+    for part in Part::BOTH {
+        let name = part.name();
+        if params.flag(&format!("keep_{name}")) {
+            part.set(&mut record, part.of(required(source)?).cloned());
+        } else if let Some(text) = params.optional_text(&format!("{name}_base64"))? {
+            let invalid = |error| ApiError::invalid(format!("the {name} is not base64: {error}"));
+            part.set(&mut record, Some(STANDARD.decode(text.trim()).map_err(invalid)?.into()));
+        } else if let Some(plain) = text(params, &format!("{name}_plain"))? {
+            part.set(&mut record, Some(plain));
+        } else if let Some(text) = text(params, name)? {
+            part.set(&mut record, Some(text));
+            if let Some(decoder) = &session.decoder {
+                encode(decoder, topic, source, &mut record, part)?;
+            }
+        }
+    }
+    let line = Line { record, partition: params.optional_number("partition")?, forms: Default::default() };
+    let (partition, offset) = send_one(session.new_client(), topic, line)?;
+    Ok(json!({"partition": partition, "offset": offset.map(|offset| offset.to_string())}))
+}
+
+fn source(session: &Session, topic: &str, position: &Params) -> Result<Option<Record>> {
+    if position.0.is_null() {
+        return Ok(None);
+    }
+    let record = existing(session, topic, position)?;
+    // The topic may have been created again.
+    if record.timestamp_ms != position.number::<i64>("timestamp_ms")? {
+        return Err(ApiError::not_found("this offset now holds another record; reload the page"));
+    }
+    Ok(Some(record))
+}
+
+fn required(source: Option<&Record>) -> Result<&Record> {
+    source.ok_or_else(|| ApiError::invalid("`source` is required"))
+}
+
+fn text(params: &Params, name: &str) -> Result<Option<Bytes>> {
+    Ok(params.optional_text(name)?.map(|text| text.to_owned().into()))
+}
+
+fn headers(params: &Params, source: Option<&Record>) -> Result<Vec<(String, Option<Bytes>)>> {
+    if params.flag("keep_headers") {
+        return Ok(required(source)?.headers.clone());
+    }
+    // Each is kept at most once, so that a small request cannot make a huge record.
+    let mut stored: Vec<_> = source.iter().flat_map(|it| &it.headers).map(Some).collect();
+    let header = |header: &Value| match header["keep"].as_u64() {
+        Some(index) => {
+            let kept = stored.get_mut(index as usize).and_then(Option::take);
+            kept.cloned().ok_or_else(|| ApiError::invalid(format!("`source` has no header {index} to keep")))
+        }
+        None => {
+            let pair = serde_json::value::to_raw_value(&[&header["name"], &header["value"]]);
+            record_json::header(&pair.expect("a value is valid JSON")).map_err(ApiError::invalid)
+        }
+    };
+    query::list(params, "headers")?.iter().map(header).collect()
+}
+
+/// An edited record keeps its schema, which can be an old version or belong to another subject.
+fn encode(
+    decoder: &Decoder,
+    topic: &str,
+    source: Option<&Record>,
+    record: &mut Record,
+    part: Part,
+) -> Result<()> {
+    let (encoder, message) = match source.and_then(|source| decoder.decode(source, part).ok()?) {
+        Some(decoded) => (Encoder::by_id(decoder.registry(), decoded.schema_id).map(Some), decoded.message),
+        None => (Encoder::latest(decoder.registry(), &part.subject(topic)), None),
+    };
+    let Some(encoder) = encoder.map_err(ApiError::failed)? else { return Ok(()) };
+    encoder.encode(record, part, message.as_deref()).map_err(ApiError::invalid)
+}

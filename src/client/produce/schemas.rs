@@ -1,0 +1,106 @@
+//! Chooses the schemas with which `ringlog produce` encodes keys and values.
+
+use std::collections::HashMap;
+
+use clap::Args;
+
+use crate::client::records::Record;
+use crate::failure::Failure;
+use crate::record_json::Form;
+use crate::schema::registry::Registry;
+use crate::schema::{Encoder, Part, RegistryArgs, SchemaId};
+
+const HEADING: &str = "Schema registry options";
+/// The value of a flag that turns encoding off.
+const PLAIN: &str = "none";
+/// The most schemas that stay compiled because a line has named them.
+const NAMED_MAX: usize = 256;
+
+#[derive(Args, Debug)]
+pub(super) struct SchemaArgs {
+    #[command(flatten)]
+    registry: RegistryArgs,
+    /// Encode keys with this schema id, or the latest version of this subject, or `none` [default: TOPIC-key, if it exists]
+    #[arg(long, help_heading = HEADING, value_name = "ID|SUBJECT", requires = "schema_registry")]
+    key_schema: Option<String>,
+    /// The same for values [default: TOPIC-value]
+    #[arg(long, help_heading = HEADING, value_name = "ID|SUBJECT", requires = "schema_registry")]
+    value_schema: Option<String>,
+}
+
+/// A flag has priority over the schema that a line names, and that over the topic's subject.
+pub(super) struct Schemas {
+    registry: Registry,
+    topic: String,
+    /// For the key and for the value.
+    of_flags: [Option<Encoder>; 2],
+    is_plain: [bool; 2],
+    named: HashMap<SchemaId, Encoder>,
+    /// Fetched on first use: a user who sends no keys needs no access to their subject.
+    of_topic: [Option<Option<Encoder>>; 2],
+}
+
+impl Schemas {
+    pub fn open(args: &SchemaArgs, topic: &str) -> Result<Option<Schemas>, Failure> {
+        let Some(registry) = args.registry.registry()? else { return Ok(None) };
+        let load = |name: &String| match name.parse() {
+            Ok(id) => Encoder::by_id(&registry, SchemaId::Number(id)),
+            Err(_) => Encoder::latest(&registry, name)?
+                .ok_or_else(|| format!("the registry has no subject {name}; see `ringlog schema list`")),
+        };
+        let of_flag = |flag: &Option<String>| {
+            flag.as_ref().filter(|name| *name != PLAIN).map(load).transpose().map_err(Failure::failed)
+        };
+        let of_flags = [of_flag(&args.key_schema)?, of_flag(&args.value_schema)?];
+        let is_plain = [&args.key_schema, &args.value_schema].map(|flag| flag.as_deref() == Some(PLAIN));
+        let (named, of_topic) = Default::default();
+        Ok(Some(Schemas { registry, topic: topic.to_owned(), of_flags, is_plain, named, of_topic }))
+    }
+
+    pub fn encode(&mut self, record: &mut Record, forms: &[Form; 2]) -> Result<(), String> {
+        for (part, form) in Part::BOTH.into_iter().zip(forms) {
+            let (id, message) = match form {
+                _ if self.is_plain[part as usize] => continue,
+                Form::Decoded { id, message } => (Some(*id), message.as_deref()),
+                Form::Text if part.of(record).is_some() && !part.has_schema_id(record) => (None, None),
+                Form::Text | Form::Bytes => continue,
+            };
+            match self.encoder(part, id)? {
+                Some(encoder) => encoder.encode(record, part, message)?,
+                // A topic can have a schema for only one part. Without any, the subject probably has another name.
+                None if part == Part::Key || Part::Key.has_schema_id(record) => {}
+                None => {
+                    return Err(format!(
+                        "the registry has no subject {}; register it, name another with --value-schema, \
+                         or send plain text with --value-schema none",
+                        part.subject(&self.topic)
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn encoder(&mut self, part: Part, id: Option<SchemaId>) -> Result<Option<&Encoder>, String> {
+        if let Some(encoder) = &self.of_flags[part as usize] {
+            return Ok(Some(encoder));
+        }
+        if let Some(id) = id {
+            if !self.named.contains_key(&id) {
+                if self.named.len() == NAMED_MAX {
+                    self.named.clear();
+                }
+                self.named.insert(id, Encoder::by_id(&self.registry, id)?);
+            }
+            return Ok(self.named.get(&id));
+        }
+        let advise =
+            |cause| format!("{cause}; if {0}s have no schema, add --{0}-schema {PLAIN}", part.name());
+        Ok(match &mut self.of_topic[part as usize] {
+            Some(known) => known.as_ref(),
+            unknown => unknown
+                .insert(Encoder::latest(&self.registry, &part.subject(&self.topic)).map_err(advise)?)
+                .as_ref(),
+        })
+    }
+}
