@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 
+import { attempt, submit } from './actions.mjs';
 import { MARKUP, cluster, eventually, press, see, test, testWithDeadBroker } from './harness.mjs';
 
 async function createTopic(name, records, ...flags) {
@@ -26,6 +27,30 @@ async function downloaded(page, scope) {
   return readFileSync(await file.path(), 'utf8');
 }
 
+/** The records without what differs between copies. */
+async function contents(topic) {
+  const kept = (name, value) => (['topic', 'offset', 'timestamp_ms'].includes(name) ? undefined : value);
+  return (await consume(topic)).trim().split('\n').map((line) => JSON.parse(line, kept));
+}
+
+async function openAgain(page, offset) {
+  await press(page, String(offset));
+  await press(page, 'Produce again');
+  await see(page, `A copy of offset ${offset}`);
+}
+
+/** Starts a registry in which all values have schema 1: an Avro record with one long. */
+async function registryFlags(after, field) {
+  const schema = JSON.stringify({ type: 'record', name: 'Order', fields: [{ name: field, type: 'long' }] });
+  const registry = createServer((request, response) => {
+    const isKnown = /\/ids\/1$|-value\/versions\/latest$/.test(request.url);
+    response.writeHead(isKnown ? 200 : 404).end(JSON.stringify(isKnown ? { id: 1, schema } : { error_code: 40401 }));
+  }).listen(0, '127.0.0.1');
+  after(() => registry.close());
+  await once(registry, 'listening');
+  return ['--schema-registry', `http://127.0.0.1:${registry.address().port}`];
+}
+
 test('records are paged newest first, and searched by every condition', async ({ open }) => {
   const start = Date.now() - 100_000;
   const records = numbered(70, (n) => ({
@@ -44,6 +69,7 @@ test('records are paged newest first, and searched by every condition', async ({
     ['Text in key, value or headers', 'Note-8.', ['k8']],
     ['Regular expression', 'Note-1[12]', ['k12', 'k11']],
     ['JSON fields', '/n=9', ['k9']],
+    ['JSON fields', '/n >= 67\n/n != 68', ['k69', 'k67']],
     ['Headers', 'trace=t3', ['k3']],
     ['Since', new Date(start + 68).toISOString(), ['k69', 'k68']],
   ]) {
@@ -159,15 +185,10 @@ test('a reader cannot produce, and can stop and continue a throttled search', as
 });
 
 test('a read-only console decodes Avro, and shows what it cannot decode', async ({ open, after }) => {
-  const schema = JSON.stringify({ type: 'record', name: 'Order', fields: [{ name: 'id', type: 'long' }] });
-  const registry = createServer((request, response) => {
-    response.writeHead(request.url.startsWith('/schemas/ids/1') ? 200 : 404).end(JSON.stringify({ schema }));
-  }).listen(0, '127.0.0.1');
-  after(() => registry.close());
-  await once(registry, 'listening');
+  const flags = await registryFlags(after, 'id');
   const records = [1, 2].map((id) => ({ key: `k${id}`, value_base64: Buffer.of(0, 0, 0, 0, id, 14).toString('base64') }));
   const path = await createTopic('records-avro', records);
-  const page = await open(path, { flags: ['--read-only', '--schema-registry', `http://127.0.0.1:${registry.address().port}`] });
+  const page = await open(path, { flags: ['--read-only', ...flags] });
   await see(page, '{"id":7}');
   await see(page, 'not decoded');
   assert.equal(await page.getByRole('button', { name: 'Produce' }).count(), 0);
@@ -177,7 +198,67 @@ test('a read-only console decodes Avro, and shows what it cannot decode', async 
   await see(page.getByRole('dialog'), 'Avro');
   await press(page, 'Close');
   await page.getByRole('link', { name: 'Search the stored bytes' }).click();
-  await see(page, '2 values are not JSON');
+  await see(page, 'the value has a schema id');
+  await see(page, 'Incomplete');
+});
+
+test('escaped text is found, and shown as text', async ({ open }) => {
+  const value = String.raw`{"name": "M\u00fcller \ud83d\ude00", "b": "\u003cb data-injected>\u0022\u202e\\u00fc"}`;
+  const path = await createTopic('records-escapes', [{ key: 'k', value }, { value: 'Müller' }]);
+  const page = await open(`${path}?text=Müller&fields=/name!=x`);
+  await see(page, '1 value is not JSON');
+  await page.locator('mark', { hasText: 'Müller' }).click();
+  const viewer = page.getByRole('region', { name: 'Value' });
+  await see(viewer, String.raw`"Müller 😀", "b": "<b data-injected>\u0022\u202e\\u00fc"`);
+  await press(viewer, 'Text');
+  await see(viewer, value);
+});
+
+test('a record that is produced again keeps the bytes that were not edited', async ({ open }) => {
+  const headers = [[MARKUP, MARKUP], ['a=b', 'two\nlines'], ['n', null], ['n', '(null)'], ['', { base64: '/wA=' }]];
+  const originals = [
+    { partition: 1, key: `${MARKUP}\n`, value: `\ufeff${MARKUP}\r\n`, headers },
+    { partition: 1, key: '', value: null },
+    { partition: 1, key: null, value_base64: Buffer.alloc(5000, 0xfe).toString('base64') },
+  ];
+  const page = await open(await createTopic('records-again', originals, '--partitions', 2));
+  for (const offset of originals.keys()) {
+    await openAgain(page, offset);
+    await submit(page, 'Produce');
+    await see(page, `${offset + 4} records`);
+  }
+  await openAgain(page, 0);
+  const dialog = page.getByRole('dialog');
+  const lines = (await dialog.getByLabel('Headers').inputValue()).split('\n');
+  await type(dialog, 'Key', 'aw==');
+  assert.equal(await dialog.getByLabel('Partition').inputValue(), '');
+  await submit(page, 'Produce', { Headers: [...lines.slice(1), 'retry=1'].join('\n'), Partition: 1 });
+  const edited = { ...originals[0], key: 'k', headers: [...headers.slice(1), ['retry', '1']] };
+  assert.deepEqual(await contents('records-again'), [...originals, ...originals, edited]);
+});
+
+test('typed JSON is encoded with the schema, and plain text gets a warning', async ({ open, after }) => {
+  const path = await createTopic('records-encoded', []);
+  const page = await open(path, { flags: await registryFlags(after, MARKUP) });
+  const json = (value) => JSON.stringify({ [MARKUP]: value });
+  await press(page, 'Produce');
+  await attempt(page, 'Produce', { Key: MARKUP, Value: json('seven') });
+  await see(page, `/${MARKUP}: expected a 64-bit integer`);
+  await submit(page, 'Produce', { Value: json(7) });
+  await openAgain(page, 0);
+  assert.equal(await page.getByRole('textbox', { name: 'Value', exact: true }).inputValue(), json(7));
+  await submit(page, 'Produce', { Value: json(8) });
+
+  const withoutRegistry = await open(path);
+  await press(withoutRegistry, 'Produce');
+  await see(withoutRegistry, 'A recent record has a schema id');
+
+  await press(page, 'Produce');
+  await page.getByLabel('Value format').selectOption('Text');
+  await see(page, 'plain text may break consumers');
+  await submit(page, 'Produce', { Value: 'text' });
+  const written = (await contents('records-encoded')).map(({ key, value }) => [key, value]);
+  assert.deepEqual(written, [[MARKUP, '\0\0\0\0\x01\x0e'], [MARKUP, '\0\0\0\0\x01\x10'], [null, 'text']]);
 });
 
 testWithDeadBroker('an offline partition is a gap beside the other records', async ({ open, prepared }) => {

@@ -13,6 +13,18 @@ export function isJson(text) {
   }
 }
 
+/**
+ * Replaces the escapes that JSON does not require, such as `\u00fc` and `\/`. The text can be truncated.
+ * @param {string} text
+ */
+export function readable(text) {
+  if (!/^\s*["[{]/.test(text)) return text;
+  return text.replace(/\\(?:ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|u[\da-f]{4}|.)/gi, (escape) => {
+    const character = isJson(`"${escape}"`) ? JSON.parse(`"${escape}"`) : '\\';
+    return /["\\\p{C}\p{Zl}\p{Zp}]/u.test(character) ? escape : character;
+  });
+}
+
 /** @param {string} text Valid JSON. */
 function tokenize(text) {
   const tokens = [];

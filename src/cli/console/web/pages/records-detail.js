@@ -1,8 +1,9 @@
 // Shows keys, values and headers: on one line in the table, and as text, JSON or hex in a drawer.
 
-import { indent, isJson } from '../json.js';
-import { badge, button, dialog, facts, fill, format, h, multiline, notice, segmented, table, toast } from '../ui.js';
+import { indent, isJson, readable } from '../json.js';
+import { badge, button, changeButton, dialog, facts, fill, format, h, multiline, notice, segmented, table, toast } from '../ui.js';
 import { download } from './records-dialogs.js';
+import { produceDialog } from './records-produce.js';
 
 /**
  * @typedef {object} Data
@@ -49,7 +50,7 @@ function hexDump(bytes) {
  */
 export function preview(data, { text: contains = '', ignore_case: ignoresCase }, length = PREVIEW_CHARACTERS) {
   if (!data || data.text === '') return h('i', { class: 'muted' }, data ? 'empty' : 'null');
-  const { text } = data;
+  const text = data.text && readable(data.text);
   const problem = data.error && [badge('not decoded', 'warn'), ' '];
   if (text === null) return [problem ?? [badge('binary'), ' '], h('code', null, hex(bytesOf(data).subarray(0, length / 3)))];
   const at = contains ? text.search(new RegExp(contains.replace(/\W/g, '\\$&'), ignoresCase && 'i')) : -1;
@@ -61,7 +62,7 @@ export function preview(data, { text: contains = '', ignore_case: ignoresCase },
 
 /** @param {string} json */
 function coloured(json) {
-  const tokens = indent(json);
+  const tokens = indent(readable(json));
   if (tokens.length > COLOURED_TOKENS_MAX) return multiline(tokens.map(({ text }) => text).join(''));
   return tokens.map(({ text, kind }) => (kind ? h('span', { class: `json-${kind}` }, text) : multiline(text)));
 }
@@ -123,9 +124,12 @@ export function openRecord(view, row) {
   const { topic } = view.params;
   const { partition, offset } = row;
   const name = `${partition}-${offset}`;
+  /** @type {(record: any) => Promise<void>} */
+  const again = (record) => produceDialog(view, record).then(() => drawer.close());
   /** @param {any} record */
   const draw = (record) => [
     facts({ Partition: partition, Offset: offset, 'Local time': format.time(record.timestamp_ms) }),
+    h('div', { class: 'row' }, changeButton('Produce again', () => again(record), { icon: 'plus' })),
     viewer('Key', record.key, `${topic}-${name}-key.bin`),
     viewer('Value', record.value, `${topic}-${name}-value.bin`),
     record.headers.length > 0 && h('div', { class: 'stack record-data' },
@@ -136,7 +140,8 @@ export function openRecord(view, row) {
   const scope = view.until(closed.signal);
   const load = () => scope.get('records/get', { topic, partition, offset });
   const content = row.truncated === false ? draw(row) : scope.live(load, draw, 0);
-  dialog({ title: `Record in ${topic}`, kind: 'drawer' }, content).addEventListener('close', () => {
+  const drawer = dialog({ title: `Record in ${topic}`, kind: 'drawer' }, content);
+  drawer.addEventListener('close', () => {
     closed.abort();
     if (view.query.record === name) view.setQuery({ record: null });
   });

@@ -1,7 +1,7 @@
-// Exports the listed records, and produces one.
+// Exports the listed records.
 
 import { members } from '../json.js';
-import { change, field, formDialog, format, h, input, select, textarea, toast, visible } from '../ui.js';
+import { field, formDialog, format, h, select, toast, visible } from '../ui.js';
 
 /** @typedef {import('../ui.js').View} View */
 
@@ -61,42 +61,4 @@ export function exportDialog(view, rows) {
   const { form } = formDialog({ title: `Export ${format.count(rows.length, 'record')}`, submit: 'Download', onsubmit },
     field('Format', select('type', [['jsonl', 'JSON Lines'], ['csv', 'CSV']]),
       'JSON Lines is exact. CSV is for spreadsheets: it escapes control characters, and puts an apostrophe before formulas.'));
-}
-
-/** @param {string} line */
-function parseHeader(line) {
-  const [name, value] = line.split(/=(.*)/s);
-  if (value === undefined) throw new Error(`The header “${line}” is not name=value`);
-  return { name, value };
-}
-
-/**
- * @param {View} view
- * @param {() => unknown} onproduced
- */
-export function produceDialog(view, onproduced) {
-  const { topic } = view.params;
-  /** @param {Record<string, string>} values */
-  const onsubmit = async (values) => {
-    const { partition, offset } = await change('records/produce', {
-      topic,
-      partition: values.partition ? Number(values.partition) : null,
-      [values.keyFormat]: values.key || null,
-      ...(values.valueFormat && { [values.valueFormat]: value.value }),
-      headers: values.headers.split(/\r?\n/).filter(Boolean).map(parseHeader),
-    });
-    if (!view.signal.aborted) onproduced();
-    return `Produced to partition ${partition} at offset ${offset}`;
-  };
-  const value = textarea('value', { rows: 8 });
-  const valueFormat = select('valueFormat', [['value', 'Text'], ['value_base64', 'Base64'], ['', 'Null (tombstone)']]);
-  valueFormat.addEventListener('change', () => (value.disabled = !valueFormat.value));
-  formDialog({ title: `Produce to ${topic}`, submit: 'Produce', wide: true, onsubmit },
-    field('Key', input('key', { placeholder: 'No key' })),
-    field('Value', value),
-    field('Headers', textarea('headers', { rows: 2 }), 'One name=value per line'),
-    h('div', { class: 'fields' },
-      field('Key format', select('keyFormat', [['key', 'Text'], ['key_base64', 'Base64']])),
-      field('Value format', valueFormat),
-      field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'Automatic' }))));
 }

@@ -4,7 +4,8 @@ import {
   button, card, changeButton, checkbox, field, fill, formValues, h, input, link, notice, searchBox, select, session, textarea,
 } from '../ui.js';
 import { openRecord } from './records-detail.js';
-import { exportDialog, produceDialog } from './records-dialogs.js';
+import { exportDialog } from './records-dialogs.js';
+import { produceDialog } from './records-produce.js';
 import { Results } from './records-results.js';
 import { topicPage } from './topics.js';
 
@@ -58,7 +59,7 @@ function filterPanel(query, clear) {
       field('Until', text('until', '2026-01-31T13:00:00Z'))),
     h('div', { class: 'fields' },
       field('Regular expression', text('regex', 'refund(ed)?')),
-      field('JSON fields', list('fields', '/customer/id=7'), 'One per line'),
+      field('JSON fields', list('fields', '/items/*/price >= 90'), 'One per line, with = != < <= > >='),
       field('Headers', list('headers', 'trace=abc'), 'One per line')),
     h('div', { class: 'row' },
       option('Ignore case', 'ignore_case'), option('Committed only', 'read_committed'), option('Key is Base64', 'key_is_base64'),
@@ -127,7 +128,7 @@ function recordsPage(view) {
   const actions = h('div', { class: 'row' },
     tail,
     button('Export', () => exportDialog(view, results?.records ?? []), { icon: 'download' }),
-    changeButton('Produce', () => produceDialog(view, () => view.query.tail || start()), { icon: 'plus' }));
+    changeButton('Produce', () => produceDialog(view), { icon: 'plus' }));
   const status = h('div', { class: 'row record-status' });
   const start = () => {
     results?.close();
@@ -139,6 +140,7 @@ function recordsPage(view) {
     else results.search();
   };
   start();
+  addEventListener('produced', () => view.query.tail || start(), { signal: view.signal });
   const [partition, offset] = view.query.record?.split('-') ?? [];
   if (offset) openRecord(view, { partition: Number(partition), offset });
   return topicPage(view, 'Records', searchForm(view, start), card({}, h('div', { class: 'toolbar' }, status, actions), region));
