@@ -12,7 +12,7 @@ use crate::command::Command;
 use crate::error::{Code, Error, Result};
 use crate::follower::{Fault, Follower};
 use crate::topic::{Reader, Writer};
-use crate::write::{Call, Write};
+use crate::write::{Call, Write, backoff_ms};
 use ringlog_client::client::Client;
 use ringlog_machine::backoff::Backoff;
 use ringlog_server::clock::monotonic_ms;
@@ -29,6 +29,8 @@ pub struct Store {
     /// The number of reads that have begun.
     read_count: AtomicU64,
     writer: Mutex<Writer>,
+    /// The time from the last transaction's begin to its commit.
+    write_ms: AtomicU64,
     timeout_ms: u64,
 }
 
@@ -45,6 +47,7 @@ impl Store {
             timeout_ms: client.timeout_ms(),
             writer: Mutex::new(Writer::new(client.fork(), topic)),
             reads: Mutex::new(Reads { reader: Reader::new(client, topic), last_result: Ok(()) }),
+            write_ms: AtomicU64::new(0),
             read_count: AtomicU64::new(0),
         };
         while let Err(fault) = store.read() {
@@ -116,7 +119,7 @@ impl Store {
                 Err(Code::Timeout.error(format!("The change has timed out, and may yet apply: {reason}")))
             }
         };
-        let (mut backoff, mut wait) = (Backoff::<50, 2_000>::default(), Backoff::<2, 200>::default());
+        let (mut wait, mut failures, mut began_ms) = (Backoff::<2, 200>::default(), 0, 0);
         let random = || Uuid::new_v4().as_u64_pair().1;
         // Most registrations find their schema, and do not wait for the writer.
         let (mut write, mut call, mut writer) = (Write::new(command), Call::Read, None);
@@ -126,17 +129,21 @@ impl Store {
                 (Call::Respond(reply), _) => return Ok((reply?, has_written)),
                 (Call::Read, _) => self.read().map(|()| 0),
                 (Call::BackOff(reason), _) => {
-                    Ok(pause(random() % backoff.next(random()), &reason).map(|()| 0)?)
+                    failures += 1;
+                    pause(backoff_ms(self.write_ms.load(Ordering::Relaxed), failures, random()), &reason)?;
+                    Ok(0)
                 }
                 (Call::Wait, _) => Ok(pause(wait.next(random()), "its commit is not visible").map(|()| 0)?),
                 (Call::Begin, writer) => {
                     let writer = writer.get_or_insert_with(|| self.writer.lock().expect(UNPOISONED));
                     pause(0, "other changes were ahead of it")?;
+                    began_ms = monotonic_ms();
                     self.begin(writer).map(|()| 0)
                 }
                 (Call::Append(records), Some(writer)) => writer.append(&records),
                 (Call::Commit, Some(writer)) => {
                     has_written = true;
+                    self.write_ms.store(monotonic_ms() - began_ms, Ordering::Relaxed);
                     writer.commit().map(|()| 0)
                 }
                 (Call::Append(_) | Call::Commit, None) => unreachable!("a transaction begins first"),

@@ -32,6 +32,19 @@ pub(crate) enum Call {
     Respond(Result<Value>),
 }
 
+/// The pause of [`Call::BackOff`], where a transaction takes `write_ms`.
+///
+/// Even the first one outlasts the competitor's transaction, and it grows slowly. With exponential backoff, a busy instance
+/// would always return first and starve the others.
+pub(crate) fn backoff_ms(write_ms: u64, failures: u64, random: u64) -> u64 {
+    /// The competitor first waits for the abort of this instance's transaction.
+    const ABORT_MS: u64 = 100;
+    /// A slower transaction has met a failover, and says nothing about the next one.
+    const WRITE_MS_MAX: u64 = 500;
+    let turn_ms = ABORT_MS + write_ms.min(WRITE_MS_MAX);
+    turn_ms + random % (turn_ms * (3 + failures / 2))
+}
+
 /// The call that is running.
 #[derive(Clone, Copy)]
 enum Phase {
