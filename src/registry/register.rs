@@ -24,6 +24,8 @@ pub(crate) struct Candidate {
     /// The id and the version that the request demands.
     id: Option<i32>,
     number: Option<i32>,
+    /// The guid of an imported id.
+    guid: Option<Uuid>,
 }
 
 impl Candidate {
@@ -47,7 +49,8 @@ impl Candidate {
             given => Ok(given.flatten().filter(|it| *it > 0)),
         };
         let (id, number) = (demanded("id")?, demanded("version")?);
-        Ok(Candidate { subject: subject.to_owned(), content, normalizes, id, number })
+        let guid = id.and_then(|_| fields.get("guid")?.as_str()?.parse().ok());
+        Ok(Candidate { subject: subject.to_owned(), content, normalizes, id, number, guid })
     }
 
     fn context(&self) -> &str {
@@ -200,7 +203,7 @@ impl Candidate {
             None => {
                 let id = self.id.or(state.highest_id(context).checked_add(1));
                 // The hash leaves out the format, and `{"type":"string"}` is valid in two.
-                let mut guid = content.guid();
+                let mut guid = self.guid.unwrap_or_else(|| content.guid());
                 while state.by_guid.get(guid).next().is_some_and(|it| !is_equal(&it)) {
                     guid = Uuid::from_u128(guid.as_u128().wrapping_add(1));
                 }

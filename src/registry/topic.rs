@@ -19,6 +19,7 @@ use ringlog_client::client::{Client, TopicPartition, caps, check, check_led, top
 use ringlog_client::settings::Resource;
 use ringlog_machine::error::ErrorCode;
 use ringlog_server::clock::wall_ms;
+use ringlog_server::logging;
 use ringlog_storage::batch::BatchBuilder;
 
 pub const DEFAULT_TOPIC: &str = "_schemas";
@@ -58,7 +59,7 @@ impl From<ClientError> for Fault {
             ) => Fault::Transient(problem),
             Some(ErrorCode::MESSAGE_TOO_LARGE) => Fault::Fatal(Code::SchemaTooLarge.error(error.to_string())),
             Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => Fault::fatal(format!(
-                "{problem}; a migrated topic is read-only until `ringlog migrate cutover`"
+                "{problem}; finish `ringlog restore` or `ringlog migrate cutover` first"
             )),
             Some(ErrorCode::REPLICA_NOT_AVAILABLE) => {
                 Fault::Transient(format!("{problem}; wait if the topic is being restored"))
@@ -110,7 +111,19 @@ impl Reader {
         }
     }
 
+    /// Skips records that retention has deleted, unless nothing is left to show the highest id.
+    fn first_offset(&mut self) -> Result<i64> {
+        let (at, all) = (&self.at, std::slice::from_ref(&self.at));
+        let offsets = self.client.retry(|client| Ok(client.earliest(all)?[at]..client.latest(all)?[at]))?;
+        if offsets.start == 0 || offsets.is_empty() {
+            return Ok(0);
+        }
+        logging::warn!(topic = at.topic, offset = offsets.start, "the topic's first records were deleted");
+        Ok(offsets.start)
+    }
+
     pub fn fetch(&mut self, from: i64) -> Result<Fetched> {
+        let from = if from == 0 { self.first_offset()? } else { from };
         let at = &self.at;
         let partition =
             FetchPartition::default().with_fetch_offset(from).with_partition_max_bytes(FETCH_BYTES);
