@@ -66,6 +66,18 @@ const RULES: &[Rule] = &[
         why: "only the consensus machine knows raft-rs",
     },
     Rule {
+        folders: &["src/registry"],
+        but_not: &["src/registry/acl.rs", "src/registry/store.rs", "src/registry/topic.rs"],
+        forbidden: &[
+            "kafka_protocol",
+            "ringlog_client::client",
+            "ringlog_server",
+            "std::sync::Mutex",
+            "Uuid::new_v4",
+        ],
+        why: "the registry's decisions are pure, so that its simulation can run them",
+    },
+    Rule {
         folders: &["src/api"],
         but_not: &[],
         forbidden: &["ringlog_server", "glommio", "tracing"],
@@ -167,10 +179,11 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 const CLOCK: &str = "src/server/clock.rs";
 
 /// The source directory of each library, and its name.
-const CRATES: [(&str, &str); 9] = [
+const CRATES: [(&str, &str); 10] = [
     ("src/api/", "ringlog_api"),
     ("src/cli/", "ringlog_cli"),
     ("src/client/", "ringlog_client"),
+    ("src/registry/", "ringlog_registry"),
     ("src/server/", "ringlog_server"),
     ("src/transfer/", "ringlog_transfer"),
     ("src/machine/", "ringlog_machine"),

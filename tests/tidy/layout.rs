@@ -23,8 +23,10 @@ const ROOT: &[&str] = &[
     "tools",
 ];
 /// What may lie in `src/`.
-const SRC: &[&str] =
-    &["api", "build.rs", "cli", "client", "compat", "lib.rs", "machine", "main.rs", "server", "transfer"];
+const SRC: &[&str] = &[
+    "api", "build.rs", "cli", "client", "compat", "lib.rs", "machine", "main.rs", "registry", "server",
+    "transfer",
+];
 /// What may lie in `tests/`.
 const TESTS: &[&str] = &[
     "Cargo.toml",
