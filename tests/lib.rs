@@ -26,6 +26,8 @@ pub mod loop_device;
 pub mod old_metadata;
 #[path = "lib/ports.rs"]
 pub mod ports;
+#[path = "lib/registry.rs"]
+pub mod registry;
 #[path = "lib/released/mod.rs"]
 pub mod released;
 #[path = "lib/requests.rs"]

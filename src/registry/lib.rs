@@ -33,6 +33,8 @@ mod state;
 #[doc(hidden)]
 pub mod store;
 mod subject;
+#[cfg(test)]
+mod tests;
 #[doc(hidden)]
 pub mod topic;
 mod write;

@@ -63,6 +63,7 @@
 //! | `protocol_edges` | addresses, strings and timeouts as Kafka treats them |
 //! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log |
 //! | `quotas` | client quotas hold |
+//! | `registry` | the schema registry: routes, security, its topic, and kills |
 //! | `replication` | partitions of several replicas, and brokers that die |
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
@@ -149,6 +150,7 @@ mod peer_tls;
 mod protocol_edges;
 mod quorum;
 mod quotas;
+mod registry;
 mod replication;
 mod restart;
 mod retention;
