@@ -6,7 +6,7 @@
 //! cargo bench --bench compare -- --report         # writes their saved results into the manual and the README
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
-//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered
+//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry
 //! cargo bench --bench compare -- --tailing --builds OLD,NEW   # Java clients, small batches, end-to-end latency
 //! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
@@ -21,7 +21,7 @@
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
 //! | `jvm` | loads of Java clients |
-//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/` | the steps and tables of the options with these names |
+//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -52,6 +52,7 @@ mod peers;
 mod plot;
 mod probe;
 mod process;
+mod registry;
 mod report;
 mod results;
 mod run;
@@ -98,7 +99,7 @@ struct Args {
     /// Measure nothing: write the saved results of --background and --steady into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
-    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --transfers, --search, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
@@ -110,6 +111,7 @@ struct Args {
         default_value_if("groups", "true", "3"),
         default_value_if("transfers", "true", "3"),
         default_value_if("search", "true", "3"),
+        default_value_if("registry", "true", "3"),
         default_value_if("tiered", "true", "3"),
         default_value_if("compaction", "true", "3"),
         default_value_if("transactions", "true", "3"),
@@ -158,6 +160,9 @@ struct Args {
     /// Measure a key search against kcat and grep, and text scans against direct reads and decompression
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
     search: bool,
+    /// Measure lookups and the start of the schema registry, with up to 100,000 schemas
+    #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
+    registry: bool,
     /// Measure tiered storage: produce beside uploads and an outage, moves, archived reads, and restarts
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
     tiered: bool,
@@ -240,6 +245,7 @@ impl Args {
             (self.groups, "groups"),
             (self.transfers, "transfers"),
             (self.search, "search"),
+            (self.registry, "registry"),
             (self.tiered, "tiered"),
             (self.tailing, "tailing"),
         ];
@@ -275,7 +281,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs three suites at once, because their small forms mostly wait.
+/// Runs four suites at once, because their small forms mostly wait.
 fn smoke_test(args: &Args) -> Outcome<()> {
     // The step `all` has a restart and every kind of background work.
     let only = ["start", "all"].map(str::to_owned).to_vec();
@@ -283,6 +289,7 @@ fn smoke_test(args: &Args) -> Outcome<()> {
         args.clone(),
         Args { background: true, only, ..args.clone() },
         Args { steady: true, ..args.clone() },
+        Args { registry: true, ..args.clone() },
     ];
     let threads = suites.map(|args| thread::spawn(|| measure(args).map_err(|error| error.to_string())));
     for outcome in threads.map(thread::JoinHandle::join) {
@@ -360,6 +367,8 @@ fn measure(args: Args) -> Outcome<()> {
         runner.once(steps::TRANSFERS)?;
     } else if args.search {
         runner.once(steps::SEARCH)?;
+    } else if args.registry {
+        runner.once(steps::REGISTRY)?;
     } else if args.tiered {
         runner.once(steps::TIERED)?;
     } else if args.tailing {
@@ -383,6 +392,7 @@ fn measure(args: Args) -> Outcome<()> {
         Args { groups: true, .. } => groups::tables(&results),
         Args { transfers: true, .. } => transfers::tables(&results),
         Args { search: true, .. } => search::tables(&results),
+        Args { registry: true, .. } => registry::tables(&results),
         Args { tiered: true, .. } => tiered::tables(&results),
         Args { tailing: true, .. } => tailing::page::tables(args, &results),
         _ if is_headline => headline_table(&results, &args.out, args.headline.png)?,

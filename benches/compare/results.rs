@@ -168,6 +168,11 @@ impl Results {
     }
 }
 
+/// NaN if there are no values.
+pub fn median(values: Vec<f64>) -> f64 {
+    Spread::of(values).map_or(f64::NAN, |spread| spread.median)
+}
+
 impl Spread {
     /// `None` without a finite value.
     pub fn of(mut values: Vec<f64>) -> Option<Spread> {

@@ -8,7 +8,7 @@ use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
     Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
-    search, security, shards, steady, tailing, tiered, transactions, transfers,
+    registry, search, security, shards, steady, tailing, tiered, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -177,6 +177,9 @@ pub const SEARCH: &[Step] = &[
     Step::new("scan-lz4", Own(|turn| search::scan(turn, Codec::Lz4))),
     Step::new("scan-zstd", Own(|turn| search::scan(turn, Codec::Zstd))),
 ];
+
+/// The step of `--registry`, which runs its own rounds.
+pub const REGISTRY: &[Step] = &[Step::new("schemas", Own(registry::measure))];
 
 /// The steps of `--tiered`. Each runs its own rounds.
 pub const TIERED: &[Step] = &[

@@ -6,7 +6,7 @@ use ringlog::clock::monotonic_ns;
 use super::{Counters, quiet};
 use crate::generator::{Topic, number};
 use crate::process::{cpu_during, seconds_since};
-use crate::results::Spread;
+use crate::results::median;
 use crate::run::Turn;
 use crate::server::{Layout, Server, TlsListener};
 use crate::timeline::timing;
@@ -99,8 +99,4 @@ fn cipher_s_per_gb() -> Outcome<f64> {
         times.push(seconds_since(began_ns));
     }
     Ok(median(times) / CIPHER_BYTES as f64 * 1e9)
-}
-
-fn median(values: Vec<f64>) -> f64 {
-    Spread::of(values).map_or(f64::NAN, |spread| spread.median)
 }
