@@ -39,7 +39,14 @@ pub(super) fn compile(source: &Source) -> Result<Protobuf, String> {
     if options.len() > CUSTOM_OPTIONS_MAX {
         return Err(format!("the schema and its references define more than {CUSTOM_OPTIONS_MAX} options"));
     }
-    let compiled = well_known(&declared).map_or_else(|| protobuf::compile(source), Ok)?;
+    let compiled = well_known(&declared).map_or_else(|| protobuf::compile(source), Ok).map_err(|error| {
+        // The compiler names only the undefined type, although a forgotten reference is the usual cause.
+        let may_be_built_in = |name: &str| name.starts_with("google/") || name.starts_with("confluent/");
+        match declared.dependency.iter().find(|name| !names.contains(name) && !may_be_built_in(name)) {
+            Some(name) => format!("{error}; {}", missing_import(name)),
+            None => error,
+        }
+    })?;
     let (name, mut pool) = (compiled.name().to_owned(), compiled.parent_pool().clone());
     // The pool is copied if it is shared.
     drop(compiled);
@@ -57,6 +64,10 @@ pub(super) fn compile(source: &Source) -> Result<Protobuf, String> {
         compiled: pool.get_file_by_name(&name).expect("it was compiled"),
         public_imports,
     })
+}
+
+pub(super) fn missing_import(name: &str) -> String {
+    format!("the import {name} is not found; register it, and add a reference with that name")
 }
 
 /// The built-in file that `file` is a copy of. Some serializers register these too, as references.

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, HashSet};
 use prost_reflect::Kind;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto};
 
+use super::compile::missing_import;
 use super::{Declaration, Protobuf, declarations, is_set, uninterpreted};
 
 pub(super) fn validate(schema: &Protobuf) -> Result<(), String> {
     let (file, pool) = (&schema.declared, schema.compiled.parent_pool());
     if let Some(name) = file.dependency.iter().find(|name| pool.get_file_by_name(name).is_none()) {
-        return Err(format!(
-            "the import {name} is not found; register it, and add a reference with that name"
-        ));
+        return Err(missing_import(name));
     }
     let imports = file.dependency.iter().chain(&schema.public_imports).map(String::as_str);
     let visible = imports.chain([schema.compiled.name()]).collect();
