@@ -115,7 +115,7 @@ function referenceCards({ schema: { references }, referrers: { rows, total } }) 
   return [
     references.length > 0 && card({ title: 'References' }, table({
       label: 'References',
-      columns: [{ title: 'Name', class: 'mono', cell: (row) => row.name }, { title: 'Subject', cell: versionLink }],
+      columns: [{ title: 'Name', cell: (row) => h('code', null, row.name) }, { title: 'Subject', cell: versionLink }],
     }, references)),
     total > 0 && card({ title: 'Referenced by', subtitle: total > rows.length && `The first ${rows.length} of ${format.number(total)} schemas` }, table({
       label: 'Referenced by',
