@@ -7,6 +7,7 @@ import { attempt, submit } from './actions.mjs';
 import { launchBrowser, openPage } from './browser.mjs';
 import { cluster, eventually } from './cluster.mjs';
 import { press } from './harness.mjs';
+import { avro, register, registry } from './registry.mjs';
 
 const [directory, only] = process.argv.slice(2);
 const TOPICS = { orders: 6, payments: 3, shipments: 3, clickstream: 6, 'inventory.updates': 3, 'public.prices': 1 };
@@ -32,6 +33,17 @@ const VIEWS = [
   ['records-search', '/topics/orders/records?text=refunded&since=2h'],
   ['record', '/topics/orders/records?record=0-3'],
   ['records-produce', '/topics/shipments/records', (page) => press(page, 'Produce')],
+  ['schemas', '/schemas'],
+  ['schema', '/schemas/refunds-value'],
+  ['schema-changes', '/schemas/refunds-value?compare=1'],
+  ['schema-check', '/schemas/money', async (page) => {
+    await press(page, 'New version');
+    await page.getByLabel('Schema', { exact: true }).fill(avro('Money', [{ name: 'cents', type: 'string' }]));
+    await press(page, 'Check');
+    await page.getByRole('alert').waitFor();
+  }],
+  ['schema-delete', '/schemas/shipments-value', (page) => press(page, 'Delete subject')],
+  ['schemas-of-topic', '/topics/shipments/schemas'],
   ['groups', '/groups'],
   ['group', '/groups/billing'],
   ['group-members', '/groups/billing/members'],
@@ -82,6 +94,16 @@ async function startShop() {
   await (await producer.transaction()).send({ topic: 'payments', messages: [{ value: '{}' }] });
 }
 
+async function registerSchemas() {
+  await register('money', 'avro', avro('Money', [{ name: 'cents', type: 'long' }]));
+  const fields = Object.entries({ id: 'long', order: 'long', customer: 'string', country: 'string', sum: 'Money' }).map(([name, type]) => ({ name, type }));
+  for (const more of [[{ name: 'items', type: 'int' }], [{ name: 'items', type: 'long' }, { name: 'reason', type: ['null', 'string'], default: null }]]) {
+    await register('refunds-value', 'avro', avro('Refund', [...fields, ...more]), '--reference', 'Money=money');
+  }
+  await register('shipments-value', 'protobuf', 'syntax = "proto3";\n\nmessage Shipment {\n  int64 order = 1;\n}');
+  await register('public.prices-value', 'json', '{"type": "number"}');
+}
+
 async function capture(page, name) {
   await page.locator('h1').waitFor();
   await eventually(async () => (await page.getByLabel('Loading').count()) === 0);
@@ -97,7 +119,8 @@ async function capture(page, name) {
 
 const [browser] = await Promise.all([launchBrowser(), cluster.start()]);
 await startShop();
-const page = await openPage(browser, '/');
+await registerSchemas();
+const page = await openPage(browser, '/', { flags: (await registry()).flags });
 await page.waitForResponse(/api\/latency/);
 if ('login'.match(only)) await capture(await openPage(browser, '/', { login: true }), 'login');
 for (const [name, path, act] of VIEWS.filter(([name]) => name.match(only))) {
