@@ -99,6 +99,8 @@ pub enum Form {
     /// It is encoded if the topic has a schema.
     #[default]
     Text,
+    /// A JSON string: text, or exported bytes that happen to be UTF-8.
+    String,
     /// It is never encoded.
     Bytes,
     /// The record holds JSON, which must be encoded.
@@ -180,6 +182,7 @@ fn field(fields: &Fields<'_>, name: &str) -> Result<(Option<Bytes>, Form), Strin
                 decoded_form(schema).ok_or_else(|| format!(r#"`{name}_schema` is not like {{"id":3}}"#))?;
             (Some(value.get().to_owned().into()), form)
         }
+        (None, Some(value), None) if value.get().starts_with('"') => (text_or_json(value)?, Form::String),
         (None, Some(value), None) => (text_or_json(value)?, Form::Text),
         (None, None, _) => (None, Form::Text),
     })

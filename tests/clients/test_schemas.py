@@ -280,6 +280,7 @@ def typed_json(t, address):
         result = produce(t, topic, 'a={"id": 1}\nb={"id": "x"}\n', *flags)
         assert result.returncode == 1 and re.search("line 2: .*/id: expected .* 1 record was", result.stderr), result
         same(produce(t, topic, 'd=\nc={"id": 2}\n', "-Z", "--key-schema=name", *flags).stderr, "")
+        assert "only their bytes" in t.run(BINARY, "search", topic, "-b", address, "--key=a").err
         result = produce(t, topic, "text\n")
         assert result.returncode == 0 and "plain text may break" in result.stderr, result
         same(produce(t, topic, "e=text\n", "--value-schema=none", *flags).stderr, "")
@@ -293,6 +294,13 @@ def typed_json(t, address):
                 (b"e", b"text"),
             ],
         )
+        other, header = t.topic(), [["__value_schema_id", framed(value).decode()]]
+        assert "no subject" in produce(t, other, "k=text\n", "--key-schema=name", *flags).stderr
+        lines = "\n".join(json.dumps({"value": it, "headers": header}) for it in ({"id": 1}, '{"id": 1}', "\2"))
+        same(produce(t, other, lines, "--format=json", *flags).stderr, "")
+        same(stored(t, other), [{"key": None, "value": "\2", "headers": header}] * 3)
+        hashes = write(t, address, [(b"\1" * 20, b"\1" * 20 + b"text")])
+        same(ringlog(t, f"{registry.url}/no-guids", "search", hashes, "--contains=text", "-f%o").out, "0")
         for record in [(None, b"\xff\0"), (None, b"\2", ("__value_schema_id", b"?"))]:
             search = ringlog(t, registry.url, "search", write(t, address, [record]), "--field=/id=1", check=False)
             assert search.code == 1 and "schema id" in search.err, search

@@ -232,14 +232,22 @@ test('a record that is produced again keeps the bytes that were not edited', asy
   const lines = (await dialog.getByLabel('Headers').inputValue()).split('\n');
   await type(dialog, 'Key', 'aw==');
   assert.equal(await dialog.getByLabel('Partition').inputValue(), '');
-  await submit(page, 'Produce', { Headers: [...lines.slice(1), 'retry=1'].join('\n'), Partition: 1 });
-  const edited = { ...originals[0], key: 'k', headers: [...headers.slice(1), ['retry', '1']] };
+  await submit(page, 'Produce', { Headers: [...lines.slice(1), 'retry=1'].join('\n'), Value: 'a\nb', Partition: 1 });
+  const edited = { ...originals[0], key: 'k', value: 'a\r\nb', headers: [...headers.slice(1), ['retry', '1']] };
   assert.deepEqual(await contents('records-again'), [...originals, ...originals, edited]);
 });
 
 test('typed JSON is encoded with the schema, and plain text gets a warning', async ({ open, after }) => {
   const path = await createTopic('records-encoded', []);
-  const page = await open(path, { flags: await registryFlags(after, MARKUP) });
+  const flags = await registryFlags(after, MARKUP);
+  const { origin, token } = await cluster.console({ user: 'nobody', flags });
+  for (const route of ['schemas', 'produce']) {
+    const headers = { Origin: origin, Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' };
+    const body = JSON.stringify({ topic: 'records-encoded', value: '{}' });
+    const { status } = await fetch(`${origin}/api/records/${route}`, { method: 'POST', headers, body });
+    assert.equal(status, 403, 'the schema of a hidden topic stays hidden');
+  }
+  const page = await open(path, { flags });
   const json = (value) => JSON.stringify({ [MARKUP]: value });
   await press(page, 'Produce');
   await attempt(page, 'Produce', { Key: MARKUP, Value: json('seven') });
@@ -249,7 +257,9 @@ test('typed JSON is encoded with the schema, and plain text gets a warning', asy
   assert.equal(await page.getByRole('textbox', { name: 'Value', exact: true }).inputValue(), json(7));
   await submit(page, 'Produce', { Value: json(8) });
 
-  const withoutRegistry = await open(path);
+  const withoutRegistry = await open(`${path}?text=7`);
+  await see(withoutRegistry, 'only their bytes were searched');
+  await see(withoutRegistry, 'May be incomplete');
   await press(withoutRegistry, 'Produce');
   await see(withoutRegistry, 'A recent record has a schema id');
 

@@ -28,7 +28,7 @@ use super::stop::Stop;
 use super::{ConnectArgs, units};
 use input::{Ahead, Input, Item};
 use plain::Plain;
-pub use plain::has_encoded_values;
+pub use plain::encoded_parts;
 use ringlog_server::telemetry::stderr::say;
 use schemas::{SchemaArgs, Schemas};
 use sender::Sender;

@@ -33,9 +33,14 @@ impl Plain<'_> {
         if forms.iter().any(|form| matches!(form, Form::Decoded { .. })) {
             return Err("a decoded record cannot be produced without --schema-registry".to_owned());
         }
-        let is_text = forms[Part::Value as usize] == Form::Text && record.value.is_some();
-        if let Some(client) = self.client.take_if(|_| is_text && !Part::Value.has_schema_id(record))
-            && has_encoded_values(&client, self.topic)
+        let is_text = || {
+            forms[Part::Value as usize] != Form::Bytes
+                && record.value.is_some()
+                && !Part::Value.has_prefix(record)
+        };
+        let is_exported = || forms[Part::Value as usize] == Form::String && Part::Value.has_schema_id(record);
+        if let Some(client) = self.client.take_if(|_| is_text() && !is_exported())
+            && encoded_parts(&client, self.topic).contains(&Part::Value)
         {
             warn(format_args!(
                 "warning: a recent record of {} has a schema id, so plain text may break its consumers. \
@@ -47,11 +52,14 @@ impl Plain<'_> {
     }
 }
 
-/// Whether the last value of one partition has a schema id. False if that cannot be read.
-pub fn has_encoded_values(client: &Client, topic: &str) -> bool {
+/// The parts that have a schema id in the last record of one partition. Empty if that cannot be read.
+pub fn encoded_parts(client: &Client, topic: &str) -> Vec<Part> {
     // On a connection of its own, a consumer quota does not delay the producer.
     let last = last_record(&mut client.for_worker().with_timeout(TIMEOUT_MS), topic);
-    matches!(last, Ok(Some(record)) if Part::Value.has_schema_id(&record))
+    Part::BOTH
+        .into_iter()
+        .filter(|part| matches!(&last, Ok(Some(record)) if part.has_schema_id(record)))
+        .collect()
 }
 
 fn last_record(client: &mut Client, topic: &str) -> Result<Option<Record>> {

@@ -62,13 +62,19 @@ impl Schemas {
             let (id, message) = match form {
                 _ if self.is_plain[part as usize] => continue,
                 Form::Decoded { id, message } => (Some(*id), message.as_deref()),
-                Form::Text if part.of(record).is_some() && !part.has_schema_id(record) => (None, None),
-                Form::Text | Form::Bytes => continue,
+                Form::Bytes => continue,
+                _ if part.of(record).is_none() || part.has_prefix(record) => continue,
+                // An id in a header does not show whether the text is encoded.
+                Form::Text | Form::String => (part.schema_id(record), None),
             };
+            if let (Form::String, Some(id)) = (form, id)
+                && self.named(id)?.has_encoded(record, part)
+            {
+                continue;
+            }
             match self.encoder(part, id)? {
                 Some(encoder) => encoder.encode(record, part, message)?,
-                // A topic can have a schema for only one part. Without any, the subject probably has another name.
-                None if part == Part::Key || Part::Key.has_schema_id(record) => {}
+                None if part == Part::Key => {}
                 None => {
                     return Err(format!(
                         "the registry has no subject {}; register it, name another with --value-schema, \
@@ -81,18 +87,22 @@ impl Schemas {
         Ok(())
     }
 
+    fn named(&mut self, id: SchemaId) -> Result<&Encoder, String> {
+        if !self.named.contains_key(&id) {
+            if self.named.len() == NAMED_MAX {
+                self.named.clear();
+            }
+            self.named.insert(id, Encoder::by_id(&self.registry, id)?);
+        }
+        Ok(&self.named[&id])
+    }
+
     fn encoder(&mut self, part: Part, id: Option<SchemaId>) -> Result<Option<&Encoder>, String> {
-        if let Some(encoder) = &self.of_flags[part as usize] {
-            return Ok(Some(encoder));
+        if self.of_flags[part as usize].is_some() {
+            return Ok(self.of_flags[part as usize].as_ref());
         }
         if let Some(id) = id {
-            if !self.named.contains_key(&id) {
-                if self.named.len() == NAMED_MAX {
-                    self.named.clear();
-                }
-                self.named.insert(id, Encoder::by_id(&self.registry, id)?);
-            }
-            return Ok(self.named.get(&id));
+            return self.named(id).map(Some);
         }
         let advise =
             |cause| format!("{cause}; if {0}s have no schema, add --{0}-schema {PLAIN}", part.name());

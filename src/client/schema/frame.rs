@@ -46,6 +46,14 @@ impl Part {
         !matches!(Frame::read(record, self), Ok(None))
     }
 
+    pub(crate) fn has_prefix(self, record: &Record) -> bool {
+        self.of(record).is_some_and(|bytes| SchemaId::split(bytes).is_some())
+    }
+
+    pub(crate) fn schema_id(self, record: &Record) -> Option<SchemaId> {
+        Some(Frame::read(record, self).ok()??.id)
+    }
+
     fn header(self) -> &'static str {
         ["__key_schema_id", "__value_schema_id"][self as usize]
     }
@@ -93,7 +101,7 @@ pub(super) struct Frame<'a> {
     pub id: SchemaId,
     /// The message indexes and the payload.
     pub body: Cow<'a, [u8]>,
-    /// The id may be a coincidence: the first bytes of a key that is a binary integer, a UUID or a hash.
+    /// The id may be a coincidence: a key that is a binary integer or UUID, or any data that starts with 0x01.
     pub is_doubtful: bool,
 }
 
@@ -108,7 +116,7 @@ impl Frame<'_> {
         }
         Ok(SchemaId::split(bytes).map(|(id, body)| {
             let is_doubtful =
-                part == Part::Key && (matches!(bytes.len(), 8 | 16) || matches!(id, SchemaId::Guid(_)));
+                matches!(id, SchemaId::Guid(_)) || (part == Part::Key && matches!(bytes.len(), 8 | 16));
             Frame { id, body: body.into(), is_doubtful }
         }))
     }

@@ -124,7 +124,11 @@ impl Decoder {
     fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, DecodeError> {
         self.cache.get(id, monotonic_ms, || {
             let failed = |error: RegistryError| DecodeError::other("fetch", id, &error.message);
-            let found = self.registry.find(id.lookup()).map_err(failed)?;
+            let found = match (self.registry.find(id.lookup()), id) {
+                // Older registries lack the route.
+                (Err(RegistryError { status: Some(404), .. }), SchemaId::Guid(_)) => None,
+                (found, _) => found.map_err(failed)?,
+            };
             let mut document = found.ok_or(DecodeError::UnknownSchema(id))?;
             if document.schema_type == "JSON" {
                 document.references.clear();

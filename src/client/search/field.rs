@@ -2,9 +2,11 @@
 
 use ringlog_machine::search::{Decimal, FieldCondition, Operator};
 
+/// The digits of a recent time in seconds since 1970.
+const EPOCH_DIGITS_MIN: i64 = 10;
+
 /// Each comes before its prefixes.
-const OPERATORS: [(&str, Operator); 8] = [
-    ("==", Operator::Equal),
+const OPERATORS: [(&str, Operator); 7] = [
     ("=", Operator::Equal),
     ("!=", Operator::NotEqual),
     ("<>", Operator::NotEqual),
@@ -14,29 +16,53 @@ const OPERATORS: [(&str, Operator); 8] = [
     (">", Operator::Greater),
 ];
 
-/// Refuses what is probably meant as another syntax, since it would find nothing.
 pub(super) fn parse(text: &str) -> Result<FieldCondition, String> {
-    let invalid = |advice: &str| format!("`{text}` is not POINTER=VALUE; {advice}");
-    let usage = || invalid("write /customer/id=7, with =, !=, <, <=, > or >=, and quote it in a shell");
-    let (pointer, operator, value) = split(text.trim()).ok_or_else(usage)?;
-    let is_ordering = !matches!(operator, Operator::Equal | Operator::NotEqual);
-    if pointer.ends_with('~') || (is_ordering && value.is_empty()) {
-        return Err(usage());
-    }
-    if serde_json::from_str::<String>(value).is_err() {
-        let lowercase = value.to_lowercase();
-        if ["&& /", "&&/", "|| /", "||/", " and /", " or /"].iter().any(|it| lowercase.contains(it)) {
-            return Err(invalid("give each condition separately, or put the value in double quotes"));
+    let (pointer, operator, value) = match (split(text.trim_start()), text.split_once('=')) {
+        // In `/a>b=1`, the name is `a>b`.
+        (Some((_, Operator::Less | Operator::Greater, rest)), Some((name, value))) if !is_quoted(rest) => {
+            (name.to_owned(), Operator::Equal, value)
         }
-        let is_reversed =
-            value.strip_prefix(['<', '>', '=']).is_some_and(|it| Decimal::parse(it.trim()).is_some());
-        if is_reversed || (is_ordering && value.contains(['<', '>', '='])) {
-            return Err(invalid(
-                r#"use one operator, and put a name or value with <, > or = in quotes: /"a>b"="<1""#,
-            ));
+        (Some(parts), _) if !is_ordering(parts.1) || !parts.2.is_empty() => parts,
+        _ => {
+            let advice = "write /customer/id=7, with =, !=, <, <=, > or >=, and quote it in a shell";
+            return Err(format!("`{text}` is not POINTER=VALUE; {advice}"));
         }
-    }
+    };
     Ok(FieldCondition { pointer, operator, value: value.to_owned() })
+}
+
+/// Explains a condition that has found nothing, if it was probably meant differently.
+pub(super) fn doubt(FieldCondition { pointer, operator, value }: &FieldCondition) -> Option<String> {
+    let lowercase = value.to_lowercase();
+    let has_syntax = value.starts_with(['<', '>', '=', '~'])
+        || value.trim() != value
+        || ["&&", "||", " and /", " or /"].iter().any(|it| lowercase.contains(it));
+    if pointer.contains(['<', '>', '[']) || pointer.ends_with('~') || (has_syntax && !is_quoted(value)) {
+        return Some(format!(
+            "the field {pointer:?} and the value {value:?} were taken literally; \
+             a condition has a pointer like /items/0/id, and one of =, !=, <, <=, > and >="
+        ));
+    }
+    let is_time = chrono::NaiveDate::parse_and_remainder(value.trim_matches('"'), "%F").is_ok();
+    let is_epoch =
+        is_ordering(*operator) && Decimal::parse(value).is_some_and(|it| it.exponent >= EPOCH_DIGITS_MIN);
+    match (is_time, is_epoch) {
+        (true, _) => {
+            Some(format!("{value} was compared only with strings; if {pointer} is a number, give a number"))
+        }
+        (_, true) => Some(format!(
+            "{value} was compared only with numbers; if {pointer} is shown as a time, give one like 2026-01-31T12:00:00Z"
+        )),
+        _ => None,
+    }
+}
+
+fn is_ordering(operator: Operator) -> bool {
+    !matches!(operator, Operator::Equal | Operator::NotEqual)
+}
+
+fn is_quoted(value: &str) -> bool {
+    serde_json::from_str::<String>(value).is_ok()
 }
 
 /// Splits at the first operator outside a quoted name.
@@ -44,8 +70,13 @@ fn split(mut rest: &str) -> Option<(String, Operator, &str)> {
     let (mut pointer, mut without_spaces) = (String::new(), 0);
     loop {
         if let Some((symbol, operator)) = OPERATORS.iter().find(|(symbol, _)| rest.starts_with(symbol)) {
+            // Everything after `name=` is the value.
+            if *operator == Operator::Equal && pointer.len() == without_spaces {
+                return Some((pointer, *operator, &rest[1..]));
+            }
+            let value = rest.strip_prefix("==").unwrap_or(&rest[symbol.len()..]);
             pointer.truncate(without_spaces);
-            return Some((pointer, *operator, rest[symbol.len()..].trim_start()));
+            return Some((pointer, *operator, value.trim()));
         }
         let next = rest.chars().next()?;
         if next == '"' && pointer.ends_with('/') {
@@ -84,8 +115,19 @@ mod tests {
                 Ok(FieldCondition { pointer: pointer.into(), operator, value: value.into() })
             );
         }
-        for text in ["/total", "/a>", "/a=>5", "/a===5", "/a~=x", "/a>b=1", "/a=1 AND /b=2", "/\"a=1"] {
-            assert!(parse(text).is_err(), "{text}");
+        assert!(["/total", "/a>", "/\"a=1"].iter().all(|text| parse(text).is_err()));
+    }
+
+    #[test]
+    fn a_doubtful_condition_is_literal_and_is_explained() {
+        for text in ["/age=<18", "/a==A1", "/a~=x", "/a>b=1", "/a= x", "/cmd=cd x && /bin/y", "/a[0]=1"] {
+            let field = parse(text).unwrap();
+            assert_eq!((format!("{}={}", field.pointer, field.value), field.operator), (text.into(), Equal));
+            assert!(doubt(&field).is_some(), "{text}");
         }
+        let doubt = |text| doubt(&parse(text).unwrap());
+        assert!(doubt("/at>=2026-01-31T12:00:00Z").unwrap().contains("only with strings"));
+        assert!(doubt("/at<1769860800000").unwrap().contains("only with numbers"));
+        assert_eq!(["/a = 7", "/a>=90", r#"/a="<18""#].map(doubt), [None, None, None]);
     }
 }

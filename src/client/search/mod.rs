@@ -7,6 +7,7 @@ mod field;
 mod filter;
 mod report;
 mod scan;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ pub use connections::Connections;
 pub use driver::{End, Observer, Query, Summary, Target, search};
 pub use filter::{ConditionArgs, Filter};
 pub use scan::fetch_record;
+pub use warnings::Warnings;
 
 use super::ConnectArgs;
 use super::consume::{FormatArgs, Printer};
 use super::failure::Failure;
 use super::output::warn;
 use super::partition::{self, Partition};
-use super::produce::has_encoded_values;
 use super::schema::RegistryArgs;
 use super::stop::Stop;
 use super::units::{self, Position};
@@ -113,19 +114,12 @@ pub fn run(args: &SearchArgs) -> Result<(), Failure> {
     };
     let (read_committed, remote) = (client.read_committed, args.remote);
     let query = Query { targets, from: args.from, filter, read_committed, remote, uses_fetch: false, plan };
-    let ConditionArgs { contains, regexes, raw, .. } = &args.conditions;
-    let may_need_registry = decoder.is_none() && !raw && contains.len() + regexes.len() > 0;
+    let warnings = Warnings::new(&args.conditions, decoder.is_some());
     let printer = Printer::new(&args.output, args.connect.json, args.count, decoder);
     let mut report = Report::new(printer, Stop::install()?);
     let result = search(&client, &Arc::default(), query, &mut report);
-    let found_nothing = result.as_ref().is_ok_and(|summary| summary.totals.matches == 0);
-    report.finish(result)?;
-    for topic in
-        topics.iter().filter(|topic| may_need_registry && found_nothing && has_encoded_values(&client, topic))
-    {
-        warn(format_args!(
-            "warning: {topic} has encoded records, and only their bytes were searched; add --schema-registry URL"
-        ));
-    }
-    Ok(())
+    let warnings = result.as_ref().map(|summary| warnings.list(&client, topics, summary)).unwrap_or_default();
+    let finished = report.finish(result);
+    warnings.iter().for_each(|warning| warn(format_args!("warning: {warning}")));
+    finished
 }

@@ -63,6 +63,16 @@ impl Encoder {
         format!("{format}, schema {}", self.id)
     }
 
+    /// Whether a part is a payload of this schema already.
+    pub(crate) fn has_encoded(&self, record: &Record, part: Part) -> bool {
+        let Ok(Some(frame)) = frame::Frame::read(record, part) else { return false };
+        match &self.format {
+            Format::Avro(avro) => avro::decode(avro, &frame.body).is_ok(),
+            Format::Protobuf(messages) => protobuf::decode(messages, &frame.body).is_ok(),
+            Format::Json(_) => json::compact(&frame.body).is_ok(),
+        }
+    }
+
     /// Replaces the JSON in a part with its encoding. A null part stays null. `message` selects a Protobuf type.
     pub fn encode(&self, record: &mut Record, part: Part, message: Option<&str>) -> Result<(), String> {
         let Some(bytes) = part.of(record) else { return Ok(()) };

@@ -17,20 +17,20 @@ use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Session, existing, query};
 use ringlog_client::client::records::Record;
-use ringlog_client::produce::{has_encoded_values, send_one};
+use ringlog_client::produce::{encoded_parts, send_one};
 use ringlog_client::record_json::{self, Line};
 use ringlog_client::schema::{Decoder, Encoder, Part};
 use ringlog_server::clock::wall_ms;
 
 /// What the topic's consumers expect of a key and a value.
 pub(super) fn schemas(session: &Session, params: &Params) -> Result<Value> {
-    let topic = params.text("topic")?;
+    let topic = visible_topic(session, params)?;
     let [key, value] = Part::BOTH.map(|part| {
         let latest = |decoder: &Decoder| Encoder::latest(decoder.registry(), &part.subject(topic));
         match session.decoder.as_deref().map_or(Ok(None), latest) {
             Ok(Some(encoder)) => json!({"schema": encoder.label()}),
             Ok(None) => {
-                json!({"has_ids": part == Part::Value && has_encoded_values(&session.client(), topic)})
+                json!({"has_ids": part == Part::Value && encoded_parts(&session.client(), topic).contains(&part)})
             }
             Err(error) => json!({"error": error}),
         }
@@ -39,7 +39,7 @@ pub(super) fn schemas(session: &Session, params: &Params) -> Result<Value> {
 }
 
 pub(super) fn send(session: &Session, params: &Params) -> Result<Value> {
-    let topic = params.text("topic")?;
+    let topic = visible_topic(session, params)?;
     let source = source(session, topic, &Params(params.0["source"].clone()))?;
     let source = source.as_ref();
     let mut record =
@@ -63,6 +63,13 @@ pub(super) fn send(session: &Session, params: &Params) -> Result<Value> {
     let line = Line { record, partition: params.optional_number("partition")?, forms: Default::default() };
     let (partition, offset) = send_one(session.new_client(), topic, line)?;
     Ok(json!({"partition": partition, "offset": offset.map(|offset| offset.to_string())}))
+}
+
+/// The registry may be called with the console's credentials, so a broker must check the user first.
+fn visible_topic<'a>(session: &Session, params: &'a Params) -> Result<&'a str> {
+    let topic = params.text("topic")?;
+    session.client().retry(|client| client.topic(topic, false))?;
+    Ok(topic)
 }
 
 fn source(session: &Session, topic: &str, position: &Params) -> Result<Option<Record>> {

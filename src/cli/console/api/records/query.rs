@@ -46,7 +46,7 @@ pub(super) fn parse(session: &Session, params: &Params) -> Result<Query> {
     Ok(Query { targets, from, filter, read_committed, remote: params.flag("remote"), uses_fetch, plan })
 }
 
-fn conditions(params: &Params) -> Result<ConditionArgs> {
+pub(super) fn conditions(params: &Params) -> Result<ConditionArgs> {
     let texts = |name: &str| -> Result<Vec<String>> {
         let all: Option<_> = list(params, name)?.iter().map(|it| it.as_str().map(str::to_owned)).collect();
         all.ok_or_else(|| ApiError::invalid(format!("`{name}` must be a list of strings")))

@@ -32,6 +32,7 @@ struct State {
     rows: Vec<Value>,
     gaps: Vec<Value>,
     gap_count: u64,
+    warnings: Vec<String>,
     totals: Totals,
     elapsed_ms: u64,
     /// When the search is cancelled. `None` if it has been.
@@ -61,8 +62,9 @@ impl Results {
         lock(&self.state).deadline_ms
     }
 
-    pub fn finish(&self, result: &Result<Summary, Failure>) {
+    pub fn finish(&self, result: &Result<Summary, Failure>, warnings: Vec<String>) {
         let mut state = lock(&self.state);
+        state.warnings = warnings;
         state.end = Some(result.as_ref().map(|it| it.end).map_err(ToString::to_string));
         state.elapsed_ms = monotonic_ms() - self.start_ms;
         if let Ok(summary) = result {
@@ -96,6 +98,7 @@ impl Results {
             "elapsed_ms": state.elapsed_ms.to_string(),
             "gap_count": state.gap_count.to_string(),
             "gaps": state.gaps,
+            "warnings": state.warnings,
             "cursor": state.cursor,
         })
     }

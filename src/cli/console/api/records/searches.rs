@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::results::Results;
 use super::{ApiError, Params, Result, Session, query};
 use crate::console::lock;
-use ringlog_client::search::{Connections, search};
+use ringlog_client::search::{Connections, Warnings, search};
 use ringlog_client::units::Position;
 use ringlog_transfer::search::{Order, Plan};
 
@@ -55,7 +55,15 @@ pub(super) fn start(session: &Session, params: &Params) -> Result<Value> {
     let results = Arc::new(Results::new(session.decoder.clone(), UNPOLLED_MS));
     let id = session.state::<Searches>().insert(Arc::clone(&results));
     let (client, connections) = (session.new_client(), session.state::<Connections>());
-    let work = move || results.finish(&search(&client, &connections, query, &mut &*results));
+    let warnings = Warnings::new(&query::conditions(params)?, session.decoder.is_some());
+    let topics = [params.text("topic")?.to_owned()];
+    let work = move || {
+        let summary = search(&client, &connections, query, &mut &*results);
+        results.finish(
+            &summary,
+            summary.as_ref().map(|it| warnings.list(&client, &topics, it)).unwrap_or_default(),
+        );
+    };
     let spawned = thread::Builder::new().name("console-search".into()).spawn(work);
     spawned.map_err(|error| ApiError::busy(format!("cannot start a thread: {error}")))?;
     document(session, &id, 0)
@@ -99,7 +107,7 @@ pub(super) fn tail(session: &Session, params: &Params) -> Result<Value> {
     let starts: Vec<_> = query.targets.iter().map(|it| it.start).collect();
     let results = Results::new(session.decoder.clone(), TAIL_MS);
     let summary = search(&session.new_client(), &session.state(), query, &mut &results);
-    results.finish(&summary);
+    results.finish(&summary, Vec::new());
     let partitions = summary?.partitions;
     let remaining = partitions.iter().filter_map(|it| it.remaining.as_ref());
     let skipped = remaining.fold(0i64, |sum, it| sum.saturating_add(it.end - it.start));

@@ -20,7 +20,8 @@ function editable(data, unsafe) {
   if (!data) return ['null', ''];
   const { text, base64, schema } = data;
   if (text === null) return ['base64', base64 ?? ''];
-  if (schema || !unsafe.test(text)) return [schema ? 'schema' : 'text', text];
+  const hasMixedLineEnds = text.includes('\r') && /\r(?!\n)|(?<!\r)\n/.test(text);
+  if (schema || !(unsafe.test(text) || hasMixedLineEnds)) return [schema ? 'schema' : 'text', text];
   return ['base64', btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''))];
 }
 
@@ -69,9 +70,12 @@ function partEditor(name, expected, data) {
   update();
   const parameters = () => {
     if (isKept()) return { [`keep_${name}`]: true };
-    return isNull() ? {} : { [name + SUFFIXES.get(formats.value)]: control.value };
+    // A textarea turns CRLF into LF.
+    const text = value.includes('\r\n') ? control.value.replaceAll('\n', '\r\n') : control.value;
+    return isNull() ? {} : { [name + SUFFIXES.get(formats.value)]: text };
   };
-  return { control, formats, warning, isKept, parameters };
+  const hint = data?.schema?.startsWith('protobuf') && 'An edit drops any fields that this schema does not know.';
+  return { control, hint, formats, warning, isKept, parameters };
 }
 
 /** @param {Header} header */
@@ -130,8 +134,8 @@ export async function produceDialog(view, source) {
   formDialog({ title: `Produce to ${topic}`, submit: 'Produce', wide: true, onsubmit },
     source && h('p', { class: 'muted' },
       `A copy of offset ${source.offset} with a new timestamp. What you do not edit keeps its exact bytes.`),
-    field('Key', key.control),
-    field('Value', value.control),
+    field('Key', key.control, key.hint),
+    field('Value', value.control, value.hint),
     field('Headers', headers.control, 'One name=value per line'),
     h('div', { class: 'fields' }, field('Key format', key.formats), field('Value format', value.formats), field('Partition', partition)),
     key.warning, value.warning);

@@ -111,7 +111,8 @@ export class Results {
     this.#cursor = state.cursor;
     const isComplete = state.status === 'complete' && !this.#gaps.size;
     let outcome = badge('More available');
-    if (isComplete) outcome = badge('Complete', 'ok');
+    const isDoubtful = state.warnings.length > 0;
+    if (isComplete) outcome = isDoubtful ? badge('May be incomplete', 'warn') : badge('Complete', 'ok');
     else if (state.status === 'cancelled') outcome = badge('Stopped', 'warn');
     else if (this.#gaps.size) outcome = badge('Incomplete', 'warn');
     const effort = [`${format.count(state.done, 'offset')} in ${format.duration(state.elapsed_ms)}`];
@@ -121,6 +122,7 @@ export class Results {
     fill(this.footer, state.cursor && button(state.status === 'count' ? 'Load more' : 'Continue', () => this.search()));
     if (this.records.length) return;
     if (!isComplete) fill(this.list, empty('Nothing found so far', 'Part of the topic was not searched.', { icon: 'search' }));
+    else if (isDoubtful) fill(this.list, empty('Nothing found', 'See the warning above.', { icon: 'search' }));
     else if (this.isFiltered) fill(this.list, empty('No record matches', 'The whole range was searched.', { icon: 'search' }));
     else fill(this.list, empty('This topic has no records', 'Start the live tail to see them arrive.'));
   }
@@ -182,21 +184,22 @@ export class Results {
   }
 
   /**
-   * @param {{ gaps: any[], gap_count: string | number }} state
+   * @param {{ gaps: any[], gap_count: string | number, warnings?: string[] }} state
    * @param {string} [error]
    */
-  #report({ gaps, gap_count: total }, error) {
+  #report({ gaps, gap_count: total, warnings = [] }, error) {
     for (const gap of gaps.map(describeGap)) {
       if (this.#gaps.size < GAPS_SHOWN_MAX) this.#gaps.add(gap);
       this.#hasMoreGaps ||= !this.#gaps.has(gap) || Number(total) > gaps.length;
     }
     const lines = [...this.#gaps, ...(this.#hasMoreGaps ? ['More ranges are not listed.'] : [])];
-    const shown = `${lines.length} ${error}`;
+    const shown = `${lines.length} ${error} ${warnings}`;
     if (shown === this.#shownNotices) return;
     this.#shownNotices = shown;
     const items = h('ul', { class: 'scroll' }, lines.map((line) => h('li', null, line)));
     fill(this.notices,
       error && notice('bad', format.sentence(error)),
+      warnings.map((warning) => notice('warn', 'This search may have missed records', format.sentence(warning))),
       lines.length > 0 && notice('warn', 'Some offsets were not examined', items));
   }
 }
