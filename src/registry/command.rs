@@ -55,7 +55,7 @@ fn delete_version(state: &State, subject: &str, number: i32, is_permanent: bool)
     )?;
     check_unreferenced(state.referrers(version), version, is_permanent)?;
     let changes = match is_permanent {
-        true => vec![keep_highest_id(state, version), (version.key(), None)],
+        true => vec![keep_highest_id(state, version)?, (version.key(), None)],
         false => vec![Version { is_deleted: true, ..version.clone() }.to_change()],
     };
     Ok(Decision { changes, reply: version.number.into() })
@@ -79,7 +79,7 @@ fn delete_subject(state: &State, subject: &str, is_permanent: bool) -> Result<De
     let deletion = (!is_permanent).then(|| json!({"subject": subject, "version": last.number}));
     let mut changes = vec![(Key::DeleteSubject(subject.to_owned()), deletion)];
     if is_permanent {
-        changes.push(keep_highest_id(state, last));
+        changes.push(keep_highest_id(state, last)?);
         changes.extend(versions.iter().map(|version| (version.key(), None)));
     }
     for setting in [Setting::Config, Setting::Mode] {
@@ -113,7 +113,7 @@ fn check_unreferenced<'a>(
 }
 
 /// Compaction removes every trace of a permanently deleted version, whose id would then be assigned again.
-fn keep_highest_id(state: &State, deleted: &Version) -> Change {
+fn keep_highest_id(state: &State, deleted: &Version) -> Result<Change> {
     let context = deleted.context();
-    (Key::HighestId(context.to_owned()), Some(json!({"id": state.highest_id(context)})))
+    Ok((Key::HighestId(context.to_owned()), Some(json!({"id": state.proven_highest_id(context)?}))))
 }

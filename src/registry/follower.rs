@@ -44,6 +44,8 @@ pub(crate) struct End {
 pub(crate) struct Fetched {
     /// The committed records, with their offsets.
     pub records: Vec<(i64, Record)>,
+    /// Above the requested offset if the log starts later.
+    pub from: i64,
     pub next_offset: i64,
     /// If compaction has removed records from this range, their keys have later records below this offset.
     pub superseded_below: Option<i64>,
@@ -131,6 +133,7 @@ impl Follower {
         }
         let replica = self.loading.as_mut().unwrap_or(&mut self.current);
         fetched.records.iter().for_each(|(offset, record)| replica.state.apply(*offset, record));
+        replica.state.is_trimmed |= fetched.from > replica.position;
         replica.position = fetched.next_offset;
         replica.complete_at = replica.complete_at.max(fetched.superseded_below.unwrap_or(0));
     }

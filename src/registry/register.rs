@@ -201,7 +201,10 @@ impl Candidate {
                 return Err(Code::NotPermitted.error(format!("The id {id} belongs to another schema")));
             }
             None => {
-                let id = self.id.or(state.highest_id(context).checked_add(1));
+                let id = match self.id {
+                    None => state.proven_highest_id(context)?.checked_add(1),
+                    given => given,
+                };
                 // The hash leaves out the format, and `{"type":"string"}` is valid in two.
                 let mut guid = self.guid.unwrap_or_else(|| content.guid());
                 while state.by_guid.get(guid).next().is_some_and(|it| !is_equal(&it)) {

@@ -42,6 +42,10 @@ pub(crate) struct State {
     by_reference: Index<(String, i32)>,
     /// By context. It includes permanently deleted ids.
     highest_ids: BTreeMap<String, i32>,
+    /// Whether retention or an operator has deleted the topic's first records.
+    pub is_trimmed: bool,
+    /// The contexts with a record of their highest id, which also covers the deleted records.
+    recorded_contexts: BTreeSet<String>,
     settings: BTreeMap<(Setting, String), Value>,
     /// How older registries have encoded a key. Each spelling needs a tombstone, or its record would outlive ours.
     spellings: BTreeMap<Key, BTreeSet<Bytes>>,
@@ -101,6 +105,7 @@ impl State {
             }
             (Key::HighestId(context), Some(fields)) => {
                 self.reserve(context, fields.get("id").and_then(integer).ok_or("it has no id")?);
+                self.recorded_contexts.insert(context.clone());
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_), None) => {}
         }
@@ -177,6 +182,18 @@ impl State {
 
     pub fn highest_id(&self, context: &str) -> i32 {
         self.highest_ids.get(context).copied().unwrap_or(0)
+    }
+
+    /// Fails if a deleted record may have had a higher id.
+    pub fn proven_highest_id(&self, context: &str) -> Result<i32> {
+        if !self.is_trimmed || self.recorded_contexts.contains(context) {
+            return Ok(self.highest_id(context));
+        }
+        Err(Code::Store.error(format!(
+            "The topic's first records were deleted, so the highest id is unknown; restore the topic, or \
+             produce the key {} with the value {{\"id\":N}}, where N exceeds every id ever used",
+            String::from_utf8_lossy(&Key::HighestId(context.to_owned()).encode())
+        )))
     }
 
     pub fn contexts(&self) -> impl Iterator<Item = &str> {

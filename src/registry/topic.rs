@@ -150,7 +150,7 @@ impl Reader {
             records.push((record.offset, (record.key.unwrap_or_default(), record.value)));
         }
         let superseded_below = (batches.record_count < next_offset - from).then_some(data.last_stable_offset);
-        Ok(Fetched { records, next_offset, superseded_below })
+        Ok(Fetched { records, from, next_offset, superseded_below })
     }
 }
 

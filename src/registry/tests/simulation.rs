@@ -82,7 +82,7 @@ impl Partition {
         let range = self.stable.range(from..next_offset);
         let has_gap = (range.clone().count() as i64) < next_offset - from && removed != Removed::Reload;
         let records = range.filter_map(|(at, it)| Some((*at, it.clone()?))).collect();
-        Fetched { records, next_offset, superseded_below: has_gap.then_some(self.stable_end) }
+        Fetched { records, from, next_offset, superseded_below: has_gap.then_some(self.stable_end) }
     }
 
     fn call(&mut self, call: Call, epoch: &mut u32, removed: Removed) -> Result<i64, Fault> {

@@ -96,7 +96,12 @@ fn a_topic_that_can_lose_or_reorder_records_is_refused() {
     cli(&broker, fix);
     assert!(refusal("").contains("were deleted"));
     let _ = broker.cli_fed(&words("produce _schemas -k x"), "2\n").done();
-    assert!(Registry::start(&broker.address, &[]).stop().contains("first records were deleted"));
+    let registry = Registry::start(&broker.address, &[]);
+    let refused = register(&registry, "a", &numbered(1));
+    assert_error(&refused, 50001, "the highest id is unknown");
+    let key = refused["message"].as_str().unwrap().split(' ').find(|it| it.contains("keytype")).unwrap();
+    let _ = broker.cli_fed(&["produce", "_schemas", "-k", key], r#"{"id":100}"#).done();
+    assert_eq!(register(&registry, "a", &numbered(1))["id"], 101);
 }
 
 #[test]
