@@ -1,4 +1,4 @@
-//! ACLs by subject. The subject `S` is the topic resource `subject:S`, a name that no topic can have.
+//! ACLs by subject. The subject `S` is the topic resource `:subject:S`, which no prefix of a topic name covers.
 //!
 //! The brokers evaluate the ACLs on the user's own connection, as the authorized operations of a Metadata response. So super
 //! users, ACL modes and the mapping of principals apply as they do to topics.
@@ -14,7 +14,7 @@ use ringlog_client::client::{Client, caps, topic_name};
 use ringlog_machine::security::acl::Operation;
 
 /// Alone, it is the resource of the registry's global settings.
-pub const RESOURCE_PREFIX: &str = "subject:";
+pub const RESOURCE_PREFIX: &str = ":subject:";
 /// The most subjects in one request to a broker.
 const SUBJECTS_MAX: usize = 500;
 

@@ -26,7 +26,7 @@ pub(super) struct Selection {
     /// Transactional id, or '*' for all; repeatable
     #[arg(long = "transactional-id", value_name = "ID")]
     transactional_ids: Vec<String>,
-    /// Subject of the schema registry, or '*' for all; repeatable. It is stored as the topic subject:NAME
+    /// Subject of the schema registry, or '*' for all; repeatable. It is stored as the topic :subject:NAME
     #[arg(long = "subject", value_name = "NAME", value_parser = subject)]
     subjects: Vec<String>,
     /// The cluster itself

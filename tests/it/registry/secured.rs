@@ -31,7 +31,7 @@ fn the_brokers_users_and_acls_decide() {
     for line in manual.filter(|line| line.starts_with("ringlog acl add --user registry")) {
         admin(&line["ringlog".len()..]);
     }
-    admin("acl add --user bob --producer --topic t --subject b- --prefixed");
+    admin("acl add --user bob --producer --topic s --subject b- --prefixed");
     let identity = ca.server();
     let (cert, key) = (identity.certificate.display(), identity.key.display());
     let flags = format!("--login --sasl-user registry -X sasl.password=a:secret --cert {cert} --key {key}");
