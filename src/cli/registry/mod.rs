@@ -77,7 +77,7 @@ impl Options {
     fn check(&self, has_credentials: bool) -> Result<(), &'static str> {
         let is_exposed = !self.listen.ip().is_loopback();
         if (is_exposed || has_credentials || self.behind_proxy) && !self.login && !self.allow_anonymous {
-            Err("everyone who can connect could change all schemas; add --login, or --allow-anonymous")
+            Err("anyone could change schemas; run `ringlog registry serve` with --login or --allow-anonymous")
         } else if is_exposed && self.login && !self.serve.has_tls() && !self.behind_proxy {
             Err("passwords need HTTPS; add --cert and --key, or --behind-proxy")
         } else {
@@ -90,7 +90,8 @@ impl Options {
 pub(super) fn run(Args { connect, command: Command::Serve(options) }: &Args) -> Result<(), Failure> {
     let (serve, mut settings) = (&options.serve, connect.security.resolve()?);
     let Profile { client_id, tls, login, .. } = &*settings.profile;
-    options.check(login.is_some()).map_err(Failure::usage)?;
+    let has_certificate = tls.as_ref().is_some_and(|tls| tls.client_auth_cert_resolver.has_certs());
+    options.check(login.is_some() || has_certificate).map_err(Failure::usage)?;
     let client_id = if client_id == CLIENT_ID { "ringlog-registry" } else { client_id };
     settings.profile = Profile::new(client_id.to_owned(), tls.clone(), login.clone()).interactive();
     let (process, listener, tls) = serve.start("registry", options.listen)?;

@@ -143,3 +143,14 @@ fn a_child_that_cannot_run_safely_names_the_fix() {
         start(dir.path()).args(&words(flags)).ready().wait_stderr(fix, 1);
     }
 }
+
+#[test]
+fn the_rights_of_a_client_certificate_are_not_shared_by_accident() {
+    let ca = Ca::new();
+    let identity = ca.client("registry");
+    let [ca, cert, key] = [ca.path(), &identity.certificate, &identity.key].map(|path| path.display());
+    let flags = format!("-b {} --tls-ca {ca} --tls-cert {cert} --tls-key {key}", free_address());
+    assert!(
+        run(&words(&format!("registry serve --listen 127.0.0.1:0 {flags}"))).misused().contains("--login")
+    );
+}
