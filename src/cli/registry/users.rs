@@ -1,6 +1,6 @@
 //! Maps an `Authorization` header to a connection of that user, on which the brokers evaluate the ACLs.
 //!
-//! Logins and permissions are cached briefly. While no broker responds, the last results stay in effect.
+//! Logins and permissions are cached briefly. While no broker responds, the last results count for longer.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -25,6 +25,8 @@ use ringlog_server::logging;
 const LOGIN_MS: u64 = 10_000;
 /// How long a permission counts. A denial is always checked again.
 const PERMISSION_MS: u64 = 2_000;
+/// The same while no broker responds.
+const OUTAGE_MS: u64 = 10 * 60_000;
 /// Unused credentials and their connection are dropped after this time.
 const IDLE_MS: u64 = 10 * 60_000;
 /// Beyond this, refused credentials are dropped first, and then the oldest.
@@ -183,7 +185,7 @@ impl Caller for User {
                 Ok(operations.iter().map(|it| it.contains(operation)).collect())
             }
             Err(_) if client.profile().is_login_refused() => Err(refused()),
-            Err(_) => self.cached(operation, subjects, u64::MAX).ok_or_else(no_broker),
+            Err(_) => self.cached(operation, subjects, OUTAGE_MS).ok_or_else(no_broker),
         }
     }
 }
