@@ -51,7 +51,7 @@ pub(crate) struct Fetched {
     pub superseded_below: Option<i64>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Replica {
     state: State,
     topic_id: Uuid,
@@ -60,7 +60,7 @@ struct Replica {
     complete_at: i64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Follower {
     current: Replica,
     loading: Option<Replica>,

@@ -14,12 +14,15 @@ use crate::{settings, subject};
 
 /// The most incompatibilities in a response.
 const MESSAGES_MAX: usize = 20;
+/// The work of one check over all versions. Parsing a byte counts as a step.
+const STEPS_MAX: usize = 20_000_000;
 /// The size of the metadata and the rule set as JSON.
 const CONTRACT_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct Candidate {
     pub subject: String,
     pub content: Content,
+    pub steps_max: usize,
     normalizes: bool,
     /// The id and the version that the request demands.
     id: Option<i32>,
@@ -50,7 +53,15 @@ impl Candidate {
         };
         let (id, number) = (demanded("id")?, demanded("version")?);
         let guid = id.and_then(|_| fields.get("guid")?.as_str()?.parse().ok());
-        Ok(Candidate { subject: subject.to_owned(), content, normalizes, id, number, guid })
+        Ok(Candidate {
+            subject: subject.to_owned(),
+            content,
+            steps_max: STEPS_MAX,
+            normalizes,
+            id,
+            number,
+            guid,
+        })
     }
 
     fn context(&self) -> &str {
@@ -109,19 +120,27 @@ impl Candidate {
             _ if level.ends_with("_TRANSITIVE") => usize::MAX,
             _ => 1,
         };
+        let mut steps = 0;
         let is_selected = |it: &&Version| only.is_none_or(|only| only.number == it.number);
         for version in state.versions(&self.subject, false).rev().filter(is_selected).take(count) {
             let (number, format) = (version.number, version.content.format);
             if format != self.content.format {
                 return Ok(vec![format!("{level}: version {number} has the schema type {}", format.name())]);
             }
+            if steps > self.steps_max {
+                return Ok(vec![format!(
+                    "{level}: the check needs more than {} steps; delete old versions, or use a level that is not transitive",
+                    self.steps_max
+                )]);
+            }
             let (old, mut messages) = (references::parse_version(state, version)?, Vec::new());
+            steps += old.source_bytes;
             for (exempt, reader, writer, problem) in [
                 ("FORWARD", new, &old, format!("the new schema cannot read data of version {number}")),
                 ("BACKWARD", &old, new, format!("version {number} cannot read data of the new schema")),
             ] {
                 if !level.starts_with(exempt) {
-                    let causes = reader.incompatibilities(writer);
+                    let causes = reader.compare(writer, &mut steps);
                     messages.extend(causes.iter().map(|cause| format!("{level}: {problem}: {cause}")));
                 }
             }

@@ -16,7 +16,7 @@ use crate::subject;
 pub(crate) const LATEST: i32 = -1;
 
 /// Versions by a property. Those that share it are in the order of their records.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Index<K>(BTreeMap<(K, i64), Arc<Version>>);
 
 impl<K: Ord + Clone> Index<K> {
@@ -32,7 +32,7 @@ impl<K: Ord + Clone> Index<K> {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct State {
     /// By subject and number, each with the offset of its record.
     versions: BTreeMap<(String, i32), (i64, Arc<Version>)>,

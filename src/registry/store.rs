@@ -1,7 +1,7 @@
 //! The shell around the follower and the write protocol. Requests call it from many threads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const LOAD_PAUSE: Duration = Duration::from_millis(200);
 
 /// The schemas of one topic.
 pub struct Store {
-    follower: RwLock<Follower>,
+    follower: RwLock<Arc<Follower>>,
     reads: Mutex<Reads>,
     /// The number of reads that have begun.
     read_count: AtomicU64,
@@ -71,8 +71,13 @@ impl Store {
         Ok(self.read()?)
     }
 
-    pub(crate) fn follower(&self) -> RwLockReadGuard<'_, Follower> {
+    pub(crate) fn follower(&self) -> RwLockReadGuard<'_, Arc<Follower>> {
         self.follower.read().expect(UNPOISONED)
+    }
+
+    /// For work that parses schemas. It holds no lock: a record that arrives meanwhile is applied to a copy of the indexes.
+    pub(crate) fn snapshot(&self) -> Arc<Follower> {
+        Arc::clone(&self.follower())
     }
 
     /// Callers share a read that began after they arrived.
@@ -101,9 +106,10 @@ impl Store {
         }
         let follower = || self.follower.write().expect(UNPOISONED);
         loop {
-            let Some(offset) = follower().next_fetch(end)? else { return Ok(()) };
-            let fetched = reader.fetch(offset).inspect_err(|_| follower().interrupted())?;
-            follower().fetched(&fetched);
+            let Some(offset) = Arc::make_mut(&mut follower()).next_fetch(end)? else { return Ok(()) };
+            let fetched =
+                reader.fetch(offset).inspect_err(|_| Arc::make_mut(&mut follower()).interrupted())?;
+            Arc::make_mut(&mut follower()).fetched(&fetched);
         }
     }
 
@@ -148,7 +154,7 @@ impl Store {
                 }
                 (Call::Append(_) | Call::Commit, None) => unreachable!("a transaction begins first"),
             };
-            call = write.advance(&self.follower(), result);
+            call = write.advance(&self.snapshot(), result);
         }
     }
 

@@ -131,7 +131,10 @@ impl Handler<'_> {
     }
 
     fn read_cached<T>(&self, query: &dyn Fn(&State) -> Result<T>) -> Result<T> {
-        query(self.store.follower().state())
+        match self.method == "POST" || !self.request.text("format").is_empty() {
+            true => query(self.store.snapshot().state()),
+            false => query(self.store.follower().state()),
+        }
     }
 
     fn write(&self, command: Command) -> Result<Value> {

@@ -33,7 +33,7 @@ pub(super) struct Check {
     is_stopped: bool,
     outcomes: HashMap<Pair, Outcome>,
     assumed: Vec<Pair>,
-    steps: usize,
+    pub(super) steps: usize,
     nesting: usize,
 }
 

@@ -57,6 +57,8 @@ impl Format {
 pub(crate) struct Schema {
     text: String,
     model: Model,
+    /// The size with all references.
+    pub(crate) source_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -116,6 +118,11 @@ impl Schema {
 
     /// Why this schema cannot read data that was written with `writer`. Each reason starts with a path.
     pub(crate) fn incompatibilities(&self, writer: &Schema) -> Vec<String> {
+        self.compare(writer, &mut 0)
+    }
+
+    /// The same, and adds its work to `steps`.
+    pub(crate) fn compare(&self, writer: &Schema, steps: &mut usize) -> Vec<String> {
         let mut check = Check::default();
         match (&self.model, &writer.model) {
             (Model::Avro(reader), Model::Avro(writer)) => avro::compare(&mut check, reader, writer),
@@ -125,6 +132,7 @@ impl Schema {
             (Model::Json(reader), Model::Json(writer)) => json::compare(&mut check, reader, writer),
             _ => _ = check.refuse(format_args!("the reader and the writer have different schema types")),
         }
+        *steps += check.steps;
         check.finish()
     }
 
@@ -153,7 +161,8 @@ impl Schema {
         };
         let model = model.map_err(|error| format!("{error:.MESSAGE_CHARS_MAX$}"))?;
         let text = if format == Format::Protobuf { source.text } else { json_text::compact(text)? };
-        Ok(Schema { text, model })
+        let source_bytes = text.len() + references.iter().map(|(_, text)| text.len()).sum::<usize>();
+        Ok(Schema { text, model, source_bytes })
     }
 }
 

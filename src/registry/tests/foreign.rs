@@ -125,3 +125,16 @@ fn a_guid_is_the_one_that_confluent_returns_and_is_unique() {
     let text = r#"{"type":"string","title":"x"}"#;
     assert_ne!(guid("b", json!({"schema": text})), guid("c", json!({"schema": text, "schemaType": "JSON"})));
 }
+
+#[test]
+fn a_long_history_shares_one_budget() {
+    let mut state = load(r#"{"keytype":"CONFIG"} {"compatibilityLevel":"BACKWARD_TRANSITIVE"}"#);
+    let results = ["int", "long", "float", "double"].map(|name| {
+        let mut command = register("a", &json!({"schema": json!(name).to_string()}));
+        if let Command::Register(candidate) = &mut command {
+            candidate.steps_max = 12;
+        }
+        run(&mut state, &command).err().map(|error| error.message.contains("more than 12 steps"))
+    });
+    assert_eq!(results, [None, None, None, Some(true)]);
+}
