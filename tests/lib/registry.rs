@@ -71,8 +71,10 @@ pub fn exchange(
     body: &Value,
 ) -> io::Result<Value> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let host = (!headers.iter().any(|line| line.starts_with("host:"))).then_some(&"host: localhost");
-    let headers: String = headers.iter().chain(host).flat_map(|line| [line, "\r\n"]).collect();
+    let is_unset =
+        |default: &&&str| headers.iter().all(|line| line.split(':').next() != default.split(':').next());
+    let defaults = ["host: localhost", "confluent-accept-unknown-properties: true"].iter().filter(is_unset);
+    let headers: String = headers.iter().chain(defaults).flat_map(|line| [line, "\r\n"]).collect();
     stream.write_all(
         format!("{request} HTTP/1.1\r\n{headers}content-length: {}\r\n\r\n{body}", body.len()).as_bytes(),
     )?;

@@ -86,7 +86,8 @@ impl Registry {
         let method = if head.method == Method::HEAD { "GET" } else { head.method.as_str() };
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
         let caller = user.map_or(&Anonymous as &dyn Caller, |user| user);
-        let result = api::handle(&self.store, caller, method, path, body);
+        let has_new_fields = header(&head.headers, api::NEW_FIELDS_HEADER).eq_ignore_ascii_case("true");
+        let result = api::handle(&self.store, caller, method, path, body, has_new_fields);
         let user = user.and_then(|user| user.name.as_deref());
         match &result {
             Ok(reply) if reply.is_change => logging::info!(user, %address, method, path, "change applied"),

@@ -32,14 +32,24 @@ pub struct Reply {
     pub is_change: bool,
 }
 
+/// With this header set to `true`, responses have the fields on which old Java clients fail.
+pub const NEW_FIELDS_HEADER: &str = "confluent-accept-unknown-properties";
+
 /// Handles a request, and blocks. `target` is the path with the query.
-pub fn handle(store: &Store, caller: &dyn Caller, method: &str, target: &str, body: &[u8]) -> Result<Reply> {
+pub fn handle(
+    store: &Store,
+    caller: &dyn Caller,
+    method: &str,
+    target: &str,
+    body: &[u8],
+    has_new_fields: bool,
+) -> Result<Reply> {
     let request = Request::parse(target, body)?;
-    let handler = Handler { store, caller, method, request, is_change: Cell::new(false) };
+    let handler = Handler { store, caller, method, request, has_new_fields, is_change: Cell::new(false) };
     let body = match handler.route()? {
         // A bare schema, or a list that is already encoded.
         Value::String(text) => text,
-        document => document.to_string(),
+        document => handler.encode(document),
     };
     Ok(Reply { body, is_change: handler.is_change.get() })
 }
@@ -49,6 +59,7 @@ struct Handler<'a> {
     caller: &'a dyn Caller,
     method: &'a str,
     request: Request<'a>,
+    has_new_fields: bool,
     is_change: Cell<bool>,
 }
 
@@ -150,6 +161,13 @@ impl Handler<'_> {
             document["schema"] = references::parse_version(state, version)?.serialized().into();
         }
         Ok(document)
+    }
+
+    fn encode(&self, mut document: Value) -> String {
+        if let Some(fields) = document.as_object_mut().filter(|_| !self.has_new_fields) {
+            fields.retain(|name, _| name != "guid" && name != "deleted");
+        }
+        document.to_string()
     }
 
     /// Whether `deleted` and `deletedOnly` select an item of a list.

@@ -163,7 +163,7 @@ pub(super) fn list(handler: &Handler<'_>) -> Result<Value> {
         let versions = subjects.iter().flat_map(|(subject, _)| state.versions(subject, with_deleted));
         let page = request.page(versions.filter(|it| !is_latest_only || is_latest(it)))?;
         // Text needs a fraction of the memory of a tree.
-        let documents: Vec<_> = page.map(|it| it.to_json().to_string()).collect();
+        let documents: Vec<_> = page.map(|it| handler.encode(it.to_json())).collect();
         Ok(format!("[{}]", documents.join(",")).into())
     })
 }

@@ -32,7 +32,10 @@ pub(super) fn route(handler: &Handler<'_>, subject: String, path: &[&str]) -> Re
                 handler.show(state, candidate.find(state, with_deleted)?.ok_or_else(no_schema)?)
             })
         }
-        ("POST", ["versions"]) => handler.write(Command::Register(candidate(handler, &subject)?)),
+        ("POST", ["versions"]) => {
+            let version = handler.write(Command::Register(candidate(handler, &subject)?))?;
+            Ok(if handler.has_new_fields { version } else { json!({"id": version["id"]}) })
+        }
         ("DELETE", []) => handler.write(Command::DeleteSubject { subject, is_permanent }),
         ("DELETE", ["versions", number]) => {
             handler.write(Command::DeleteVersion { subject, number: version_number(number)?, is_permanent })

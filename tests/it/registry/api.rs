@@ -204,3 +204,17 @@ fn bad_requests_and_web_pages_change_nothing() {
         );
     });
 }
+
+#[test]
+fn old_clients_get_only_the_fields_that_they_know() {
+    with_registry(|registry| {
+        let call =
+            |request, body| registry.call_with(request, &["confluent-accept-unknown-properties:"], body);
+        let schema = numbered(1);
+        assert_eq!(call("POST /subjects/a/versions", &schema), json!({"id": 1}));
+        assert_eq!(call("GET /schemas/ids/1", NO_BODY), schema);
+        let version = json!({"subject": "a", "version": 1, "id": 1, "schema": schema["schema"]});
+        assert_eq!(call("POST /subjects/a", &schema), version);
+        assert_eq!(call("GET /schemas", NO_BODY), json!([version]));
+    });
+}

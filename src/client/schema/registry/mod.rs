@@ -129,6 +129,7 @@ impl Registry {
             self.run(
                 request
                     .header("Content-Type", "application/vnd.schemaregistry.v1+json")
+                    .header("Confluent-Accept-Unknown-Properties", "true")
                     .body(body.to_string())?,
             )
         };
