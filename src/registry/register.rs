@@ -72,7 +72,7 @@ impl Candidate {
         settings::effective(state, Setting::Config, &self.subject)
     }
 
-    /// Returns the content as it would be stored. Only a new schema needs valid defaults and live references.
+    /// Returns the content as it would be stored. Only a new schema is validated fully, and needs live references.
     fn parse(&self, state: &State, is_new: bool) -> Result<(Content, Schema)> {
         let mut content = self.content.clone();
         for reference in &mut content.references {
@@ -82,6 +82,7 @@ impl Candidate {
         let parse = if is_new { Schema::parse } else { Schema::parse_stored };
         let schema = parse(content.format, &content.text, &sources).map_err(invalid)?;
         if self.normalizes || self.config(state)["normalize"] == true {
+            schema.invalid_default().map_or(Ok(()), |why| Err(invalid(why)))?;
             content.text = schema.normalized();
             content.references.sort();
         } else {

@@ -86,7 +86,7 @@ impl Schema {
         Schema::build(format, text, references, Origin::New)
     }
 
-    /// The same for a registered version. It tolerates faults that do not affect decoding, such as an invalid default.
+    /// The same for a registered version. It tolerates faults that do not affect decoding, such as an invalid name.
     pub(crate) fn parse_stored(
         format: Format,
         text: &str,
@@ -108,6 +108,12 @@ impl Schema {
             Model::Json(_) => json_text::normalize(&self.text),
         };
         normalized.ok().filter(|text| text.len() <= SCHEMA_BYTES_MAX).unwrap_or_else(|| self.text.clone())
+    }
+
+    /// What is wrong with a default of a new Avro schema. Only `normalize=true` refuses it.
+    pub(crate) fn invalid_default(&self) -> Option<&str> {
+        let Model::Avro(schema) = &self.model else { return None };
+        schema.invalid_default.as_deref()
     }
 
     /// A Protobuf schema as a `FileDescriptorProto` in base64.

@@ -164,6 +164,9 @@ fn references_guids_and_normalization() {
             POST /subjects/m/versions {"schema":"\"int\"","metadata":{"properties":{"k":"v"}}} => {"id":5}
             GET /subjects/m/metadata?key=k&value=v => {"id":5}"#,
         );
+        let unfit = record(&json!([{"name": "a", "type": "string", "default": null}]));
+        assert_error(&registry.call("POST /subjects/d/versions?normalize=true", &unfit), 42201, "Order.a");
+        assert_eq!(register(registry, "d", &unfit)["id"], 6);
     });
 }
 

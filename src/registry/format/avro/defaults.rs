@@ -5,25 +5,32 @@ use serde_json::Value;
 use super::{Kind, Type};
 use crate::format::check::{Check, STEPS_MAX};
 
-/// Validates the records from the index `first` on.
-pub(super) fn validate(types: &[Type], first: usize) -> Result<(), String> {
+/// Removes the defaults that a reader cannot use. Returns the first fault in the types from the index `first` on.
+pub(super) fn remove_unfit(types: &mut [Type], first: usize) -> Option<String> {
     // Unions of records can take exponential time.
-    let mut check = Check::default();
-    for record in types.iter().skip(first) {
+    let (mut check, mut unfit, mut fault) = (Check::default(), Vec::new(), None);
+    for (index, record) in types.iter().enumerate() {
         let Kind::Record(fields) = &record.kind else { continue };
         for (name, field) in fields {
-            let Some(default) = &field.default else { continue };
-            if !fits(&mut check, types, field.type_index, default) {
-                let fault = if check.finish().is_empty() {
-                    format!("does not fit its type {}: {default}", types[field.type_index].name)
-                } else {
-                    format!("needs more than {STEPS_MAX} steps to validate")
+            if field.default.as_ref().is_none_or(|it| fits(&mut check, types, field.type_index, it)) {
+                continue;
+            }
+            unfit.push((index, name.clone()));
+            if index >= first && fault.is_none() {
+                let why = match check.steps > STEPS_MAX {
+                    true => format!("needs more than {STEPS_MAX} steps to validate"),
+                    false => format!("does not fit its type {}", types[field.type_index].name),
                 };
-                return Err(format!("the default of the field {}.{name} {fault}", record.name));
+                fault = Some(format!("the default of the field {}.{name} {why}", record.name));
             }
         }
     }
-    Ok(())
+    for (index, name) in unfit {
+        if let Kind::Record(fields) = &mut types[index].kind {
+            fields.entry(name).and_modify(|field| field.default = None);
+        }
+    }
+    fault
 }
 
 fn fits(check: &mut Check, types: &[Type], index: usize, value: &Value) -> bool {

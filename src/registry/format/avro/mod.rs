@@ -30,6 +30,7 @@ const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "doubl
 pub(super) struct Avro {
     types: Vec<Type>,
     root: usize,
+    pub(super) invalid_default: Option<String>,
 }
 
 #[derive(Debug)]
@@ -75,8 +76,8 @@ pub(super) fn parse(source: &Source, origin: Origin) -> Result<Avro, String> {
     let root = builder.add(&schema, "")?;
     builder.types.iter().skip(builder.first_new).try_for_each(validate_names)?;
     compile(source)?;
-    defaults::validate(&builder.types, builder.first_new)?;
-    Ok(Avro { types: builder.types, root })
+    let invalid_default = defaults::remove_unfit(&mut builder.types, builder.first_new);
+    Ok(Avro { types: builder.types, root, invalid_default })
 }
 
 struct Builder {

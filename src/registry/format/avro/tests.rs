@@ -31,11 +31,21 @@ fn a_reason_has_the_path_into_a_reference() {
 }
 
 #[test]
-fn only_new_schemas_are_validated_fully() {
+fn an_invalid_default_is_reported_and_counts_as_absent() {
     for (text, cause) in [
         (r#"<{"name":"a","type":"string","default":null}>"#, "default of the field R.a"),
         (r#"<{"name":"a","type":"int","default":2147483648}>"#, "default of the field R.a"),
         (r#"<{"name":"a","type":{"type":"array","items":"R"},"default":[{"a":1}]}>"#, "R.a"),
+    ] {
+        let schema = parse(Avro, &expand(text));
+        assert!(schema.invalid_default().unwrap().contains(cause));
+        assert!(schema.incompatibilities(&parse(Avro, &expand("<>")))[0].contains("no default"));
+    }
+}
+
+#[test]
+fn only_new_schemas_are_validated_fully() {
+    for (text, cause) in [
         (r#"{"type":"enum","name":"E","symbols":["A"],"default":"B"}"#, "not one of its symbols"),
         (r#"<{"name":"a","type":<>}>"#, "defined twice"),
         (r#"<{"name":"a-b","type":"int"}>"#, "invalid name \"a-b\""),
