@@ -32,7 +32,35 @@ pub(in crate::format) fn parse(source: &Source, origin: Origin) -> Result<JsonSc
         builder.path = path;
         builder.nodes[index] = builder.node(schema).map_err(|error| format!("{}: {error}", builder.path))?;
     }
+    for index in endless(&builder.nodes) {
+        if origin == Origin::New {
+            return Err("a `$ref` leads back to itself without passing a property or an item".to_owned());
+        }
+        builder.nodes[index] = Node::Unresolved("#".to_owned());
+    }
     Ok(JsonSchema { nodes: builder.nodes, root })
+}
+
+/// The nodes that reach a cycle of references and combinations. Such a cycle would be compatible with everything.
+fn endless(nodes: &[Node]) -> Vec<usize> {
+    let (mut parents, mut open) = (vec![Vec::new(); nodes.len()], Vec::new());
+    for (index, node) in nodes.iter().enumerate() {
+        let parts = match node {
+            Node::AllOf(parts) | Node::Union { branches: parts, .. } => &parts[..],
+            Node::Not(part) => std::slice::from_ref(part),
+            Node::Plain(..) | Node::Unresolved(_) => &[],
+        };
+        parts.iter().for_each(|part| parents[*part].push(index));
+        open.push(parts.len());
+    }
+    let mut finite: Vec<_> = (0..nodes.len()).filter(|index| open[*index] == 0).collect();
+    while let Some(index) = finite.pop() {
+        for &parent in &parents[index] {
+            open[parent] -= 1;
+            finite.extend((open[parent] == 0).then_some(parent));
+        }
+    }
+    (0..nodes.len()).filter(|index| open[*index] > 0).collect()
 }
 
 struct Builder<'a> {

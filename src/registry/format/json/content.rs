@@ -89,14 +89,30 @@ fn undeclared(graphs: Graphs, check: &mut Check, reader: &Constraints, writer: &
             .map(|it| *it.pattern_properties.get(pattern).unwrap_or(&it.additional_properties));
         check.at(pattern, |check| graphs.accepts(check, schema, written))
     }) & check.all(&reader.pattern_properties, |check, (pattern, schema)| {
-        // A new pattern also applies to declared properties.
+        // A new pattern also applies to declared properties, and to those of other patterns.
         writer.pattern_properties.contains_key(pattern)
             || check.all(&writer.properties, |check, (name, written)| {
                 matches(check, pattern, name) == Some(false)
                     || check.at(name, |check| graphs.accepts(check, *schema, *written))
+            }) & check.all(&writer.pattern_properties, |check, (other, written)| {
+                check.spend_on(pattern)
+                    && (are_disjoint(pattern, other)
+                        || check.at(pattern, |check| graphs.accepts(check, *schema, *written)))
             })
     }) & check
         .at("*", |check| graphs.accepts(check, reader.additional_properties, writer.additional_properties))
+}
+
+/// Whether the patterns demand different prefixes. All others count as overlapping.
+fn are_disjoint(first: &str, second: &str) -> bool {
+    let [first, second] = [first, second].map(|pattern| {
+        let is_short = pattern.len() <= crate::format::NAME_BYTES_MAX;
+        let rest = pattern.strip_prefix('^').filter(|it| is_short && !it.contains('|')).unwrap_or_default();
+        let end = rest.bytes().take_while(|it| it.is_ascii_alphanumeric() || b"_-".contains(it)).count();
+        // A quantifier can make the last character optional.
+        &rest[..end.saturating_sub(rest[end..].starts_with(['?', '*', '{']).into())]
+    });
+    !first.starts_with(second) && !second.starts_with(first)
 }
 
 fn required(check: &mut Check, reader: &Constraints, writer: &Constraints) -> bool {

@@ -49,6 +49,15 @@ fn references_resolve_by_name_or_relative_to_the_id() {
 }
 
 #[test]
+fn a_cycle_of_references_is_no_bridge_between_types() {
+    for text in [r##"{"$ref":"#"}"##, r##"{"anyOf":[{"allOf":[{"$ref":"#"}]}]}"##] {
+        assert_refused(Json, text, "leads back to itself");
+        let stored = Schema::parse_stored(Json, text, &[]).unwrap();
+        assert_eq!(first_path(&parse(Json, r#"{"type":"integer"}"#), &stored), "/");
+    }
+}
+
+#[test]
 fn a_ref_is_never_fetched() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
