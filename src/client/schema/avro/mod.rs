@@ -83,6 +83,10 @@ fn strip(schema: &mut Value, depth: usize, complexity: &mut usize) -> Result<(),
     let strip_child = |child: &mut Value| strip(child, depth + 1, complexity);
     match schema {
         Value::Object(attributes) => {
+            // An error is a record, but the parser does not know it.
+            if attributes.contains_key("fields") && attributes.get("type").is_some_and(|it| it == "error") {
+                attributes["type"] = "record".into();
+            }
             let default = attributes.get("default").map(Value::to_string);
             attributes.retain(|name, value| ATTRIBUTES.contains(&name.as_str()) && !value.is_null());
             attributes.values_mut().try_for_each(strip_child)?;

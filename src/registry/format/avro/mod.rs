@@ -99,7 +99,7 @@ impl Builder {
             _ if schema.is_string() => return self.find(name, namespace),
             "array" => Kind::Array(self.add(&schema["items"], namespace)?),
             "map" => Kind::Map(self.add(&schema["values"], namespace)?),
-            "record" | "enum" | "fixed" => return self.define(schema, namespace),
+            "record" | "error" | "enum" | "fixed" => return self.define(schema, namespace),
             _ => return self.find(name, namespace),
         };
         Ok(self.push(name, kind))
@@ -127,7 +127,7 @@ impl Builder {
         }
         self.types[index].aliases = strings(schema, "aliases")?;
         self.types[index].kind = match schema["type"].as_str() {
-            Some("record") => Kind::Record(self.fields(schema, split(&name, "").0)?),
+            Some("record" | "error") => Kind::Record(self.fields(schema, split(&name, "").0)?),
             Some("enum") => {
                 let (symbols, default) = (strings(schema, "symbols")?, schema["default"].as_str());
                 let has_default = default.is_some_and(|symbol| symbols.contains(symbol));

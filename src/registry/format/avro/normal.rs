@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::{PRIMITIVES, split};
 use crate::format::json_text::{Members, array, document, object, part, quote, sorted};
 
-const COMPLEX: [&str; 5] = ["record", "enum", "fixed", "array", "map"];
+const COMPLEX: [&str; 6] = ["record", "error", "enum", "fixed", "array", "map"];
 
 pub(in crate::format) fn normalize(text: &str) -> Result<String, String> {
     schema(document(text)?, "")
@@ -26,14 +26,14 @@ fn schema(value: &RawValue, namespace: &str) -> Result<String, String> {
     match kind.as_str() {
         "array" => first.push(("items", schema(take(&mut rest, "items")?, namespace)?)),
         "map" => first.push(("values", schema(take(&mut rest, "values")?, namespace)?)),
-        "record" | "enum" | "fixed" => {
+        "record" | "error" | "enum" | "fixed" => {
             let name: String = part(take(&mut rest, "name")?)?;
             let declared = optional(&mut rest, "namespace").map(part::<String>).transpose()?;
             let (own, name) = split(&name, declared.as_deref().unwrap_or(namespace));
             first.push(("name", quote(name)));
             first.extend((own != namespace).then(|| ("namespace", quote(own))));
             first.extend(doc_and_aliases(&mut rest, own)?);
-            if kind == "record" {
+            if kind == "record" || kind == "error" {
                 first.push(("fields", array(take(&mut rest, "fields")?, |it| field(it, own))?));
             }
         }
