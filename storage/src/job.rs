@@ -49,6 +49,8 @@ pub(crate) enum Work {
     PrepareWal { path: String, request: FileRequest },
     /// Make memory for records, ready to be used.
     PrepareChunks { capacity: usize, count: usize },
+    /// Does nothing. The shard serves requests until it is done.
+    Yield,
     /// Remove a WAL file that holds nothing any more, durably.
     RemoveWal { path: String, file: u32 },
     /// Write to segments, one after the other.
@@ -169,7 +171,7 @@ impl Job {
             Work::WriteDirect { .. } | Work::ReadBlock { .. } | Work::FindCut(_) | Work::Cut(_) => None,
             // Until it is done, large batches are written twice.
             Work::Reuse { .. } => None,
-            Work::PrepareChunks { .. } => None,
+            Work::PrepareChunks { .. } | Work::Yield => None,
             Work::Move { is_urgent, .. } => (!is_urgent).then_some(Class::Copy),
             Work::PrepareWal { .. } | Work::Allocate { .. } => Some(Class::Preallocation),
             Work::RemoveWal { .. }
@@ -188,6 +190,7 @@ impl Job {
         match self.0 {
             Work::PrepareWal { .. } => "prepare WAL file",
             Work::PrepareChunks { .. } => "prepare memory",
+            Work::Yield => "yield",
             Work::RemoveWal { .. } => "remove WAL file",
             Work::Writes(_) => "write segments",
             Work::WriteDirect { .. } => "direct write",
@@ -257,6 +260,7 @@ fn unless_full(done: io::Result<()>) -> io::Result<()> {
 fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
     match work {
         Work::PrepareWal { path, request } => prepare_wal_or_none(disk, &path, &request)?,
+        Work::Yield => {}
         Work::PrepareChunks { capacity, count } => {
             return Ok(Output::Chunks((0..count).map(|_| Chunk::touched(capacity)).collect()));
         }

@@ -42,6 +42,7 @@ struct Style {
     little_space: bool,
     damaged_at_last: bool,
     bulk_sync_files_min: Option<usize>,
+    checkpoint_step: usize,
     recovery_memory_bytes: u64,
     reuses_wal: bool,
     /// The size of runs that are written directly, if any are.
@@ -92,6 +93,7 @@ impl Style {
             reuses: false,
             closes: false,
             reuses_wal: false,
+            checkpoint_step: 0,
         };
         if style.direct_run_bytes.is_some() && aside.percent(60) {
             (style.streams, style.large_percent) = (true, 70);
@@ -99,6 +101,7 @@ impl Style {
                 LogSettings { segment_bytes: kib(aside.pick(&[256, 2048])), ..LogSettings::default() };
         }
         style.reuses_wal = aside.percent(60);
+        style.checkpoint_step = aside.pick(&[1, 2, 1024, 1024]);
         style
     }
 }
@@ -295,6 +298,7 @@ impl World {
                 self.counts.add("WAL files reused after a restart", reused as u64);
             }
             store.volume_mut(VolumeIx::FIRST).set_bulk_sync(self.style.bulk_sync_files_min);
+            store.volume_mut(VolumeIx::FIRST).set_checkpoint_step(self.style.checkpoint_step);
             store.backlog_cache_mut().set_limit(self.rng.pick(&[0, 0, 100 << 10, 1 << 20]));
             self.style
                 .direct_run_bytes

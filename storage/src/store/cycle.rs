@@ -3,24 +3,31 @@
 //!
 //! A cycle holds nobody up: appends go on meanwhile and belong to the next one. Every so often it captures all
 //! partitions and writes a new base, which replaces the files before it.
+//!
+//! Each phase visits the logs in steps, so that requests run in between. Logs are captured independently, each as of its
+//! own last frame.
 
+mod chain;
 mod incoming;
+mod pass;
+mod syncs;
 
 use super::flush::{Flushes, is_flush_due};
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
 use super::removal::Removals;
-use super::{PartitionIx, RETRY_FULL_AFTER_MS, SYNCS_MAX, StoreSettings, StoreState, VolumeIx};
+use super::{PartitionIx, RETRY_FULL_AFTER_MS, ShardState, StoreSettings, StoreState, VolumeIx};
 use crate::PartitionKey;
 use crate::checkpoint::{Checkpoint, Entry, Kind, PartitionState};
-use crate::disk::mutant as bulk_mutant;
 use crate::job::Work;
-use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::partition::PartitionLog;
 use crate::wal::Lsn;
 use crate::wal::writer::{CommitBuffer, WalWriter};
+use chain::Chain;
+use pass::Pass;
 use std::collections::{BTreeMap, BTreeSet};
+use syncs::Syncs;
 
 /// Delta files before the next base, as brokers have it.
 pub const DELTAS_MAX: u64 = 32;
@@ -30,62 +37,30 @@ const DELTA_BYTES_AT_STOP: usize = 1 << 20;
 const REPLACED_WAIT_MS: u64 = 2_000;
 /// A checkpoint of few partitions is cheap, and comes after this time for each.
 const REPLACED_WAIT_MS_PER_PARTITION: u64 = 100;
-/// Files synced by one job.
-const SYNC_FILES_MAX: usize = 32;
 
+/// In the order of a cycle.
 #[derive(Debug, PartialEq, Eq)]
 enum Phase {
     Idle,
-    /// Captured bytes are being written.
+    /// A pass over these candidates captures them.
+    Capturing(Vec<PartitionIx>),
+    /// A pass over the captured logs waits until their bytes are written.
     Writing,
-    /// Files and folders are being synced.
-    Syncing {
-        /// Those that no job is out for yet...
-        files: Vec<String>,
-        /// ... and the folders, which come after all files.
-        dirs: Vec<String>,
-        jobs_out: usize,
-    },
-    /// The checkpoint itself is being written, and covers everything up to this frame; or it is to be written, also anew.
-    Checkpoint(Option<Lsn>),
-}
-
-/// The checkpoint files: a base, and the deltas after it.
-struct Chain {
-    generation: u64,
-    shard: u32,
-    /// The number of the oldest file. The next base replaces all files.
-    first: u64,
-    /// The number of the next file.
-    next: u64,
-    deltas: u64,
-    deltas_max: u64,
-    /// An estimate for all deltas since the base.
-    delta_bytes: usize,
-    /// A move is writing the next file.
-    is_lent: bool,
-}
-
-impl Chain {
-    fn path(&self, sequence: u64) -> String {
-        layout::checkpoint_file(self.generation, self.shard, sequence)
-    }
-
-    /// The files that the next checkpoint makes obsolete.
-    fn replaced_by(&self, kind: Kind) -> Vec<String> {
-        match kind {
-            Kind::Base => (self.first..self.next).map(|sequence| self.path(sequence)).collect(),
-            Kind::Delta => Vec::new(),
-        }
-    }
-
-    fn push(&mut self, kind: Kind) {
-        match kind {
-            Kind::Base => (self.first, self.deltas, self.delta_bytes) = (self.next, 0, 0),
-            Kind::Delta => self.deltas += 1,
-        }
-        self.next += 1;
-    }
+    /// A pass over the captured logs lists what to sync.
+    Listing(Syncs),
+    Syncing(Syncs),
+    /// The checkpoint waits for disk space, or for a move's checkpoint file.
+    Synced,
+    /// A pass over the dirty logs lowers this LSN to the last frame that the checkpoint covers. Later phases keep it.
+    Covering(Lsn),
+    /// A pass over the captured logs collects their entries.
+    Collecting(Lsn, Vec<Entry>),
+    /// The checkpoint file is being written.
+    Saving(Lsn),
+    /// A pass over the captured logs releases them.
+    Releasing(Lsn),
+    /// A pass over the dirty logs drops those that are clean now.
+    Pruning(Lsn),
 }
 
 /// See the module's documentation.
@@ -93,9 +68,11 @@ pub(super) struct Cycle {
     volume: VolumeIx,
     phase: Phase,
     dirty: Vec<PartitionIx>,
+    /// It keeps the handles of removed logs, so that a pass keeps its position.
     captured: Vec<PartitionIx>,
-    /// Where in `captured` the last search found something unwritten: the next one begins there.
-    waits_for: usize,
+    pub pass: Pass,
+    /// The number of deleted logs that still have files.
+    deleting: usize,
     /// Partitions that were captured and found unchanged when the cycle ended, with their last LSN.
     quiet: Vec<(PartitionIx, Lsn)>,
     /// Partitions whose files are gone, named by every checkpoint until the WAL need not hold any of their frames.
@@ -112,7 +89,7 @@ pub(super) struct Cycle {
     kind: Kind,
     chain: Chain,
     covered: Lsn,
-    /// The last frame when the cycle began.
+    /// The last frame at the last capture.
     captured_lsn: Lsn,
     begun_ms: u64,
     interval_ms: u64,
@@ -129,7 +106,8 @@ impl Cycle {
             phase: Phase::Idle,
             dirty: Vec::new(),
             captured: Vec::new(),
-            waits_for: 0,
+            pass: Pass::new(),
+            deleting: 0,
             quiet: Vec::new(),
             removed: Vec::new(),
             deleted: BTreeSet::new(),
@@ -175,6 +153,7 @@ impl Cycle {
 
     pub fn on_log_deleted(&mut self, key: PartitionKey) {
         self.deleted.insert(key);
+        self.deleting += 1;
     }
 
     pub fn can_open(&self, key: &PartitionKey) -> bool {
@@ -189,8 +168,16 @@ impl Cycle {
     pub fn on_log_removed(&mut self, ix: PartitionIx, log: &PartitionLog) {
         self.incoming.remove(&log.key);
         self.removed.push((log.key, log.deleted.expect("only deleted partitions are removed")));
-        self.dirty.retain(|other| *other != ix);
-        self.captured.retain(|other| *other != ix);
+        self.deleting -= 1;
+        self.forget_dirty(ix);
+    }
+
+    fn forget_dirty(&mut self, ix: PartitionIx) {
+        let Some(at) = self.dirty.iter().position(|other| *other == ix) else { return };
+        self.dirty.remove(at);
+        if at < self.pass.next && matches!(self.phase, Phase::Covering(_) | Phase::Pruning(_)) {
+            self.pass.next -= 1;
+        }
     }
 
     pub fn has_unopened(&self, key: &PartitionKey) -> bool {
@@ -204,7 +191,9 @@ impl Cycle {
 
     /// Keeps a recovered partition in the base in progress. Even one that is being written is built again if the disk is full.
     pub fn capture_opened(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        if self.kind == Kind::Base && self.phase != Phase::Idle {
+        if self.kind == Kind::Base
+            && !matches!(self.phase, Phase::Idle | Phase::Releasing(_) | Phase::Pruning(_))
+        {
             log.take_capture();
             self.captured.push(ix);
         }
@@ -212,7 +201,7 @@ impl Cycle {
 
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.phase != Phase::Idle
+        !matches!(self.phase, Phase::Idle)
     }
 
     /// Whether a checkpoint has something to do.
@@ -222,7 +211,7 @@ impl Cycle {
 
     /// Whether files or directories are being synced: nothing may be removed meanwhile.
     pub fn is_syncing(&self) -> bool {
-        matches!(self.phase, Phase::Syncing { .. })
+        matches!(self.phase, Phase::Listing(_) | Phase::Syncing(_))
     }
 
     /// Whether the checkpoint in progress has captured frames beyond `durable`.
@@ -254,48 +243,51 @@ impl Cycle {
         is_large
     }
 
-    /// Takes the partitions that did not change during the last checkpoint, each with its last LSN.
-    pub fn take_quiet(&mut self) -> Vec<(PartitionIx, Lsn)> {
-        std::mem::take(&mut self.quiet)
+    /// Chooses the kind of the checkpoint and its logs. [`capture`](Self::capture) follows.
+    pub fn begin(&mut self, logs: &Logs, truncating: &[PartitionIx], now_ms: u64) {
+        assert!(!self.is_active() && self.captured.is_empty(), "one checkpoint at a time");
+        (self.has_replaced, self.begun_ms) = (false, now_ms);
+        // A base has all logs. One that awaits a truncation is not captured, nor is a deleted one. The WAL still has their
+        // frames, which continue from an earlier checkpoint.
+        let is_truncating = truncating.iter().filter_map(|ix| logs.get(*ix)).any(PartitionLog::is_before_cut);
+        let is_due = self.chain.deltas >= self.chain.deltas_max;
+        self.kind = if is_due && !is_truncating && self.deleting == 0 { Kind::Base } else { Kind::Delta };
+        self.phase = Phase::Capturing(match self.kind {
+            Kind::Delta => self.dirty.clone(),
+            Kind::Base => logs.handles().collect(),
+        });
     }
 
-    /// Captures the logs as of frame `last_lsn`, and queues their writes.
-    pub fn begin(
-        &mut self,
-        logs: &mut Logs,
-        flushes: &mut Flushes,
-        truncating: &[PartitionIx],
-        last_lsn: Lsn,
-        now_ms: u64,
-    ) {
-        assert!(!self.is_active() && self.captured.is_empty(), "one checkpoint at a time");
-        (self.has_replaced, self.begun_ms, self.captured_lsn) = (false, now_ms, last_lsn);
-        // A base has all partitions. One that is about to be cut is not captured, nor is one that was deleted; but of that the
-        // log still has frames until its files are gone, and those go on from what an earlier checkpoint says.
-        let log_of = |ix: &PartitionIx| logs.get(*ix);
-        let is_cutting = truncating.iter().filter_map(log_of).any(PartitionLog::is_before_cut);
-        let is_deleting = self.dirty.iter().filter_map(log_of).any(|log| log.deleted.is_some());
-        let is_whole = !is_cutting && !is_deleting;
-        let is_due = self.chain.deltas >= self.chain.deltas_max;
-        self.kind = if is_due && is_whole { Kind::Base } else { Kind::Delta };
-        let candidates = match self.kind {
-            Kind::Delta => self.dirty.clone(),
-            Kind::Base => logs.handles(self.volume).collect(),
-        };
-        for ix in candidates {
-            let Some(log) = logs.get_mut(ix) else { continue };
-            if log.deleted.is_none() && !log.is_before_cut() {
-                log.take_capture();
-                self.captured.push(ix);
-                if log.wants_flush() {
-                    flushes.enqueue_captured(ix);
-                }
+    /// If logs are being captured, captures the next ones as of frame `last_lsn` and queues their writes. The same pass frees
+    /// the tails of quiet logs.
+    pub fn capture(&mut self, shard: &mut ShardState, flushes: &mut Flushes, jobs: &mut Jobs, last_lsn: Lsn) {
+        let Phase::Capturing(candidates) = &self.phase else { return };
+        self.captured_lsn = last_lsn;
+        let len = candidates.len().max(self.pass.next + self.quiet.len());
+        let step = self.pass.step(len);
+        shard.memory.release_quiet(&mut shard.logs, self.quiet.drain(..step.len().min(self.quiet.len())));
+        for &ix in candidates.iter().take(step.end).skip(step.start) {
+            let Some(log) = shard.logs.get_mut(ix) else { continue };
+            // A log that has moved here since the cycle began is captured already.
+            if log.directory.volume != self.volume || log.coverage.capture.is_some() {
+                continue;
+            }
+            if log.deleted.is_some() || log.is_before_cut() {
+                self.kind = Kind::Delta;
+                continue;
+            }
+            log.take_capture();
+            self.captured.push(ix);
+            if log.wants_flush() {
+                flushes.enqueue_captured(ix);
             }
         }
-        self.phase = Phase::Writing;
+        if self.pass.end_step(len, jobs) {
+            self.phase = Phase::Writing;
+        }
     }
 
-    /// Advances the checkpoint as far as it can go, starting jobs.
+    /// Advances the checkpoint from its capture to the write of its file, as far as it can go in this turn.
     #[inline]
     pub fn plan<B: CommitBuffer>(
         &mut self,
@@ -304,37 +296,30 @@ impl Cycle {
         jobs: &mut Jobs,
         truncating: &[PartitionIx],
     ) {
+        if !self.is_active() || self.pass.is_paused {
+            return;
+        }
         if jobs.is_disk_full() {
             self.leave_out_cuts(logs, truncating);
         }
-        if self.phase == Phase::Writing {
-            // Each request comes here, and there may be thousands of partitions: mostly only the one found last is looked at.
-            match self.unwritten_from(logs, self.waits_for).or_else(|| self.unwritten_from(logs, 0)) {
-                Some(at) => self.waits_for = at,
-                None => self.begin_sync(logs, jobs),
-            }
+        self.await_writes(logs, jobs);
+        self.list_syncs(logs, jobs);
+        // Each attempt starts here, because logs may have been left out since the last one.
+        if self.phase == Phase::Synced && !jobs.is_disk_full() && !self.chain.is_lent {
+            self.phase = Phase::Covering(wal.durable());
         }
-        if self.phase == Phase::Checkpoint(None) && !jobs.is_disk_full() && !self.chain.is_lent {
-            let covered = self.write_checkpoint(logs, jobs, wal.durable());
-            if mutant::on(Mutant::RecycleEarly) {
-                wal.recycle(covered);
-            }
+        self.find_covered(logs, jobs);
+        if let Some(covered) = self.collect_entries(logs, jobs, wal.durable())
+            && mutant::on(Mutant::RecycleEarly)
+        {
+            wal.recycle(covered);
         }
-    }
-
-    /// The first place, from this one on, of a captured partition of which something is not written.
-    fn unwritten_from(&self, logs: &Logs, from: usize) -> Option<usize> {
-        let captured = &self.captured;
-        (from..captured.len()).find(|at| {
-            let log = logs.get(captured[*at]);
-            log.is_some_and(|log| log.deleted.is_none() && !log.capture_is_written())
-        })
     }
 
     /// A checkpoint that waits for room leaves out what is to be cut, for a cut may make that room and waits until nothing has
     /// captured its partition. What earlier checkpoints and the log say of it goes on to count, so this one replaces none.
     fn leave_out_cuts(&mut self, logs: &mut Logs, truncating: &[PartitionIx]) {
-        if !matches!(self.phase, Phase::Writing | Phase::Checkpoint(None)) {
+        if !matches!(self.phase, Phase::Writing | Phase::Synced) {
             return;
         }
         for &ix in truncating {
@@ -345,103 +330,68 @@ impl Cycle {
         }
     }
 
-    fn begin_sync(&mut self, logs: &mut Logs, jobs: &mut Jobs) {
-        let mut files = Vec::new();
-        // The same where it was deleted since the checkpoint began.
-        let log_of = |ix: &PartitionIx| logs.get(*ix);
-        if self.captured.iter().filter_map(log_of).any(|log| log.deleted.is_some()) {
-            self.kind = Kind::Delta;
+    /// A capture that is written stays so, because truncations wait for its release.
+    fn await_writes(&mut self, logs: &Logs, jobs: &mut Jobs) {
+        let Phase::Writing = self.phase else { return };
+        let is_unwritten =
+            |at: &usize| logs.live(self.captured[*at]).is_some_and(|log| !log.capture_is_written());
+        if let Some(at) = self.pass.step(self.captured.len()).find(is_unwritten) {
+            self.pass.next = at;
+        } else if self.pass.end_step(self.captured.len(), jobs) {
+            self.phase = Phase::Listing(Syncs::default());
         }
-        let (mut partition_dirs, mut topic_dirs) = (Vec::new(), Vec::new());
-        for &ix in &self.captured {
+    }
+
+    fn list_syncs(&mut self, logs: &mut Logs, jobs: &mut Jobs) {
+        let Phase::Listing(syncs) = &mut self.phase else { return };
+        for &ix in &self.captured[self.pass.step(self.captured.len())] {
             let Some(log) = logs.get_mut(ix) else { continue };
             if log.deleted.is_some() {
-                // Its bytes may not all be written: nothing is said of it before its deletion is.
-                log.coverage.capture = None;
-                continue;
+                // Its bytes may not all be written, so it gets no entry before that of its deletion.
+                (log.coverage.capture, self.kind) = (None, Kind::Delta);
             }
-            // It may have been left out.
-            let Some(capture) = &log.coverage.capture else { continue };
-            let base = capture.active.base;
-            let mut open = log.rolled.iter_mut().chain([&mut log.active]);
-            if let Some(segment) = open.find(|s| s.base == base && s.written > s.synced) {
-                segment.synced = segment.written;
-                files.push(layout::segment_file(&log.key, base));
-            }
-            if std::mem::take(&mut log.directory.has_new_files) {
-                partition_dirs.push(layout::partition_dir(&log.key));
-                if !std::mem::replace(&mut log.directory.is_durable, true) {
-                    topic_dirs.push(layout::topic_dir(log.key.topic));
-                }
+            assert!(log.capture_is_written(), "{} is synced after its captured bytes are written", log.key);
+            if !mutant::on(Mutant::CheckpointBeforeSync) {
+                syncs.add(log);
             }
         }
-        topic_dirs.sort();
-        topic_dirs.dedup();
-        if !topic_dirs.is_empty() {
-            topic_dirs.push(layout::TOPICS.to_owned());
-        }
-        partition_dirs.append(&mut topic_dirs);
-        if mutant::on(Mutant::NoSegmentDirSync) {
-            partition_dirs.clear();
-        }
-        if mutant::on(Mutant::CheckpointBeforeSync) {
-            self.phase = Phase::Checkpoint(None);
-            return;
-        }
-        if self.bulk_sync_files_min.is_some_and(|min| files.len() >= min)
-            && let Some(segment) = files.pop()
-        {
-            let work = if bulk_mutant::on(bulk_mutant::Mutant::CheckpointWithoutBulkSync) {
-                Work::Sync { files: vec![segment], dirs: Vec::new() }
-            } else {
-                Work::SyncTopics { segment }
-            };
-            self.phase = Phase::Syncing { files: Vec::new(), dirs: Vec::new(), jobs_out: 1 };
-            return jobs.start(work, Out::Cycle);
-        }
-        self.phase = Phase::Syncing { files, dirs: partition_dirs, jobs_out: 0 };
-        self.sync_next(jobs);
-    }
-
-    /// Has the next files synced, and the folders once all files are.
-    fn sync_next(&mut self, jobs: &mut Jobs) {
-        while let Phase::Syncing { files, jobs_out, .. } = &mut self.phase
-            && !files.is_empty()
-            && *jobs_out < SYNCS_MAX
-        {
-            let next = files.split_off(files.len().saturating_sub(SYNC_FILES_MAX));
-            *jobs_out += 1;
-            jobs.start(Work::Sync { files: next, dirs: Vec::new() }, Out::Cycle);
-        }
-        let Phase::Syncing { jobs_out: 0, dirs, .. } = &mut self.phase else { return };
-        let dirs = std::mem::take(dirs);
-        if dirs.is_empty() {
-            self.phase = Phase::Checkpoint(None);
-        } else {
-            self.phase = Phase::Syncing { files: Vec::new(), dirs: Vec::new(), jobs_out: 1 };
-            jobs.start(Work::Sync { files: Vec::new(), dirs }, Out::Cycle);
+        if self.pass.end_step(self.captured.len(), jobs) {
+            syncs.try_bulk(self.bulk_sync_files_min, jobs);
+            self.phase =
+                if syncs.advance(jobs) { Phase::Synced } else { Phase::Syncing(std::mem::take(syncs)) };
         }
     }
 
-    /// Everything below the first frame that will not be in checkpoints, once this one is written.
-    fn coverable(&self, logs: &Logs, durable: Lsn) -> Lsn {
-        let first = self.dirty.iter().filter_map(|&ix| logs.get(ix)?.coverage.dirty_after_checkpoint());
-        first.min().map_or(durable, |lsn| (lsn - 1).min(durable))
+    /// Frames that are appended during the pass are above the durable LSN at which it began.
+    fn find_covered(&mut self, logs: &Logs, jobs: &mut Jobs) {
+        let Phase::Covering(covered) = &mut self.phase else { return };
+        let step = self.dirty[self.pass.step(self.dirty.len())].iter();
+        let uncovered = step.filter_map(|&ix| logs.get(ix)?.coverage.dirty_after_checkpoint());
+        *covered = uncovered.fold(*covered, |covered, lsn| covered.min(lsn - 1));
+        if self.pass.end_step(self.dirty.len(), jobs) {
+            let count = self.captured.len() + self.unopened.len() + self.incoming.len() + self.removed.len();
+            self.phase = Phase::Collecting(*covered, Vec::with_capacity(count));
+        }
     }
 
-    /// Starts the write of the checkpoint file. Returns the last frame that it covers.
-    fn write_checkpoint(&mut self, logs: &Logs, jobs: &mut Jobs, durable: Lsn) -> Lsn {
-        // At each try anew: what was left out since the last one is covered no further than before.
-        let covered = self.coverable(logs, durable);
-        let logs = self.captured.iter().filter_map(|&ix| logs.get(ix));
-        let mut entries: Vec<Entry> = logs.filter_map(|log| log.captured_state().map(Entry::State)).collect();
-        if self.kind == Kind::Base {
-            entries.extend(self.unopened.values().cloned().map(Entry::State));
-            entries.extend(self.incoming.iter().map(|(key, state)| incoming::entry(*key, state.clone())));
+    /// The last step starts the write of the checkpoint file, and returns the last frame that it covers.
+    fn collect_entries(&mut self, logs: &Logs, jobs: &mut Jobs, durable: Lsn) -> Option<Lsn> {
+        let Phase::Collecting(covered, ref mut entries) = self.phase else { return None };
+        let (first, step) = (entries.len(), &self.captured[self.pass.step(self.captured.len())]);
+        entries.extend(step.iter().filter_map(|&ix| logs.get(ix)?.captured_state().map(Entry::State)));
+        let is_last = self.pass.end_step(self.captured.len(), jobs);
+        if is_last {
+            if self.kind == Kind::Base {
+                entries.extend(self.unopened.values().cloned().map(Entry::State));
+                entries.extend(self.incoming.iter().map(|(key, state)| incoming::entry(*key, state.clone())));
+            }
+            // Recovery applies entries in order, so these override the states of logs that were removed during the pass.
+            entries.extend(self.removed.iter().map(|&(key, applied)| Entry::Deleted { key, applied }));
         }
-        let removed = self.removed.iter();
-        entries.extend(removed.map(|(key, applied)| Entry::Deleted { key: *key, applied: *applied }));
-        self.chain.delta_bytes += entries.iter().map(Entry::estimated_bytes).sum::<usize>();
+        self.chain.delta_bytes += entries[first..].iter().map(Entry::estimated_bytes).sum::<usize>();
+        if !is_last {
+            return None;
+        }
         let checkpoint = Checkpoint {
             kind: self.kind,
             generation: self.chain.generation,
@@ -449,63 +399,74 @@ impl Cycle {
             sequence: self.chain.next,
             covered,
             durable,
-            entries,
+            entries: std::mem::take(entries),
         };
         let (path, remove) = (self.chain.path(self.chain.next), self.chain.replaced_by(self.kind));
-        self.phase = Phase::Checkpoint(Some(covered));
+        self.phase = Phase::Saving(covered);
         jobs.start(Work::Checkpoint { path, checkpoint, remove }, Out::Cycle);
-        covered
+        Some(covered)
     }
 
-    /// A job is done, or found the disk full. Returns whether the checkpoint is durable: [`finish`](Self::finish) follows then.
-    pub fn on_job_done(&mut self, jobs: &mut Jobs, done: bool) -> bool {
+    /// A job is done, or found the disk full. [`capture`](Self::capture) and [`finish`](Self::finish) follow.
+    pub fn on_job_done(&mut self, jobs: &mut Jobs, done: bool) {
         match &mut self.phase {
-            Phase::Syncing { jobs_out, .. } => {
+            Phase::Syncing(syncs) => {
                 assert!(done, "a sync that fails is fatal, whatever the reason");
-                *jobs_out -= 1;
-                self.sync_next(jobs);
+                syncs.jobs_out -= 1;
+                if syncs.advance(jobs) {
+                    self.phase = Phase::Synced;
+                }
             }
-            Phase::Checkpoint(Some(_)) if done => return true,
-            Phase::Checkpoint(Some(_)) => self.phase = Phase::Checkpoint(None),
-            phase => unreachable!("no job of the cycle is out in {phase:?}"),
+            Phase::Saving(covered) if done => self.phase = Phase::Releasing(*covered),
+            Phase::Saving(_) => self.phase = Phase::Synced,
+            _ => assert!(std::mem::take(&mut self.pass.is_paused), "the job is that of a pass"),
         }
-        false
     }
 
-    /// Releases the captured logs, and queues the writes and removals that have waited for the checkpoint.
+    /// If the checkpoint is durable, releases the next logs, and queues the writes and removals that have waited for it.
+    /// Returns whether the cycle has ended.
     pub fn finish(
         &mut self,
-        logs: &mut Logs,
+        shard: &mut ShardState,
         flushes: &mut Flushes,
         removals: &mut Removals,
-        write_bytes_min: u64,
-    ) {
-        let Phase::Checkpoint(Some(covered)) = self.phase else { unreachable!("the checkpoint was written") };
+        jobs: &mut Jobs,
+    ) -> bool {
+        if let Phase::Releasing(covered) = self.phase {
+            for &ix in &self.captured[self.pass.step(self.captured.len())] {
+                let Some(log) = shard.logs.get_mut(ix) else { continue };
+                let Some(capture) = &log.coverage.capture else { continue };
+                if capture.lsn == log.coverage.last_lsn {
+                    self.quiet.push((ix, log.coverage.last_lsn));
+                }
+                if log.cleaning.on_checkpoint(capture.cleaning_changes) {
+                    removals.remove_replaced(ix);
+                }
+                log.capture_is_safe();
+                if is_flush_due(log, shard.memory.spares.write_bytes_min()) {
+                    flushes.enqueue_captured(ix);
+                }
+            }
+            if self.pass.end_step(self.captured.len(), jobs) {
+                (self.phase, self.captured) = (Phase::Pruning(covered), Vec::new());
+            }
+        }
+        let Phase::Pruning(covered) = self.phase else { return false };
+        let clean = self.dirty.extract_if(self.pass.step(self.dirty.len()), |ix| {
+            let Some(log) = shard.logs.get_mut(*ix) else { return true };
+            log.queues.checkpoint = log.coverage.dirty.is_some() || !log.cleaning.is_saved();
+            !log.queues.checkpoint
+        });
+        self.pass.next -= clean.count();
+        if !self.pass.end_step(self.dirty.len(), jobs) {
+            return false;
+        }
         self.chain.push(self.kind);
         for (key, _) in self.removed.extract_if(.., |(_, deleted)| *deleted <= covered) {
             self.deleted.remove(&key);
         }
-        for ix in std::mem::take(&mut self.captured) {
-            let Some(log) = logs.get_mut(ix) else { continue };
-            let Some(capture) = &log.coverage.capture else { continue };
-            if capture.lsn == log.coverage.last_lsn {
-                self.quiet.push((ix, log.coverage.last_lsn));
-            }
-            if log.cleaning.on_checkpoint(capture.cleaning_changes) {
-                removals.remove_replaced(ix);
-            }
-            log.capture_is_safe();
-            if is_flush_due(log, write_bytes_min) {
-                flushes.enqueue_captured(ix);
-            }
-        }
-        self.dirty.retain(|ix| {
-            let Some(log) = logs.get_mut(*ix) else { return false };
-            log.queues.checkpoint = log.coverage.dirty.is_some() || !log.cleaning.is_saved();
-            log.queues.checkpoint
-        });
-        self.covered = covered;
-        self.phase = Phase::Idle;
+        (self.phase, self.covered) = (Phase::Idle, covered);
+        true
     }
 }
 

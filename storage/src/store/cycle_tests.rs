@@ -6,11 +6,12 @@ use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
 use crate::disk::Disk;
 use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::job::{Files, Job, Output, run};
+use crate::layout;
 use crate::producer::Producers;
 use crate::store::fixture::{batch, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
 use crate::store::logs::{PRODUCERS_KEPT_MS, PRODUCERS_TOGETHER_MAX};
-use crate::store::{Event, LogSettings, Store, VolumeIx};
+use crate::store::{Event, LogSettings, SYNCS_MAX, Store, VolumeIx};
 use uuid::Uuid;
 
 fn key(partition: i32) -> PartitionKey {
@@ -293,13 +294,78 @@ fn a_checkpoint_waits_for_whatever_is_written_last_and_looks_there_first() {
         store.begin_checkpoint();
         write(&mut store, Output::FullFor(vec![last]));
         assert!(take_jobs(&mut store).is_empty(), "nothing is synced yet");
-        assert_eq!(store.volumes[0].cycle.waits_for, last);
+        assert_eq!(store.volumes[0].cycle.pass.next, last);
         store.tick(store.shard.now_ms + RETRY_FULL_AFTER_MS);
         write(&mut store, Output::Done);
         while store.is_checkpointing() {
             for (id, _) in take_jobs(&mut store) {
                 store.job_done(id, Output::Done);
             }
+        }
+    }
+}
+
+#[test]
+fn a_turn_captures_or_releases_one_step_of_logs() {
+    let mut store = store();
+    let step = store.volumes[0].cycle.pass.step_logs;
+    for partition in 0..=2 * step {
+        let ix = open(&mut store, partition as i32, LogSettings::default());
+        store.note_in_memory(ix, true);
+    }
+    commit_last(&mut store);
+    store.begin_checkpoint();
+    let mut captured = Vec::new();
+    while store.is_checkpointing() {
+        captured.push(store.shard.logs.iter().filter(|log| log.coverage.capture.is_some()).count());
+        take_jobs(&mut store).into_iter().for_each(|(id, _)| store.job_done(id, Output::Done));
+    }
+    captured.dedup();
+    assert_eq!(captured, [step, 2 * step, 2 * step + 1, step + 1, 1, 0]);
+    assert!(!store.is_dirty());
+}
+
+#[test]
+fn a_log_can_be_deleted_or_truncated_at_every_step_of_a_base() {
+    for (steps, victim, deletes) in (0..56).map(|case| (case / 4, case % 2 * 2, case % 4 < 2)) {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(directory.path());
+        let mut life = Life::start(&disk);
+        let logs = [0, 1, 2].map(|partition| life.open(key(partition), LogSettings::default()));
+        assert!(logs.iter().all(|ix| life.append(*ix, 10)));
+        life.settle();
+        assert!(logs.iter().all(|ix| life.append(*ix, 10)));
+        life.store.volume_mut(VolumeIx::FIRST).set_checkpoint_step(1);
+        life.store.volumes[0].cycle.chain.deltas = DELTAS_MAX;
+        life.store.begin_checkpoint();
+        let (mut yields, mut held) = (0, Vec::new());
+        let mut run_until = |life: &mut Life<'_>| loop {
+            life.commit();
+            let Some((id, job)) = life.store.next_job() else { break };
+            yields += usize::from(job.name() == "yield");
+            if job.name() == "yield" && yields > steps { held.push((id, job)) } else { life.run(id, job) }
+        };
+        run_until(&mut life);
+        if deletes {
+            life.store.delete(logs[victim]);
+        } else {
+            assert!(life.store.truncate(logs[victim], 1));
+        }
+        run_until(&mut life);
+        held.into_iter().for_each(|(id, job)| life.run(id, job));
+        life.go_on_until(|life| {
+            !life.store.is_checkpointing() && (deletes || !life.store.is_truncating(logs[victim]))
+        });
+        // A crash.
+        let mut life = Life::start(&disk);
+        for partition in 0..3 {
+            let ix = life.open(key(partition as i32), LogSettings::default());
+            let expected = if partition == victim { i64::from(!deletes) } else { 2 };
+            assert_eq!(
+                life.store.end_offset(ix),
+                expected,
+                "step {steps}, log {partition}, deletes: {deletes}"
+            );
         }
     }
 }

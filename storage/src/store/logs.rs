@@ -6,8 +6,8 @@ use crate::partition::PartitionLog;
 use hashbrown::HashMap;
 use std::ops::{Index, IndexMut};
 
-/// Idempotent producers that all partitions together remember for as long as they may: a checkpoint captures those of every
-/// partition that changed in one go, and nothing else is done meanwhile.
+/// Idempotent producers that all partitions together remember for as long as they may: a checkpoint captures those of many
+/// partitions in one step, and nothing else is done meanwhile.
 pub(super) const PRODUCERS_TOGETHER_MAX: usize = 100_000;
 /// For how long they remember them at least where there are more, ms. Clients send a batch again for two minutes by default.
 pub(super) const PRODUCERS_KEPT_MS: u64 = 600_000;
@@ -73,10 +73,8 @@ impl Logs {
         self.by_key.len()
     }
 
-    /// The handles of a volume's logs.
-    pub fn handles(&self, volume: VolumeIx) -> impl Iterator<Item = PartitionIx> {
-        let all = (0..self.slots.len()).map(|at| PartitionIx(at as u32));
-        all.filter(move |ix| self.get(*ix).is_some_and(|log| log.directory.volume == volume))
+    pub fn handles(&self) -> impl Iterator<Item = PartitionIx> {
+        (0..self.slots.len()).map(|at| PartitionIx(at as u32)).filter(|ix| self.get(*ix).is_some())
     }
 
     pub fn of_volume(&self, volume: VolumeIx) -> impl Iterator<Item = &PartitionLog> {

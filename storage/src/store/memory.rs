@@ -147,7 +147,7 @@ impl TailMemory {
 
     /// Frees the tails of the logs whose last frame is still the given one: small tails always, others if memory is short.
     /// Eviction never frees an active segment's last chunk.
-    pub fn release_quiet(&mut self, logs: &mut Logs, quiet: Vec<(PartitionIx, Lsn)>) {
+    pub fn release_quiet(&mut self, logs: &mut Logs, quiet: impl Iterator<Item = (PartitionIx, Lsn)>) {
         let limit = self.limit();
         for (ix, lsn) in quiet {
             let Some(log) = logs.get_mut(ix) else { continue };

@@ -141,6 +141,13 @@ impl<B: CommitBuffer> VolumeMut<'_, B> {
         self.volume.cycle.bulk_sync_files_min = files_min;
     }
 
+    /// Sets the most logs in one step of a checkpoint, for simulators with few partitions.
+    #[doc(hidden)]
+    pub fn set_checkpoint_step(&mut self, logs: usize) {
+        assert!(logs > 0, "a step makes progress");
+        self.volume.cycle.pass.step_logs = logs;
+    }
+
     /// Limits the WAL to about `share` bytes if that is less than its configured limit, and preallocation to a fraction of
     /// them. Free WAL files above the limit are removed.
     pub fn set_disk_share(&mut self, share: u64) {

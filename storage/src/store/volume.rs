@@ -380,10 +380,9 @@ impl<B: CommitBuffer> Volume<B> {
         if self.cycle.is_active() {
             return;
         }
-        shard.memory.release_quiet(&mut shard.logs, self.cycle.take_quiet());
         self.direct.checkpoint_begins();
-        let (truncating, last_lsn) = (self.truncations.partitions(), self.wal.next_lsn() - 1);
-        self.cycle.begin(&mut shard.logs, &mut self.flushes, truncating, last_lsn, shard.now_ms);
+        self.cycle.begin(&shard.logs, self.truncations.partitions(), shard.now_ms);
+        self.cycle.capture(shard, &mut self.flushes, &mut self.jobs, self.wal.next_lsn() - 1);
     }
 
     /// See [`Store::write_out`](super::Store::write_out).

@@ -32,6 +32,7 @@ use uuid::Uuid;
 #[derive(Clone, Copy)]
 pub struct Sizes {
     pub store: StoreSettings,
+    pub checkpoint_step: usize,
     pub log: LogSettings,
     pub replication: Settings,
     pub archive: ArchiveOptions,

@@ -208,6 +208,7 @@ fn sizes(rng: &mut Rng) -> Sizes {
     let kib = |n: u64| n << 10;
     let file_bytes = kib(rng.pick(&[128, 128, 256, 512]));
     Sizes {
+        checkpoint_step: 1024,
         store: StoreSettings {
             wal: WalSettings {
                 file_bytes,

@@ -293,7 +293,10 @@ impl Simulated for Volumes {
         let disks = VOLUMES.map(|_| SimDisk::new(rng.fork()));
         let mut models = [Kind::Idempotent, Kind::Transactional, Kind::Compacted].map(Model::new);
         for start in 1..=STARTS {
-            let host = Host::start(&disks, rng.fork()).expect("recovery succeeds");
+            let mut host = Host::start(&disks, rng.fork()).expect("recovery succeeds");
+            if seed % 2 == 1 {
+                VOLUMES.iter().for_each(|volume| host.store.volume_mut(*volume).set_checkpoint_step(1));
+            }
             Process { host, rng: rng.fork(), counts }.run(&mut models, start == STARTS);
             crash(&disks, &mut rng);
             if rng.percent(30) {

@@ -13,9 +13,12 @@ pub(super) fn entry(key: PartitionKey, state: Option<PartitionState>) -> Entry {
 }
 
 impl Cycle {
-    /// Whether a checkpoint file is being written. The next one has to wait, because the chain must have no gap.
+    /// Whether a checkpoint file is being built, written or applied. The next one has to wait: the chain must have no gap,
+    /// and a later file must not have an older state.
     pub fn is_writing_file(&self) -> bool {
-        self.chain.is_lent || matches!(self.phase, Phase::Checkpoint(Some(_)))
+        use Phase::{Collecting, Covering, Pruning, Releasing, Saving};
+        self.chain.is_lent
+            || matches!(self.phase, Covering(_) | Collecting(..) | Saving(_) | Releasing(_) | Pruning(_))
     }
 
     /// Reserves the key for a move, and returns the path and the contents of its delta.
@@ -63,7 +66,7 @@ impl Cycle {
     }
 
     pub fn on_closed(&mut self, ix: PartitionIx, state: PartitionState) {
-        self.dirty.retain(|other| *other != ix);
+        self.forget_dirty(ix);
         self.unopened.insert(state.key, state);
     }
 
@@ -117,8 +120,13 @@ impl Cycle {
 
     /// Log `ix` has moved to another volume, and `old` stands for its frames and its capture here.
     pub fn on_log_moved(&mut self, ix: PartitionIx, old: PartitionIx) {
+        let candidates = match &mut self.phase {
+            Phase::Capturing(candidates) => &mut candidates[..],
+            _ => &mut [],
+        };
         self.dirty
             .iter_mut()
+            .chain(candidates)
             .chain(&mut self.captured)
             .filter(|other| **other == ix)
             .for_each(|other| *other = old);

@@ -170,9 +170,9 @@ impl<B: CommitBuffer> Volume<B> {
     }
 
     fn on_cycle_job_done(&mut self, shard: &mut ShardState, done: bool) {
-        if self.cycle.on_job_done(&mut self.jobs, done) {
-            let write_bytes_min = shard.memory.spares.write_bytes_min();
-            self.cycle.finish(&mut shard.logs, &mut self.flushes, &mut self.removals, write_bytes_min);
+        self.cycle.on_job_done(&mut self.jobs, done);
+        self.cycle.capture(shard, &mut self.flushes, &mut self.jobs, self.wal.next_lsn() - 1);
+        if self.cycle.finish(shard, &mut self.flushes, &mut self.removals, &mut self.jobs) {
             self.space.recount(&shard.logs, self.cycle.dirty());
             self.wal.recycle(self.cycle.covered());
         }

@@ -41,6 +41,9 @@ pub fn run(seed: u64, counts: &mut Counts) -> u64 {
     if world.rng.percent(30) {
         world.promise = Promise::Disks;
     }
+    if seed % 2 == 1 {
+        world.sizes.checkpoint_step = 1;
+    }
     match seed % 11 {
         0 | 1 => return directories::run_in(world, seed, counts),
         2 => return tiering::run_in(world, seed, counts),
