@@ -135,6 +135,7 @@ impl Replication {
         link.parts.remove(&ix);
         if link.parts.is_empty() {
             self.links.remove(&following.leader);
+            self.steps.resets.remove(&following.leader);
             out.push(Action::HangUp(following.leader));
         }
     }

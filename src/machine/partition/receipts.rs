@@ -4,6 +4,7 @@
 use super::Map;
 use super::action::{Action, Actions, Broken, Leader};
 use super::following::Stage;
+use super::link::Link;
 use super::position::WalPosition;
 use super::replication::{Place, Replica, Replication, Settings};
 use crate::metadata::durability_mutant::{self as mutant, Mutant};
@@ -112,6 +113,7 @@ impl Receipts {
     pub(super) fn flush<B: CommitBuffer>(
         &mut self,
         replicas: &Map<PartitionIx, Replica>,
+        links: &BTreeMap<Leader, Link>,
         settings: &Settings,
         store: &Store<B>,
         out: &mut Actions,
@@ -132,6 +134,7 @@ impl Receipts {
                     receipts.entry(following.leader).or_default().push((slot, end));
                 }
             }
+            receipts.retain(|leader, _| links[leader].is_up);
             out.extend(receipts.into_iter().map(|(leader, receipts)| Action::Receipts(leader, receipts)));
         }
     }

@@ -14,7 +14,7 @@ use super::position::WalPosition;
 use super::repair::Lost;
 use super::seed::{Archived, Presence};
 use super::source::{Source, Window};
-use super::steps::{self, STEP_PARTITIONS, Steps};
+use super::steps::{self, Reset, Steps};
 use super::throttle::Throttle;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
@@ -265,19 +265,7 @@ impl Replication {
 
     /// A leader is connected, or not any more. Partitions are asked for anew.
     pub fn connected<B: CommitBuffer>(&mut self, leader: Leader, is_up: bool, store: &Store<B>) {
-        let Some(link) = self.links.get_mut(&leader) else { return };
-        link.reset(is_up);
-        let mut parts = Vec::from_iter(link.parts.iter().copied());
-        for (at, ix) in parts.iter().enumerate() {
-            if let Some(Place::Following(following)) = self.replicas.get_mut(ix).map(|r| &mut r.place) {
-                following.begin_again();
-                if at >= STEP_PARTITIONS {
-                    following.stage = Stage::Later;
-                }
-            }
-        }
-        self.steps.due.extend(parts.drain(parts.len().min(STEP_PARTITIONS)..));
-        parts.into_iter().for_each(|ix| self.ask_for(ix, store));
+        steps::reset_link(self, leader, Reset::new(is_up), store);
     }
 
     /// Whether a connection to this leader is wanted.
@@ -400,7 +388,7 @@ impl Replication {
         self.note_durable(store);
         let leaders = std::mem::take(&mut self.talkative);
         self.intake.report(leaders, &mut self.links, &self.settings, self.pacing.held_bytes, out);
-        self.intake.receipts.flush(&self.replicas, &self.settings, store, out);
+        self.intake.receipts.flush(&self.replicas, &self.links, &self.settings, store, out);
         for number in std::mem::take(&mut self.ready) {
             self.send(number, store, out);
         }

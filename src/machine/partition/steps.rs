@@ -1,7 +1,7 @@
 //! Periodic work that grows with the number of partitions while a broker is down. It is done in steps, so that requests can run
 //! in between.
 
-use super::action::{Action, Actions};
+use super::action::{Action, Actions, Leader};
 use super::following::Stage;
 use super::replication::{Place, Replication};
 use crate::metadata::IsrChange;
@@ -21,6 +21,8 @@ pub(super) struct Steps {
     pub due: VecDeque<PartitionIx>,
     /// Closed connections that still have slots, and when they closed. For those slots it is as if that were noticed late.
     pub closed: BTreeMap<u64, u64>,
+    /// Links whose connection has changed. Each counts as down until all its partitions have left the old connection.
+    pub resets: BTreeMap<Leader, Reset>,
     /// Where the check of the led partitions continues.
     next_led: Option<Bound<PartitionIx>>,
 }
@@ -34,8 +36,51 @@ impl Steps {
 
     #[inline]
     pub fn is_pending(&self) -> bool {
-        self.next_led.is_some() || !self.due.is_empty() || !self.closed.is_empty()
+        self.next_led.is_some() || !self.due.is_empty() || !self.closed.is_empty() || !self.resets.is_empty()
     }
+}
+
+#[derive(Debug)]
+pub(super) struct Reset {
+    is_up: bool,
+    next: Bound<PartitionIx>,
+}
+
+impl Reset {
+    pub fn new(is_up: bool) -> Reset {
+        Reset { is_up, next: Unbounded }
+    }
+}
+
+/// Makes the next partitions of a link forget its old connection. After the last one, all are fetched again.
+pub(super) fn reset_link<B: CommitBuffer>(
+    replication: &mut Replication,
+    leader: Leader,
+    reset: Reset,
+    store: &Store<B>,
+) {
+    let Replication { links, replicas, steps, .. } = replication;
+    let Some(link) = links.get_mut(&leader) else { return };
+    link.is_up = false;
+    let mut rest = link.parts.range((reset.next, Unbounded));
+    for ix in rest.by_ref().take(STEP_PARTITIONS) {
+        if let Some(Place::Following(following)) = replicas.get_mut(ix).map(|replica| &mut replica.place) {
+            if let Stage::Follows(slot) = following.stage {
+                link.slots.remove(&slot);
+            }
+            following.begin_again();
+        }
+    }
+    if let Some(&next) = rest.next() {
+        steps.resets.insert(leader, Reset { next: Included(next), ..reset });
+        return;
+    }
+    steps.resets.remove(&leader);
+    link.reset(reset.is_up);
+    let mut parts = link.parts.iter().copied();
+    let first: Vec<PartitionIx> = parts.by_ref().take(STEP_PARTITIONS).collect();
+    steps.due.extend(parts);
+    first.into_iter().for_each(|ix| replication.ask_for(ix, store));
 }
 
 /// Does the next step. `serving` returns the epoch of a broker that is in service.
@@ -56,9 +101,13 @@ pub(crate) fn step<B: CommitBuffer>(
     for _ in 0..STEP_PARTITIONS {
         let Some(ix) = replication.steps.due.pop_front() else { break };
         let place = replication.replicas.get(&ix).map(|replica| &replica.place);
-        if matches!(place, Some(Place::Following(following)) if following.stage == Stage::Later) {
+        if matches!(place, Some(Place::Following(following)) if matches!(following.stage, Stage::Later | Stage::Waits))
+        {
             replication.ask_for(ix, store);
         }
+    }
+    if let Some((leader, reset)) = replication.steps.resets.pop_first() {
+        reset_link(replication, leader, reset, store);
     }
     let Some(first) = replication.steps.next_led else { return };
     let mut rest = replication.restless.range((first, Unbounded)).copied();
@@ -104,6 +153,17 @@ mod tests {
             _ => None,
         });
         assert_eq!(fetches.collect::<Vec<_>>(), [STEP_PARTITIONS, STEP_PARTITIONS, 1]);
+
+        // A new connection arrives while the partitions are still leaving the old one.
+        let leader = *broker.manager.replication().links.keys().next().unwrap();
+        let slots = |broker: &Broker| {
+            Vec::from_iter(broker.manager.replication().links[&leader].slots.keys().copied())
+        };
+        broker.manager.on_leader_connection(leader, false);
+        assert_eq!(slots(&broker).len(), count - STEP_PARTITIONS);
+        broker.manager.on_leader_connection(leader, true);
+        broker.run_until(|broker| slots(broker).len() == count);
+        assert!(slots(&broker).iter().all(|slot| *slot >= count as u64), "no old slot remains");
 
         // The follower has not connected, so its end is unknown.
         let keys: Vec<PartitionKey> = broker
