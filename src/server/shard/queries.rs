@@ -128,7 +128,14 @@ pub(super) async fn list_offset_within(
         OffsetLookup::Search { target, limit } => {
             let deadline_ms =
                 monotonic_ms() + timeout_ms.unwrap_or(shard.config().remote.list_offsets_timeout_ms);
-            Ok(match search(shard, (query.key, ix), target, limit, deadline_ms).await? {
+            let found = search(shard, (query.key, ix), target, limit, deadline_ms).await.map_err(|code| {
+                // The handle also ends when the replica moves to another shard or broker.
+                match shard.replicas().table().find(&query.key) {
+                    Ok(partition) if partition.ix == ix => code,
+                    other => other.err().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                }
+            });
+            Ok(match found? {
                 Some(reader::Found { offset, timestamp, leader_epoch }) => {
                     Found { offset, timestamp, leader_epoch }
                 }
@@ -238,12 +245,53 @@ async fn await_store(shard: &Rc<Shard>, key: &PartitionKey, deadline_ms: u64) {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::runtime::perturb::Perturbation;
-    use crate::shard::tests::lab::Lab;
-    use crate::shard::tests::leadership::lead;
+    use crate::shard::tests::lab::{Lab, wait};
+    use crate::shard::tests::leadership::{OTHER, lead, publish};
+    use futures_lite::future::poll_once;
     use kafka_protocol::messages::DescribeProducersRequest;
     use kafka_protocol::messages::describe_producers_request::TopicRequest;
+    use ringlog_machine::metadata::{Partition, Record};
     use ringlog_tests::requests::{batch, topic};
+
+    #[test]
+    fn a_search_whose_replica_has_moved_redirects_the_client() {
+        let lab = Lab::start(1, &[], Perturbation::default());
+        let mut client = lab.client();
+        client.create_topic("t", 1, &[]);
+        assert_eq!(client.produce("t", 0, batch(&[b"value"], 1, None)), (0, 0));
+        let key =
+            lab.on(0, |shard| PartitionKey { topic: shard.image().topic_id("t").unwrap(), partition: 0 });
+        let ((report, reports), (resume, resumed)) =
+            (std::sync::mpsc::channel(), futures_channel::oneshot::channel());
+        lab.on(0, move |shard| {
+            let shard = Rc::clone(shard);
+            task::spawn(async move {
+                let permits =
+                    all((0..file_reads::SEARCHES_MAX).map(|_| shard.file_reads.search_permit()).collect())
+                        .await;
+                let mut search =
+                    Box::pin(list_offset(&shard, About { key, leader_epoch: -1, question: 0 }, false));
+                assert!(poll_once(&mut search).await.is_none());
+                report.send(None).unwrap();
+                resumed.await.unwrap();
+                drop(permits);
+                report.send(search.await.err()).unwrap();
+            });
+        });
+        assert_eq!(reports.recv(), Ok(None));
+        publish(&lab, move |image| {
+            let before = Partition::clone(image.partition(key.topic, 0).unwrap());
+            let (leader_epoch, partition_epoch) = (before.leader_epoch + 1, before.partition_epoch + 1);
+            let (replicas, isr, leader) = (vec![OTHER], vec![OTHER], Some(OTHER));
+            let partition = Partition { replicas, isr, leader, leader_epoch, partition_epoch, ..before };
+            Record::Partition { topic: key.topic, index: 0, partition }
+        });
+        wait("the replica is gone", || lab.on(0, move |shard| shard.replicas().table().find(&key).is_err()));
+        lab.on(0, |_| resume.send(()).unwrap());
+        assert_eq!(reports.recv(), Ok(Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+    }
 
     #[test]
     fn a_replica_that_does_not_lead_says_which_producers_it_knows() {
