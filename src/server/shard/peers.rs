@@ -32,6 +32,8 @@ use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::rc::Rc;
 
+/// For connections without records. A few dozen bytes of a message cost a look-up of a partition.
+const MESSAGE_BYTES_PER_TURN: usize = 32 << 10;
 /// The first and the longest pause between two attempts to connect to a leader.
 const RECONNECT_BACKOFF_MS: (u64, u64) = (20, 1_000);
 
@@ -166,7 +168,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
         }
         Ok(())
     };
-    connection.read(shard, leader.node, receive).await;
+    connection.read(shard, leader.node, super::connection::SCRATCH_BYTES, receive).await;
     shard.peers.leaders.borrow_mut().insert(leader, None);
     shard.input().replicas.on_leader_connection(leader, false);
 }
@@ -219,7 +221,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
             | Message::Seed(_)
             | Message::OffsetsResponse(_) => Err(Broken),
         };
-        connection.read(&shard, node, receive).await;
+        connection.read(&shard, node, MESSAGE_BYTES_PER_TURN, receive).await;
         shard.peers.followers.borrow_mut().remove(&number);
         shard.input().replicas.on_follower_disconnected(shard.timing.read_time(), number);
     });

@@ -83,7 +83,7 @@ async fn keep_connected(shard: Rc<Shard>, to: Address) {
             if let Some(Route::Connecting(frames)) = routes.replace(to, Route::Open(Rc::clone(&connection))) {
                 connection.push([Bytes::from(frames)]);
             }
-            connection.read(&shard, to.node, |_| Err(Broken)).await;
+            connection.read(&shard, to.node, super::MESSAGE_BYTES_PER_TURN, |_| Err(Broken)).await;
         }
         routes.replace(to, Route::Connecting(Vec::new()));
         shard.timers.sleep(RECONNECT_MS).await;

@@ -51,11 +51,13 @@ impl Connection {
         self.link.close();
     }
 
-    /// Passes each message from broker `node` to `on_message`, until the connection ends or a message is invalid.
+    /// Passes each message from broker `node` to `on_message`, until the connection ends or a message is invalid. One turn
+    /// handles `turn_bytes` of messages, or a single larger one.
     pub async fn read(
         &self,
         shard: &Rc<Shard>,
         node: i32,
+        turn_bytes: usize,
         mut on_message: impl FnMut(Message<'_>) -> Result<(), Broken>,
     ) {
         // A request handler runs inside its connection's borrow of the scratch buffer until it first waits.
@@ -63,7 +65,11 @@ impl Connection {
         let (transport, mut reader) = (self.link.transport(), FrameReader::default());
         loop {
             let began_ns = shard.timing.read_clock();
-            let read = reader.read(transport, &mut shard.clients.scratch.borrow_mut(), &mut on_message);
+            let read = reader.read(
+                transport,
+                &mut shard.clients.scratch.borrow_mut()[..turn_bytes],
+                &mut on_message,
+            );
             let is_drained = match read {
                 Ok(is_drained) => {
                     shard.timing.heard_from(node);

@@ -59,7 +59,10 @@ pub(in crate::shard) async fn query(
             connection.close();
             Ok(())
         };
-        let _ = shard.timers.within(TIMEOUT_MS, connection.read(shard, node, receive)).await;
+        let _ = shard
+            .timers
+            .within(TIMEOUT_MS, connection.read(shard, node, super::MESSAGE_BYTES_PER_TURN, receive))
+            .await;
         connection.close();
         ranges.extend(response.ok_or("the leader did not respond")?);
     }

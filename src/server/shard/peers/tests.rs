@@ -86,7 +86,7 @@ fn a_read_may_start_while_a_client_request_is_in_the_scratch_buffer() {
             let receive = |message: Message<'_>| {
                 sender.send(matches!(message, Message::OffsetsResponse(_))).map_err(|_| Broken)
             };
-            connection.read(&shard, 7, receive).await;
+            connection.read(&shard, 7, super::MESSAGE_BYTES_PER_TURN, receive).await;
         });
     });
     assert_eq!(received.recv(), Ok(true));
