@@ -5,6 +5,8 @@
 const SAMPLES_MIN = 4;
 /** In a steady swing, the lows and the highs drift by at most this share of its height. */
 const DRIFT_SHARE = 0.25;
+/** The timing of the samples moves the lows by about this share. */
+const NOISE_SHARE = 0.02;
 
 /**
  * The largest increase from one sample to a later one.
@@ -14,6 +16,16 @@ const rise = (lags) => Math.max(...lags.map((lag, index) => lag - Math.min(...la
 
 /** @param {number[]} lags */
 const isRising = (lags) => lags.length >= SAMPLES_MIN && lags[lags.length - 1] - lags[0] > 2 * rise(lags.toReversed());
+
+/**
+ * Whether the lag just after the commits grows from each third of the samples to the next.
+ * @param {number[]} lags
+ */
+function lowsRise(lags) {
+  const size = Math.floor(lags.length / 3);
+  const [first, second, third] = [3, 2, 1].map((parts) => Math.min(...lags.slice(-parts * size).slice(0, size)));
+  return size >= SAMPLES_MIN && Math.min(second - first, third - second) > NOISE_SHARE * rise(lags);
+}
 
 /**
  * @param {(number | null)[]} samples The oldest first. Null if the lag was unknown.
@@ -26,8 +38,8 @@ export function direction(samples) {
   const [early, late] = [lags.slice(0, half), lags.slice(-half)];
   if (isRising(late)) return 'rising';
   if (isRising(late.toReversed())) return 'falling';
-  if (isRising(lags)) return 'rising';
-  if (isRising(lags.toReversed())) return 'falling';
+  if (isRising(lags) || lowsRise(lags)) return 'rising';
+  if (isRising(lags.toReversed()) || lowsRise(lags.toReversed())) return 'falling';
   const height = Math.max(...lags) - Math.min(...lags);
   const swings = [early, late].every((part) => Math.min(rise(part), rise(part.toReversed())) >= height / 2);
   const stays = [Math.min, Math.max].every((edge) => Math.abs(edge(...late) - edge(...early)) <= DRIFT_SHARE * height);
