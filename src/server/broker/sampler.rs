@@ -106,6 +106,11 @@ impl Collector for Sampler {
             shards.iter_mut().for_each(|probe| probe.wait(began_ms + SHARDS_WAIT_MS));
         }
         let samples: Vec<&ShardSample> = shards.iter().filter_map(Probe::latest).collect();
+        let recorder = &self.node.recorder;
+        recorder
+            .late_shards
+            .store(shards.iter().filter(|probe| probe.is_pending()).count(), Ordering::Relaxed);
+        recorder.commits.store(samples.iter().map(|sample| sample.commits.len()).sum(), Ordering::Relaxed);
         // Shards can be at different images. The newest one decides which topics exist.
         let images = samples.iter().map(|sample| &sample.image);
         let image = images.max_by_key(|image| image.offset()).cloned().unwrap_or_default();

@@ -40,6 +40,10 @@ impl<T> Probe<T> {
         }
     }
 
+    pub(crate) fn is_pending(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
     pub(crate) fn latest(&self) -> Option<&T> {
         self.latest.as_ref()
     }

@@ -72,6 +72,8 @@ pub struct Readings {
     pub ages_ms: Vec<u64>,
     /// Has a key for each metric that the broker reads, even if it has no series.
     pub metrics: BTreeMap<String, Vec<Series>>,
+    /// The shards that did not respond, and whose part of the current reading is old or missing.
+    pub late_shards: usize,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -133,6 +135,7 @@ impl PastReadings {
                 .push(Series { labels: parse_labels(labels), values });
         }
         Readings {
+            late_shards: 0,
             ages_ms: all().map(|it| current.uptime_ms.saturating_sub(it.uptime_ms)).collect(),
             metrics,
         }
@@ -186,7 +189,7 @@ mod tests {
         };
         let mut past = PastReadings::default();
         (1..100).for_each(|minute| past.push(reading(minute)));
-        let Readings { ages_ms, metrics } = past.with_current(&reading(100));
+        let Readings { ages_ms, metrics, .. } = past.with_current(&reading(100));
         assert_eq!(ages_ms.last(), Some(&(61 * STEP_MS)));
         assert_eq!(metrics["ringlog_disk_free_bytes"][0].values[60..], [Some(40.0), Some(39.0)]);
         assert_eq!(metrics["ringlog_disk_bytes"][0].values, [Some(9.0)]);

@@ -7,6 +7,7 @@ use super::sample::Sample;
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::host::workers::Pool;
 use ringlog_machine::latency::Query;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 /// The APIs whose latencies are recorded. A busy one costs about 2 MB.
@@ -19,6 +20,10 @@ pub(crate) struct Recorder {
     pub metrics: OnceLock<Weak<Metrics>>,
     /// Runs scrapes, which wait for shards and other brokers.
     pub pool: Pool,
+    /// The shards that missed the last scrape.
+    pub late_shards: AtomicUsize,
+    /// The pairs of group and topic that the last scrape has visited.
+    pub commits: AtomicUsize,
     latencies: [Mutex<History>; APIS.len()],
     /// The latest reading for a client, and the periodic ones.
     readings: Mutex<(Option<Reading>, PastReadings)>,
@@ -29,6 +34,8 @@ impl Recorder {
         Recorder {
             metrics: OnceLock::new(),
             pool: Pool::limited("scrape", 1),
+            late_shards: AtomicUsize::new(0),
+            commits: AtomicUsize::new(0),
             latencies: Default::default(),
             readings: Mutex::default(),
         }
@@ -63,7 +70,10 @@ impl Recorder {
     pub fn readings(&self, oldest_ms: u64) -> Option<Readings> {
         let (latest, past) = &mut *lock(&self.readings);
         *latest = latest.take().filter(|reading| reading.uptime_ms >= oldest_ms).or_else(|| self.scrape());
-        Some(past.with_current(latest.as_ref()?))
+        Some(Readings {
+            late_shards: self.late_shards.load(Ordering::Relaxed),
+            ..past.with_current(latest.as_ref()?)
+        })
     }
 
     fn scrape(&self) -> Option<Reading> {

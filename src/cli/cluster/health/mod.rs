@@ -78,6 +78,12 @@ impl Survey {
         let mut problems: Vec<Problem> = CHECKS.iter().filter_map(|check| self.problem(check)).collect();
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
         for (broker, readings) in &self.scrapes.brokers {
+            if readings.late_shards > 0 {
+                self.unchecked.push(format!(
+                    "broker {broker}: {} did not respond",
+                    counted(readings.late_shards, "shard")
+                ));
+            }
             let mut needed = CHECKS.iter().flat_map(|check| query::metrics(check.expression));
             if !needed.all(|name| readings.metrics.contains_key(name)) {
                 self.unchecked.push(format!(

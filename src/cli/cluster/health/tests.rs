@@ -54,6 +54,7 @@ fn expand(values: &str) -> impl Iterator<Item = Option<f64>> {
 
 fn without_series() -> Readings {
     Readings {
+        late_shards: 0,
         ages_ms: (0..62).map(|minute| minute * STEP_MS).collect(),
         metrics: CURRENT.iter().chain(WITH_HISTORY).map(|name| ((*name).to_owned(), Vec::new())).collect(),
     }
@@ -123,6 +124,7 @@ fn what_was_not_checked_is_not_healthy() {
     assert_eq!(state(|_| ()), State::Healthy);
     assert_eq!(state(|it| it.scrapes.brokers.clear()), State::Unknown);
     assert_eq!(state(|it| drop(it.scrapes.brokers.insert(2, Readings::default()))), State::Unknown);
+    assert_eq!(state(|it| it.scrapes.brokers.get_mut(&1).unwrap().late_shards = 1), State::Unknown);
     assert_eq!(state(|it| it.unchecked.push("denied".into())), State::Unknown);
     assert_eq!(state(|it| it.add_down_broker(2, "timeout")), State::Critical);
 }

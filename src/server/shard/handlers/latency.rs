@@ -14,7 +14,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A scrape's work grows with the partitions. So it is reused for one millisecond per partition, up to this time.
+/// A scrape's work grows with the partitions and groups. So it is reused for one millisecond for each, up to this time.
 const REUSE_MS_MAX: u64 = 15_000;
 
 pub(super) async fn describe(
@@ -36,7 +36,9 @@ async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
     let mut sample = blocking(collect).await;
     if with_readings {
         let node = &call.shard.shared;
-        let reuse_ms = REUSE_MS_MAX.min(node.replicas.partitions.load(Ordering::Relaxed) as u64);
+        let items =
+            node.replicas.partitions.load(Ordering::Relaxed) + node.recorder.commits.load(Ordering::Relaxed);
+        let reuse_ms = REUSE_MS_MAX.min(items as u64);
         let (recorder, oldest_ms) = (Arc::clone(&node.recorder), monotonic_ms().saturating_sub(reuse_ms));
         sample.readings = blocking_in_pool(&node.recorder.pool, move || recorder.readings(oldest_ms)).await;
     }
