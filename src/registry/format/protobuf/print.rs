@@ -162,7 +162,7 @@ impl<'a> Printer<'a> {
         let positions: HashMap<_, _> = messages.iter().map(DescriptorProto::name).zip(0..).collect();
         let last_message = messages.iter().rposition(|message| !is_map_entry(message));
         let mut remaining: Vec<_> = messages.iter().map(Some).collect();
-        let (mut inline, mut arranged) = (Inline::new(), Vec::new());
+        let (mut inline, mut arranged, mut has_map) = (Inline::new(), Vec::new(), false);
         for member in members {
             let mut group_position = None;
             for field in member.fields() {
@@ -174,6 +174,7 @@ impl<'a> Printer<'a> {
                     && Some(position) > last_message
                     && name == camel_case(&format!("_{}_entry", field.name()))
                     && self.resolve(field.type_name())? == qualified(&self.scope, name);
+                has_map |= is_map;
                 if is_group || is_map {
                     inline.extend(remaining[position].take().map(|message| (field.name(), message)));
                     group_position = group_position.or(is_group.then_some(position));
@@ -184,7 +185,8 @@ impl<'a> Printer<'a> {
         arranged.extend(
             remaining.into_iter().zip(0..).filter_map(|(it, at)| Some((Some(at), Member::Message(it?)))),
         );
-        arranged.sort_by_key(|(position, _)| *position);
+        // Only some serializers count the entry type of a map. They agree on the messages before it.
+        arranged.sort_by_key(|(position, _)| (position.is_none() == has_map, *position));
         Ok((arranged.into_iter().map(|(_, member)| member).collect(), inline))
     }
 

@@ -95,6 +95,15 @@ fn every_form_keeps_the_message_indexes() {
 }
 
 #[test]
+fn a_map_stays_after_the_nested_messages() {
+    let text = "syntax = 'proto3'; message Z { message Y { bool y = 1; } message X { bool x = 1; } map<bool, bool> m = 1; }";
+    let schema = parse(Protobuf, &descriptor(text).1);
+    for form in [schema.text(), &schema.normalized()] {
+        assert_eq!(decode_with_schema("PROTOBUF", form, &[4, 0, 2, 8, 1]).unwrap(), r#"{"x":true}"#);
+    }
+}
+
+#[test]
 fn confluents_layout_and_options_are_understood() {
     let written =
         "syntax = 'proto3'; package p; import 'confluent/meta.proto'; import 'google/type/date.proto';
