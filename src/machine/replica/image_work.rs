@@ -118,8 +118,8 @@ pub(super) fn configure<H: Host>(
     let ReplicaManager { table, metadata, logs, host, .. } = manager;
     let partition = table.get_mut(ix).expect("a local partition is open");
     let has_changed = partition.config != *config;
-    partition.configure(config, metadata.compaction_config(config));
     partition.set_import(metadata.image.importing(partition.key.topic));
+    table.configure(ix, config, metadata.compaction_config(config));
     logs.store.configure(ix, host.tune_log(log_settings(config)));
     logs.store.set_reuse_policy(ix, reuse_policy(&metadata.config, config));
     has_changed

@@ -21,6 +21,8 @@ use std::hash::Hasher;
 
 /// How often the table is searched for due replicas.
 const SCAN_INTERVAL_MS: u64 = 60_000;
+/// The most replicas that one call searches.
+const SCAN_STEP: usize = 2_048;
 /// The most findings that a shard keeps for a report.
 const FINDINGS_MAX: usize = 100;
 
@@ -79,6 +81,13 @@ struct Task {
     bytes_left: u64,
 }
 
+/// A search for the replicas that were due when it began.
+struct Scan {
+    began_ms: u64,
+    last: Option<PartitionIx>,
+    tasks: Vec<Task>,
+}
+
 /// # Contract
 /// Call [`next_job`](Self::next_job) about once a second and after each [`on_job`](Self::on_job). One job runs at a time.
 #[derive(Default)]
@@ -87,6 +96,7 @@ pub struct Scrubber {
     tasks: VecDeque<Task>,
     /// The wall time up to which due replicas have become tasks.
     scanned_ms: Option<u64>,
+    scan: Option<Scan>,
     is_running: bool,
     /// While it has pending replicas, they are the tasks.
     report: Option<Report>,
@@ -170,18 +180,23 @@ impl Scrubber {
     fn scan<H: Host>(&mut self, now_ms: u64, replicas: &ReplicaManager<H>) {
         let (period_ms, scanned_ms) =
             (replicas.config().scrub_interval_ms, *self.scanned_ms.get_or_insert(now_ms));
-        if period_ms == 0 || now_ms.abs_diff(scanned_ms) < SCAN_INTERVAL_MS.min(period_ms / 8) {
+        let mut scan = self.scan.take().unwrap_or(Scan { began_ms: now_ms, last: None, tasks: Vec::new() });
+        if period_ms == 0 || scan.began_ms.abs_diff(scanned_ms) < SCAN_INTERVAL_MS.min(period_ms / 8) {
             return;
         }
-        let due = replicas.table.partitions().filter_map(|partition| {
-            let age_ms =
-                (now_ms + phase(replicas.metadata.identity.node_id, &partition.key) % period_ms) % period_ms;
-            let due_ms = now_ms.saturating_sub(age_ms);
-            (due_ms > scanned_ms).then(|| task(replicas, partition, due_ms))
-        });
-        let mut tasks: Vec<Task> = due.collect();
-        tasks.cold_sort_by(|a, b| a.due_ms.cmp(&b.due_ms));
-        (self.tasks, self.scanned_ms) = (tasks.into(), Some(now_ms));
+        let mut rest = replicas.table.partitions_after(scan.last);
+        for partition in rest.by_ref().take(SCAN_STEP) {
+            let phase_ms = phase(replicas.metadata.identity.node_id, &partition.key) % period_ms;
+            let due_ms = scan.began_ms.saturating_sub((scan.began_ms + phase_ms) % period_ms);
+            scan.tasks.extend((due_ms > scanned_ms).then(|| task(replicas, partition, due_ms)));
+            scan.last = Some(partition.ix);
+        }
+        if rest.next().is_some() {
+            self.scan = Some(scan);
+        } else {
+            scan.tasks.cold_sort_by(|a, b| a.due_ms.cmp(&b.due_ms));
+            (self.tasks, self.scanned_ms) = (scan.tasks.into(), Some(scan.began_ms));
+        }
     }
 
     fn end_task(&mut self) {

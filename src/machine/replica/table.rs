@@ -17,6 +17,7 @@ use ringlog_storage::producer::SequenceError;
 use ringlog_storage::store::{LogSettings, PartitionIx};
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use uuid::Uuid;
 
@@ -83,10 +84,6 @@ impl Partition {
             redirected: Cell::new(None),
             traffic: Rc::clone(&topic.traffic),
         }
-    }
-
-    pub(super) fn configure(&mut self, config: &Rc<TopicConfig>, compaction: Option<CompactionConfig>) {
-        (self.rules, self.config, self.compaction) = (rules(config), Rc::clone(config), compaction);
     }
 
     /// Follows `new` and `configure`. An importing log is not compacted, so that it can be compared with its source.
@@ -234,6 +231,9 @@ pub struct PartitionTable {
     by_name: HashMap<Rc<str>, Rc<TopicView>, foldhash::fast::RandomState>,
     by_id: Map<Uuid, Rc<TopicView>>,
     open: Map<PartitionIx, Partition>,
+    /// The keys of `open`, for scans that take several turns.
+    handles: BTreeSet<PartitionIx>,
+    compacted: BTreeSet<PartitionIx>,
     /// The topics with a replica that opens once an earlier copy in its volume is deleted.
     pub(super) opening: BTreeSet<Uuid>,
     pub(super) shard_moves: ShardMoves,
@@ -266,6 +266,16 @@ impl PartitionTable {
     /// The open partitions.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = &Partition> {
         self.open.values()
+    }
+
+    /// The open partitions with a higher handle than `last`, in order.
+    #[doc(hidden)]
+    pub fn partitions_after(&self, last: Option<PartitionIx>) -> impl Iterator<Item = &Partition> {
+        self.handles.range((last.map_or(Unbounded, Excluded), Unbounded)).map(|ix| &self.open[ix])
+    }
+
+    pub(super) fn compacted(&self) -> impl Iterator<Item = &Partition> {
+        self.compacted.iter().map(|ix| &self.open[ix])
     }
 
     /// An open partition. `None` once it is closed.
@@ -336,10 +346,29 @@ impl PartitionTable {
     }
 
     pub(super) fn insert(&mut self, partition: Partition) {
+        self.handles.insert(partition.ix);
+        self.compacted.extend(partition.compaction.map(|_| partition.ix));
         assert!(self.open.insert(partition.ix, partition).is_none(), "a partition is opened once");
     }
 
+    pub(super) fn configure(
+        &mut self,
+        ix: PartitionIx,
+        config: &Rc<TopicConfig>,
+        compaction: Option<CompactionConfig>,
+    ) {
+        let partition = self.open.get_mut(&ix).expect("a configured partition is open");
+        (partition.rules, partition.config, partition.compaction) =
+            (rules(config), Rc::clone(config), compaction);
+        match compaction {
+            Some(_) => self.compacted.insert(ix),
+            None => self.compacted.remove(&ix),
+        };
+    }
+
     pub(super) fn remove(&mut self, ix: PartitionIx) -> Partition {
+        self.handles.remove(&ix);
+        self.compacted.remove(&ix);
         self.open.remove(&ix).expect("a partition is closed once")
     }
 
@@ -348,6 +377,7 @@ impl PartitionTable {
         assert_eq!(self.topics().flat_map(|topic| topic.local()).count(), self.open.len());
         for partition in self.partitions() {
             assert_eq!(self.find(&partition.key).map(|found| found.ix), Ok(partition.ix));
+            assert_eq!(self.compacted.contains(&partition.ix), partition.compaction.is_some());
         }
     }
 }

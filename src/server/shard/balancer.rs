@@ -6,9 +6,12 @@ use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot;
 use crate::runtime::task::{TimeSlice, begin_later};
 use ringlog_machine::balance::LogSample;
+use ringlog_machine::replica::Partition;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;
+
+const PARTITIONS_PER_CLOCK_READ: usize = 64;
 
 /// Samples the logs that the broker leads or is adding. A shard that has stopped contributes nothing.
 pub(crate) async fn sample_logs(node: &NodeState, only_moving: bool) -> Vec<LogSample> {
@@ -47,41 +50,50 @@ async fn log_bytes(shard: &Shard, only_moving: bool) -> Vec<u64> {
         return Vec::new();
     }
     let mut by_volume = vec![0; shard.shared.data_dirs.online().len()];
-    let mut slice = TimeSlice::start();
-    let all: Vec<_> = shard.replicas().table().partitions().map(|partition| partition.ix).collect();
-    for ix in all {
-        if shard.replicas().table().get(ix).is_some() {
-            let store = shard.store();
-            by_volume[store.volume_of(ix).index()] += store.bytes(ix);
-            if let Some(status) = store.move_status(ix) {
-                by_volume[status.target.index()] += status.copied_bytes;
-            }
+    for_each_partition(shard, |&Partition { ix, .. }| {
+        let store = shard.store();
+        by_volume[store.volume_of(ix).index()] += store.bytes(ix);
+        if let Some(status) = store.move_status(ix) {
+            by_volume[status.target.index()] += status.copied_bytes;
         }
-        slice.yield_if_over().await;
-    }
+    })
+    .await;
     by_volume
 }
 
 async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {
-    let mut slice = TimeSlice::start();
-    let (image, me) = (shard.image(), shard.shared.node_id);
+    let sample_of = |&Partition { ix, key: PartitionKey { topic, partition }, .. }: &Partition| {
+        let store = shard.store();
+        let (start_offset, end_offset) = (store.start_offset(ix), store.end_offset(ix));
+        LogSample { topic, partition, bytes: store.bytes(ix), start_offset, end_offset }
+    };
+    let mut samples = Vec::from_iter((!only_moving).then(|| LogSample::of_shard(shard.id, thread_cpu_ms())));
+    let (image, me, mut slice) = (shard.image(), shard.shared.node_id, TimeSlice::start());
     let moving =
         image.moving().filter(|(_, it)| it.adding.contains(&me) || (only_moving && it.leader == Some(me)));
-    let mut keys: Vec<PartitionKey> =
-        moving.map(|((topic, partition), _)| PartitionKey { topic, partition }).collect();
-    if !only_moving {
-        keys.extend(shard.replicas().table().partitions().filter(|it| it.is_leader).map(|it| it.key));
-    }
-    let mut samples = Vec::with_capacity(keys.len());
-    samples.extend((!only_moving).then(|| LogSample::of_shard(shard.id, thread_cpu_ms())));
-    for key in keys {
-        let ix = shard.replicas().table().find(&key).map(|partition| partition.ix);
-        samples.extend(ix.ok().map(|ix| {
-            let (store, PartitionKey { topic, partition }) = (shard.store(), key);
-            let (start_offset, end_offset) = (store.start_offset(ix), store.end_offset(ix));
-            LogSample { topic, partition, bytes: store.bytes(ix), start_offset, end_offset }
-        }));
+    for ((topic, partition), _) in moving {
+        samples.extend(shard.replicas().table().find(&PartitionKey { topic, partition }).map(sample_of));
         slice.yield_if_over().await;
     }
+    if !only_moving {
+        samples.reserve(shard.replicas().table().partitions().len());
+        for_each_partition(shard, |it| samples.extend(it.is_leader.then(|| sample_of(it)))).await;
+    }
     samples
+}
+
+/// Visits the open partitions in short turns.
+async fn for_each_partition(shard: &Shard, mut visit: impl FnMut(&Partition)) {
+    let (mut last, mut slice) = (None, TimeSlice::start());
+    loop {
+        let before = last;
+        for partition in shard.replicas().table().partitions_after(before).take(PARTITIONS_PER_CLOCK_READ) {
+            visit(partition);
+            last = Some(partition.ix);
+        }
+        if last == before {
+            return;
+        }
+        slice.yield_if_over().await;
+    }
 }

@@ -192,7 +192,7 @@ impl Cleaner {
             .retain(|ix, _| cx.table.get(*ix).is_some_and(|partition| partition.compaction.is_some()));
         self.pass_ends.retain(|key, _| cx.table.find(key).is_ok());
         let (mut due, mut due_bytes) = (Vec::new(), 0);
-        for partition in cx.table.partitions() {
+        for partition in cx.table.compacted() {
             let (ix, wall_ms) = (partition.ix, cx.now.wall_ms);
             let Some((config, backlog)) =
                 partition.compaction.zip(backlog(cx.logs, partition, wall_ms, i64::MAX))

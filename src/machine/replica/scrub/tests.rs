@@ -77,3 +77,16 @@ fn a_move_does_not_copy_a_corrupt_batch() {
     broker.run_until(|broker| broker.copies(key) == [A]);
     assert_eq!(Scrubber::default().stats(broker.now, &broker.manager).corrupt_replicas, 1);
 }
+
+#[test]
+fn a_scan_in_steps_finds_every_due_replica() {
+    let (mut broker, mut scrubber) = (Broker::new(), Scrubber::default());
+    broker.cluster.topic("t", SCAN_STEP as i32 + 1, 2);
+    broker.run_until(|broker| broker.manager.table.partitions().len() == SCAN_STEP + 1);
+    let period_ms = broker.manager.config().scrub_interval_ms;
+    scrubber.resume(period_ms);
+    scrubber.scan(2 * period_ms, &broker.manager);
+    assert_eq!((scrubber.tasks.len(), scrubber.progress_ms()), (0, Some(period_ms)));
+    scrubber.scan(2 * period_ms + 1_000, &broker.manager);
+    assert_eq!((scrubber.tasks.len(), scrubber.scanned_ms), (SCAN_STEP + 1, Some(2 * period_ms)));
+}
