@@ -10,8 +10,8 @@ use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{self, Included, Unbounded};
 
-/// The most partitions in one step. Each takes about a microsecond.
-pub(super) const STEP_PARTITIONS: usize = 512;
+/// The most partitions in one step. Each takes a few microseconds, here or at the leader.
+pub(super) const STEP_PARTITIONS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Steps {

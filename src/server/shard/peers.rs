@@ -33,7 +33,7 @@ use std::net::TcpStream;
 use std::rc::Rc;
 
 /// For connections without records. A few dozen bytes of a message cost a look-up of a partition.
-const MESSAGE_BYTES_PER_TURN: usize = 32 << 10;
+const MESSAGE_BYTES_PER_TURN: usize = 16 << 10;
 /// The first and the longest pause between two attempts to connect to a leader.
 const RECONNECT_BACKOFF_MS: (u64, u64) = (20, 1_000);
 
