@@ -264,7 +264,7 @@ mod tests {
         let key =
             lab.on(0, |shard| PartitionKey { topic: shard.image().topic_id("t").unwrap(), partition: 0 });
         let ((report, reports), (resume, resumed)) =
-            (std::sync::mpsc::channel(), futures_channel::oneshot::channel());
+            (std::sync::mpsc::channel(), crate::runtime::oneshot::channel());
         lab.on(0, move |shard| {
             let shard = Rc::clone(shard);
             task::spawn(async move {
