@@ -129,7 +129,7 @@ pub(super) async fn list_offset_within(
             let deadline_ms =
                 monotonic_ms() + timeout_ms.unwrap_or(shard.config().remote.list_offsets_timeout_ms);
             let found = search(shard, (query.key, ix), target, limit, deadline_ms).await.map_err(|code| {
-                // The handle also ends when the replica moves to another shard or broker.
+                // The handle also ends when the replica moves to another shard.
                 match shard.replicas().table().find(&query.key) {
                     Ok(partition) if partition.ix == ix => code,
                     other => other.err().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -248,7 +248,7 @@ mod tests {
     use super::*;
     use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::{Lab, wait};
-    use crate::shard::tests::leadership::{OTHER, lead, publish};
+    use crate::shard::tests::leadership::{lead, publish_batch};
     use futures_lite::future::poll_once;
     use kafka_protocol::messages::DescribeProducersRequest;
     use kafka_protocol::messages::describe_producers_request::TopicRequest;
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_search_whose_replica_has_moved_redirects_the_client() {
-        let lab = Lab::start(1, &[], Perturbation::default());
+        let lab = Lab::start(2, &[], Perturbation::default());
         let mut client = lab.client();
         client.create_topic("t", 1, &[]);
         assert_eq!(client.produce("t", 0, batch(&[b"value"], 1, None)), (0, 0));
@@ -265,7 +265,8 @@ mod tests {
             lab.on(0, |shard| PartitionKey { topic: shard.image().topic_id("t").unwrap(), partition: 0 });
         let ((report, reports), (resume, resumed)) =
             (std::sync::mpsc::channel(), crate::runtime::oneshot::channel());
-        lab.on(0, move |shard| {
+        let source = lab.on(0, move |shard| shard.replicas().shard_of(&key));
+        lab.on(source, move |shard| {
             let shard = Rc::clone(shard);
             task::spawn(async move {
                 let permits =
@@ -281,15 +282,19 @@ mod tests {
             });
         });
         assert_eq!(reports.recv(), Ok(None));
-        publish(&lab, move |image| {
+        publish_batch(&lab, move |image| {
             let before = Partition::clone(image.partition(key.topic, 0).unwrap());
             let (leader_epoch, partition_epoch) = (before.leader_epoch + 1, before.partition_epoch + 1);
-            let (replicas, isr, leader) = (vec![OTHER], vec![OTHER], Some(OTHER));
-            let partition = Partition { replicas, isr, leader, leader_epoch, partition_epoch, ..before };
-            Record::Partition { topic: key.topic, index: 0, partition }
+            let partition = Partition { leader_epoch, partition_epoch, ..before };
+            vec![
+                Record::ShardKeyChanged(key, if source == 0 { u16::MAX } else { 0 }),
+                Record::Partition { topic: key.topic, index: 0, partition },
+            ]
         });
-        wait("the replica is gone", || lab.on(0, move |shard| shard.replicas().table().find(&key).is_err()));
-        lab.on(0, |_| resume.send(()).unwrap());
+        wait("the replica is gone", || {
+            lab.on(source, move |shard| shard.replicas().table().find(&key).is_err())
+        });
+        resume.send(()).unwrap();
         assert_eq!(reports.recv(), Ok(Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 

@@ -35,12 +35,16 @@ pub const OTHER: i32 = 7;
 
 /// Gives every shard an image with one more record.
 pub fn publish(lab: &Lab, record: impl Fn(&Image) -> Record + Send + Clone + 'static) {
+    publish_batch(lab, move |image| vec![record(image)]);
+}
+
+pub fn publish_batch(lab: &Lab, records: impl Fn(&Image) -> Vec<Record> + Send + Clone + 'static) {
     lab.on_all(move |shard: &Rc<Shard>| {
         let before = shard.image();
         let base = before.offset();
         let offset = base.expect("the broker is registered") + 1;
         let mut image = Image::clone(&before);
-        let records = vec![record(&before)];
+        let records = records(&before);
         image.replay(&Batch { offset, base, timestamp_ms: 0, records });
         shard.install_image(&Arc::new(image));
         shard.pump();
