@@ -393,6 +393,7 @@ impl World {
         let shard = self.shard_mut(id);
         let Volume { disk, files, segments, commits, .. } = &mut shard.volumes[volume.index()];
         disk.crash_in(fails_in);
+        let (_, removed_directory) = job.removes();
         let output = match is_corrupt {
             true => Ok(Output::Damaged("a block of the log".to_owned())),
             false => job::run(&*disk, files, job),
@@ -402,6 +403,7 @@ impl World {
         if disk.has_crashed() {
             return self.on_job_failed(id.at, volume);
         }
+        removed_directory.iter().for_each(|directory| segments.forget_below(directory));
         cuts.iter().for_each(|(dir, cuts)| segments.cut(dir, *cuts));
         shard.machine.replicas.on_job(now, job_id, output.expect("the disk works"));
         commits.end(shard.machine.replicas.store().volume(volume).wal().durable(), now.monotonic_ns);
