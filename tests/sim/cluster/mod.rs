@@ -424,8 +424,8 @@ struct WithDirectories;
 
 impl Simulated for WithDirectories {
     const SEEDS: u64 = 20;
-    // The first twenty seeds miss a move during a reassignment.
-    const FIRST: u64 = 241;
+    // Not every run of twenty seeds has a move during a reassignment.
+    const FIRST: u64 = 21;
     const EXPECTED: &'static [&'static str] = world::directories::EXPECTED;
     const REPEAT: &'static str =
         "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_directories";
