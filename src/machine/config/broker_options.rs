@@ -1,7 +1,7 @@
 //! The broker options: those of Kafka's that Ringlog heeds, under Kafka's names and with Kafka's defaults unless
 //! the documentation says otherwise, and Ringlog's own.
 
-use super::groups::{ConsumerGroupSettings, DeliverySettings, ShareGroupSettings};
+use super::groups::{ConsumerGroupSettings, DeliverySettings, ShareGroupSettings, StreamsGroupSettings};
 use super::option::{Check, Kind, OptionDef, Unit};
 use super::quorum::replica_lag_ms;
 use super::table::{Value, settings};
@@ -26,6 +26,7 @@ settings! {
         transaction_log: TransactionLogConfig,
         consumer_groups: ConsumerGroupSettings,
         share_groups: ShareGroupSettings,
+        streams_groups: StreamsGroupSettings,
         delivery: DeliverySettings,
         remote: RemoteConfig
     }

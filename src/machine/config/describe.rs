@@ -2,7 +2,7 @@
 //! and documentation, as Kafka reports them.
 
 use super::aliases::aliases;
-use super::groups::{GROUP_OPTIONS, bounded};
+use super::groups::{GROUP_OPTIONS, RACK_TAGS, bounded};
 use super::layers::{Layers, Settings, TopicLayers};
 use super::lookup::broker_options;
 use super::no_effect::UNLISTED_TOPIC_OPTIONS;
@@ -150,6 +150,9 @@ pub fn group<'a>(
             let synonyms = own_synonyms(def, own, layers);
             let value = match bounded(broker, def.name) {
                 Some(number) => Some(number.value(own).to_string()),
+                None if def.name == RACK_TAGS => {
+                    Some(own.get(RACK_TAGS).unwrap_or(&broker.streams_groups.rack_tags).clone())
+                }
                 None => own.get(def.name).map(String::as_str).or(def.default).map(str::to_owned),
             };
             entry(def, value, synonyms, false)

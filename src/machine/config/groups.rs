@@ -1,4 +1,4 @@
-//! The settings of consumer and share groups. A group's own settings are in the metadata, and override the broker's defaults
+//! The settings of consumer, share and streams groups. A group's own settings are in the metadata, and override the broker's defaults
 //! within the broker's bounds.
 
 mod broker;
@@ -9,14 +9,14 @@ mod tests;
 
 pub use broker::{
     CONSUMER_GROUP_OPTIONS, ConsumerGroupSettings, DELIVERY_OPTIONS, DeliverySettings, SHARE_GROUP_OPTIONS,
-    ShareGroupSettings, unsupported_assignors,
+    STREAMS_GROUP_OPTIONS, ShareGroupSettings, StreamsGroupSettings, unsupported_assignors,
 };
-pub(super) use options::bounded;
 pub(crate) use options::check_group_settings;
 pub use options::{GROUP_OPTIONS, group_option};
+pub(super) use options::{RACK_TAGS, bounded};
 pub use reset::OffsetReset;
 
-use super::{BrokerConfig, Kind, OptionDef, Settings};
+use super::{BrokerConfig, Kind, OptionDef, Settings, split_list};
 use crate::metadata::{Image, Topic};
 use options::Bounded;
 use std::sync::Arc;
@@ -39,6 +39,9 @@ pub struct GroupConfig {
     pub consumer: MembershipConfig,
     /// Applies if it is a share group.
     pub share: MembershipConfig,
+    /// Applies if it is a streams group.
+    pub streams: MembershipConfig,
+    pub tasks: TaskConfig,
     pub delivery: DeliveryConfig,
     /// `None` if the group has no dead-letter topic.
     pub dead_letters: Option<DeadLetterConfig>,
@@ -52,6 +55,17 @@ pub struct MembershipConfig {
     pub assignment_interval_ms: u64,
     /// The maximum number of members.
     pub max_size: usize,
+}
+
+/// How a streams group's tasks are assigned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskConfig {
+    /// For each stateful task.
+    pub standby_replicas: usize,
+    /// From the first join of an empty group to its first assignment.
+    pub initial_delay_ms: u64,
+    /// The client tags that every member should have.
+    pub rack_tags: Vec<String>,
 }
 
 /// How a share group's records are delivered.
@@ -94,6 +108,8 @@ impl GroupConfig {
             options::delivery(broker).map(|number| number.value(own));
         let offset_reset = own.get(options::OFFSET_RESET).and_then(|text| OffsetReset::parse(text));
         let topic = own.get(options::DEAD_LETTER_TOPIC).filter(|topic| !topic.is_empty());
+        let [standby_replicas, initial_delay_ms] = options::tasks(broker).map(|number| number.value(own));
+        let rack_tags = own.get(RACK_TAGS).unwrap_or(&broker.streams_groups.rack_tags);
         GroupConfig {
             consumer: MembershipConfig::resolve(
                 own,
@@ -101,6 +117,12 @@ impl GroupConfig {
                 broker.consumer_groups.max_size,
             ),
             share: MembershipConfig::resolve(own, options::share(broker), broker.share_groups.max_size),
+            streams: MembershipConfig::resolve(own, options::streams(broker), broker.streams_groups.max_size),
+            tasks: TaskConfig {
+                standby_replicas: standby_replicas as usize,
+                initial_delay_ms: initial_delay_ms.into(),
+                rack_tags: split_list(rack_tags).map(str::to_owned).collect(),
+            },
             delivery: DeliveryConfig {
                 lock_duration_ms: lock_duration_ms.into(),
                 delivery_count_limit: i16::try_from(delivery_count_limit).expect("the broker's bounds fit"),

@@ -1,6 +1,6 @@
 //! Finding an option by name, and the nearest name for one that does not exist.
 
-use super::groups::{CONSUMER_GROUP_OPTIONS, DELIVERY_OPTIONS, SHARE_GROUP_OPTIONS};
+use super::groups::{CONSUMER_GROUP_OPTIONS, DELIVERY_OPTIONS, SHARE_GROUP_OPTIONS, STREAMS_GROUP_OPTIONS};
 use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
@@ -35,6 +35,7 @@ pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(CONSUMER_GROUP_OPTIONS)
         .chain(SHARE_GROUP_OPTIONS)
         .chain(DELIVERY_OPTIONS)
+        .chain(STREAMS_GROUP_OPTIONS)
         .chain(REMOTE_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)

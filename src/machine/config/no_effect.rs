@@ -13,7 +13,6 @@ const COPY_LAG: &str =
 const SEEDS: &str =
     "No effect: a new follower always starts at the end of the archive, and never reads the object store.";
 pub(super) const OFFLOAD: &str = "No effect: large assignments are always computed on a worker thread.";
-const STREAMS_GROUPS: &str = "No effect: there are no streams groups.";
 const PLUGINS: &str = "No effect: Ringlog loads no Java classes.";
 const SHARE_STATE: &str = "No effect: the group coordinator stores the state of share groups.";
 const KERBEROS: &str = "No effect: Kerberos is not supported.";
@@ -81,9 +80,6 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Bytes)
     .at_least(1),
-    level_3("group.streams.assignment.interval.ms", Int, "1000", STREAMS_GROUPS)
-        .unit(Milliseconds)
-        .at_least(0),
     level_3(
         "group.coordinator.cached.buffer.max.bytes",
         Int,
@@ -129,7 +125,7 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
 pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
     level_9("group.consumer.assignor.offload.enable", Boolean, "true", OFFLOAD),
     level_9("group.share.assignor.offload.enable", Boolean, "true", OFFLOAD),
-    level_9("group.streams.assignor.offload.enable", Boolean, "true", STREAMS_GROUPS),
+    level_9("group.streams.assignor.offload.enable", Boolean, "true", OFFLOAD),
     level_9("log.remote.copy.lag.bytes", Long, "-1", COPY_LAG).unit(Bytes).at_least(-1),
     level_9("log.remote.copy.lag.ms", Long, "0", COPY_LAG).unit(Milliseconds).at_least(-1),
     DECOMPRESSED_BYTES,

@@ -14,7 +14,7 @@
 //! | 10 | group settings; brokers also serve consumer and share groups, which need new records in `__consumer_offsets` and a new peer frame |
 //! | 11 | the state of imports, and reports of backups |
 //! | 12 | tiered topics and their archives; leaders also seed followers, which needs a new peer frame and WAL frame |
-//! | 13 | settings that release 0.3.0 refuses; the claim to the archives; unverified, emptied and degraded replicas; leaders also repair archives, and followers report records in memory |
+//! | 13 | settings that release 0.3.0 refuses; the claim to the archives; unverified, emptied and degraded replicas; leaders also repair archives, and followers report records in memory; brokers serve streams groups |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -34,8 +34,12 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Kafka's features that follow from the metadata level and are not stored: the name, the level that clients see, and the
 /// metadata level from which they see it.
 #[doc(hidden)]
-pub const IMPLIED_FEATURES: [(&str, i16, i16); 3] =
-    [("group.version", 1, LEVEL_10), ("share.version", 2, LEVEL_10), (TRANSACTION_VERSION, 2, LEVEL_8)];
+pub const IMPLIED_FEATURES: [(&str, i16, i16); 4] = [
+    ("group.version", 1, LEVEL_10),
+    ("share.version", 2, LEVEL_10),
+    (TRANSACTION_VERSION, 2, LEVEL_8),
+    ("streams.version", 1, LEVEL_13),
+];
 
 /// What a registering process supports. It is sent and stored as one map: see `reserved/features.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -308,6 +308,12 @@ impl Image {
         self.check_level(LEVEL_10, "The consumer protocol, share groups and group settings")
     }
 
+    /// Fails with UNSUPPORTED_VERSION while the metadata level allows no streams groups.
+    #[doc(hidden)]
+    pub fn check_streams_level(&self) -> Result<(), ApiError> {
+        self.check_level(LEVEL_13, "Streams groups and their settings")
+    }
+
     /// Fails with UNSUPPORTED_VERSION while the metadata level allows no imports and backups.
     #[doc(hidden)]
     pub fn check_import_level(&self) -> Result<(), ApiError> {

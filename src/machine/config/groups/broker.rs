@@ -1,4 +1,4 @@
-//! The broker's defaults and bounds for consumer and share groups.
+//! The broker's defaults and bounds for consumer, share and streams groups.
 //!
 //! The bounds apply only to a group's own settings. Kafka also refuses a default outside them, but earlier releases of Ringlog
 //! started with such a file.
@@ -10,12 +10,17 @@ use crate::config::{Kind, Layers, OptionDef, split_list};
 
 const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
 const SHARE_ASSIGNORS: &str = "group.share.assignors";
+const STREAMS_ASSIGNORS: &str = "group.streams.assignors";
+
+pub(super) const RACK_TAGS_DOC: &str =
+    "The client tags that every member of a streams group should have. A member without one is warned.";
 
 /// Each assignor's setting, name, and class in Kafka.
-const ASSIGNORS: [(&str, &str, &str); 3] = [
+const ASSIGNORS: [(&str, &str, &str); 4] = [
     (CONSUMER_ASSIGNORS, "uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor"),
     (CONSUMER_ASSIGNORS, "range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
     (SHARE_ASSIGNORS, "simple", "org.apache.kafka.coordinator.group.assignor.SimpleAssignor"),
+    (STREAMS_ASSIGNORS, "sticky", "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor"),
 ];
 
 settings! {
@@ -145,6 +150,53 @@ settings! {
         .dynamic().since_level(9) => dead_letter_prefix: String,
 }
 
+settings! {
+    /// The broker settings for streams groups.
+    pub const STREAMS_GROUP_OPTIONS;
+    pub struct StreamsGroupSettings {}
+    pub fn resolve(Layers<'_>);
+
+    OptionDef::new("group.streams.session.timeout.ms", Int, "45000",
+        "A member of a streams group is removed after this time without a heartbeat.")
+        .unit(Milliseconds).at_least(1) => session_timeout_ms: u32,
+    OptionDef::new("group.streams.min.session.timeout.ms", Int, "45000",
+        "The lowest streams.session.timeout.ms that a group may set.")
+        .unit(Milliseconds).at_least(1) => min_session_timeout_ms: u32,
+    OptionDef::new("group.streams.max.session.timeout.ms", Int, "60000",
+        "The highest streams.session.timeout.ms that a group may set.")
+        .unit(Milliseconds).at_least(1) => max_session_timeout_ms: u32,
+    OptionDef::new("group.streams.heartbeat.interval.ms", Int, "5000",
+        "How often the members of a streams group send a heartbeat.")
+        .unit(Milliseconds).at_least(1) => heartbeat_interval_ms: u32,
+    OptionDef::new("group.streams.min.heartbeat.interval.ms", Int, "5000",
+        "The lowest streams.heartbeat.interval.ms that a group may set.")
+        .unit(Milliseconds).at_least(1) => min_heartbeat_interval_ms: u32,
+    OptionDef::new("group.streams.max.heartbeat.interval.ms", Int, "15000",
+        "The highest streams.heartbeat.interval.ms that a group may set.")
+        .unit(Milliseconds).at_least(1) => max_heartbeat_interval_ms: u32,
+    OptionDef::new("group.streams.assignment.interval.ms", Int, "1000",
+        "Minimum time between two assignments of a streams group.")
+        .unit(Milliseconds).at_least(0).dynamic().since_level(3) => assignment_interval_ms: u32,
+    OptionDef::new("group.streams.min.assignment.interval.ms", Int, "0",
+        "The lowest streams.assignment.interval.ms that a group may set.")
+        .unit(Milliseconds).at_least(0) => min_assignment_interval_ms: u32,
+    OptionDef::new("group.streams.max.assignment.interval.ms", Int, "15000",
+        "The highest streams.assignment.interval.ms that a group may set.")
+        .unit(Milliseconds).at_least(0) => max_assignment_interval_ms: u32,
+    OptionDef::new("group.streams.max.size", Int, "2147483647", "Maximum members of a streams group. Each stream thread is one.")
+        .at_least(1) => max_size: usize,
+    OptionDef::new("group.streams.initial.rebalance.delay.ms", Int, "3000",
+        "How long an empty streams group waits for more members before its first assignment.")
+        .unit(Milliseconds).at_least(0) => initial_delay_ms: u32,
+    OptionDef::new("group.streams.num.standby.replicas", Int, "0", "Standby copies of each stateful task of a streams group.")
+        .at_least(0) => standby_replicas: u32,
+    OptionDef::new("group.streams.max.standby.replicas", Int, "2",
+        "The highest streams.num.standby.replicas that a group may set.")
+        .at_least(0) => max_standby_replicas: u32,
+    OptionDef::new("group.streams.rack.aware.assignment.tags", List, "", RACK_TAGS_DOC) => rack_tags: String,
+    OptionDef::new(STREAMS_ASSIGNORS, List, "sticky", "No effect: streams groups always use the sticky assignor.").no_effect(),
+}
+
 fn assignor(setting: &str, entry: &str) -> Option<&'static str> {
     let mut known = ASSIGNORS.into_iter();
     known
@@ -160,7 +212,7 @@ fn consumer_assignors(value: Value<Layers<'_>>) -> Vec<&'static str> {
 
 /// The custom assignors that a broker setting names.
 pub fn unsupported_assignors<'a>(setting: &str, value: &'a str) -> Vec<&'a str> {
-    if ![CONSUMER_ASSIGNORS, SHARE_ASSIGNORS].contains(&setting) {
+    if ![CONSUMER_ASSIGNORS, SHARE_ASSIGNORS, STREAMS_ASSIGNORS].contains(&setting) {
         return Vec::new();
     }
     split_list(value).filter(|entry| assignor(setting, entry).is_none()).collect()

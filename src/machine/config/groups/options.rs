@@ -1,13 +1,15 @@
 //! The settings of the GROUP config resource, and their validation.
 
 use super::OffsetReset;
-use crate::config::Kind::{Boolean, Int};
+use super::broker::RACK_TAGS_DOC;
+use crate::config::Kind::{Boolean, Int, List, Long};
 use crate::config::Unit::Milliseconds;
 use crate::config::lookup::nearest;
 use crate::config::no_effect::OFFLOAD;
-use crate::config::{BrokerConfig, Kind, OptionDef, Settings};
-use crate::levels::LEVEL_10;
+use crate::config::{BrokerConfig, Kind, OptionDef, Settings, split_list};
+use crate::levels::{LEVEL_10, LEVEL_13};
 use crate::topics::check_topic_name;
+use std::collections::BTreeSet;
 
 const CONSUMER_SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const CONSUMER_HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
@@ -15,6 +17,12 @@ const CONSUMER_ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const SHARE_SESSION_TIMEOUT: &str = "share.session.timeout.ms";
 const SHARE_HEARTBEAT_INTERVAL: &str = "share.heartbeat.interval.ms";
 const SHARE_ASSIGNMENT_INTERVAL: &str = "share.assignment.interval.ms";
+const STREAMS_SESSION_TIMEOUT: &str = "streams.session.timeout.ms";
+const STREAMS_HEARTBEAT_INTERVAL: &str = "streams.heartbeat.interval.ms";
+const STREAMS_ASSIGNMENT_INTERVAL: &str = "streams.assignment.interval.ms";
+const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
+const INITIAL_DELAY: &str = "streams.initial.rebalance.delay.ms";
+pub(crate) const RACK_TAGS: &str = "streams.rack.aware.assignment.tags";
 const LOCK_DURATION: &str = "share.record.lock.duration.ms";
 const DELIVERY_COUNT_LIMIT: &str = "share.delivery.count.limit";
 const RECORD_LOCKS: &str = "share.partition.max.record.locks";
@@ -26,9 +34,17 @@ pub(super) const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.en
 
 /// Leading zeros could make a valid duration arbitrarily long, and it is parsed for each request.
 const OFFSET_RESET_BYTES_MAX: usize = 128;
+/// The tags are parsed for each request too.
+const RACK_TAGS_BYTES_MAX: usize = 1024;
+
+const WARM_UP: &str = "No effect: streams groups have no warm-up tasks.";
 
 const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
     OptionDef::new(name, kind, default, doc).dynamic().since_level(LEVEL_10)
+}
+
+const fn level_13(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
+    new(name, kind, default, doc).since_level(LEVEL_13)
 }
 
 /// The group options.
@@ -77,6 +93,28 @@ pub const GROUP_OPTIONS: &[OptionDef] = &[
          errors.deadletterqueue.group.enable=true."),
     new(DEAD_LETTER_COPY, Boolean, "false",
         "Whether a dead letter has the record's key and value, in addition to the headers that locate the record."),
+    level_13(STREAMS_SESSION_TIMEOUT, Int, "45000",
+        "A member of a streams group is removed after this time without a heartbeat.")
+        .unit(Milliseconds).at_least(1).synonym("group.streams.session.timeout.ms"),
+    level_13(STREAMS_HEARTBEAT_INTERVAL, Int, "5000",
+        "How often the members of a streams group send a heartbeat.")
+        .unit(Milliseconds).at_least(1).synonym("group.streams.heartbeat.interval.ms"),
+    level_13(STREAMS_ASSIGNMENT_INTERVAL, Int, "1000",
+        "Minimum time between two assignments of a streams group.")
+        .unit(Milliseconds).at_least(0).synonym("group.streams.assignment.interval.ms"),
+    level_13("streams.assignor.offload.enable", Boolean, "true", OFFLOAD)
+        .synonym("group.streams.assignor.offload.enable").no_effect(),
+    level_13(INITIAL_DELAY, Int, "3000",
+        "How long an empty streams group waits for more members before its first assignment.")
+        .unit(Milliseconds).at_least(0).synonym("group.streams.initial.rebalance.delay.ms"),
+    level_13(STANDBY_REPLICAS, Int, "0", "Standby copies of each stateful task of a streams group.")
+        .at_least(0).synonym("group.streams.num.standby.replicas"),
+    level_13(RACK_TAGS, List, "", RACK_TAGS_DOC).synonym("group.streams.rack.aware.assignment.tags"),
+    level_13("streams.assignor.name", Kind::String, "sticky", "The assignor of a streams group.")
+        .one_of(&["sticky"]).synonym("group.streams.assignors"),
+    level_13("streams.num.warmup.replicas", Int, "2", WARM_UP).at_least(0).no_effect(),
+    level_13("streams.acceptable.recovery.lag", Long, "10000", WARM_UP).at_least(0).no_effect(),
+    level_13("streams.task.offset.interval.ms", Int, "60000", WARM_UP).unit(Milliseconds).at_least(1).no_effect(),
 ];
 
 /// The group option of this name.
@@ -104,53 +142,71 @@ impl Bounded {
     }
 }
 
-/// The session timeout, heartbeat interval and assignment interval of a consumer group.
-pub(super) fn consumer(broker: &BrokerConfig) -> [Bounded; 3] {
-    let it = &broker.consumer_groups;
-    [
-        Bounded {
-            name: CONSUMER_SESSION_TIMEOUT,
-            default: it.session_timeout_ms,
-            min: it.min_session_timeout_ms,
-            max: it.max_session_timeout_ms,
-        },
-        Bounded {
-            name: CONSUMER_HEARTBEAT_INTERVAL,
-            default: it.heartbeat_interval_ms,
-            min: it.min_heartbeat_interval_ms,
-            max: it.max_heartbeat_interval_ms,
-        },
-        Bounded {
-            name: CONSUMER_ASSIGNMENT_INTERVAL,
-            default: it.assignment_interval_ms,
-            min: it.min_assignment_interval_ms,
-            max: it.max_assignment_interval_ms,
-        },
-    ]
+/// The session timeout, heartbeat interval and assignment interval of a group type, from its broker settings.
+macro_rules! membership {
+    ($settings:expr, $session:ident, $heartbeat:ident, $assignment:ident) => {{
+        let it = &$settings;
+        [
+            Bounded {
+                name: $session,
+                default: it.session_timeout_ms,
+                min: it.min_session_timeout_ms,
+                max: it.max_session_timeout_ms,
+            },
+            Bounded {
+                name: $heartbeat,
+                default: it.heartbeat_interval_ms,
+                min: it.min_heartbeat_interval_ms,
+                max: it.max_heartbeat_interval_ms,
+            },
+            Bounded {
+                name: $assignment,
+                default: it.assignment_interval_ms,
+                min: it.min_assignment_interval_ms,
+                max: it.max_assignment_interval_ms,
+            },
+        ]
+    }};
 }
 
-/// The same for a share group.
+pub(super) fn consumer(broker: &BrokerConfig) -> [Bounded; 3] {
+    membership!(
+        broker.consumer_groups,
+        CONSUMER_SESSION_TIMEOUT,
+        CONSUMER_HEARTBEAT_INTERVAL,
+        CONSUMER_ASSIGNMENT_INTERVAL
+    )
+}
+
 pub(super) fn share(broker: &BrokerConfig) -> [Bounded; 3] {
-    let it = &broker.share_groups;
+    membership!(
+        broker.share_groups,
+        SHARE_SESSION_TIMEOUT,
+        SHARE_HEARTBEAT_INTERVAL,
+        SHARE_ASSIGNMENT_INTERVAL
+    )
+}
+
+pub(super) fn streams(broker: &BrokerConfig) -> [Bounded; 3] {
+    membership!(
+        broker.streams_groups,
+        STREAMS_SESSION_TIMEOUT,
+        STREAMS_HEARTBEAT_INTERVAL,
+        STREAMS_ASSIGNMENT_INTERVAL
+    )
+}
+
+/// The standby replicas and the initial delay of a streams group.
+pub(super) fn tasks(broker: &BrokerConfig) -> [Bounded; 2] {
+    let it = &broker.streams_groups;
     [
         Bounded {
-            name: SHARE_SESSION_TIMEOUT,
-            default: it.session_timeout_ms,
-            min: it.min_session_timeout_ms,
-            max: it.max_session_timeout_ms,
+            name: STANDBY_REPLICAS,
+            default: it.standby_replicas,
+            min: 0,
+            max: it.max_standby_replicas,
         },
-        Bounded {
-            name: SHARE_HEARTBEAT_INTERVAL,
-            default: it.heartbeat_interval_ms,
-            min: it.min_heartbeat_interval_ms,
-            max: it.max_heartbeat_interval_ms,
-        },
-        Bounded {
-            name: SHARE_ASSIGNMENT_INTERVAL,
-            default: it.assignment_interval_ms,
-            min: it.min_assignment_interval_ms,
-            max: it.max_assignment_interval_ms,
-        },
+        Bounded { name: INITIAL_DELAY, default: it.initial_delay_ms, min: 0, max: u32::MAX },
     ]
 }
 
@@ -181,9 +237,10 @@ pub(super) fn delivery(broker: &BrokerConfig) -> [Bounded; 3] {
 
 /// The numeric option of this name.
 pub(crate) fn bounded(broker: &BrokerConfig, name: &str) -> Option<Bounded> {
-    [consumer(broker), share(broker), delivery(broker)]
+    [consumer(broker), share(broker), streams(broker), delivery(broker)]
         .into_iter()
         .flatten()
+        .chain(tasks(broker))
         .find(|number| number.name == name)
 }
 
@@ -205,7 +262,7 @@ pub(crate) fn check_group_settings(
             return Err(format!("{name} must be in the range {min} to {max} inclusive."));
         }
     }
-    for [session, heartbeat, _] in [consumer(broker), share(broker)] {
+    for [session, heartbeat, _] in [consumer(broker), share(broker), streams(broker)] {
         let is_changed = changed.contains(&session.name) || changed.contains(&heartbeat.name);
         let is_set = own.contains_key(session.name) || own.contains_key(heartbeat.name);
         if is_changed && is_set && session.value(own) <= heartbeat.value(own) {
@@ -217,17 +274,19 @@ pub(crate) fn check_group_settings(
 
 fn check_value(name: &str, value: &str) -> Result<(), String> {
     let Some(def) = group_option(name) else {
-        let hint = if name.starts_with("streams.") {
-            "Ringlog has no streams groups".to_owned()
-        } else {
-            format!("the nearest one is {}", nearest(GROUP_OPTIONS.iter(), name))
-        };
-        return Err(format!("Unknown group config name: {name}; {hint}"));
+        let nearest = nearest(GROUP_OPTIONS.iter(), name);
+        return Err(format!("Unknown group config name: {name}; the nearest one is {nearest}"));
     };
     def.validate(value)?;
     let result = match name {
         OFFSET_RESET if value.len() > OFFSET_RESET_BYTES_MAX || OffsetReset::parse(value).is_none() => {
             Err("Value must be latest, earliest or by_duration:PnDTnHnMn.nS".to_owned())
+        }
+        RACK_TAGS if value.len() > RACK_TAGS_BYTES_MAX => {
+            Err(format!("The limit is {RACK_TAGS_BYTES_MAX} bytes"))
+        }
+        RACK_TAGS if split_list(value).collect::<BTreeSet<_>>().len() < split_list(value).count() => {
+            Err("A tag is repeated".to_owned())
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {
             Err("Names that start with __ are reserved".to_owned())

@@ -35,8 +35,9 @@ fn the_documented_defaults_are_in_effect() {
 #[test]
 fn every_option_changes_the_configuration_or_is_declared_to_have_no_effect() {
     let base = "errors.deadletterqueue.topic.name=dlq.a";
-    for def in GROUP_OPTIONS {
-        let values = ["50000", "6000", "3000", "3", "true", "false", "earliest", "read_committed"];
+    // The assignor has only one valid value.
+    for def in GROUP_OPTIONS.iter().filter(|def| def.name != "streams.assignor.name") {
+        let values = ["50000", "6000", "3000", "3", "1", "true", "false", "earliest", "read_committed"];
         let others = values.into_iter().filter(|value| Some(*value) != def.default);
         let own = others
             .map(|value| format!("{base} {}={value}", def.name))
@@ -64,7 +65,8 @@ fn invalid_settings_are_explained() {
         ("share.delivery.count.limit=-1", "at least 2"),
         ("share.auto.offset.reset=none", "by_duration"),
         ("share.isolation.levl=x", "the nearest one is share.isolation.level"),
-        ("streams.num.standby.replicas=1", "no streams groups"),
+        ("streams.num.standby.replicas=3", "in the range 0 to 2"),
+        ("streams.rack.aware.assignment.tags=a,a", "repeated"),
         ("errors.deadletterqueue.topic.name=__consumer_offsets", "reserved"),
         ("errors.deadletterqueue.topic.name=a/b", "Topic name is invalid"),
     ] {

@@ -36,6 +36,9 @@ pub(super) fn alter(
         }
         let before = image.group_settings(group);
         let after = apply(if replaces { Settings::new() } else { before.clone() }, changes, &broker)?;
+        if after.keys().any(|name| name.starts_with("streams.")) {
+            image.check_streams_level()?;
+        }
         let difference = difference(before, &after);
         let sizes = difference
             .iter()
@@ -87,7 +90,7 @@ fn check_limits(stored_bytes: usize, changed_bytes: usize) -> Result<(), ApiErro
 mod tests {
     use super::*;
     use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::features::{LEVEL_9, LEVEL_10};
+    use crate::metadata::features::{LEVEL_9, LEVEL_10, LEVEL_12, LEVEL_13};
     use crate::metadata::{AlterOp, Command, METADATA_LEVEL, Reply};
 
     const LIMIT: &str = "share.delivery.count.limit";
@@ -117,6 +120,13 @@ mod tests {
             .into_iter()
             .map(|result| result.map_or_else(|error| error.code, |()| ErrorCode::NONE))
             .collect()
+    }
+
+    #[test]
+    fn the_settings_of_streams_groups_need_their_level() {
+        for (level, code) in [(LEVEL_12, ErrorCode::UNSUPPORTED_VERSION), (LEVEL_13, ErrorCode::NONE)] {
+            assert_eq!(set(&mut at_level(level), &["a"], &[("streams.num.standby.replicas", "1")]), [code]);
+        }
     }
 
     #[test]
