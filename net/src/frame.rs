@@ -291,7 +291,8 @@ mod tests {
             body in prop::collection::vec(any::<u8>(), 0..20),
         ) {
             let (api_key, version) = (key.0, version.clamp(key.1, key.2));
-            let header_version = ApiKey::try_from(api_key).unwrap().request_header_version(version);
+            // The APIs that the library lacks are flexible in every version.
+            let header_version = ApiKey::try_from(api_key).map_or(2, |key| key.request_header_version(version));
             let tags = tags.into_iter().map(|(tag, value)| (tag, value.into())).collect();
             let mut bytes = Vec::new();
             RequestHeader::default()

@@ -205,6 +205,11 @@ pub(super) const fn i8s(name: &'static str, max: u32) -> Field {
     Field::new(name, Kind::Array { max, element: Element::Fixed(1), element_heap: 1 })
 }
 
+/// An array of at most `max` 16-bit integers.
+pub(super) const fn i16s(name: &'static str, max: u32) -> Field {
+    Field::new(name, Kind::Array { max, element: Element::Fixed(2), element_heap: 2 })
+}
+
 /// An array of at most `max` 32-bit integers.
 pub(super) const fn i32s(name: &'static str, max: u32) -> Field {
     Field::new(name, Kind::Array { max, element: Element::Fixed(4), element_heap: 4 })

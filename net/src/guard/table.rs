@@ -6,6 +6,7 @@
 //! one generator in the property tests, which fail without it.
 
 mod groups;
+mod streams;
 mod transactions;
 
 use super::schema::{
@@ -56,7 +57,7 @@ const LISTENERS_MAX: u32 = 20;
 const FILTERS_MAX: u32 = 100;
 
 /// The skeletons, by ascending API key.
-pub(super) static APIS: [Api; 64] = [
+pub(super) static APIS: [Api; 66] = [
     api(0, "Produce", 3..=13, 9, LARGE, PRODUCE),
     api(1, "Fetch", 4..=18, 12, LARGE, FETCH),
     api(2, "ListOffsets", 1..=11, 6, LARGE, LIST_OFFSETS),
@@ -118,6 +119,8 @@ pub(super) static APIS: [Api; 64] = [
     api(79, "ShareAcknowledge", 1..=2, 0, LARGE, groups::SHARE_ACKNOWLEDGE),
     api(80, "AddRaftVoter", 0..=1, 0, SMALL, ADD_RAFT_VOTER),
     api(81, "RemoveRaftVoter", 0..=0, 0, SMALL, REMOVE_RAFT_VOTER),
+    api(88, "StreamsGroupHeartbeat", 0..=1, 0, LARGE, streams::HEARTBEAT),
+    api(89, "StreamsGroupDescribe", 0..=1, 0, LARGE, streams::DESCRIBE),
     api(90, "DescribeShareGroupOffsets", 0..=1, 0, LARGE, groups::DESCRIBE_OFFSETS),
     api(91, "AlterShareGroupOffsets", 0..=0, 0, LARGE, groups::ALTER_OFFSETS),
     api(92, "DeleteShareGroupOffsets", 0..=0, 0, LARGE, groups::DELETE_OFFSETS),

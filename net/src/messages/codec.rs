@@ -233,6 +233,24 @@ macro_rules! fields {
 }
 pub(super) use fields;
 
+/// Implements [`Field`] for structs that may be null. A byte in front is 1 if the struct follows, and otherwise -1.
+macro_rules! nullable {
+    ($($type:ty),*) => {$(
+        impl codec::Field for Option<$type> {
+            fn write(&self, output: &mut codec::Output<'_>) {
+                let Some(value) = self else { return (-1i8).write(output) };
+                1i8.write(output);
+                value.write(output);
+            }
+
+            fn read(input: &mut codec::Input<'_>) -> Result<Self, crate::wire::Cause> {
+                (i8::read(input)? >= 0).then(|| codec::Field::read(input)).transpose()
+            }
+        }
+    )*};
+}
+pub(super) use nullable;
+
 /// The given value, or else the type's default.
 macro_rules! default {
     () => {
@@ -332,8 +350,20 @@ macro_rules! unchanged {
 pub(super) use unchanged;
 
 /// Implements the library's traits for a [`Body`]. With `=> Response` it is a request.
+///
+/// The form with `key` declares both messages of an API that the library lacks. All its versions are flexible.
 macro_rules! message {
+    (key $key:literal, $name:ident => $response:ident, $min:literal..=$max:literal) => {
+        codec::message!(@traits $name, $min, $max, 0, |_| 2, $response, $key);
+        codec::message!(@traits $response, $min, $max, 0, |_| 1);
+    };
     ($name:ident $(=> $response:ty)?, $min:literal..=$max:literal, flexible since $flexible:literal) => {
+        codec::message!(
+            @traits $name, $min, $max, $flexible, kafka_protocol::messages::$name::header_version
+            $(, $response, <kafka_protocol::messages::$name as protocol::Request>::KEY)?
+        );
+    };
+    (@traits $name:ident, $min:literal, $max:literal, $flexible:literal, $header:expr $(, $response:ty, $key:expr)?) => {
         const _: () = {
             use codec::{Body, Format};
             use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
@@ -346,7 +376,7 @@ macro_rules! message {
 
             impl HeaderVersion for $name {
                 fn header_version(version: i16) -> i16 {
-                    kafka_protocol::messages::$name::header_version(version)
+                    $header(version)
                 }
             }
 
@@ -367,7 +397,7 @@ macro_rules! message {
             }
 
             $(impl protocol::Request for $name {
-                const KEY: i16 = <kafka_protocol::messages::$name as protocol::Request>::KEY;
+                const KEY: i16 = $key;
                 type Response = $response;
             })?
         };

@@ -5,6 +5,8 @@
 //! - A *wrapper* holds the library's message in `base`, dereferences to it and converts from it.
 //! - A *structure* has the library's field names plus the new ones. Nested types without a new field are the library's.
 //!
+//! The library has no messages of streams groups at all. They are in `streams`.
+//!
 //! A new field is omitted in the versions that lack it, and decodes to its default there. Like the library, the decoders reserve
 //! arrays by their announced length, so a request must pass the [guard](crate::guard) first.
 
@@ -13,6 +15,8 @@ mod codec;
 mod offsets;
 mod share;
 mod share_fetch_writer;
+#[doc(hidden)]
+pub mod streams;
 
 pub use admin::*;
 pub use offsets::*;

@@ -23,6 +23,8 @@ macro_rules! build {
 // The fuzz target includes this file by its path, which changes where a submodule is looked for.
 #[path = "groups.rs"]
 mod groups;
+#[path = "streams.rs"]
+mod streams;
 #[path = "transactions.rs"]
 mod transactions;
 
@@ -642,6 +644,8 @@ requests! {
         with_voter_directory_id => g.uuid();
         with_unknown_tagged_fields => g.tags();
     });
+    88 latest::streams::StreamsGroupHeartbeatRequest |g, v| streams::heartbeat(g);
+    89 latest::streams::StreamsGroupDescribeRequest |g, v| streams::describe(g);
     90 latest::DescribeShareGroupOffsetsRequest |g, v| groups::describe_offsets(g);
     91 AlterShareGroupOffsetsRequest |g, v| groups::alter_offsets(g);
     92 DeleteShareGroupOffsetsRequest |g, v| groups::delete_offsets(g);

@@ -162,7 +162,8 @@ fn versions_and_header_versions_are_those_of_the_library() {
         // Only Kafka's brokers send its later versions.
         let max = if api.name == "AddPartitionsToTxn" { 3 } else { library.max };
         assert_eq!((api.min, api.max), (library.min, max), "{}", api.name);
-        let key = ApiKey::try_from(api.key).unwrap();
+        // `java.rs` covers the APIs that the library lacks.
+        let Ok(key) = ApiKey::try_from(api.key) else { continue };
         assert!(key == ApiKey::ListConfigResources || format!("{key:?}") == api.name, "{key:?} {}", api.name);
         for version in api.min..=api.max {
             let flexible = key.request_header_version(version) == 2;

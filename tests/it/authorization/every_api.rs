@@ -227,6 +227,19 @@ impl Probe<'_> {
         Some(())
     }
 
+    fn newer_than_the_library(&mut self, key: i16) {
+        use latest::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
+        let (group_id, denied) = (GroupId(text(NAMED)), &[GROUP_DENIED]);
+        match key {
+            88 => self.expect(StreamsGroupHeartbeatRequest { group_id, ..Default::default() }, denied),
+            89 => self.expect(
+                StreamsGroupDescribeRequest { group_ids: vec![group_id], ..Default::default() },
+                denied,
+            ),
+            _ => panic!("API {key} needs a case here"),
+        }
+    }
+
     fn consumer_and_share_groups(&mut self, key: ApiKey) -> Option<()> {
         let (group, denied) = (GroupId(text(NAMED)), &[GROUP_DENIED]);
         let (group_id, member_id) = (Some(group.clone()), Some(text("AAAAAAAAAAAAAAAAAAAAAg")));
@@ -445,7 +458,12 @@ fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
 
     let mut alice = secured.login("alice");
     for api in alice.call(&ApiVersionsRequest::default(), 0).api_keys {
-        let key = ApiKey::try_from(api.api_key).unwrap();
+        let Ok(key) = ApiKey::try_from(api.api_key) else {
+            for version in api.min_version..=api.max_version {
+                Probe { client: &mut alice, version, secret_id }.newer_than_the_library(api.api_key);
+            }
+            continue;
+        };
         // Produce lists versions that it does not serve.
         let min = if key == ApiKey::Produce { 3 } else { api.min_version };
         for version in min..=api.max_version {
