@@ -29,6 +29,7 @@ pub fn plan(
         version < OWN_MEMBER_ID_SINCE && request.member_id.is_empty() && request.member_epoch == JOIN_EPOCH;
     Heartbeat {
         group_type: GroupType::Consumer,
+        streams: None,
         group: request.group_id.to_string(),
         member_id: if needs_id { id_text(new_id()) } else { request.member_id.to_string() },
         member_epoch: request.member_epoch,

@@ -164,7 +164,14 @@ mod tests {
                 let members = vec![member.clone(); count];
                 (
                     id.to_owned(),
-                    Ok(Description { state: "", group_epoch: 1, assignment_epoch: 1, assignor: "", members }),
+                    Ok(Description {
+                        state: "",
+                        group_epoch: 1,
+                        assignment_epoch: 1,
+                        assignor: "",
+                        members,
+                        topology: None,
+                    }),
                 )
             });
         let mut reported = Vec::new();

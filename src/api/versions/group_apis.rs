@@ -127,8 +127,13 @@ fn membership_apis(tried: &mut Tried) {
     let (image, access) = (Fixture::new().image, Access::UNRESTRICTED);
     let partitions = Partitions::from_iter([(image.topic_id("orders").unwrap(), 1)]);
     let assignment = Some(partitions.clone());
-    let reply =
-        HeartbeatReply { member_id: "m".into(), member_epoch: 2, heartbeat_interval_ms: 3, assignment };
+    let reply = HeartbeatReply {
+        member_id: "m".into(),
+        member_epoch: 2,
+        heartbeat_interval_ms: 3,
+        assignment,
+        streams: None,
+    };
     for result in [Ok(reply), Err(error().code.into())] {
         tried.every_version(ApiId::ConsumerGroupHeartbeat, |_| {
             consumer_group_heartbeat::reply(result.clone())
@@ -147,6 +152,7 @@ fn membership_apis(tried: &mut Tried) {
         assignment: partitions.clone(),
         target: partitions,
         is_classic: true,
+        streams: None,
     };
     let group = Description {
         state: "Stable",
@@ -154,6 +160,7 @@ fn membership_apis(tried: &mut Tried) {
         assignment_epoch: 2,
         assignor: "range",
         members: vec![],
+        topology: None,
     };
     tried.every_version(ApiId::ConsumerGroupDescribe, |_| {
         let result = Ok((group.clone(), vec![consumer_group_describe::member(&member, &image)]));

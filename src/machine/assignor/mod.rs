@@ -5,11 +5,13 @@
 //! | `mod` | the three assignors |
 //! | `pool` | groups the topics that have the same subscribers |
 //! | `spread` | spreads items evenly over bins, with few moves |
+//! | `sticky` | the task assignor of streams groups (KIP-1071) |
 //! | `pattern` | regular expressions over topic names |
 
 mod pattern;
 mod pool;
 mod spread;
+pub(crate) mod sticky;
 #[cfg(test)]
 mod tests;
 

@@ -53,8 +53,8 @@ impl Bridge {
             Request::Fetch(fetch) => return self.fetch(cx, token, fetch, false),
             Request::Delete(ids) => return self.delete(groups, shares, cx, token, ids),
             Request::OffsetDelete(ref delete) => {
-                if let Some(group) = groups.get(GroupType::Consumer, &delete.group) {
-                    let is_subscribed = |topic: &str| group.subscriptions.contains(topic);
+                if let Some(group) = groups.with_offsets(&delete.group) {
+                    let is_subscribed = |topic: &str| group.consumes(topic);
                     return self.classic.delete_unused_offsets(cx.now.into(), token, delete, &is_subscribed);
                 }
             }
@@ -81,7 +81,8 @@ impl Bridge {
             Request::Join(join) => {
                 let group = groups.by_id.get_mut(&*join.group)?;
                 self.classic.validate(request).ok()?;
-                let result = if group.group_type != Consumer {
+                let is_vacant = group.group_type == GroupType::Streams && group.members.is_empty();
+                let result = if group.group_type != Consumer && !is_vacant {
                     Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)
                 } else if !group.members.is_empty() {
                     classic::join(group, cx, join).map(Reply::Join)
@@ -90,7 +91,7 @@ impl Bridge {
                 } else if let Err(error) = cx.check_writable(&join.group) {
                     Err(error)
                 } else {
-                    // An empty consumer group becomes a classic one.
+                    // An empty consumer or streams group becomes a classic one.
                     groups.delete(cx, &join.group);
                     cx.shared.batch.extend(self.classic.adopt_offsets(cx.now.into(), &join.group));
                     return None;
@@ -142,8 +143,7 @@ impl Bridge {
     ) {
         let (mut errors, mut append) = (Vec::new(), 0);
         for (at, (fetched, member)) in fetch.groups.iter().zip(members).enumerate() {
-            if let Some((group, member)) =
-                groups.get(GroupType::Consumer, &fetched.group).zip(member.as_ref())
+            if let Some((group, member)) = groups.with_offsets(&fetched.group).zip(member.as_ref())
                 && let Err(error) = fencing::check_fetch(group, member)
             {
                 errors.push((at, error));

@@ -1,7 +1,7 @@
 //! What all consumer and share groups of a coordinator share: the journal, the timers and the memory budget.
 
 use super::{GroupReply, GroupType, limit};
-use crate::config::groups::{GroupConfig, MembershipConfig};
+use crate::config::groups::{GroupConfig, MembershipConfig, TaskConfig};
 use crate::coordinator::{Environment, Journal, Output};
 use crate::error::ErrorCode;
 use crate::group::{MemberBytes, StateRecord, Timers};
@@ -26,7 +26,7 @@ pub(super) enum GroupTimer {
     Rebalance(Arc<str>),
     /// The next step of the target assignment is due.
     Target,
-    /// An empty consumer group is deleted if it has no offsets.
+    /// An empty consumer or streams group is deleted if it has no offsets.
     Expiry,
 }
 
@@ -127,7 +127,12 @@ impl Cx<'_> {
         match group_type {
             GroupType::Consumer => config.consumer,
             GroupType::Share => config.share,
+            GroupType::Streams => config.streams,
         }
+    }
+
+    pub fn task_config(&self, group: &str) -> TaskConfig {
+        GroupConfig::of(&self.env.image, &self.env.config, group).tasks
     }
 
     pub fn arm(&mut self, group: &Arc<str>, timer: GroupTimer, after_ms: u64) {

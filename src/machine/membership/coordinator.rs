@@ -7,6 +7,7 @@ use super::groups::Groups;
 use super::patterns::Matches;
 use super::records::Key;
 use super::replay::Replayed;
+use super::streams::layout;
 use super::target::{self, Target};
 use super::{
     Description, GroupError, GroupReply, GroupRequest, GroupType, JOIN_EPOCH, Summary, describe, fencing,
@@ -32,9 +33,9 @@ pub(super) enum Computed {
     Matches(Arc<str>, Matches),
 }
 
-/// The groups of one partition of `__consumer_offsets`. A group id has one type: classic, consumer or share.
+/// The groups of one partition of `__consumer_offsets`. A group id has one type: classic, consumer, share or streams.
 ///
-/// The classic coordinator undoes a failed append. Consumer and share groups cannot, so they check the ISR and the disk
+/// The classic coordinator undoes a failed append. The other groups cannot, so they check the ISR and the disk
 /// before each change. If one of their appends still fails, the partition is loaded again.
 pub struct GroupCoordinator {
     bridge: Bridge,
@@ -76,7 +77,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// A consumer or share group.
+    /// A consumer, share or streams group.
     pub fn describe(&self, group: &str) -> Option<Description> {
         self.groups.by_id.get(group).map(|group| describe::description(group, self.default_assignor))
     }
@@ -136,16 +137,20 @@ impl GroupCoordinator {
         group_type: GroupType,
         id: &str,
     ) -> Result<Description, GroupError> {
-        validate::level(env)?;
+        validate::level(env, group_type)?;
         match self.groups.get(group_type, id) {
-            Some(group) => Ok(describe::description(group, self.default_assignor)),
+            Some(group) => {
+                let described = describe::description(group, self.default_assignor);
+                let topology = described.topology.map(|it| Arc::new(layout::with_counts(&it, &env.image)));
+                Ok(Description { topology, ..described })
+            }
             None if id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID.into()),
             None => Err(self.groups.not_found(&self.bridge.classic, group_type, id)),
         }
     }
 
     fn share_offsets(&mut self, now: Time, env: &Environment, request: &OffsetsRequest) -> OffsetsReply {
-        validate::level(env).map_err(|error| error.code)?;
+        validate::level(env, GroupType::Share).map_err(|error| error.code)?;
         let id = request.group.as_str();
         if id.is_empty() || id.len() > limit::RECORD_STRING_BYTES_MAX {
             return Err(ErrorCode::INVALID_GROUP_ID);
@@ -198,7 +203,7 @@ impl StateMachine for GroupCoordinator {
         if ShareStates::owns_key(key) {
             return self.shares.replay(key, value);
         }
-        let invalid = |error| format!("a consumer or share group record cannot be read: {error}");
+        let invalid = |error| format!("a consumer, share or streams group record cannot be read: {error}");
         if let Some(key) = Key::decode(key).map_err(invalid)? {
             return self.replayed.apply(key, value, timestamp_ms).map_err(invalid);
         }
@@ -213,7 +218,12 @@ impl StateMachine for GroupCoordinator {
         self.bridge.classic.activate(now.into(), &env.image, env.memory.member_bytes);
         self.groups.by_id = std::mem::take(&mut self.replayed).into_groups(&self.shared.member_bytes);
         let cx = &mut Cx { now, env, shared: &mut self.shared };
-        self.groups.by_id.values().for_each(|group| group.start_timers(cx));
+        for group in self.groups.by_id.values_mut() {
+            group.start_timers(cx);
+            if let Some(application) = group.application.as_mut().filter(|_| !group.members.is_empty()) {
+                application.refresh(cx, &group.id);
+            }
+        }
         self.shares.activate(now, env);
         self.acls = Arc::clone(env.image.acls());
         self.drain();

@@ -1,8 +1,11 @@
-//! Consumer and share groups as admin clients and metrics see them. This includes changes that are not committed yet, so
+//! Groups as admin clients and metrics see them. This includes changes that are not committed yet, so
 //! a group can be inspected while replication is stuck.
 
 use super::group::Group;
-use super::{Description, GroupType, MemberDescription, Summary, target};
+use super::member::Member;
+use super::streams::task::{Role, unpack};
+use super::streams::{StreamsMemberDescription, assign};
+use super::{Description, GroupType, MemberDescription, Partitions, Summary, target};
 use crate::assignor::Assignor;
 use crate::group::{ListRequest, ListedGroup};
 use std::sync::Arc;
@@ -12,6 +15,8 @@ fn state(group: &Group) -> &'static str {
         "Empty"
     } else if group.group_type == GroupType::Share {
         "Stable"
+    } else if group.application.as_ref().is_some_and(|it| it.layout.problem.is_some()) {
+        "NotReady"
     } else if group.target_epoch < group.epoch {
         "Assigning"
     } else if group.members.values().all(|member| member.current.is_reconciled(group.target_epoch)) {
@@ -37,6 +42,11 @@ pub(super) fn listed(group: &Group, list: &ListRequest) -> Option<ListedGroup> {
 }
 
 pub(super) fn description(group: &Group, default: Assignor) -> Description {
+    let application = group.application.as_ref();
+    let partitions = |held: &Partitions| match application {
+        Some(application) => application.layout.partitions(Role::Active, held.iter()),
+        None => held.clone(),
+    };
     let members = group.members.values().map(|member| MemberDescription {
         member_id: member.id.to_string(),
         member_epoch: member.current.epoch,
@@ -44,18 +54,33 @@ pub(super) fn description(group: &Group, default: Assignor) -> Description {
         rack_id: member.profile.rack_id.clone(),
         client_id: member.profile.client_id.clone(),
         client_host: member.profile.client_host.clone(),
-        topics: Arc::clone(&member.profile.topics),
+        topics: Arc::clone(application.map_or(&member.profile.topics, |it| &it.inputs)),
         pattern: member.profile.pattern.as_deref().map(str::to_owned),
-        assignment: member.current.assigned.partitions.clone(),
-        target: member.target.clone(),
+        assignment: partitions(&member.current.assigned.partitions),
+        target: partitions(&member.target),
         is_classic: member.is_classic(),
+        streams: streams_member(member),
     });
     let profiles = group.members.values().map(|member| &*member.profile);
     Description {
         state: state(group),
         group_epoch: group.epoch,
         assignment_epoch: group.target_epoch,
-        assignor: target::choose_assignor(group.group_type, profiles, default).name(),
+        assignor: match group.group_type {
+            GroupType::Streams => assign::ASSIGNOR,
+            other => target::choose_assignor(other, profiles, default).name(),
+        },
         members: members.collect(),
+        topology: application.map(|it| Arc::clone(&it.topology)),
     }
+}
+
+fn streams_member(member: &Member) -> Option<StreamsMemberDescription> {
+    Some(StreamsMemberDescription {
+        profile: member.profile.streams.as_deref()?.clone(),
+        task_offsets: Arc::clone(&member.task_offsets),
+        task_end_offsets: Arc::clone(&member.task_end_offsets),
+        assignment: unpack(&member.current.assigned.partitions),
+        target: unpack(&member.target),
+    })
 }

@@ -1,4 +1,4 @@
-//! Which clients may commit and fetch the offsets of a consumer group, and which offsets may expire.
+//! Which clients may commit and fetch the offsets of a consumer or streams group, and which offsets may expire.
 
 use super::group::Group;
 use super::member::Member;
@@ -31,9 +31,13 @@ pub(super) fn check_commit(
     }
     let current = &member.current;
     let has_owned = |topic: &CommitTopic| {
-        let id = match topic.topic_id {
-            NO_TOPIC_ID => image.topic_id(&topic.name).unwrap_or_default(),
-            id => Uuid::from_bytes(id),
+        let id = match (&group.application, topic.topic_id) {
+            (Some(application), _) => match application.reader(&topic.name) {
+                Some(key) => key,
+                None => return false,
+            },
+            (None, NO_TOPIC_ID) => image.topic_id(&topic.name).unwrap_or_default(),
+            (None, id) => Uuid::from_bytes(id),
         };
         topic.partitions.iter().map(|partition| (id, partition.partition)).all(|partition| {
             let since = current.assigned.since(partition).or_else(|| current.revoking.since(partition));
@@ -59,5 +63,5 @@ fn stale_epoch(member: &Member) -> ErrorCode {
 /// Whether a topic's offsets stay regardless of their age. As in a classic group, retention counts from the time that the
 /// group became empty (KIP-211): otherwise a restart of all members could lose the offsets of idle partitions.
 pub(super) fn retains(group: &Group, topic: &str, expired_before_ms: i64) -> bool {
-    group.subscriptions.contains(topic) || (group.members.is_empty() && group.epoch_ms > expired_before_ms)
+    group.consumes(topic) || (group.members.is_empty() && group.epoch_ms > expired_before_ms)
 }

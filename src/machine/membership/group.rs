@@ -1,10 +1,12 @@
-//! One consumer or share group. Each method that takes a [`Cx`] changes the state and writes the records together.
+//! One consumer, share or streams group. Each method that takes a [`Cx`] changes the state and writes the records together.
 
 use super::context::{Cx, GroupTimer, Shared, Timer};
 use super::member::{Current, Member, MemberState, Profile};
 use super::mutant::{self, Mutant};
 use super::reconcile::Taken;
 use super::records::{Key, Part, Value};
+use super::streams::Topology;
+use super::streams::application::Application;
 use super::subscriptions::{Resolution, Subscriptions};
 use super::target::Progress;
 use super::{GroupError, GroupType, JOIN_EPOCH, Partitions, limit};
@@ -30,6 +32,8 @@ pub(super) struct Group {
     /// The member ids of static members, by instance id.
     instances: BTreeMap<String, Arc<str>>,
     pub subscriptions: Subscriptions,
+    /// Set in a streams group, by its first member.
+    pub application: Option<Box<Application>>,
     /// Always empty in a share group.
     pub taken: Taken,
     pub last_append: u64,
@@ -49,6 +53,7 @@ impl Group {
             members: BTreeMap::new(),
             instances: BTreeMap::new(),
             subscriptions: Subscriptions::new(member_bytes.clone()),
+            application: None,
             taken: Taken::default(),
             last_append: 0,
             member_bytes: member_bytes.clone(),
@@ -80,9 +85,44 @@ impl Group {
     }
 
     fn take(&mut self, current: &Current) {
-        if self.group_type == GroupType::Consumer {
-            current.owned().for_each(|partition| _ = self.taken.insert(partition));
+        current.exclusive(self.group_type).for_each(|partition| _ = self.taken.insert(partition));
+    }
+
+    /// Whether a member reads a topic.
+    pub fn consumes(&self, topic: &str) -> bool {
+        match &self.application {
+            Some(application) => !self.members.is_empty() && application.reader(topic).is_some(),
+            None => self.subscriptions.contains(topic),
         }
+    }
+
+    /// What `topics_hash` should be. Also updates the layout of a streams group.
+    pub fn hash_topics(&mut self, cx: &Cx) -> i64 {
+        match &mut self.application {
+            Some(application) => application.refresh(cx, &self.id),
+            None => self.subscriptions.hash(&cx.env.image, cx.shared.topics_version),
+        }
+    }
+
+    /// Sets the topology without writing its record.
+    pub fn insert_topology(&mut self, topology: Arc<Topology>) {
+        self.member_bytes.change(self.topology_bytes(), topology.bytes());
+        self.application = Some(Box::new(Application::new(topology)));
+    }
+
+    pub fn set_topology(&mut self, cx: &mut Cx, topology: Arc<Topology>) {
+        assert!(self.members.is_empty(), "no member has tasks of another topology");
+        self.insert_topology(topology);
+        self.write(cx, Part::Topology);
+    }
+
+    fn topology_bytes(&self) -> usize {
+        self.application.as_ref().map_or(0, |application| application.topology.bytes())
+    }
+
+    /// The parts that do not depend on members.
+    fn own_parts(&self) -> impl DoubleEndedIterator<Item = Part> {
+        [Part::Epoch, Part::TargetEpoch].into_iter().chain(self.application.as_ref().map(|_| Part::Topology))
     }
 
     pub fn change<T>(&mut self, id: &str, change: impl FnOnce(&mut Member) -> T) -> T {
@@ -101,6 +141,7 @@ impl Group {
         Some(match part {
             Part::Epoch => Value::Epoch { epoch: self.epoch, topics_hash: self.topics_hash },
             Part::TargetEpoch => Value::TargetEpoch(self.target_epoch),
+            Part::Topology => Value::Topology(Arc::clone(&self.application.as_ref()?.topology)),
             Part::Profile(id) => Value::Profile(Arc::clone(&self.members.get(id)?.profile)),
             Part::Target(id) => Value::Target(self.members.get(id)?.target.clone()),
             Part::Current(id) => Value::Current(self.members.get(id)?.current.clone()),
@@ -111,10 +152,13 @@ impl Group {
     /// Writes the present value of a part, or its tombstone.
     fn write(&mut self, cx: &mut Cx, part: Part) {
         self.last_append = cx.shared.next_append();
-        if let Part::Profile(id) | Part::Current(id) = &part
-            && let Some(member) = self.members.get_mut(id)
-        {
-            member.last_append = self.last_append;
+        if let Part::Profile(id) | Part::Current(id) = &part {
+            if let Some(member) = self.members.get_mut(id) {
+                member.last_append = self.last_append;
+            }
+            if let Some(application) = &mut self.application {
+                application.endpoints = None;
+            }
         }
         let value = self.value(&part);
         cx.shared.batch.push(self.record(part, value.as_ref(), cx.now.wall_ms));
@@ -124,7 +168,7 @@ impl Group {
     pub fn records(&self, timestamp_ms: i64) -> impl Iterator<Item = StateRecord> {
         let members = self.members.keys().flat_map(Part::of_member);
         let patterns = self.subscriptions.patterns().map(|(pattern, _)| Part::Pattern(Arc::clone(pattern)));
-        [Part::Epoch, Part::TargetEpoch].into_iter().chain(members).chain(patterns).map(move |part| {
+        self.own_parts().chain(members).chain(patterns).map(move |part| {
             let value = self.value(&part);
             self.record(part, value.as_ref(), timestamp_ms)
         })
@@ -140,14 +184,15 @@ impl Group {
 
     pub fn delete(self, cx: &mut Cx) {
         assert!(self.members.is_empty(), "only an empty group is deleted");
-        let tombstones = [Part::TargetEpoch, Part::Epoch].map(|part| self.record(part, None, cx.now.wall_ms));
+        let tombstones = self.own_parts().rev().map(|part| self.record(part, None, cx.now.wall_ms));
         cx.shared.batch.extend(tombstones);
+        self.member_bytes.change(self.topology_bytes(), 0);
         cx.cancel(&self.id, GroupTimer::Target);
         cx.cancel(&self.id, GroupTimer::Expiry);
     }
 
     pub fn raise_epoch(&mut self, cx: &mut Cx) {
-        self.topics_hash = self.subscriptions.hash(&cx.env.image, cx.shared.topics_version);
+        self.topics_hash = self.hash_topics(cx);
         (self.epoch, self.epoch_ms) = (self.epoch.saturating_add(1), cx.now.wall_ms);
         self.write(cx, Part::Epoch);
     }
@@ -161,11 +206,12 @@ impl Group {
         }
         let max_size = cx.config(self.group_type, &self.id).max_size;
         if old.is_none() && self.members.len() >= max_size {
-            let is_share = self.group_type == GroupType::Share;
-            cx.shared.report(
-                if is_share { limit::SHARE_GROUP_SIZE } else { limit::CONSUMER_GROUP_SIZE },
-                &self.id,
-            );
+            let limit = match self.group_type {
+                GroupType::Consumer => limit::CONSUMER_GROUP_SIZE,
+                GroupType::Share => limit::SHARE_GROUP_SIZE,
+                GroupType::Streams => limit::STREAMS_GROUP_SIZE,
+            };
+            cx.shared.report(limit, &self.id);
             let message = format!("The group has reached its maximum of {max_size} members.");
             return Err(GroupError::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
         }
@@ -188,8 +234,11 @@ impl Group {
                 // An assignment in progress knows only the old member id.
                 needs_target |= self.progress.is_busy();
                 let old = self.detach(cx, &old_id);
-                let current =
-                    Current { assigned: old.current.assigned, epoch: JOIN_EPOCH, ..Current::default() };
+                let mut current = Current { epoch: JOIN_EPOCH, ..Current::default() };
+                // Another process may have copies of these tasks. Reconciliation checks that.
+                if old.profile.process_id() == profile.process_id() {
+                    current.assigned = old.current.assigned;
+                }
                 self.add(cx, id, profile, old.target, current);
                 self.unsubscribe(cx, &old.profile);
             }
@@ -304,13 +353,15 @@ impl Group {
 
     /// As in Kafka, a share group never expires.
     pub fn start_expiry_timer(&self, cx: &mut Cx) {
-        if self.members.is_empty() && self.group_type == GroupType::Consumer {
+        if self.members.is_empty() && self.group_type != GroupType::Share {
             cx.arm(&self.id, GroupTimer::Expiry, cx.env.config.offsets_retention_check_interval_ms.max(1));
         }
     }
 
     pub fn bytes(&self) -> usize {
-        self.members.values().map(Member::bytes).sum::<usize>() + self.subscriptions.bytes()
+        self.members.values().map(Member::bytes).sum::<usize>()
+            + self.subscriptions.bytes()
+            + self.topology_bytes()
     }
 
     pub fn check(&self, shared: &Shared) {
@@ -326,12 +377,10 @@ impl Group {
                 assert!(current.epoch < self.target_epoch, "a revocation ends with a higher epoch");
                 assert!(is_armed(GroupTimer::Rebalance(Arc::clone(id))), "every revocation can time out");
             }
-            if self.group_type == GroupType::Consumer {
-                assert!(
-                    current.owned().all(|partition| taken.insert(partition)),
-                    "a partition has two owners"
-                );
-            }
+            assert!(
+                current.exclusive(self.group_type).all(|it| taken.insert(it)),
+                "a partition or an active task has two owners"
+            );
             if let Some(instance_id) = &member.profile.instance_id {
                 assert!(
                     instances.insert(instance_id.clone(), Arc::clone(id)).is_none(),

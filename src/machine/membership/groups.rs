@@ -1,4 +1,4 @@
-//! The consumer and share groups of one coordinator: their creation, deletion and timers.
+//! The consumer, share and streams groups of one coordinator: their creation, deletion and timers.
 
 use super::context::{Cx, GroupTimer, Shared, Timer};
 use super::coordinator::Computed;
@@ -8,7 +8,7 @@ use super::patterns::Resolver;
 use super::subscriptions::Resolution;
 use super::{
     GroupError, GroupReply, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, heartbeat, limit, migrate,
-    target, validate,
+    streams, target, validate,
 };
 use crate::error::ErrorCode;
 use crate::group::Coordinator;
@@ -39,6 +39,11 @@ impl Groups {
         self.by_id.get_mut(id).filter(|group| group.group_type == group_type)
     }
 
+    /// A consumer or streams group.
+    pub fn with_offsets(&self, id: &str) -> Option<&Group> {
+        self.by_id.get(id).filter(|group| group.group_type != GroupType::Share)
+    }
+
     /// The append that commits a group's state, or its absence.
     pub fn last_append(&self, id: &str) -> u64 {
         self.by_id.get(id).map_or(self.last_deletion, |group| group.last_append)
@@ -54,7 +59,7 @@ impl Groups {
         GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
     }
 
-    /// An empty group for `insert`. Only a consumer group can take the id of a classic group.
+    /// An empty group for `insert`. A share group cannot take the id of a classic group.
     pub fn prepare(
         &self,
         classic: &Coordinator,
@@ -84,9 +89,18 @@ impl Groups {
         self.last_deletion = cx.shared.next_append();
     }
 
-    pub fn heartbeat(&mut self, classic: &mut Coordinator, cx: &mut Cx, token: u64, heartbeat: Heartbeat) {
+    pub fn heartbeat(
+        &mut self,
+        classic: &mut Coordinator,
+        cx: &mut Cx,
+        token: u64,
+        mut heartbeat: Heartbeat,
+    ) {
         if let Err(error) = validate::heartbeat(&heartbeat, cx.env) {
             return cx.shared.reply(token, GroupReply::Heartbeat(Err(error)));
+        }
+        if let Some(streams) = &heartbeat.streams {
+            heartbeat.owned = streams::heartbeat::owned(streams);
         }
         if let Some(pattern) = heartbeat.pattern.as_deref().filter(|pattern| !pattern.is_empty())
             && heartbeat.member_epoch >= JOIN_EPOCH

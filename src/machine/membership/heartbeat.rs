@@ -1,8 +1,11 @@
-//! ConsumerGroupHeartbeat and ShareGroupHeartbeat within a group.
+//! ConsumerGroupHeartbeat, ShareGroupHeartbeat and StreamsGroupHeartbeat within a group.
 
 use super::context::Cx;
 use super::group::Group;
 use super::member::{Current, Member, MemberState, Profile};
+use super::mutant::{self, Mutant};
+use super::streams::heartbeat as streams;
+use super::streams::task::Role;
 use super::subscriptions::{Resolution, names};
 use super::{
     GroupError, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH, reconcile,
@@ -29,6 +32,9 @@ pub(super) fn handle(
         JOIN_EPOCH => join(group, cx, heartbeat, resolution)?,
         _ => stay(group, cx, heartbeat, resolution)?,
     };
+    if let Some(fields) = &heartbeat.streams {
+        streams::remember(group, cx, &id, fields);
+    }
     target::refresh(group, cx);
     // A member at its previous epoch first gets the response that it has missed. Another step would fence the member if
     // this response is lost too.
@@ -36,18 +42,36 @@ pub(super) fn handle(
     let has_changed = is_current && step(group, cx, &id, heartbeat)?;
     let heartbeat_interval_ms = interval_ms(group, cx, &id);
     let current = &group.members[&id].current;
-    let needs_assignment = has_changed || current.epoch != heartbeat.member_epoch || is_full(heartbeat);
+    let member_epoch = current.epoch;
+    let needs_assignment = has_changed
+        || member_epoch != heartbeat.member_epoch
+        || is_full(heartbeat)
+        || reports_other_tasks(current, heartbeat);
+    let mut assignment = needs_assignment.then(|| current.assigned.partitions.clone());
+    let streams = heartbeat
+        .streams
+        .as_ref()
+        .map(|fields| streams::reply(group, cx, &id, fields, assignment.take()).unwrap_or_default());
     Ok(HeartbeatReply {
         member_id: heartbeat.member_id.clone(),
-        member_epoch: current.epoch,
+        member_epoch,
         heartbeat_interval_ms,
-        assignment: needs_assignment.then(|| current.assigned.partitions.clone()),
+        assignment,
+        streams,
     })
+}
+
+/// After an error or a timeout, a streams client sends only its tasks again. They show whether it has missed a response.
+fn reports_other_tasks(current: &Current, heartbeat: &Heartbeat) -> bool {
+    heartbeat.group_type == GroupType::Streams
+        && heartbeat.owned.as_ref().is_some_and(|owned| *owned != current.assigned.partitions)
+        && !mutant::on(Mutant::TasksNotResent)
 }
 
 /// Clients send all fields after an error or a timeout, when they may have missed an assignment.
 fn is_full(heartbeat: &Heartbeat) -> bool {
-    let has_subscription = heartbeat.topics.is_some() || heartbeat.pattern.is_some();
+    let has_topology = heartbeat.streams.as_ref().is_some_and(|it| it.topology.is_some());
+    let has_subscription = has_topology || heartbeat.topics.is_some() || heartbeat.pattern.is_some();
     let has_rest = heartbeat.rebalance_timeout_ms.is_some() && heartbeat.owned.is_some();
     has_subscription && (has_rest || heartbeat.group_type == GroupType::Share)
 }
@@ -67,6 +91,9 @@ pub(super) fn admit(group: &Group, cx: &mut Cx, heartbeat: &Heartbeat) -> Result
     if known.is_some_and(|known| known.profile.instance_id != heartbeat.instance_id) {
         return Err(GroupError::new(ErrorCode::INVALID_REQUEST, "A member cannot change its InstanceId."));
     }
+    if let Some(fields) = &heartbeat.streams {
+        streams::admit(group, fields)?;
+    }
     let blank = Profile { instance_id: heartbeat.instance_id.clone(), ..Profile::default() };
     let profile = updated(&blank, heartbeat).unwrap_or(blank);
     group.admit(cx, known.or(holder), &profile)?;
@@ -81,6 +108,9 @@ fn join(
 ) -> Result<Arc<str>, GroupError> {
     let profile = admit(group, cx, heartbeat)?;
     let id: Arc<str> = heartbeat.member_id.as_str().into();
+    if let Some(fields) = &heartbeat.streams {
+        streams::on_join(group, cx, fields);
+    }
     group.upsert(cx, &id, profile, resolution);
     group.renew_session(cx, &id);
     Ok(id)
@@ -107,8 +137,11 @@ fn leave(group: &mut Group, cx: &mut Cx, heartbeat: &Heartbeat) -> Result<Heartb
     let member = find(group, heartbeat)?;
     cx.check_writable(&group.id)?;
     let (id, epoch) = (Arc::clone(&member.id), heartbeat.member_epoch);
+    if let Some(fields) = &heartbeat.streams {
+        streams::remember(group, cx, &id, fields);
+    }
     if epoch == STATIC_LEAVE_EPOCH {
-        let assigned = member.current.assigned.clone();
+        let assigned = group.members[&id].current.assigned.clone();
         group.set_current(cx, &id, Current { epoch, assigned, ..Current::default() });
     } else {
         group.remove(cx, &id);
@@ -119,6 +152,7 @@ fn leave(group: &mut Group, cx: &mut Cx, heartbeat: &Heartbeat) -> Result<Heartb
         member_epoch: epoch,
         heartbeat_interval_ms: 0,
         assignment: None,
+        streams: heartbeat.streams.as_ref().map(|_| Box::default()),
     })
 }
 
@@ -129,9 +163,15 @@ fn find<'a>(group: &'a Group, heartbeat: &Heartbeat) -> Result<&'a Member, Error
 
 fn check_epoch(current: &Current, heartbeat: &Heartbeat) -> Result<(), GroupError> {
     let epoch = heartbeat.member_epoch;
-    let owns_no_more = || {
-        heartbeat.group_type == GroupType::Share
-            || heartbeat.owned.as_ref().is_some_and(|owned| owned.is_subset(&current.assigned.partitions))
+    let assigned = &current.assigned.partitions;
+    let owns_no_more = || match (heartbeat.group_type, &heartbeat.owned) {
+        (GroupType::Share, _) => true,
+        (_, None) => false,
+        (GroupType::Consumer, Some(owned)) => owned.is_subset(assigned),
+        // The missed response may have promoted a standby.
+        (GroupType::Streams, Some(owned)) => {
+            owned.iter().all(|task| assigned.contains(task) || assigned.contains(Role::Active.copy(task)))
+        }
     };
     if epoch == current.epoch || (epoch == current.previous_epoch && owns_no_more()) {
         return Ok(());
@@ -150,7 +190,10 @@ fn updated(old: &Profile, heartbeat: &Heartbeat) -> Option<Profile> {
     let rack_id = changed(heartbeat.rack_id.as_deref(), old.rack_id.as_deref());
     let assignor = changed(heartbeat.assignor.as_deref(), old.assignor.as_deref());
     let timeout_ms = changed(heartbeat.rebalance_timeout_ms, Some(old.rebalance_timeout_ms));
+    let streams =
+        heartbeat.streams.as_ref().and_then(|fields| streams::updated(old.streams.as_deref(), fields));
     let is_unchanged = topics.is_none()
+        && streams.is_none()
         && (pattern, rack_id, assignor, timeout_ms) == (None, None, None, None)
         && (&heartbeat.client_id, &heartbeat.client_host) == (&old.client_id, &old.client_host);
     (!is_unchanged).then(|| Profile {
@@ -163,6 +206,7 @@ fn updated(old: &Profile, heartbeat: &Heartbeat) -> Option<Profile> {
         rebalance_timeout_ms: timeout_ms.unwrap_or(old.rebalance_timeout_ms),
         assignor: assignor.or(old.assignor.as_deref()).map(str::to_owned),
         classic: None,
+        streams: streams.or_else(|| old.streams.clone()),
     })
 }
 
@@ -199,9 +243,10 @@ fn acknowledges_older_assignment(current: &Current, heartbeat: &Heartbeat) -> bo
 
 fn interval_ms(group: &mut Group, cx: &Cx, id: &str) -> i32 {
     let (now_ms, normal_ms) = (cx.now.ms(), cx.config(group.group_type, &group.id).heartbeat_interval_ms);
+    let wait_ms = streams::wait_ms(group, cx, &group.members[id]);
     let since_ms = group.change(id, |member| {
         let is_waiting = match member.current.state {
-            MemberState::Stable => member.current.epoch < member.subscribed_epoch,
+            MemberState::Stable => wait_ms.is_some() || member.current.epoch < member.subscribed_epoch,
             MemberState::Unrevoked => false,
             MemberState::Unreleased => true,
         };
@@ -210,5 +255,6 @@ fn interval_ms(group: &mut Group, cx: &Cx, id: &str) -> i32 {
     });
     let is_short = since_ms.is_some_and(|since_ms| now_ms < since_ms + WAITING_INTERVALS_MAX * normal_ms);
     let short_ms = WAITING_INTERVAL_MS.max(group.members.len() as u64 / WAITING_HEARTBEATS_PER_MS_MAX);
+    let short_ms = short_ms.max(wait_ms.unwrap_or(0));
     i32::try_from(if is_short { normal_ms.min(short_ms) } else { normal_ms }).unwrap_or(i32::MAX)
 }

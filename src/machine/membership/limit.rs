@@ -1,4 +1,4 @@
-//! The limits of consumer and share groups, and their log messages.
+//! The limits of consumer, share and streams groups, and their log messages.
 
 pub(super) use crate::group::limit::{GROUPS, IN_FLIGHT_BYTES, MEMBER_BYTES};
 pub(super) use crate::group::settings::{
@@ -7,6 +7,16 @@ pub(super) use crate::group::settings::{
 
 pub(super) const CONSUMER_GROUP_SIZE: &str = "group.consumer.max.size: raise it, or use fewer members.";
 pub(super) const SHARE_GROUP_SIZE: &str = "group.share.max.size: raise it, or use fewer members.";
+pub(super) const STREAMS_GROUP_SIZE: &str = "group.streams.max.size: raise it, or use fewer stream threads.";
+
+/// The size of a topology. It bounds the time that the shard needs for a layout.
+pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
+pub(super) const TOPOLOGY_TOPICS_MAX: usize = 10_000;
+pub(super) const TOPOLOGY_BYTES_MAX: usize = 4 << 20;
+/// The partitions that a topology reads, and so also its tasks.
+pub(super) const TOPOLOGY_PARTITIONS_MAX: usize = 100_000;
+/// An id must fit the key of a task. Kafka Streams uses decimal numbers.
+pub(super) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 15;
 
 /// The size of one member's topic names and classic protocols, or of the names that one pattern matches.
 pub(super) const SUBSCRIPTION_BYTES_MAX: usize = 8 << 20;
@@ -32,6 +42,8 @@ pub(super) const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 pub(super) const WAITING_REPLIES_MAX: usize = 100_000;
 
 // All records of one heartbeat fit a batch.
+const _: () =
+    assert!(TOPOLOGY_BYTES_MAX <= SUBSCRIPTION_BYTES_MAX && TOPOLOGY_PARTITIONS_MAX <= MEMBER_PARTITIONS_MAX);
 const _: () = assert!(
     2 * SUBSCRIPTION_BYTES_MAX + MEMBER_PARTITIONS_MAX * PARTITION_BYTES_MAX + 64 * RECORD_STRING_BYTES_MAX
         <= APPEND_BYTES_MAX

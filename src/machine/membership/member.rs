@@ -1,7 +1,9 @@
-//! A member of a consumer or share group. Its profile, its target and its current assignment are one record each.
+//! A member of a consumer, share or streams group. Its profile, its target and its current assignment are one record each.
 
+use super::streams::task::Role;
+use super::streams::{StreamsProfile, TaskOffset};
 use super::subscriptions::{Names, encoded_bytes};
-use super::{Partitions, TopicPartition};
+use super::{GroupType, Partitions, TopicPartition};
 use crate::group::protocol_bytes;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -9,6 +11,8 @@ use std::sync::Arc;
 /// The approximate memory of a member with its timers, without its strings and partitions.
 const MEMBER_BYTES: usize = 768;
 const PARTITION_BYTES: usize = size_of::<TopicPartition>() + size_of::<i32>();
+/// Includes the allocation of the subtopology id.
+const TASK_OFFSET_BYTES: usize = size_of::<TaskOffset>() + 16;
 
 /// What a member has declared about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +26,7 @@ pub(super) struct Profile {
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<String>,
     pub classic: Option<ClassicProfile>,
+    pub streams: Option<Box<StreamsProfile>>,
 }
 
 /// The JoinGroup request of a member that uses the classic protocol.
@@ -35,7 +40,14 @@ pub(super) struct ClassicProfile {
 impl Profile {
     /// Whether an assignor would see no difference.
     pub fn subscribes_like(&self, other: &Profile) -> bool {
-        self.topics == other.topics && self.pattern == other.pattern && self.assignor == other.assignor
+        self.topics == other.topics
+            && self.pattern == other.pattern
+            && self.assignor == other.assignor
+            && self.process_id() == other.process_id()
+    }
+
+    pub fn process_id(&self) -> Option<&str> {
+        self.streams.as_ref().map(|streams| streams.process_id.as_str())
     }
 
     /// The approximate size of its record.
@@ -49,6 +61,7 @@ impl Profile {
         optional.chain([&self.client_id, &self.client_host]).map(String::len).sum::<usize>()
             + self.pattern.as_deref().map_or(0, str::len)
             + self.classic.as_ref().map_or(0, |classic| protocol_bytes(&classic.protocols))
+            + self.streams.as_deref().map_or(0, StreamsProfile::bytes)
     }
 }
 
@@ -62,6 +75,16 @@ pub(super) enum MemberState {
     Unrevoked = 1,
     /// The member waits for partitions that other members still own.
     Unreleased = 2,
+}
+
+impl MemberState {
+    pub fn from_code(code: u8) -> MemberState {
+        match code {
+            0 => MemberState::Stable,
+            1 => MemberState::Unrevoked,
+            _ => MemberState::Unreleased,
+        }
+    }
 }
 
 /// Partitions, each with the member epoch since which the member owns it (KIP-1251).
@@ -94,7 +117,15 @@ pub(super) struct Current {
 }
 
 impl Current {
-    /// The partitions that no other member of a consumer group may get.
+    /// The partitions that no other member may get.
+    pub fn exclusive(&self, group_type: GroupType) -> impl Iterator<Item = TopicPartition> {
+        self.owned().filter(move |(key, _)| match group_type {
+            GroupType::Consumer => true,
+            GroupType::Share => false,
+            GroupType::Streams => Role::of(*key) == Role::Active,
+        })
+    }
+
     pub fn owned(&self) -> impl Iterator<Item = TopicPartition> {
         self.assigned.partitions.iter().chain(self.revoking.partitions.iter())
     }
@@ -116,6 +147,9 @@ pub(super) struct Member {
     pub subscribed_epoch: i32,
     /// Since when the member waits for partitions.
     pub waiting_since_ms: Option<u64>,
+    /// What a streams member has last reported about its state stores.
+    pub task_offsets: Arc<[TaskOffset]>,
+    pub task_end_offsets: Arc<[TaskOffset]>,
 }
 
 impl Member {
@@ -129,5 +163,6 @@ impl Member {
             + self.id.len()
             + self.profile.own_bytes()
             + (self.target.len() + owned) * PARTITION_BYTES
+            + (self.task_offsets.len() + self.task_end_offsets.len()) * TASK_OFFSET_BYTES
     }
 }

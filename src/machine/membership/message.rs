@@ -24,9 +24,9 @@ pub enum GroupRequest {
         /// Whether it is also a [`StableFetch`](Self::StableFetch).
         is_stable: bool,
     },
-    /// ConsumerGroupHeartbeat or ShareGroupHeartbeat.
+    /// ConsumerGroupHeartbeat, ShareGroupHeartbeat or StreamsGroupHeartbeat.
     Heartbeat(Box<Heartbeat>),
-    /// ConsumerGroupDescribe or ShareGroupDescribe.
+    /// ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe.
     Describe(GroupType, Vec<String>),
     /// DescribeShareGroupOffsets, AlterShareGroupOffsets or DeleteShareGroupOffsets.
     ShareOffsets(OffsetsRequest),

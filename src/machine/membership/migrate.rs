@@ -1,5 +1,5 @@
 //! Converts a classic group into a consumer group when a member with the consumer protocol joins. The offsets stay with
-//! the classic coordinator.
+//! the classic coordinator. Only an empty classic group can become a streams group.
 
 use super::classic::partitions_in;
 use super::context::Cx;
@@ -8,7 +8,7 @@ use super::member::{ClassicProfile, Current, MemberState, Owned, Profile};
 use super::mutant::{self, Mutant};
 use super::reconcile::Taken;
 use super::subscriptions::names;
-use super::{GroupError, Heartbeat, Partitions, heartbeat, limit};
+use super::{GroupError, GroupType, Heartbeat, Partitions, heartbeat, limit};
 use crate::error::ErrorCode;
 use crate::group::consumer_protocol::{Assignment, Subscription};
 use crate::group::{ClassicMember, Coordinator, Generation, StateRecord, encode_group_key};
@@ -56,6 +56,13 @@ fn copy(generation: &Generation, group: &mut Group, cx: &mut Cx) -> Result<(), G
     }
     if generation.members.is_empty() {
         return Ok(());
+    }
+    if group.group_type == GroupType::Streams {
+        let message = format!(
+            "Group {:.255} is not a streams group. Stop its classic members, and wait until it is empty.",
+            group.id
+        );
+        return Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message));
     }
     if !cx.env.config.consumer_groups.allows_upgrade {
         return Err(refusal("group.consumer.migration.policy forbids it"));

@@ -1,4 +1,4 @@
-//! The membership of consumer groups (KIP-848) and share groups (KIP-932), and the coordinator of all group types.
+//! The membership of consumer (KIP-848), share (KIP-932) and streams groups (KIP-1071), and the coordinator of all group types.
 //!
 //! ```text
 //! members, subscriptions or topics change -> the group epoch rises
@@ -16,6 +16,7 @@
 //! | `validate`, `heartbeat` | joining, staying and leaving |
 //! | `patterns`, `target` | the jobs that resolve patterns and compute target assignments |
 //! | `reconcile` | moves one member towards its target |
+//! | `streams/` | topologies and tasks |
 //! | `bridge` | the classic APIs, for groups of any type |
 //! | `migrate`, `classic` | converts a classic group; serves its remaining classic members |
 //! | `fencing`, `describe` | validates offset commits and fetches; descriptions |
@@ -45,6 +46,7 @@ mod records;
 mod replay;
 mod reply;
 mod request;
+pub mod streams;
 mod subscriptions;
 mod target;
 #[cfg(test)]
@@ -64,6 +66,7 @@ pub enum GroupType {
     #[default]
     Consumer,
     Share,
+    Streams,
 }
 
 impl GroupType {
@@ -72,6 +75,7 @@ impl GroupType {
         match self {
             GroupType::Consumer => "consumer",
             GroupType::Share => "share",
+            GroupType::Streams => "streams",
         }
     }
 }

@@ -15,6 +15,10 @@ pub enum Mutant {
     StaleCommitAccepted,
     /// The members of a converted classic group own no partitions.
     MigrationDropsOwners,
+    /// A member gets a task of which another thread of its process still has a copy.
+    ProcessIgnored,
+    /// A streams member that has missed a response does not get its tasks again.
+    TasksNotResent,
 }
 
 ringlog_storage::mutant_switch!();

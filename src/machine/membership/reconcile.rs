@@ -4,10 +4,13 @@
 //! Stable -- loses partitions --> Unrevoked -- reports them revoked --> Unreleased -- gets the rest --> Stable
 //!                                (old epoch)                           (target epoch)
 //! ```
+//!
+//! The active tasks of a streams group move like partitions. In addition, a process never has two copies of a task.
 
 use super::group::Group;
 use super::member::{Current, Member, MemberState, Owned};
 use super::mutant::{self, Mutant};
+use super::streams::task::Role;
 use super::{GroupType, Partitions, TopicPartition};
 use crate::metadata::Image;
 use std::collections::BTreeMap;
@@ -63,12 +66,20 @@ pub(super) fn next(
         return None;
     }
     // The target may be older than the member's subscription, or than the deletion of a topic.
-    let wanted = member.target.filter_topics(|topic| {
-        image.topic(topic).is_some_and(|topic| group.subscriptions.includes(&member.profile, &topic.name))
-    });
+    let wanted = match &group.application {
+        Some(application) => member.target.filter(|task| application.layout.has(task)),
+        None => member.target.filter_topics(|topic| {
+            image.topic(topic).is_some_and(|topic| group.subscriptions.includes(&member.profile, &topic.name))
+        }),
+    };
+    // A standby stays until the active task replaces it. Revoking it first would discard its in-memory stores.
+    let is_promoted = |task, tasks: &Partitions| {
+        group.group_type == GroupType::Streams && tasks.contains(Role::Active.copy(task))
+    };
     let own = |partitions| Owned::new(partitions, |it| current.assigned.since(it).unwrap_or(epoch));
     // A member loses partitions only on the way to a higher epoch, which fences its late commits for them.
-    let keeps = |partition| current.epoch == epoch || wanted.contains(partition);
+    let keeps =
+        |partition| current.epoch == epoch || wanted.contains(partition) || is_promoted(partition, &wanted);
     let kept = current.assigned.partitions.filter(keeps);
     let lost = current.assigned.partitions.filter(|partition| !keeps(partition));
     if !is_revoked(&lost) {
@@ -81,6 +92,8 @@ pub(super) fn next(
             || current.revoking.partitions.contains(partition)
             || mutant::on(Mutant::AssignsBeforeRevocation)
     });
+    let gained = free_in_process(group, member, &kept, gained);
+    let kept = kept.filter(|task| !is_promoted(task, &gained));
     let next = Current {
         epoch,
         previous_epoch: if current.epoch == epoch { current.previous_epoch } else { current.epoch },
@@ -89,4 +102,16 @@ pub(super) fn next(
         revoking: Owned::default(),
     };
     (next != *current).then_some(next)
+}
+
+/// Removes the tasks that a streams member's process already has: its threads share one state directory.
+fn free_in_process(group: &Group, member: &Member, kept: &Partitions, tasks: Partitions) -> Partitions {
+    let process = member.profile.process_id();
+    if process.is_none() || tasks.is_empty() || mutant::on(Mutant::ProcessIgnored) {
+        return tasks;
+    }
+    let others = group.members.values().filter(|it| it.profile.process_id() == process && it.id != member.id);
+    let held: Partitions =
+        others.flat_map(|it| it.current.owned()).map(|task| Role::Active.copy(task)).collect();
+    tasks.filter(|task| [&held, kept].iter().all(|it| !it.contains(Role::Active.copy(task))))
 }

@@ -1,18 +1,20 @@
-//! The records of consumer and share groups in `__consumer_offsets`, in Kafka's schemas.
+//! The records of consumer, share and streams groups in `__consumer_offsets`, in Kafka's schemas.
 //!
 //! ```text
-//! part                 consumer  share  key after the group id
-//! group epoch                 3     11
-//! member profile              5     10  member id
-//! target epoch                6     12
-//! member target               7     13  member id
-//! current assignment          8     14  member id
-//! resolved pattern           16         pattern
+//! part                 consumer  share  streams  key after the group id
+//! group epoch                 3     11       17
+//! member profile              5     10       19  member id
+//! target epoch                6     12       20
+//! member target               7     13       21  member id
+//! current assignment          8     14       22  member id
+//! resolved pattern           16                  pattern
+//! topology                                   23
 //! ```
 //!
 //! Keys are not flexible. Values have version 0 and are flexible.
 
 use super::member::{ClassicProfile, Current, MemberState, Owned, Profile};
+use super::streams::{Topology, records as streams};
 use super::subscriptions::{Names, names};
 use super::{GroupType, Partitions};
 use crate::group::StateRecord;
@@ -23,7 +25,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 const VALUE_VERSION: i16 = 0;
-/// No struct of these schemas has another tagged field.
+/// The only tagged field that is used, in any struct.
 const TAG: usize = 0;
 
 /// Replay relies on this order: a group precedes its members, and members precede their patterns.
@@ -31,6 +33,7 @@ const TAG: usize = 0;
 pub(super) enum Part {
     Epoch,
     TargetEpoch,
+    Topology,
     Profile(Arc<str>),
     Target(Arc<str>),
     Current(Arc<str>),
@@ -54,6 +57,7 @@ pub(super) struct Key {
 pub(super) enum Value {
     Epoch { epoch: i32, topics_hash: i64 },
     TargetEpoch(i32),
+    Topology(Arc<Topology>),
     Profile(Arc<Profile>),
     Target(Partitions),
     Current(Current),
@@ -66,40 +70,51 @@ impl Key {
         let group_type = match key {
             [0, 3 | 5..=8 | 16, ..] => GroupType::Consumer,
             [0, 10..=14, ..] => GroupType::Share,
+            [0, 17 | 19..=23, ..] => GroupType::Streams,
             _ => return Ok(None),
         };
         let mut reader = Reader::new(Bytes::copy_from_slice(key));
         let (kind, group) = (reader.i16()?, reader.string()?.into());
         let part = match kind {
-            3 | 11 => Part::Epoch,
-            6 | 12 => Part::TargetEpoch,
-            5 | 10 => Part::Profile(reader.string()?.into()),
-            7 | 13 => Part::Target(reader.string()?.into()),
-            8 | 14 => Part::Current(reader.string()?.into()),
+            3 | 11 | 17 => Part::Epoch,
+            6 | 12 | 20 => Part::TargetEpoch,
+            23 => Part::Topology,
+            5 | 10 | 19 => Part::Profile(reader.string()?.into()),
+            7 | 13 | 21 => Part::Target(reader.string()?.into()),
+            8 | 14 | 22 => Part::Current(reader.string()?.into()),
             _ => Part::Pattern(reader.string()?.into()),
         };
         Ok(Some(Key { group, group_type, part }))
     }
 
     pub fn record(&self, value: Option<&Value>, timestamp_ms: i64) -> StateRecord {
-        let is_consumer = self.group_type == GroupType::Consumer;
-        let either = |consumer, share| if is_consumer { consumer } else { share };
+        let either = |consumer, share, streams| match self.group_type {
+            GroupType::Consumer => consumer,
+            GroupType::Share => share,
+            GroupType::Streams => streams,
+        };
         let (kind, name) = match &self.part {
-            Part::Epoch => (either(3, 11), None),
-            Part::TargetEpoch => (either(6, 12), None),
-            Part::Profile(id) => (either(5, 10), Some(id)),
-            Part::Target(id) => (either(7, 13), Some(id)),
-            Part::Current(id) => (either(8, 14), Some(id)),
+            Part::Epoch => (either(3, 11, 17), None),
+            Part::TargetEpoch => (either(6, 12, 20), None),
+            Part::Profile(id) => (either(5, 10, 19), Some(id)),
+            Part::Target(id) => (either(7, 13, 21), Some(id)),
+            Part::Current(id) => (either(8, 14, 22), Some(id)),
             Part::Pattern(pattern) => (16, Some(pattern)),
+            Part::Topology => (23, None),
         };
         let mut key = Writer::new(kind);
         [&self.group].into_iter().chain(name).for_each(|text| key.string(text));
-        StateRecord { key: key.finish(), value: value.map(|value| value.encode(is_consumer)), timestamp_ms }
+        StateRecord {
+            key: key.finish(),
+            value: value.map(|value| value.encode(self.group_type)),
+            timestamp_ms,
+        }
     }
 }
 
 impl Value {
-    fn encode(&self, is_consumer: bool) -> Bytes {
+    fn encode(&self, group_type: GroupType) -> Bytes {
+        let (is_consumer, is_streams) = (group_type == GroupType::Consumer, group_type == GroupType::Streams);
         let mut writer = flexible_writer();
         let mut tagged = None;
         match self {
@@ -112,6 +127,10 @@ impl Value {
                 }
             }
             Value::TargetEpoch(epoch) => writer.i32(*epoch),
+            Value::Topology(topology) => streams::write_topology(&mut writer, topology),
+            Value::Profile(profile) if is_streams => streams::write_profile(&mut writer, profile),
+            Value::Target(tasks) if is_streams => streams::write_tasks(&mut writer, tasks, None),
+            Value::Current(current) if is_streams => streams::write_current(&mut writer, current),
             Value::Profile(profile) => {
                 write_profile(&mut writer, profile, is_consumer);
                 tagged = is_consumer.then(|| field(|writer| write_classic(writer, profile.classic.as_ref())));
@@ -139,6 +158,7 @@ impl Value {
 
     pub fn decode(key: &Key, value: &[u8]) -> Result<Value, CodecError> {
         let is_consumer = key.group_type == GroupType::Consumer;
+        let is_streams = key.group_type == GroupType::Streams;
         let reader = &mut flexible_reader(value);
         match reader.i16()? {
             VALUE_VERSION => {}
@@ -151,6 +171,10 @@ impl Value {
             },
             Part::Epoch => Value::Epoch { epoch: reader.i32()?, topics_hash: reader.i64()? },
             Part::TargetEpoch => Value::TargetEpoch(reader.i32()?),
+            Part::Topology => Value::Topology(Arc::new(streams::read_topology(reader)?)),
+            Part::Profile(_) if is_streams => Value::Profile(Arc::new(streams::read_profile(reader)?)),
+            Part::Target(_) if is_streams => Value::Target(streams::read_tasks(reader, 0)?.partitions),
+            Part::Current(_) if is_streams => Value::Current(streams::read_current(reader)?),
             Part::Profile(_) => Value::Profile(Arc::new(read_profile(reader, is_consumer)?)),
             Part::Target(_) => Value::Target(read_partitions(reader, 0)?.partitions),
             Part::Current(_) => Value::Current(read_current(reader, is_consumer)?),
@@ -172,20 +196,20 @@ fn flexible_reader(bytes: &[u8]) -> Reader {
 }
 
 /// The bytes of a tagged field, which has no version.
-fn field(write: impl FnOnce(&mut Writer)) -> Bytes {
+pub(super) fn field(write: impl FnOnce(&mut Writer)) -> Bytes {
     let mut writer = flexible_writer();
     write(&mut writer);
     writer.finish().slice(size_of::<i16>()..)
 }
 
-fn end_struct(writer: &mut Writer, tagged: Option<Bytes>) {
+pub(super) fn end_struct(writer: &mut Writer, tagged: Option<Bytes>) {
     match tagged {
         Some(bytes) => writer.tagged_field(TAG, &bytes),
         None => writer.tagged_fields(&[]),
     }
 }
 
-fn read_tagged<T>(
+pub(super) fn read_tagged<T>(
     reader: &mut Reader,
     read: impl FnOnce(&mut Reader) -> Result<T, CodecError>,
 ) -> Result<Option<T>, CodecError> {
@@ -281,11 +305,7 @@ fn read_partitions(reader: &mut Reader, default_epoch: i32) -> Result<Owned, Cod
 
 fn read_current(reader: &mut Reader, is_consumer: bool) -> Result<Current, CodecError> {
     let (epoch, previous_epoch) = (reader.i32()?, reader.i32()?);
-    let state = match reader.u8()? {
-        0 => MemberState::Stable,
-        1 => MemberState::Unrevoked,
-        _ => MemberState::Unreleased,
-    };
+    let state = MemberState::from_code(reader.u8()?);
     let assigned = read_partitions(reader, epoch)?;
     let revoking = if is_consumer { read_partitions(reader, epoch)? } else { Owned::default() };
     Ok(Current { epoch, previous_epoch, state, assigned, revoking })

@@ -1,4 +1,4 @@
-//! Rebuilds consumer and share groups from their records.
+//! Rebuilds consumer, share and streams groups from their records.
 //!
 //! Replay only keeps the last value of each key. Groups and owners are derived at the end, because a compacted log has
 //! members before their group, lone tombstones, and partitions with two owners on the way.
@@ -54,6 +54,7 @@ impl Replayed {
                 (_, Value::TargetEpoch(epoch)) => {
                     (group.target_epoch, group.epoch) = (epoch, group.epoch.max(epoch))
                 }
+                (_, Value::Topology(topology)) => group.insert_topology(topology),
                 (Part::Profile(id), Value::Profile(profile)) => {
                     let (target, current) = self.take_assignments(&key, id);
                     group.insert(Arc::clone(id), Arc::unwrap_or_clone(profile), target, current);

@@ -1,5 +1,6 @@
-//! The responses to the heartbeat and describe requests of consumer and share groups, without their versions.
+//! The responses to the heartbeat and describe requests of consumer, share and streams groups, without their versions.
 
+use super::streams::{StreamsMemberDescription, StreamsReply, Topology};
 use super::{GroupType, Partitions};
 use crate::error::ErrorCode;
 use std::sync::Arc;
@@ -31,9 +32,11 @@ pub struct HeartbeatReply {
     pub heartbeat_interval_ms: i32,
     /// `None` means unchanged.
     pub assignment: Option<Partitions>,
+    /// Replaces `assignment` in a streams group.
+    pub streams: Option<Box<StreamsReply>>,
 }
 
-/// A group in ConsumerGroupDescribe and ShareGroupDescribe.
+/// A group in ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     pub state: &'static str,
@@ -41,6 +44,7 @@ pub struct Description {
     pub assignment_epoch: i32,
     pub assignor: &'static str,
     pub members: Vec<MemberDescription>,
+    pub topology: Option<Arc<Topology>>,
 }
 
 /// A member in a [`Description`]. Its partitions may belong to topics that were just deleted.
@@ -59,6 +63,8 @@ pub struct MemberDescription {
     pub target: Partitions,
     /// Whether the member uses JoinGroup and SyncGroup.
     pub is_classic: bool,
+    /// The partitions of a streams member are the inputs of its active tasks.
+    pub streams: Option<StreamsMemberDescription>,
 }
 
 /// A group of any type, for metrics.

@@ -1,5 +1,6 @@
-//! ConsumerGroupHeartbeat and ShareGroupHeartbeat without their versions.
+//! The heartbeats of consumer, share and streams groups, without their versions.
 
+use super::streams::StreamsHeartbeat;
 use super::{GroupType, Partitions};
 use crate::config::security::AclConfig;
 use crate::metadata::Image;
@@ -33,10 +34,12 @@ pub struct Heartbeat {
     pub instance_id: Option<String>,
     pub rebalance_timeout_ms: Option<i32>,
     pub assignor: Option<String>,
-    /// The partitions that the member consumes.
+    /// The partitions that the member consumes. For a streams member, the coordinator derives them from its tasks.
     pub owned: Option<Partitions>,
     /// `None` while ACLs are not enforced.
     pub rights: Option<Rights>,
+    /// Set exactly for a streams group.
+    pub streams: Option<Box<StreamsHeartbeat>>,
 }
 
 /// Identifies a client to the authorizer. A pattern matches only topics that the client may describe.

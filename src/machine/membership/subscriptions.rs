@@ -27,6 +27,19 @@ fn memory_bytes(names: &[String]) -> usize {
     names.iter().map(|name| NAME_BYTES + 2 * name.len()).sum()
 }
 
+/// Adds a word to a hash.
+pub(super) fn mix(hash: u64, word: u64) -> u64 {
+    (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
+}
+
+pub(super) fn hash_topics<'a>(image: &Image, names: impl Iterator<Item = &'a str>) -> i64 {
+    let words = names.filter_map(|name| image.topic_named(name)).flat_map(|topic| {
+        let (high, low) = topic.id.as_u64_pair();
+        [high, low, topic.partitions.len() as u64]
+    });
+    words.fold(0, mix) as i64
+}
+
 /// The topics that a pattern matches.
 #[derive(Clone, Default)]
 pub(super) struct Resolution {
@@ -137,12 +150,7 @@ impl Subscriptions {
         if let Some((_, hash)) = self.hash.filter(|(version, _)| *version == topics_version) {
             return hash;
         }
-        let words = self.topics.keys().filter_map(|name| image.topic_named(name)).flat_map(|topic| {
-            let (high, low) = topic.id.as_u64_pair();
-            [high, low, topic.partitions.len() as u64]
-        });
-        let mix = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
-        self.hash.insert((topics_version, words.fold(0, mix) as i64)).1
+        self.hash.insert((topics_version, hash_topics(image, self.topics.keys().map(String::as_str)))).1
     }
 
     pub fn bytes(&self) -> usize {

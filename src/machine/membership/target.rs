@@ -8,6 +8,7 @@ use super::coordinator::Computed;
 use super::group::Group;
 use super::member::Profile;
 use super::mutant::{self, Mutant};
+use super::streams::{TaskOffset, assign};
 use super::subscriptions::Names;
 use super::{GroupType, Partitions, limit};
 use crate::assignor::{Assignor, MemberSpec};
@@ -30,6 +31,8 @@ pub(super) struct Progress {
     step: Step,
     /// When the last computation began.
     started_ms: Option<u64>,
+    /// The end of a streams group's initial delay.
+    not_before_ms: u64,
 }
 
 #[derive(Default)]
@@ -42,6 +45,16 @@ enum Step {
 }
 
 impl Progress {
+    /// Lets the next computation begin at this time, regardless of the last one.
+    pub fn restart_at(&mut self, not_before_ms: u64) {
+        (self.started_ms, self.not_before_ms) = (None, not_before_ms);
+    }
+
+    /// What remains of the initial delay.
+    pub fn delay_ms(&self, now_ms: u64) -> u64 {
+        self.not_before_ms.saturating_sub(now_ms)
+    }
+
     pub fn is_busy(&self) -> bool {
         !matches!(self.step, Step::Idle)
     }
@@ -57,10 +70,11 @@ pub(super) struct Target {
 }
 
 /// What a job knows of a member.
-struct Input {
-    id: Arc<str>,
-    profile: Arc<Profile>,
-    target: Partitions,
+pub(super) struct Input {
+    pub id: Arc<str>,
+    pub profile: Arc<Profile>,
+    pub target: Partitions,
+    pub task_offsets: Arc<[TaskOffset]>,
 }
 
 /// The assignor of a consumer group whose members name none.
@@ -89,16 +103,15 @@ pub(super) fn refresh(group: &mut Group, cx: &mut Cx) {
     if group.members.is_empty() || !cx.can_write() {
         return;
     }
-    if group.subscriptions.hash(&cx.env.image, cx.shared.topics_version) != group.topics_hash
-        && !mutant::on(Mutant::TopicChangeIgnored)
-    {
+    if group.hash_topics(cx) != group.topics_hash && !mutant::on(Mutant::TopicChangeIgnored) {
         group.raise_epoch(cx);
     }
     if group.epoch == group.target_epoch || group.progress.is_busy() {
         return;
     }
     let interval_ms = cx.config(group.group_type, &group.id).assignment_interval_ms;
-    let due_ms = group.progress.started_ms.map_or(0, |started_ms| started_ms + interval_ms);
+    let due_ms =
+        group.progress.started_ms.map_or(group.progress.not_before_ms, |started_ms| started_ms + interval_ms);
     match due_ms.saturating_sub(cx.now.ms()) {
         0 => start(group, cx),
         wait_ms => cx.arm(&group.id, GroupTimer::Target, wait_ms),
@@ -109,11 +122,17 @@ fn start(group: &mut Group, cx: &mut Cx) {
     cx.shared.last_job += 1;
     let (job, id, group_type, epoch) =
         (cx.shared.last_job, Arc::clone(&group.id), group.group_type, group.epoch);
-    group.progress = Progress { step: Step::Computing(job), started_ms: Some(cx.now.ms()) };
+    let tasks =
+        group.application.as_ref().map(|it| (Arc::clone(&it.layout), cx.task_config(&id).standby_replicas));
+    // The empty target of a group that is not ready must not delay the first real one.
+    let is_ready = tasks.as_ref().is_none_or(|(layout, _)| layout.problem.is_none());
+    (group.progress.step, group.progress.started_ms) =
+        (Step::Computing(job), is_ready.then_some(cx.now.ms()));
     let members = group.members.values().map(|member| Input {
         id: Arc::clone(&member.id),
         profile: Arc::clone(&member.profile),
         target: member.target.clone(),
+        task_offsets: Arc::clone(&member.task_offsets),
     });
     let members: Vec<Input> = members.collect();
     let patterns =
@@ -122,7 +141,10 @@ fn start(group: &mut Group, cx: &mut Cx) {
     let (image, default) = (Arc::clone(&cx.env.image), default_assignor(&cx.env.config));
     cx.shared.journal.push(Output::Job(Work::new(move || {
         let assignor = choose_assignor(group_type, members.iter().map(|member| &*member.profile), default);
-        let (changes, is_truncated) = compute(assignor, members, &patterns, &image);
+        let (changes, is_truncated) = match tasks {
+            Some((layout, standbys)) => (assign::compute(&layout, &members, standbys), false),
+            None => compute(assignor, members, &patterns, &image),
+        };
         Computed::Target(id, Target { job, epoch, changes, is_truncated })
     })));
 }
@@ -192,7 +214,10 @@ fn install_slice(group: &mut Group, cx: &mut Cx, mut target: Target) -> Step {
         };
         cost += MEMBER_COST + partitions.len();
         if group.members.contains_key(&id) {
-            let existing = partitions.filter_topics(|topic| cx.env.image.topic(topic).is_some());
+            let existing = match group.group_type {
+                GroupType::Streams => partitions,
+                _ => partitions.filter_topics(|topic| cx.env.image.topic(topic).is_some()),
+            };
             group.set_target(cx, &id, existing);
         }
     }

@@ -1,17 +1,26 @@
 //! The checks of a heartbeat that do not depend on its group.
 
 use super::limit::RECORD_STRING_BYTES_MAX;
+use super::streams::validate as streams;
 use super::{GroupError, GroupType, Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH};
 use crate::coordinator::Environment;
 use crate::error::ErrorCode;
 
-pub(super) fn level(env: &Environment) -> Result<(), GroupError> {
-    env.image.check_groups_level().map_err(|error| GroupError::new(error.code, error.message))
+pub(super) fn level(env: &Environment, group_type: GroupType) -> Result<(), GroupError> {
+    let result = match group_type {
+        GroupType::Consumer | GroupType::Share => env.image.check_groups_level(),
+        GroupType::Streams => env.image.check_streams_level(),
+    };
+    result.map_err(|error| GroupError::new(error.code, error.message))
 }
 
 pub(super) fn heartbeat(heartbeat: &Heartbeat, env: &Environment) -> Result<(), GroupError> {
-    level(env)?;
-    if let Some(problem) = invalid_string(heartbeat).or_else(|| missing_field(heartbeat)) {
+    assert_eq!(heartbeat.streams.is_some(), heartbeat.group_type == GroupType::Streams);
+    level(env, heartbeat.group_type)?;
+    let of_streams =
+        || streams::invalid_field(heartbeat.streams.as_ref()?, heartbeat.member_epoch == JOIN_EPOCH);
+    if let Some(problem) = invalid_string(heartbeat).or_else(|| missing_field(heartbeat)).or_else(of_streams)
+    {
         return Err(GroupError::new(ErrorCode::INVALID_REQUEST, problem));
     }
     let supported = &env.config.consumer_groups.assignors;
@@ -36,14 +45,15 @@ fn invalid_string(heartbeat: &Heartbeat) -> Option<&'static str> {
         return Some(problem);
     }
     let others = heartbeat.topics.iter().flatten().chain(&heartbeat.pattern).chain([&heartbeat.client_id]);
+    let others = others.chain(heartbeat.streams.as_deref().into_iter().flat_map(streams::strings));
     let mut stored = ids.iter().filter_map(|(id, _)| *id).chain(others);
     stored.any(|text| text.len() > RECORD_STRING_BYTES_MAX).then_some("A string is longer than 32,767 bytes.")
 }
 
 fn missing_field(heartbeat: &Heartbeat) -> Option<&'static str> {
-    use GroupType::{Consumer, Share};
+    use GroupType::{Consumer, Share, Streams};
     Some(match (heartbeat.group_type, heartbeat.member_epoch) {
-        (Consumer, JOIN_EPOCH) if heartbeat.rebalance_timeout_ms.is_none() => {
+        (Consumer | Streams, JOIN_EPOCH) if heartbeat.rebalance_timeout_ms.is_none() => {
             "A joining member must set RebalanceTimeoutMs."
         }
         (Consumer, JOIN_EPOCH) if !heartbeat.owned.as_ref().is_some_and(Partitions::is_empty) => {
@@ -55,10 +65,10 @@ fn missing_field(heartbeat: &Heartbeat) -> Option<&'static str> {
         (Share, JOIN_EPOCH) if heartbeat.topics.as_ref().is_none_or(Vec::is_empty) => {
             "A joining member must set SubscribedTopicNames."
         }
-        (Consumer, STATIC_LEAVE_EPOCH) if heartbeat.instance_id.is_none() => {
+        (Consumer | Streams, STATIC_LEAVE_EPOCH) if heartbeat.instance_id.is_none() => {
             "MemberEpoch -2 needs an InstanceId."
         }
-        (Consumer, STATIC_LEAVE_EPOCH) | (_, LEAVE_EPOCH..) => return None,
+        (Consumer | Streams, STATIC_LEAVE_EPOCH) | (_, LEAVE_EPOCH..) => return None,
         _ => "MemberEpoch is invalid.",
     })
 }

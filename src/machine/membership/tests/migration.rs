@@ -82,6 +82,24 @@ fn join_error(lab: &Lab, token: u64) -> ErrorCode {
 }
 
 #[test]
+fn only_an_empty_group_changes_between_classic_and_streams() {
+    let mut lab = joined(classic_join("", &[]));
+    lab.plain(sync(1, assignment(&[0])));
+    assert_eq!(lab.commit(OLD, 1, 0), ErrorCode::NONE);
+    let join = streams::join_with("a", 0, vec![streams::counting()]);
+    assert_eq!(lab.heartbeat(join.clone()), Err(ErrorCode::GROUP_ID_NOT_FOUND));
+    lab.wait(SESSION_MS);
+    lab.start(join);
+    let Reply::Join(refused) = lab.plain(Request::Join(classic_join("", &[]))) else { unreachable!() };
+    assert_eq!(refused.error, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+    lab.wait(SESSION_MS);
+    lab.send(Request::Join(classic_join("", &[])));
+    assert!(lab.machine.has_members("g"));
+    lab.fail_over();
+    assert!(lab.has_offsets() && lab.machine.membership_records().is_empty());
+}
+
+#[test]
 fn a_live_group_converts_and_rolls_back_with_its_offsets() {
     let mut lab = joined(classic_join("", &[]));
     lab.plain(sync(1, assignment(&[0, 1])));

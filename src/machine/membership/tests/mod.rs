@@ -5,6 +5,8 @@ mod failures;
 mod migration;
 mod offsets;
 mod records;
+mod streams;
+mod topologies;
 
 use super::*;
 use crate::coordinator::{Environment, Output, StateMachine, Work};
@@ -191,6 +193,9 @@ impl Lab {
     /// The heartbeat of a member that consumes exactly its assignment.
     fn report(&self, id: &str) -> Heartbeat {
         let (member, group_type) = (self.member(id), self.machine.summary("g").unwrap().group_type.unwrap());
+        if let Some(fields) = member.streams {
+            return streams::holding(id, member.member_epoch, fields.assignment);
+        }
         Heartbeat { group_type, owned: Some(member.assignment), ..beat(id, member.member_epoch) }
     }
 
