@@ -7,6 +7,7 @@ use std::str::FromStr;
 use apache_avro::BigDecimal;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringlog_machine::search::Decimal;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -125,6 +126,8 @@ impl<'a> Json<'a> {
 
 /// Refuses a number on which arithmetic would be slow.
 pub(super) fn decimal(text: &str) -> Option<BigDecimal> {
+    // The library is more lenient: it reads `.-5` as -0.05.
+    Decimal::parse(text)?;
     let number: BigDecimal = (text.len() as u64 <= 2 * DECIMAL_SCALE_MAX).then(|| text.parse().ok())??;
     (number.fractional_digit_count().unsigned_abs() <= DECIMAL_SCALE_MAX).then_some(number)
 }

@@ -50,18 +50,25 @@ pub(super) fn is_preferred(schema: &Schema) -> bool {
 
 /// How many branches of a union have each shape.
 #[derive(Default)]
-pub(super) struct Shapes([usize; Shape::Object as usize + 1]);
+pub(super) struct Shapes {
+    counts: [usize; Shape::Object as usize + 1],
+    /// Dates and times are printed as strings, but accept integers too.
+    has_int_or_long: bool,
+}
 
 impl Shapes {
     pub fn count<'a>(branches: impl Iterator<Item = &'a Schema>) -> Shapes {
         let mut shapes = Shapes::default();
-        branches.for_each(|branch| shapes.0[Shape::of_schema(branch) as usize] += 1);
+        for branch in branches {
+            shapes.counts[Shape::of_schema(branch) as usize] += 1;
+            shapes.has_int_or_long |= matches!(branch_name(branch), "int" | "long");
+        }
         shapes
     }
 
     /// Whether the value at the start of `input` needs `@type`.
     pub fn is_ambiguous(&self, branch: &Schema, input: &[u8]) -> bool {
-        let count = |shape| self.0[shape as usize];
+        let count = |shape| self.counts[shape as usize];
         // NaN and the infinities are strings.
         let is_string = match branch {
             Schema::Float => input.first_chunk().is_some_and(|it| !f32::from_le_bytes(*it).is_finite()),
@@ -70,7 +77,7 @@ impl Shapes {
         };
         (count(Shape::of_schema(branch)) > 1 && !is_preferred(branch))
             || (is_string && count(Shape::String) > 0)
-            || (matches!(branch, Schema::BigDecimal) && count(Shape::Integer) > 0)
+            || (matches!(branch, Schema::BigDecimal) && (self.has_int_or_long || count(Shape::Integer) > 0))
     }
 }
 

@@ -47,7 +47,7 @@ fn avro_scalars_are_exact_or_refused() {
         ("long", "local-timestamp-nanos", "\"1970-01-01T00:00:00.000000001\""),
         ("bytes", "decimal", "184467440737095516.16\n1.280 -> 1.28\n0.001 !! 2 of them\n1e23 !! 25 digits"),
         ("fixed", "decimal", "-0.05\n0.00\n1e999999999 !! a decimal"),
-        ("bytes", "big-decimal", "1.500\n7e2"),
+        ("bytes", "big-decimal", "1.500\n7e2\n\".-5\" !! a decimal"),
         ("fixed", "duration", "{\"months\":1,\"days\":2,\"milliseconds\":3}\n{} !! /months"),
     ] {
         let attributes = r#""name":"F","size":12,"precision":25,"scale":2"#;
@@ -71,6 +71,8 @@ fn the_branches_of_a_union_stay_apart() {
     let (paid, refunded) = (record("a.Paid"), record("a.Refunded"));
     check("AVRO", &format!(r#"{{"type":"array","items":[{scalars},{paid},{refunded}]}}"#), cases);
     check("AVRO", &format!(r#"["null",{paid},"int","float"]"#), "{\"id\":1}\n1\n1.0");
+    let with_date = r#"[{"type":"int","logicalType":"date"},{"type":"bytes","logicalType":"big-decimal"}]"#;
+    check("AVRO", with_date, r#"{"@type":"bytes","value":20}"#);
     let with_map = format!(r#"[{paid},{{"type":"map","values":"int"}}]"#);
     check("AVRO", &with_map, "{}\n{\"id\":1}\n{\"@type\":\"a.Paid\",\"id\":1}");
 }
