@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use super::client::records::Record;
 use cache::Cache;
-pub use encoder::Encoder;
+pub use encoder::{Encoder, encode_with_schema};
 use frame::Frame;
 pub use frame::{Part, SchemaId};
 pub use registry::RegistryArgs;

@@ -16,7 +16,7 @@ const OPERATORS: [(&str, Operator); 7] = [
     (">", Operator::Greater),
 ];
 
-pub(super) fn parse(text: &str) -> Result<FieldCondition, String> {
+pub fn parse(text: &str) -> Result<FieldCondition, String> {
     let (pointer, operator, value) = match (split(text.trim_start()), text.split_once('=')) {
         // In `/a>b=1`, the name is `a>b`.
         (Some((_, Operator::Less | Operator::Greater, rest)), Some((name, value))) if !is_quoted(rest) => {
@@ -32,7 +32,7 @@ pub(super) fn parse(text: &str) -> Result<FieldCondition, String> {
 }
 
 /// Explains a condition that has found nothing, if it was probably meant differently.
-pub(super) fn doubt(FieldCondition { pointer, operator, value }: &FieldCondition) -> Option<String> {
+pub fn doubt(FieldCondition { pointer, operator, value }: &FieldCondition) -> Option<String> {
     let lowercase = value.to_lowercase();
     let has_syntax = value.starts_with(['<', '>', '=', '~'])
         || value.trim() != value

@@ -3,7 +3,7 @@
 mod calls;
 mod connections;
 mod driver;
-mod field;
+pub mod field;
 mod filter;
 mod report;
 mod scan;

@@ -5,7 +5,9 @@
 //! | `request` | parses the path, the query and the body |
 //! | `schemas` | lookups by id, and listings, which span subjects |
 //! | `subjects` | the routes of one subject |
+//! | `fuzz` | records and requests without brokers, for the fuzzer |
 
+pub mod fuzz;
 mod request;
 mod schemas;
 mod subjects;

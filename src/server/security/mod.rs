@@ -11,7 +11,7 @@
 pub(crate) mod admission;
 pub mod audit;
 mod listener;
-pub(crate) mod oauth;
+pub mod oauth;
 pub(crate) mod quotas;
 
 pub(crate) use listener::Listener;

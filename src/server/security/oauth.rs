@@ -103,6 +103,12 @@ fn normalized(jwk: &Value) -> Value {
     jwk
 }
 
+/// Parses a key and an ES512 token, for fuzzing. Returns whether the key has signed the token, if both are well-formed.
+pub fn verify_es512(jwk: &Value, token: &str) -> Option<bool> {
+    let (key, header) = Key::parse(jwk).zip(es512::header(token))?;
+    Some(key.fits(header["kid"].as_str(), None) && key.verify(token, None).ok()?.is_some())
+}
+
 /// Where the JWKS document comes from.
 enum Source {
     File(String),

@@ -143,6 +143,11 @@ impl PastReadings {
 }
 
 impl Readings {
+    /// The readings in one text of `/metrics`, for fuzzing.
+    pub fn parse(text: &str) -> Readings {
+        PastReadings::default().with_current(&Reading::parse(0, text))
+    }
+
     /// Merges the lags for which `is_visible(group, topic)` is false into one series without names, which has the highest.
     pub(crate) fn hide_lags(&mut self, is_visible: impl Fn(&str, &str) -> bool) {
         let Some(lags) = self.metrics.get_mut(CONSUMER_LAG) else { return };

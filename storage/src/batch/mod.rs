@@ -48,4 +48,5 @@ pub use stream::{RecordStream, StreamError};
 #[doc(hidden)]
 pub use validate::check_within;
 pub use validate::{Checked, Compression, Refusal, RefusalKind, Rules, check, needs_decompression, stored};
-pub(crate) use verifier::Verifier;
+#[doc(hidden)]
+pub use verifier::Verifier;

@@ -4,8 +4,9 @@ use super::header::{CRC_START, HEADER_BYTES, Header};
 use crc_fast::{CrcAlgorithm, Digest};
 use zerocopy::FromBytes;
 
+/// Checks headers, offsets and checksums.
 #[derive(Clone)]
-pub(crate) struct Verifier {
+pub struct Verifier {
     /// The base offset of the current batch.
     offset: i64,
     header: [u8; HEADER_BYTES],
@@ -15,6 +16,7 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
+    /// `offset` is the segment's base offset.
     pub fn new(offset: i64) -> Verifier {
         Verifier {
             offset,

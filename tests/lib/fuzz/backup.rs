@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ringlog_machine::archive::cache::Extent;
 use ringlog_machine::archive::names::{self, Prefix};
+use ringlog_machine::archive::{owner, starts};
 use ringlog_machine::objects::{
     ArchiveInfo, Contents, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectName,
     ObjectWriter, Source, Step, StoreRequest, Walk, check_batches, read_object,
@@ -77,8 +78,7 @@ fn sealed(input: &[u8]) -> Vec<u8> {
 
 /// The input is an object's name, or its first byte chooses batches, a footer, a page or a root.
 pub(super) fn run_objects(input: &[u8]) -> bool {
-    if str::from_utf8(input).ok().and_then(ObjectName::new).is_some_and(|name| names::parse(&name).is_some())
-    {
+    if str::from_utf8(input).ok().and_then(ObjectName::new).is_some_and(|name| is_known(&name)) {
         return true;
     }
     let Some((kind, bytes)) = input.split_first() else { return false };
@@ -90,13 +90,19 @@ pub(super) fn run_objects(input: &[u8]) -> bool {
     }
 }
 
+fn is_known(name: &ObjectName) -> bool {
+    names::parse(name).is_some() | starts::parse(name).is_some() | owner::parse(name).is_some()
+}
+
 pub(super) fn objects_seeds() -> Vec<Vec<u8>> {
+    let prefix = Prefix { archive: Uuid::nil(), partition: 1 };
     let ((entry, object), (_, _, files)) = (sample_object(), sample_manifest());
     let (records, footer) = object.split_at(entry.record_bytes as usize);
     (0..)
         .zip([records, footer, &files[0], &files[1]])
         .map(|(kind, bytes)| super::seed(&[kind], bytes))
-        .chain([Prefix { archive: Uuid::nil(), partition: 1 }.name(id(0)).to_string().into_bytes()])
+        .chain([prefix.name(id(0)), starts::name(prefix, 7)].map(|name| name.to_string().into_bytes()))
+        .chain([b"owners/marker/00000000000000000002-00000000000000ff".to_vec()])
         .collect()
 }
 
@@ -117,6 +123,9 @@ fn run_footer(bytes: &[u8]) -> bool {
     let (mut entry, object) = sample_object();
     let object = [&object[..entry.record_bytes as usize], bytes].concat();
     entry.stored_bytes = object.len() as u64;
+    if let Ok(Contents::Object(listed, footer)) = Contents::decode(entry.id, entry.stored_bytes, &object) {
+        assert_eq!(Footer::decode(&listed, bytes), Ok(footer));
+    }
     let Ok((footer, records)) = read_object(&entry, &object.into()) else { return false };
     drop(Extent::decode(&footer.blocks, records));
     assert_eq!(Footer::decode(&entry, bytes), Ok(footer));

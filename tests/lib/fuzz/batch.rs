@@ -1,9 +1,9 @@
-//! Record batches: the header, both record readers, and the validation of a produced batch.
+//! Record batches: the header, both record readers, the verifier of copies, and the validation of a produced batch.
 
 use super::seed;
 use crc_fast::CrcAlgorithm;
 use ringlog_storage::batch::{
-    self, BatchBuilder, Compression, HEADER_BYTES, Record, RecordStream, Rules, TimestampType,
+    self, BatchBuilder, Compression, HEADER_BYTES, Record, RecordStream, Rules, TimestampType, Verifier,
 };
 use ringlog_storage::compression::{Codec, DecodeLimits, compress};
 
@@ -35,6 +35,10 @@ pub(super) fn run(input: &[u8]) -> bool {
         assert!(stored.info.size <= bytes.len());
     }
     let sealed = seal(bytes, options & COMPRESS != 0);
+    // The seeds end at offset 2.
+    for first in [&sealed, bytes] {
+        verify(&[first, &batch::filler(2..3, 0)].concat(), 1 + usize::from(*options));
+    }
     let records = read(&sealed);
     assert_eq!(records, stream(&sealed), "both readers accept the same batches");
 
@@ -101,6 +105,21 @@ fn seal(bytes: &[u8], is_plain: bool) -> Vec<u8> {
     let crc = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &sealed[CRC_AT + 4..]) as u32;
     sealed[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
     sealed
+}
+
+/// The verifier agrees with the reader of whole batches, wherever its pieces end.
+fn verify(mut segment: &[u8], piece_bytes: usize) {
+    let (mut verifier, mut end) = (Verifier::new(0), 0);
+    let mut accepts = |bytes: &[u8]| {
+        bytes.chunks(piece_bytes).all(|piece| verifier.update(piece, false).is_ok())
+            && verifier.update(&[], true).is_ok()
+    };
+    let whole = segment;
+    while let Some(stored) = batch::stored(segment).ok().filter(|it| it.info.base_offset == end) {
+        (segment, end) = (&segment[stored.info.size..], stored.info.last_offset() + 1);
+    }
+    assert!(accepts(&whole[..whole.len() - segment.len()]));
+    assert_eq!(accepts(segment), segment.is_empty());
 }
 
 fn owned(record: Record<'_>) -> OwnedRecord {

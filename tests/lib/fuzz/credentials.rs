@@ -1,8 +1,46 @@
-//! JKS stores, and the URLs, credentials files and error responses of S3.
+//! JKS stores, the keys and tokens of OAuth, and the URLs, credentials files and responses of object stores.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringlog_server::objects::Location;
+use ringlog_server::security::oauth::verify_es512;
+
+const TEXTS: [&str; 11] = [
+    "s3://bucket/a/b",
+    "gs://bucket",
+    "az://container/a/",
+    "file:///a/./b",
+    "AZURE_STORAGE_ACCOUNT=a1\nAZURE_STORAGE_KEY=AAAA",
+    "AZURE_STORAGE_ACCOUNT=a1\nAZURE_STORAGE_SAS_TOKEN='?sv=1&sig=a%2B'",
+    "<IsTruncated>true<NextContinuationToken>t<Contents><Key>a/b</Key></Contents></ListBucketResult>",
+    "<Blob><Name>a</Name></Blob><Blob><Name>&#x1;</Name></Blob></EnumerationResults>",
+    r#"{"kty":"EC","crv":"P-521","kid":"k","x":"AAE=","y":"+/8"} {"alg":"ES512","kid":"k"} .e30.AAAA"#,
+    r#"{"kty":"RSA","use":"sig","n":"AP//","e":"AQAB"} {"alg":"ES512"} .e30.AAAA"#,
+    super::metrics::SEED,
+];
 
 /// The input is the file or text.
 pub(super) fn run(input: &[u8]) -> bool {
-    ringlog::parse_jks(input) || str::from_utf8(input).is_ok_and(ringlog::parse_s3_text)
+    let is_valid =
+        |text| ringlog::parse_s3_text(text) | location(text) | token(text) | super::metrics::run(text);
+    ringlog::parse_jks(input) || str::from_utf8(input).is_ok_and(is_valid)
+}
+
+fn location(url: &str) -> bool {
+    let Ok(location) = Location::parse(url) else { return false };
+    assert_eq!(Location::parse(&location.to_string()), Ok(location));
+    true
+}
+
+/// A key, a token's header before Base64, and the rest of the token, with spaces between them.
+fn token(text: &str) -> bool {
+    let [key, header, rest] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else { return false };
+    let is_signed = verify_es512(
+        &serde_json::from_str(key).unwrap_or_default(),
+        &(URL_SAFE_NO_PAD.encode(header) + rest),
+    );
+    assert_ne!(is_signed, Some(true), "no seed has a valid signature");
+    is_signed.is_some()
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
@@ -16,5 +54,5 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         &[0; 20],
     ];
     let credentials = "[default]\naws_access_key_id = a # <Code>c</Code>\nexport AWS_SECRET_ACCESS_KEY='b'\n";
-    vec![jks.concat(), credentials.into(), "s3://bucket/a/b".into()]
+    [jks.concat(), credentials.into()].into_iter().chain(TEXTS.map(Vec::from)).collect()
 }

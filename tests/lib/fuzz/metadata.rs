@@ -10,6 +10,7 @@ use ringlog_machine::metadata::{
     Reply,
 };
 use ringlog_machine::security::credential::ScramHash;
+use serde_json::json;
 use uuid::Uuid;
 
 /// The values of the input's first byte.
@@ -91,6 +92,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Command::AllocateProducerIds,
         Command::StopBroker { id: 1, epoch: 2, comes_back: true },
     ];
+    let commands = commands.into_iter().chain(nested_commands());
     seeds.extend(commands.map(|command| seed(&[COMMAND], &Asked { origin: ORIGIN, command }.encode())));
     let replies =
         [Reply::ProducerIds(Ok((0, 1_000))), Reply::Partitions(vec![("orders".to_owned(), Ok(()))])];
@@ -102,6 +104,22 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     seeds.extend(super::groups::seeds().iter().map(|input| seed(&[GROUPS], input)));
     seeds.extend((0..64).filter_map(filled_record).map(|bytes| seed(&[RECORD], &bytes)));
     seeds
+}
+
+/// Commands with options, and with every shape of enum that the MessagePack decoder reads.
+fn nested_commands() -> Vec<Command> {
+    let report = |finding| json!({"topic": ID, "index": 0, "leader_epoch": 1, "finding": finding});
+    let findings =
+        [json!({"End": {"offset": 5, "last_epoch": 1}}), json!({"Compared": {"node": 2, "extends": true}})];
+    let degradation = json!({
+        "symptom": "drive_stalls", "lost_ms": 300, "peers_lost_ms": 1, "since_ms": 2, "probation_ms": 3, "is_demoted": true,
+    });
+    let commands = json!([
+        {"SetHealth": {"subject": {"node": 1, "directory": ID}, "degradation": degradation}},
+        {"CompareLogs": {"broker": 1, "epoch": 2, "reports": findings.map(report)}},
+        {"MoveShards": [{"topic": ID, "index": 0, "partition_epoch": 1, "key": 2}]},
+    ]);
+    serde_json::from_value(commands).expect("they are commands")
 }
 
 /// A record of this kind whose fields are all ones or all zeros, if there is one. New kinds get a seed this way.

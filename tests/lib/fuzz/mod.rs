@@ -17,20 +17,22 @@
 //! | `key_index` | `key_index` |
 //! | `metadata`, `groups` | `metadata` |
 //! | `properties` | `properties`, `values` |
-//! | `credentials` | `credentials` |
-//! | `schema` | `schema` |
+//! | `credentials`, `metrics` | `credentials` |
+//! | `schema`, `encoder` | `schema` |
 //! | `registry` | `registry` |
 //! | `backup` | `objects`, `catalog` |
 
 mod backup;
 mod batch;
 mod credentials;
+mod encoder;
 mod export;
 mod files;
 mod groups;
 mod import;
 mod key_index;
 mod metadata;
+mod metrics;
 mod peer;
 mod properties;
 mod registry;

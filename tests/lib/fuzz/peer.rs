@@ -131,11 +131,17 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     }
     let control = messages.iter().map(|(state, message)| seed(&[*state], &encode(message)));
     // The size of a body of each kind of replication frame, except for calls.
-    let sizes = (1..).zip([52, 8, 24, 24, 36, 24, 8, 100, 16, 16, 16]).chain([(13, 20), (14, 36), (16, 26)]);
+    let sizes = (1..).zip([52, 8, 24, 24, 36, 24, 8, 100, 16, 16, 16]).chain([
+        (13, 20),
+        (14, 36),
+        (16, 26),
+        (17, 16),
+    ]);
     let route = Route { from: Address { node: 1, shard: 2 }, coordinator: 3, group: "g".into() };
     let load = Load { key: PartitionKey { topic: id, partition: 0 }, leader_epoch: 4, ticket: 5 };
     let share_call = (15, ShareCall::Load(route, vec![load]).encode().to_vec());
-    let bodies = sizes.map(|(kind, bytes)| (kind, vec![1; bytes])).chain([share_call]);
+    let forward = (18, seed(&[3, 0, 0, 0, 15, 0, 0, 0], &share_call.1));
+    let bodies = sizes.map(|(kind, bytes)| (kind, vec![1; bytes])).chain([share_call, forward]);
     let replication = bodies.map(|(kind, body)| {
         let mut frame = seed(&[1; REPLICATION_HEAD_BYTES], &body);
         put_u32(&mut frame, 4, kind);

@@ -10,7 +10,7 @@ const TLS: &str = "listeners=INSIDE://127.0.0.1:9092,OUTSIDE://[::1]:9093\n\
     listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:SSL\n\
     listener.name.outside.ssl.keystore.type=PEM\nlistener.name.outside.ssl.keystore.location=server.pem\n\
     ssl.truststore.type=PEM\nssl.truststore.location=ca.pem\nssl.client.auth=required\n\
-    ssl.principal.mapping.rules=RULE:^CN=(.*?),OU=.*$/$1/L,DEFAULT\n";
+    ssl.principal.mapping.rules=RULE:^CN=(.*?),OU=.*$/$1/L,RULE:(?<all>.*)/${all}/,DEFAULT\n";
 const SASL: &str = "listeners=SASL_SSL://127.0.0.1:9093\nringlog.tls.cert.file=a.pem\nringlog.tls.key.file=a.key\n\
     sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,OAUTHBEARER\nconnections.max.reauth.ms=60000\n\
     listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \

@@ -1,7 +1,9 @@
-//! Schemas that are posted to the registry: parsing, normalization, descriptors and the compatibility check.
+//! Schemas that are posted to the registry: parsing, normalization, descriptors and the compatibility check. Also its
+//! requests and the records of its topic.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringlog_registry::api::fuzz::exercise_history;
 use ringlog_registry::exercise_schemas;
 
 use super::seed;
@@ -29,9 +31,33 @@ oneof o{group G=2{}E e=3[default=A];}}enum E{A=1;}",
     ),
 ];
 
-/// The first byte selects one of the types, or a Protobuf descriptor.
+/// As the first byte: records and requests.
+const HISTORY: u8 = 4;
+
+/// A space stands for a tab.
+const HISTORIES: [&str; 4] = [
+    r#"{"keytype":"SCHEMA","subject":"a","version":1} {"id":1,"schema":"\"int\"","deleted":false,"ts":1}
+{"keytype":"CONFIG","subject":null} {"compatibilityLevel":"BACKWARD_TRANSITIVE"}
+/subjects/a/versions?normalize=true {"schema":"\"long\"","metadata":{"properties":{"confluent:version":"2"}}}
+{"keytype":"DELETE_SUBJECT","subject":"a"} {"version":1}
+{"keytype":"CLEAR_SUBJECT","subject":"a"} {}"#,
+    r#"{"keytype":"NOOP","subject":"__highest_id"} {"id":7}
+/subjects/a/versions {"schemaType":"JSON","schema":"{}","ruleSet":{"domainRules":[{"name":"r"}]}}
+/subjects/b/versions {"schemaType":"JSON","schema":"{\"$ref\":\"n\"}","references":[{"name":"n","subject":"a","version":-1}]}
+/subjects/b/versions/latest
+/subjects/b?permanent=true"#,
+    r#"/contexts/.c/mode/a%2Fb?force=true&offset=0&limit=-1 {"mode":"IMPORT"}
+/subjects/:.c:a%2Fb/versions {"schema":"\"int\"","id":9,"version":3,"guid":"00000000-0000-0000-0000-000000000001"}
+{"keytype":"MODE","subject":":.c:a/b"}"#,
+    r#"/config/a {"compatibility":"FULL","normalize":true}"#,
+];
+
+/// The first byte selects one of the types, a Protobuf descriptor, or [`HISTORY`].
 pub(super) fn run(input: &[u8]) -> bool {
     let Some((selector, bytes)) = input.split_first() else { return false };
+    if *selector == HISTORY {
+        return exercise_history(&String::from_utf8_lossy(bytes));
+    }
     let ((schema_type, other), text) = match SCHEMAS.get(usize::from(selector % 4)) {
         Some(schema) => (*schema, String::from_utf8_lossy(bytes).into_owned()),
         None => (SCHEMAS[2], STANDARD.encode(bytes)),
@@ -43,5 +69,11 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     // message M { string a = 1 [(confluent.field_meta).doc = "d"]; }
     let descriptor = b"\x22\x16\x0a\x01M\x12\x11\x0a\x01a\x18\x01\x20\x01\x28\x09\x42\x06\x82\x44\x03\x0a\x01d\x62\x06proto3";
     let texts = SCHEMAS.iter().map(|(_, text)| text.as_bytes());
-    texts.chain([&descriptor[..]]).zip(0..).map(|(bytes, selector)| seed(&[selector], bytes)).collect()
+    let histories = HISTORIES.map(|lines| seed(&[HISTORY], lines.replace(' ', "\t").as_bytes()));
+    texts
+        .chain([&descriptor[..]])
+        .zip(0..)
+        .map(|(bytes, selector)| seed(&[selector], bytes))
+        .chain(histories)
+        .collect()
 }

@@ -2,11 +2,17 @@
 
 use ringlog::cli::decode_with_schema;
 
-const TYPES: [&str; 3] = ["AVRO", "PROTOBUF", "JSON"];
+/// As the first byte: the rest is an input of `encoder`.
+const ENCODER: u8 = 3;
+
+pub(super) const TYPES: [&str; 3] = ["AVRO", "PROTOBUF", "JSON"];
 
 /// The input is a byte that selects the type, the schema, a zero byte, and the payload.
 pub(super) fn run(input: &[u8]) -> bool {
     let Some((selector, rest)) = input.split_first() else { return false };
+    if *selector == ENCODER {
+        return super::encoder::run(rest);
+    }
     let Some(end) = rest.iter().position(|byte| *byte == 0) else { return false };
     let (schema_type, text) =
         (TYPES[usize::from(*selector) % TYPES.len()], String::from_utf8_lossy(&rest[..end]));
@@ -32,5 +38,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (1, proto2, b"\x02\0\x0b\x08\x01\x0c\x10\x01"),
         (2, "{}", br#"{"a": [1.50, "some \" text"]}"#),
     ];
-    seeds.map(|(selector, schema, payload)| [&[selector], schema.as_bytes(), &[0], payload].concat()).into()
+    let decoded =
+        seeds.map(|(selector, schema, payload)| [&[selector], schema.as_bytes(), &[0], payload].concat());
+    decoded.into_iter().chain(super::encoder::seeds().map(|input| super::seed(&[ENCODER], &input))).collect()
 }

@@ -103,3 +103,11 @@ impl Encoder {
         }
     }
 }
+
+/// The inverse of [`decode_with_schema`](super::decode_with_schema), for the fuzzer.
+pub fn encode_with_schema(schema_type: &str, text: &str, json: &str) -> Result<Vec<u8>, String> {
+    let source =
+        Source { schema_type: schema_type.to_owned(), text: text.to_owned(), references: Vec::new() };
+    let encoded = Encoder::compile(SchemaId::Number(1), &source)?.convert(json, None);
+    encoded.map(|(indexes, payload)| [indexes, payload].concat()).map_err(|mismatch| mismatch.to_string())
+}

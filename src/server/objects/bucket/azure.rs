@@ -87,6 +87,11 @@ fn account_and_source(credentials: &Credentials, variable: Lookup) -> Result<(St
     }
 }
 
+/// Whether `text` is a valid credentials file.
+pub(super) fn is_credentials_file(text: &str) -> bool {
+    parse_file(text, account).is_ok() & parse_file(text, key).is_ok()
+}
+
 fn parse_file<T>(text: &str, parse: fn(Lookup) -> Result<T, String>) -> Result<T, String> {
     let values = parse_profile(text, None)?;
     parse(&|name| values.get(name).filter(|value| !value.is_empty()).cloned())

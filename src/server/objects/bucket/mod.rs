@@ -315,9 +315,9 @@ impl Backend for Bucket {
     }
 }
 
-/// Parses `text` as an error response, a URL and a credentials file, for fuzzing. Returns whether it is one of the last two.
+/// Parses `text` as an error response, a listing and a credentials file, for fuzzing. Returns whether it is one of the last two.
 pub fn parse_s3_text(text: &str) -> bool {
     let is_listing = listing::FORMATS.iter().any(|format| listing::checked(format, text).is_ok());
-    std::hint::black_box((Refusal::parse(400, None, text), is_listing));
-    super::Location::parse(text).is_ok() | credentials::parse_file(text, None).is_ok()
+    std::hint::black_box(Refusal::parse(400, None, text));
+    is_listing | credentials::parse_file(text, None).is_ok() | azure::is_credentials_file(text)
 }
