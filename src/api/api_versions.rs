@@ -1,7 +1,7 @@
 //! ApiVersions (18): what this broker speaks (KIP-35, KIP-511) and which features it has (KIP-584).
 //!
 //! Features come from the image: finalized levels as they are, supported ranges from this broker's registration.
-//! `group.version`, `share.version` and `transaction.version` follow from the metadata level. `metadata.version`
+//! `group.version`, `share.version`, `streams.version` and `transaction.version` follow from the metadata level. `metadata.version`
 //! and `kraft.version` speak of Kafka's own metadata log and are never there. Kafka UI takes the version of Kafka from the
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
@@ -170,8 +170,9 @@ mod tests {
     #[test]
     fn kafkas_features_follow_from_the_metadata_level() {
         let mut fixture = Fixture::new();
-        let all = [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
-        for (level, implied) in [(7, &all[..0]), (9, &all[2..]), (10, &all[..])] {
+        let all =
+            [("group.version", 1), ("share.version", 2), ("transaction.version", 2), ("streams.version", 1)];
+        for (level, implied) in [(7, &all[..0]), (9, &all[2..3]), (12, &all[..3]), (13, &all[..])] {
             fixture.apply(vec![Record::Feature { name: METADATA_LEVEL.into(), level }]);
             let response = reply(4, &request(), fixture.view());
             let finalized: Vec<_> =

@@ -5,7 +5,7 @@ use crate::access::Access;
 use crate::find_coordinator::offsets_partition;
 use kafka_protocol::messages::{GroupId, TopicName};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{Description, GroupError, MemberDescription};
+use ringlog_machine::membership::{Description, GroupError, GroupType, MemberDescription};
 use ringlog_machine::metadata::Image;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use uuid::Uuid;
@@ -76,10 +76,14 @@ pub fn join<R>(parts: impl IntoIterator<Item = (Places, Vec<R>)>) -> Vec<R> {
     answers.into_iter().map(|(_, answer)| answer).collect()
 }
 
-/// Checks the metadata level for a request about a consumer or share group.
+/// Checks the metadata level for a request about a group of this type.
 #[doc(hidden)]
-pub fn check_level(image: &Image) -> Result<(), GroupError> {
-    image.check_groups_level().map_err(|error| GroupError::new(error.code, error.message))
+pub fn check_level(image: &Image, group_type: GroupType) -> Result<(), GroupError> {
+    let result = match group_type {
+        GroupType::Consumer | GroupType::Share => image.check_groups_level(),
+        GroupType::Streams => image.check_streams_level(),
+    };
+    result.map_err(|error| GroupError::new(error.code, error.message))
 }
 
 /// Authorizes a heartbeat. One forbidden topic fails it as a whole.

@@ -120,6 +120,10 @@ pub mod share_fetch;
 pub mod share_group_describe;
 #[doc(hidden)]
 pub mod share_group_heartbeat;
+#[doc(hidden)]
+pub mod streams_group_describe;
+#[doc(hidden)]
+pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod table;
 #[doc(hidden)]

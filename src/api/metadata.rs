@@ -27,7 +27,7 @@ use std::collections::HashSet;
 use uuid::Uuid;
 
 /// For a topic that the request would create.
-const AUTO_CREATE: Permission = permission!(Create on Topic or Create);
+pub(super) const AUTO_CREATE: Permission = permission!(Create on Topic or Create);
 
 /// The first version in which topics may be named by id.
 const TOPIC_IDS_SINCE: i16 = 12;

@@ -397,6 +397,10 @@ apis! {
         versions(0, 0).since_level(LEVEL_12).exclusive(), "the object store and the archives of tiered topics";
     20_012 Scrub(ScrubRequest) => directories::scrub,
         versions(0, 0).since_level(LEVEL_13).exclusive(), "verify the stored records of a broker";
+    88 StreamsGroupHeartbeat(latest::streams::StreamsGroupHeartbeatRequest) => streams_groups::heartbeat,
+        versions(0, 1).flexible_since(0), "join, stay in or leave a streams group; creates its internal topics";
+    89 StreamsGroupDescribe(latest::streams::StreamsGroupDescribeRequest) => streams_groups::describe,
+        versions(0, 1).flexible_since(0), "state, topology and members of streams groups";
 }
 
 /// The slot of the API with this key, if it is served.

@@ -139,6 +139,9 @@ fn membership_apis(tried: &mut Tried) {
             consumer_group_heartbeat::reply(result.clone())
         });
         tried.every_version(ApiId::ShareGroupHeartbeat, |_| share_group_heartbeat::reply(result.clone()));
+        tried.every_version(ApiId::StreamsGroupHeartbeat, |v| {
+            streams_group_heartbeat::reply(v, result.clone())
+        });
     }
     let member = MemberDescription {
         member_id: "m".into(),
@@ -166,6 +169,12 @@ fn membership_apis(tried: &mut Tried) {
         let result = Ok((group.clone(), vec![consumer_group_describe::member(&member, &image)]));
         let group = consumer_group_describe::group(&Default::default(), "g", result, access);
         m::ConsumerGroupDescribeResponse::default().with_groups(vec![group])
+    });
+    tried.every_version(ApiId::StreamsGroupDescribe, |_| {
+        let member = MemberDescription { streams: Some(Default::default()), ..member.clone() };
+        let result = Ok((group.clone(), vec![streams_group_describe::member(&member)]));
+        let groups = vec![streams_group_describe::group(&Default::default(), "g", result, access)];
+        latest::streams::StreamsGroupDescribeResponse { groups, throttle_time_ms: 0 }
     });
     tried.every_version(ApiId::ShareGroupDescribe, |_| {
         let result = Ok((group.clone(), vec![share_group_describe::member(&member, &image)]));

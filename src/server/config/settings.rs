@@ -10,7 +10,7 @@ use ringlog_machine::config::{
 };
 
 /// Released versions start with any value of a setting in these families.
-const LENIENT_PREFIXES: [&str; 2] = ["group.consumer.", "group.share."];
+const LENIENT_PREFIXES: [&str; 3] = ["group.consumer.", "group.share.", "group.streams."];
 
 /// The valid entries.
 pub struct Checked {

@@ -102,6 +102,7 @@ use file_reads::FileReads;
 use host::ShardHost;
 use memory::Memory;
 use peers::Peers;
+use ringlog_api::streams_group_heartbeat::internal_topics;
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, RecentlyFenced};
 use ringlog_machine::coordinator::SnapshotPolicy;
@@ -163,6 +164,7 @@ struct Requests {
     outboxes: outbox::Outboxes,
     fetches: fetch::Fetches,
     shares: share::ShareState,
+    streams_topics: RefCell<internal_topics::Attempts>,
     export_size: RefCell<ResponseSize>,
     producer_ids: handlers::ProducerIds,
     recently_fenced: RefCell<RecentlyFenced>,
@@ -241,6 +243,7 @@ impl Shard {
             outboxes: outbox::Outboxes::new(node.shards),
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
             shares: share::ShareState::default(),
+            streams_topics: RefCell::default(),
             export_size: RefCell::default(),
             producer_ids: handlers::ProducerIds::default(),
             recently_fenced: RefCell::default(),

@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Kafka's states of each group type. All are exported, so that a series reaches 0 instead of disappearing.
-const STATES: [(&str, &[&str]); 3] = [
+const STATES: [(&str, &[&str]); 4] = [
     ("classic", &["Empty", "PreparingRebalance", "CompletingRebalance", "Stable"]),
     ("consumer", &["Empty", "Assigning", "Reconciling", "Stable"]),
     ("share", &["Empty", "Stable"]),
+    ("streams", &["Empty", "NotReady", "Assigning", "Reconciling", "Stable"]),
 ];
 
 /// One shard's groups.

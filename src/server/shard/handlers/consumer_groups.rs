@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848). Share groups have the same membership, and use the functions at the end.
+//! Consumer groups (KIP-848). Share and streams groups have the same membership, and use the functions at the end.
 
 use super::groups::{call_coordinator, call_groups};
 use super::{Call, MISMATCH};
@@ -46,7 +46,7 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn send_heartbeat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatReply, GroupError> {
-    check_level(&call.shard.image())?;
+    check_level(&call.shard.image(), heartbeat.group_type)?;
     let group = heartbeat.group.clone();
     let GroupReply::Heartbeat(result) = call_coordinator(call, &group, heartbeat.into()).await else {
         unreachable!("{MISMATCH}")
@@ -61,7 +61,7 @@ pub(super) async fn descriptions(
     groups: &[GroupId],
 ) -> Vec<(String, Result<Description, GroupError>)> {
     let groups = once(groups);
-    if let Err(error) = check_level(&call.shard.image()) {
+    if let Err(error) = check_level(&call.shard.image(), group_type) {
         return groups.into_iter().map(|group| (group, Err(error.clone()))).collect();
     }
     let results = |reply| match reply {

@@ -22,6 +22,7 @@ mod producers;
 mod sasl;
 mod search;
 mod share_groups;
+mod streams_groups;
 mod transactions;
 
 pub use compat::handle;

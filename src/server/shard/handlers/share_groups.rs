@@ -86,7 +86,7 @@ pub(super) async fn delete_offsets(
 }
 
 async fn offsets(call: &Call, request: OffsetsRequest) -> Result<Vec<TopicOffsets>, GroupError> {
-    check_level(&call.shard.image())?;
+    check_level(&call.shard.image(), GroupType::Share)?;
     let group = request.group.clone();
     let GroupReply::ShareOffsets(result) =
         call_coordinator(call, &group, GroupRequest::ShareOffsets(request)).await
