@@ -81,7 +81,7 @@ enum Command {
     Search(search::SearchArgs),
     /// List, get, register, check or delete the schemas of a registry
     Schema(schema::SchemaArgs),
-    /// List, describe, configure, reset or delete consumer groups and share groups
+    /// List, describe, configure, reset or delete consumer, share and streams groups
     Group(group::GroupArgs),
     /// List, describe or abort transactions
     Transaction(transaction::TransactionArgs),

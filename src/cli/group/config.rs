@@ -1,4 +1,4 @@
-//! `ringlog group config`: the settings of consumer and share groups.
+//! `ringlog group config`: the settings of consumer, share and streams groups.
 
 use clap::Subcommand;
 

@@ -62,7 +62,7 @@ pub fn delete_group(client: &mut Client, group: &str) -> ClientResult<()> {
 pub fn delete_offsets(client: &mut Client, group: &str, topics: &[String]) -> ClientResult<()> {
     match Group::get(client, group)?.kind {
         GroupType::Share => share_offsets::delete(client, group, topics),
-        GroupType::Classic | GroupType::Consumer => {
+        GroupType::Classic | GroupType::Consumer | GroupType::Streams => {
             client.retry(|client| delete_commits(client, group, topics))
         }
     }

@@ -28,14 +28,14 @@ pub struct GroupArgs {
 
 #[derive(Subcommand, Debug)]
 enum GroupCommand {
-    /// List classic, consumer and share groups
+    /// List classic, consumer, share and streams groups
     List(ListArgs),
     /// Show the members, committed offsets and lag of groups
     ///
     /// Lag is the end offset minus the committed offset. In a partition without a commit, every record counts as lag.
     /// A share group has finished all records below its committed offset, and its lag counts the unfinished ones.
     Describe(DescribeArgs),
-    /// Show or change the settings of a consumer group or share group, which need not exist yet
+    /// Show or change the settings of a consumer, share or streams group, which need not exist yet
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Reset the committed offsets of a group without active members

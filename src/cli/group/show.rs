@@ -6,7 +6,7 @@ use super::lag::GroupLag;
 use super::listing::{Listed, Listing};
 use super::{DescribeArgs, ListArgs};
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::groups::Group;
+use ringlog_client::client::groups::{Group, GroupType};
 use ringlog_client::client::{Client, TopicPartition, error};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
@@ -78,6 +78,9 @@ fn document(name: &str, group: &Group, lag: &GroupLag) -> Value {
                 "epoch": member.epoch,
                 "assignment": listed(&member.assignment),
                 "target_assignment": member.target.as_deref().map(listed),
+                "process_id": member.tasks.as_ref().map(|it| it.process_id.as_str()),
+                "active_tasks": member.tasks.as_ref().map(|it| &it.active),
+                "standby_tasks": member.tasks.as_ref().map(|it| &it.standby),
             })
         })
         .collect();
@@ -154,10 +157,13 @@ fn print_partitions(group: &Group, lag: &GroupLag) -> Result<(), Failure> {
 }
 
 fn print_members(group: &Group) -> Result<(), Failure> {
-    let mut table =
-        Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "TYPE", "EPOCH", "PARTITIONS", "TARGET"]);
+    let mut header = vec!["MEMBER", "INSTANCE", "CLIENT", "HOST", "TYPE", "EPOCH", "PARTITIONS", "TARGET"];
+    if group.kind == GroupType::Streams {
+        header.extend(["ACTIVE", "STANDBY"]);
+    }
+    let mut table = Table::new(&header);
     for member in &group.members {
-        table.row(vec![
+        let mut row = vec![
             member.id.to_string(),
             cell(member.instance_id.as_deref()),
             member.client_id.to_string(),
@@ -166,7 +172,10 @@ fn print_members(group: &Group) -> Result<(), Failure> {
             cell(member.epoch),
             member.assignment.len().to_string(),
             cell(member.target.as_ref().map(Vec::len)),
-        ]);
+        ];
+        let tasks = member.tasks.iter().flat_map(|it| [&it.active, &it.standby]);
+        row.extend(tasks.map(|names| cell((!names.is_empty()).then(|| names.join(",")))));
+        table.row(row);
     }
     table.print()
 }

@@ -188,7 +188,11 @@ fn timeouts_are_adjusted_with_a_warning() {
 
 #[test]
 fn a_custom_assignor_is_ignored_with_a_warning() {
-    for (setting, builtin) in [("group.consumer.assignors", "range"), ("group.share.assignors", "simple")] {
+    for (setting, builtin) in [
+        ("group.consumer.assignors", "range"),
+        ("group.share.assignors", "simple"),
+        ("group.streams.assignors", "sticky"),
+    ] {
         let warning = Notice::CustomAssignor { setting: setting.into(), class: "com.example.Own".into() };
         assert_eq!(run(&format!("{setting}=com.example.Own,{builtin}"), "", "").unwrap().notices[0], warning);
     }

@@ -1,4 +1,6 @@
-//! One description for classic, consumer and share groups, each of which has its own API.
+//! One description for classic, consumer, share and streams groups, each of which has its own API.
+
+mod streams;
 
 use clap::ValueEnum;
 use kafka_protocol::messages::consumer_group_describe_response::Assignment;
@@ -24,6 +26,7 @@ pub enum GroupType {
     Classic,
     Consumer,
     Share,
+    Streams,
 }
 
 impl GroupType {
@@ -32,6 +35,7 @@ impl GroupType {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
             GroupType::Share => "share",
+            GroupType::Streams => "streams",
         }
     }
 }
@@ -58,15 +62,26 @@ pub struct Member {
     /// `None` in a classic group.
     pub epoch: Option<i32>,
     pub assignment: Vec<TopicPartition>,
-    /// What it will own after reconciliation. Only consumer groups have a target.
+    /// What it will own after reconciliation. Only consumer and streams groups have a target.
     pub target: Option<Vec<TopicPartition>>,
+    /// Only in a streams group, where `assignment` has the input partitions of the active tasks.
+    pub tasks: Option<Tasks>,
+}
+
+/// The tasks of a stream thread, named as Kafka Streams logs them: `SUBTOPOLOGY_PARTITION`.
+#[derive(Debug)]
+pub struct Tasks {
+    /// The threads of one instance share it.
+    pub process_id: StrBytes,
+    pub active: Vec<String>,
+    pub standby: Vec<String>,
 }
 
 impl Group {
     /// Describes a group of any type, or returns `None` if it does not exist.
     pub fn find(client: &mut Client, name: &str) -> Result<Option<Group>> {
         // In this order, a group that migrates between two requests is still found.
-        for kind in [GroupType::Classic, GroupType::Consumer, GroupType::Share] {
+        for kind in [GroupType::Classic, GroupType::Consumer, GroupType::Share, GroupType::Streams] {
             let describe = |client: &mut Client| {
                 let peer = client.coordinator(name)?;
                 Group::describe_all(client, &peer, kind, &[name])?.pop().ok_or_else(|| not_found(name))?.1
@@ -103,6 +118,7 @@ impl Group {
                 let groups = client.call_peer(peer, &request, caps::ANY)?.groups.into_iter();
                 groups.map(|group| (group.group_id.to_string(), share(group))).collect()
             }
+            GroupType::Streams => streams::describe(client, peer, ids)?,
         })
     }
 
@@ -142,6 +158,7 @@ fn classic(group: describe_groups_response::DescribedGroup) -> Result<Group> {
         // Other protocols, such as Connect's, have their own assignment format.
         assignment: decode_assignment(&member.member_assignment).unwrap_or_default(),
         target: None,
+        tasks: None,
     });
     Ok(Group {
         kind: GroupType::Classic,
@@ -167,6 +184,7 @@ fn consumer(group: consumer_group_describe_response::DescribedGroup) -> Result<G
         epoch: Some(member.member_epoch),
         assignment: flatten(&member.assignment),
         target: Some(flatten(&member.target_assignment)),
+        tasks: None,
     });
     Ok(Group {
         kind: GroupType::Consumer,
@@ -191,6 +209,7 @@ fn share(group: share_group_describe_response::DescribedGroup) -> Result<Group> 
             epoch: Some(member.member_epoch),
             assignment: topics.flat_map(|it| partitions(&it.topic_name, &it.partitions)).collect(),
             target: None,
+            tasks: None,
         }
     });
     Ok(Group {

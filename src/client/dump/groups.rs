@@ -1,4 +1,4 @@
-//! The records of consumer and share groups in `__consumer_offsets`.
+//! The records of consumer, share and streams groups in `__consumer_offsets`.
 
 use ringlog_machine::membership::record_to_json;
 use ringlog_machine::metadata::id_text;

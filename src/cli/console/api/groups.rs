@@ -1,4 +1,4 @@
-//! The Groups pages, for classic, consumer and share groups.
+//! The Groups pages, for classic, consumer, share and streams groups.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-// Classic, consumer and share groups: lag and its trend, members, settings and offset resets.
+// Classic, consumer, share and streams groups: lag and its trend, members, settings and offset resets.
 
 import {
   card, change, changeButton, confirmByName, empty, field, fill, format, h, href, input, link,
@@ -88,7 +88,7 @@ function listPage(view) {
   return page({ title: 'Groups' }, card({}, pagedTable(view, {
     label: 'Groups',
     filter: 'Filter groups',
-    controls: choice(view, 'type', [['', 'All'], ['classic', 'Classic'], ['consumer', 'Consumer'], ['share', 'Share']]),
+    controls: choice(view, 'type', [['', 'All'], ['classic', 'Classic'], ['consumer', 'Consumer'], ['share', 'Share'], ['streams', 'Streams']]),
     load: async (range) => withTrends(await view.get('groups/list', { type: view.query.type, ...range })),
     above: incomplete,
     empty: empty('No groups', 'A group appears when a consumer joins it, if you have permission to describe it.', { icon: 'groups' }),
@@ -228,12 +228,18 @@ function assignment({ assignment: current, target_assignment: target }) {
   return [owned, owned.textContent !== wanted.textContent && [detail('Changing to'), wanted]];
 }
 
+/**
+ * @param {string} role
+ * @param {string[] | null} names Null outside of streams groups.
+ */
+const tasks = (role, names) => (names?.length ? detail(`${role} tasks ${names.join(', ')}`) : null);
+
 /** @param {View} view */
 const membersPage = (view) => tablePage(view, 'Members', 'No consumer is in this group now.', [
   { title: 'Client', sort: 'client_id', cell: (row) => [row.client_id, detail(row.member_id), detail(row.instance_id && `Instance ${row.instance_id}`)] },
   { title: 'Host', sort: 'host', optional: true, cell: (row) => h('span', { class: 'mono' }, row.host.replace(/^\//, '')) },
   { title: 'Protocol', optional: true, cell: (row) => [row.type, detail(row.epoch !== null && `Epoch ${row.epoch}`)] },
-  { title: 'Assignment', cell: assignment },
+  { title: 'Assignment', cell: (row) => [assignment(row), tasks('Active', row.active_tasks), tasks('Standby', row.standby_tasks)] },
 ]);
 
 /** @type {import('../ui.js').Routes} */
