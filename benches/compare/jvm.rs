@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
+use std::path::Path;
 use std::process::{Child, ChildStdout, Stdio};
 
 use crate::{Outcome, kafka};
@@ -18,8 +19,13 @@ pub struct Jvm {
 impl Jvm {
     /// `arguments` are the source file and its own arguments.
     pub fn start(arguments: &[&str]) -> Outcome<Jvm> {
+        Jvm::with_libs(None, arguments)
+    }
+
+    /// The same with a directory of further jars.
+    pub fn with_libs(libs: Option<&Path>, arguments: &[&str]) -> Outcome<Jvm> {
         let mut child =
-            kafka::java()?.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+            kafka::java(libs)?.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         Ok(Jvm { child, output })
     }

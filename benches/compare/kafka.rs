@@ -93,11 +93,12 @@ pub fn tool(arguments: &str) -> Outcome<String> {
     process::output(script().arg("tool").args(arguments.split_whitespace()))
 }
 
-/// A JVM with Kafka's jars on its class path.
-pub fn java() -> Outcome<Command> {
+/// A JVM with Kafka's jars on its class path, and those in the directory `more_libs`.
+pub fn java(more_libs: Option<&Path>) -> Outcome<Command> {
     let libs = process::output(script().arg("libs"))?;
     let mut command = Command::new("java");
-    command.arg("-cp").arg(format!("{}/*", libs.trim()));
+    let more = more_libs.map(|dir| format!(":{}/*", dir.display())).unwrap_or_default();
+    command.arg("-cp").arg(format!("{}/*{more}", libs.trim()));
     Ok(command)
 }
 

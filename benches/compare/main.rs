@@ -151,7 +151,7 @@ struct Args {
     /// Measure several data directories: four drives against one, a move, and a failed drive; needs root
     #[arg(long, group = "suite", conflicts_with_all = ["baseline", "seconds"])]
     directories: bool,
-    /// Measure consumer and share groups: rebalances, accepted records per second, and acknowledgements
+    /// Measure consumer, share and streams groups: rebalances, accepted records per second, and acknowledgements
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline"])]
     groups: bool,
     /// Measure migration against MirrorMaker 2, backup against consuming, and restore against producing

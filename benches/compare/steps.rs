@@ -154,6 +154,7 @@ pub const DIRECTORIES: &[Step] = &[
 /// The steps of `--groups`. Each runs its own rounds.
 pub const GROUPS: &[Step] = &[
     Step::new("join", Own(groups::rebalance::join)),
+    Step::new("streams", Own(groups::streams::join)),
     Step::new("rebalance", Own(groups::rebalance::beside_produce)),
     Step::new("scaled-cpu", Own(groups::rebalance::scaled_cpu)),
     Step::new("scaled-memory", Own(groups::rebalance::scaled_memory)),

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `rebalance`, `consumers` | the steps about consumer groups; their members |
 //! | `queue`, `workers` | the steps about share groups; their members |
+//! | `streams` | the step about streams groups |
 
 mod consumers;
 pub mod queue;
 pub mod rebalance;
+pub mod streams;
 mod workers;
 
 use std::ops::RangeInclusive;
@@ -52,6 +54,9 @@ pub fn tables(results: &Results) -> String {
     };
     let mut text =
         against_kafka("A join into a group of 100", "join", &[("seconds", "until it has settled, s")]);
+    for (row, title) in streams::ROWS {
+        text += &against_kafka(title, row, &[("seconds", "until it runs its tasks, s")]);
+    }
     for (row, ..) in queue::LOADS {
         let metrics = [
             ("per_s", "accepted records/s"),

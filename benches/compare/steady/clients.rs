@@ -28,7 +28,7 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     fill(turn, &topic, "--batch-bytes 256KiB", scale.client_partitions, RETAINED_BYTES, 1)?;
     // The smoke test does not fetch Kafka's jars.
     if scale.is_full {
-        let mut java = kafka::java()?;
+        let mut java = kafka::java(None)?;
         java.args(["-Xmx512M", "org.apache.kafka.tools.ProducerPerformance", "--throughput", "-1"]);
         java.args(["--num-records", "1000000000", "--record-size", &RECORD_BYTES.to_string()]);
         java.args(["--bootstrap-server", &server.bootstrap, "--topic", &topic.name]);
