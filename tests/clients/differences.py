@@ -5,4 +5,4 @@ says why. Everything not named here must hold on both.
 """
 
 # Test name: (broker, reason).
-ONLY_ON = {}
+ONLY_ON = {"streams_groups.backup_and_restore": ("ringlog", "a backup uses Ringlog's own APIs")}

@@ -1,8 +1,8 @@
 """Exactly-once processing under faults. The script `exactly-once` runs it.
 
 The input has the values 1, 2, 3 and so on for each key. Two librdkafka workers copy it with each group protocol, and
-two Streams workers emit a running count. So a read_committed consumer must find exactly the input's sequences in every
-output. The share group of queue_load.py runs through the same faults.
+two Streams workers with each of theirs emit a running count. So a read_committed consumer must find exactly the input's
+sequences in every output. The share group of queue_load.py runs through the same faults.
 """
 
 import argparse
@@ -37,6 +37,7 @@ TICK_S = 0.05
 PATIENCE_S = 300
 JAVA_LOG = {"log4j2.configurationFile": f"{ROOT}/tools/peers/kafka/log4j2.properties"}
 PROTOCOLS = "classic", "consumer"
+STREAMS_PROTOCOLS = "classic", "streams"
 SETTINGS = {
     **BROKER_SETTINGS,
     "default.replication.factor": 3,
@@ -93,7 +94,10 @@ class Records:
     """Writes the input and checks the outputs."""
 
     def __init__(self, t: Case) -> None:
-        self.input, *self.outputs = (t.topic(name, PARTITIONS) for name in ("input", *PROTOCOLS, "counted"))
+        self.input = t.topic("input", PARTITIONS)
+        self.copies = {protocol: t.topic(protocol, PARTITIONS) for protocol in PROTOCOLS}
+        self.counts = {protocol: t.topic(f"counted-{protocol}", PARTITIONS) for protocol in STREAMS_PROTOCOLS}
+        self.outputs = [*self.copies.values(), *self.counts.values()]
         common = {"bootstrap.servers": t.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 500}
         self.producer = Producer({**common, "enable.idempotence": True})
         reading = {"isolation.level": "read_committed", "enable.auto.commit": False, "auto.offset.reset": "error"}
@@ -129,22 +133,32 @@ class Run:
         bootstrap, self.brokers = (bootstrap, []) if bootstrap else start_brokers(stack, directory)
         t = Case(bootstrap, "ringlog", directory.name)
         self.records, self.random = Records(t), random.Random(options.seed)
-        source, (*copies, counted) = self.records.input, self.records.outputs
+        source, copies, counts = self.records.input, self.records.copies, self.records.counts
+        self.bootstrap = bootstrap
         self.queue = Queue(t.name("queue"), Login("anonymous", bootstrap, ca=""), directory, options.session_ms)
         with t.connect() as c:
-            configure(c, copies[-1], {"consumer.session.timeout.ms": session})
+            configure(c, copies["consumer"], {"consumer.session.timeout.ms": session})
+            configure(c, counts["streams"], {"streams.session.timeout.ms": session, "streams.num.standby.replicas": 1})
         self.workers: dict[str, list[Process]] = collections.defaultdict(list)
         for library in LIBRARIES:
             command, join = program(library, self.queue.login, directory), self.queue.join_command(library)
             self.workers["share"].append(Process(stack, self.queue.events.path, command, f"share-{library}", join))
         client = json.dumps({"bootstrap.servers": bootstrap})
         for n in range(2):
-            for protocol, copy in zip(PROTOCOLS, copies, strict=True):
+            for protocol, copy in copies.items():
                 command = [sys.executable, f"{HERE}/copy_worker.py", client, source, copy, t.name("txn"), session]
                 self.workers[protocol].append(Process(stack, directory / f"{protocol}{n}.log", [*command, protocol]))
-            state = tempfile.mkdtemp(dir=directory)
-            command = t.java("Counter.run", input=source, output=counted, directory=state, session=session, **JAVA_LOG)
-            self.workers["counter"].append(Process(stack, directory / f"counter{n}.log", command))
+            for protocol, counted in counts.items():
+                kind, state = f"counter-{protocol}", tempfile.mkdtemp(dir=directory)
+                properties = {"directory": state, "protocol": protocol, "session": session, **JAVA_LOG}
+                command = t.java("Counter.run", input=source, output=counted, **properties)
+                self.workers[kind].append(Process(stack, directory / f"{kind}{n}.log", command))
+
+    def has_standbys(self) -> bool:
+        """Whether each stateful task of the streams group has its standby."""
+        command = [BINARY, "group", "describe", self.records.counts["streams"], "--json", "--bootstrap", self.bootstrap]
+        [group] = json.loads(subprocess.check_output(command, timeout=PATIENCE_S))["groups"]
+        return sum(len(member["standby_tasks"]) for member in group["members"]) == PARTITIONS
 
     def write(self) -> None:
         self.records.write()
@@ -219,6 +233,7 @@ def main() -> int:
         with contextlib.ExitStack() as stack:
             run = Run(stack, directory, options)
             run.catch_up()
+            run.supervise_until(run.has_standbys, writes=False)
             while passed < options.rounds:
                 began, faults = time.monotonic(), run.round()
                 passed += 1

@@ -1,4 +1,4 @@
-"""Members of consumer and share groups on raw connections, and the requests that administer their groups."""
+"""Members of consumer, share and streams groups on raw connections, and the requests that administer their groups."""
 
 import base64
 import uuid
@@ -11,7 +11,8 @@ from protocol import NONE, coordinator, topic_id
 FENCED_INSTANCE_ID, UNSTABLE_OFFSET_COMMIT = 82, 88
 FENCED_MEMBER_EPOCH, UNRELEASED_INSTANCE_ID, UNSUPPORTED_ASSIGNOR, STALE_MEMBER_EPOCH = range(110, 114)
 INVALID_RECORD_STATE, SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH = range(121, 124)
-INVALID_REGULAR_EXPRESSION = 128
+INVALID_REGULAR_EXPRESSION, STREAMS_INVALID_TOPOLOGY = 128, 130
+MISSING_SOURCE_TOPICS, INCORRECTLY_PARTITIONED_TOPICS, MISSING_INTERNAL_TOPICS, SHUTDOWN_APPLICATION = range(1, 5)
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
 GROUP_RESOURCE = 32
 
@@ -68,9 +69,12 @@ class Member:
         self.response = response = self.c.call(f"{self.kind}GroupHeartbeat", 1, body)
         if response.ErrorCode == NONE:
             self.epoch = response.MemberEpoch
-            if response.Assignment is not None:
-                self.partitions = sorted(p for topic in response.Assignment.TopicPartitions for p in topic.Partitions)
+            self.take_assignment(response)
         return response.ErrorCode
+
+    def take_assignment(self, response: Any) -> None:
+        if response.Assignment is not None:
+            self.partitions = sorted(p for topic in response.Assignment.TopicPartitions for p in topic.Partitions)
 
     def join(self, **fields: object) -> Any:
         return self.heartbeat(**{"MemberEpoch": 0, "SubscribedTopicNames": [self.topic], **fields})
@@ -114,6 +118,47 @@ class ConsumerMember(Member):
             return group.ErrorCode, -1
         [found] = group.Topics[0].Partitions
         return found.ErrorCode, found.CommittedOffset
+
+
+class StreamsMember(ConsumerMember):
+    """A process with one stateful subtopology. Its `partitions` are its active tasks."""
+
+    kind = "Streams"
+
+    def __init__(self, c: wire.Connection, group: str, topic: str) -> None:
+        super().__init__(c, group, topic)
+        self.changelog: dict[str, Any] = {"Name": f"{group}-store-changelog"}
+        self.subtopologies: list[dict[str, Any]] = [
+            {"SubtopologyId": "0", "SourceTopics": [topic], "StateChangelogTopics": [self.changelog]}
+        ]
+        self.tasks: dict[str, Any] = {"ActiveTasks": [], "StandbyTasks": [], "WarmupTasks": []}
+        self.endpoints: list[Any] = []
+
+    def join(self, **fields: object) -> Any:
+        body = {"MemberEpoch": 0, "RebalanceTimeoutMs": 300_000, "ProcessId": self.id, "ClientTags": []}
+        body |= {"Topology": {"Subtopologies": self.subtopologies}, **{role: [] for role in self.tasks}}
+        return self.heartbeat(**{**body, **fields})
+
+    def take_assignment(self, response: Any) -> None:
+        if response.ActiveTasks is not None:
+            self.tasks = {role: response[role] for role in self.tasks}
+            self.partitions = sorted(p for tasks in response.ActiveTasks for p in tasks.Partitions)
+        if response.PartitionsByUserEndpoint is not None:
+            self.endpoints = response.PartitionsByUserEndpoint
+
+    def confirm(self) -> None:
+        """Reports that it runs exactly its assigned tasks."""
+        epoch = self.response.EndpointInformationEpoch
+        same(self.heartbeat(EndpointInformationEpoch=epoch, **self.tasks), NONE, "heartbeat")
+
+    def wait_for_status(self, code: int, detail: str = "") -> None:
+        def has_status() -> bool:
+            self.confirm()
+            found = self.response.Status
+            assert any(it.StatusCode == code and detail in it.StatusDetail for it in found), found
+            return True
+
+        eventually(has_status, f"status {code} with `{detail}`")
 
 
 class ShareMember(Member):

@@ -18,7 +18,7 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from exactly_once import JAVA_LOG, KEYS, PATIENCE_S, Process, start_brokers
+from exactly_once import JAVA_LOG, KEYS, PATIENCE_S, STREAMS_PROTOCOLS, Process, start_brokers
 from harness import JAVA_FLAGS, ROOT, Case, eventually, same
 from installed import kafka_libs
 from ports import reserve
@@ -37,6 +37,10 @@ broker.heartbeat.interval.ms=300
 broker.session.timeout.ms={session}
 group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=1000
+group.streams.heartbeat.interval.ms=200
+group.streams.initial.rebalance.delay.ms=0
+group.streams.min.heartbeat.interval.ms=200
+group.streams.min.session.timeout.ms=1000
 log.cleaner.backoff.ms=200
 log.cleaner.dedupe.buffer.size=4000000
 # After a kill, Kafka serves deleted records again unless it has stored the log start.
@@ -111,7 +115,8 @@ def table(records: list[tuple[Any, ...]]) -> set[tuple[Any, ...]]:
 class Migration:
     """Each public method is a step of the test."""
 
-    def __init__(self, stack: contextlib.ExitStack, directory: Path, session: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, session: int, protocol: str) -> None:
+        self.protocol = protocol
         self.stack, self.directory, self.session, self.written = stack, directory, session, 0
         self.kafka, self.kafka_process = start_kafka(stack, directory, session)
         self.ringlog, self.brokers = start_brokers(stack, directory)
@@ -121,6 +126,7 @@ class Migration:
         ringlog(self.kafka, "topic create stamped --config message.timestamp.type=LogAppendTime")
         compact = "--config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0"
         ringlog(self.kafka, f"topic create compacted {compact}")
+        ringlog(self.kafka, f"group config set counted streams.session.timeout.ms={session}")
         self.streams = self._start_streams(self.kafka)
         self._connect(self.kafka)
 
@@ -137,7 +143,7 @@ class Migration:
     def _start_streams(self, bootstrap: str) -> Process:
         state = tempfile.mkdtemp(dir=self.directory)
         options = {"input": "input", "output": "counted", "directory": state, "session": self.session, **JAVA_LOG}
-        command = Case(bootstrap, "", "streams").java("Counter.run", **options)
+        command = Case(bootstrap, "", "streams").java("Counter.run", protocol=self.protocol, **options)
         return Process(self.stack, self.directory / "streams.log", command)
 
     def _command(self, text: str) -> list[str]:
@@ -237,6 +243,7 @@ class Migration:
         consumer.close()
         assert str(9000 * 3_600_000) in ringlog(self.ringlog, "topic describe input --json"), "inherited retention"
         assert "50000" in ringlog(self.ringlog, "group config get billing"), "the group's setting"
+        assert str(self.session) in ringlog(self.ringlog, "group config get counted streams.session.timeout.ms")
         run(self._command("verify"))
 
     def clients_continue(self) -> None:
@@ -254,11 +261,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/clients/migration")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--session-ms", type=int, default=3000, help="of Streams and Kafka; raise it on a busy machine")
+    parser.add_argument("--protocol", choices=STREAMS_PROTOCOLS, default="streams", help="of the Streams application")
     options = parser.parse_args()
     directory, passed, name = Path(tempfile.mkdtemp(prefix="migration-")), 0, "start"
     try:
         with contextlib.ExitStack() as stack:
-            began, it = time.monotonic(), Migration(stack, directory, options.session_ms)
+            began, it = time.monotonic(), Migration(stack, directory, options.session_ms, options.protocol)
             for step in it.history, *[it.kills] * options.rounds, it.cutover, it.same_records, it.clients_continue:
                 name = step.__name__
                 step()

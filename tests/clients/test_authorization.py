@@ -213,7 +213,7 @@ def group_cases():
     """The ACLs on the group. test_authorization_groups.py covers those on its topics."""
     group = {"GroupId": "absent"}
     member = {**group, "MemberId": "A" * 22}
-    for kind in ("Consumer", "Share"):
+    for kind in ("Consumer", "Share", "Streams"):
         yield f"{kind}GroupHeartbeat", {**member, "MemberEpoch": 1}, GROUP_DENIED, {READ}
         yield f"{kind}GroupDescribe", {"GroupIds": [NAMED]}, GROUP_DENIED, IMPLIES_DESCRIBE
     for api in ("ShareFetch", "ShareAcknowledge"):

@@ -1,8 +1,16 @@
-"""The ACLs that consumer and share groups need on their topics."""
+"""The ACLs that consumer, share and streams groups need on their topics."""
 
 import test_authorization as a
 import wire
-from group_protocol import ACCEPT, ConsumerMember, ShareMember, configure, share_offsets
+from group_protocol import (
+    ACCEPT,
+    MISSING_INTERNAL_TOPICS,
+    ConsumerMember,
+    ShareMember,
+    StreamsMember,
+    configure,
+    share_offsets,
+)
 from harness import create_topic, eventually, same, test
 from protocol import NONE, fill
 from test_authorization import TOPIC_DENIED, codes
@@ -53,6 +61,26 @@ def check_share_group(admin, user, topic):
     same(codes(user.call("DeleteShareGroupOffsets", 0, body())), reading, f"deletion of {topic}")
 
 
+def check_streams_group(admin: wire.Connection, user: wire.Connection) -> None:
+    """Every topic of the topology needs Describe, and a missing internal topic needs Create."""
+    hidden = StreamsMember(admin, "streams-hidden", HIDDEN)
+    hidden.subtopologies[0]["StateChangelogTopics"] = []
+    hidden.start()
+    hidden.c = user
+    check_membership(hidden)
+
+    member = StreamsMember(user, "streams", READABLE)
+    changelog = member.changelog["Name"]
+    same(member.join(), TOPIC_DENIED, "join with a hidden changelog")
+    admin.call("CreateAcls", 3, {"Creations": [a.acl("mixed", a.DESCRIBE, a.TOPIC, changelog)]})
+    eventually(lambda: member.join() == NONE, "the member has joined")
+    member.wait_for_status(MISSING_INTERNAL_TOPICS, "authoriz")
+    assert changelog not in repr(admin.call("Metadata", 12, {"Topics": None})), "created without the ACL"
+    admin.call("CreateAcls", 3, {"Creations": [a.acl("mixed", a.CREATE, a.TOPIC, changelog)]})
+    member.wait_for(1)
+    check_membership(member)
+
+
 @test(timeout_s=200)
 def topics_need_kafkas_acls(t):
     """Subscribing and describing need Describe, and the rest Read. A pattern skips hidden topics."""
@@ -66,6 +94,7 @@ def topics_need_kafkas_acls(t):
             with a.login(address, "mixed") as user:
                 check_consumer_group(admin, user, topic)
                 check_share_group(admin, user, topic)
+        check_streams_group(admin, a.login(address, "mixed"))
         member = ConsumerMember(a.login(address, "mixed"), "pattern", READABLE)
         same(member.join(SubscribedTopicNames=[], SubscribedTopicRegex="t-.*"), NONE, "join with a pattern")
         eventually(lambda: member.partitions or member.heartbeat(), "an assignment")

@@ -1,14 +1,15 @@
-"""Kafka's command-line tools on consumer and share groups."""
+"""Kafka's command-line tools on consumer, share and streams groups."""
 
 import re
 
-from group_protocol import ConsumerMember, ShareMember
-from harness import eventually, same, test
+from group_protocol import ConsumerMember, ShareMember, StreamsMember
+from harness import Case, eventually, same, test
 from protocol import NONE, fill, offset_of
 from test_java_tools import CONFIGS, CONSUMER, GROUPS, documents, java_hash, tool
 
 PACKAGE = "org.apache.kafka.tools.consumer"
 SHARE_GROUPS = f"{PACKAGE}.group.ShareGroupCommand"
+STREAMS_GROUPS = "org.apache.kafka.tools.streams.StreamsGroupCommand"
 OFFSETS = "__consumer_offsets"
 
 
@@ -73,3 +74,28 @@ def share_group(t):
     same((set(range(10, 15)) - set(values), values[10]["subscribedTopicNames"]), (set(), [topic]), "formatted")
     assert "Successful" in tool(t, SHARE_GROUPS, "--group", group, "--topic", topic, "--delete-offsets").out
     assert "was successful" in tool(t, SHARE_GROUPS, "--group", group, "--delete").out
+
+
+@test(timeout_s=90)
+def streams_group(t: Case) -> None:
+    """kafka-streams-groups: list, lag, state, members, reset, and deletion of offsets, group and internal topics."""
+    topic, group = t.topic(), t.name("g")
+    member = StreamsMember(t.connect(), group, topic)
+    fill(member.c, topic, 10)
+    member.start()
+    same(member.commit(0), NONE, "commit")
+
+    def run(line: str) -> str:
+        return tool(t, STREAMS_GROUPS, "--group", group, *line.split()).out
+
+    assert re.search(rf"{group}\s+Stable", tool(t, STREAMS_GROUPS, "--list", "--state", "Stable").out)
+    same(row(t, STREAMS_GROUPS, group, "--describe")["OFFSET-LAG"], "3")
+    assert re.search(r"sticky\s+Stable\s+1", run("--describe --state"))
+    assert re.search(r"ACTIVE: 0:\[0].*TARGET-ACTIVE: 0:\[0]", run("--describe --members --verbose"))
+    member.leave()
+    run("--reset-offsets --all-input-topics --to-offset 2 --execute")
+    same(member.committed(0), (NONE, 2), "after the reset")
+    run(f"--delete-offsets --input-topic {topic}")
+    same(member.committed(0), (NONE, -1), "after the deletion of offsets")
+    assert "was successful" in run("--delete --delete-all-internal-topics")
+    eventually(lambda: group not in repr(member.c.call("Metadata", 12, {"Topics": None})), "the changelog is deleted")

@@ -22,6 +22,7 @@ SERVED = {
     60: (0, 2), 61: (0, 0), 74: (0, 0), 75: (0, 0),
     24: (0, 3), 25: (0, 4), 26: (0, 5), 27: (1, 2), 28: (0, 6), 65: (0, 0), 66: (0, 2),
     68: (0, 1), 69: (0, 1), 76: (1, 1), 77: (1, 1), 78: (1, 2), 79: (1, 2), 90: (0, 1), 91: (0, 0), 92: (0, 0),
+    88: (0, 1), 89: (0, 1),
 }
 
 
@@ -67,10 +68,10 @@ def api_versions_checks_the_cluster_and_node_id(t):
 
 @test()
 def features_of_groups(t):
-    """The finalized features show that consumer groups, share groups and dead letters are available."""
+    """The finalized features show that consumer, share and streams groups and dead letters are available."""
     with t.connect() as c:
         levels = {f.Name: f.MaxVersionLevel for f in c.call("ApiVersions", 4, software()).FinalizedFeatures}
-    same((levels["group.version"], levels["share.version"]), (1, 2))
+    same((levels["group.version"], levels["share.version"], levels["streams.version"]), (1, 2, 1))
 
 
 @test()

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
 
 import { attempt, expectRow, follow, records, run, sortBy, submit, typed } from './actions.mjs';
-import { CACHE, launch } from './cluster.mjs';
+import { CACHE, ROOT, launch } from './cluster.mjs';
 import { MARKUP, PASSWORD, cluster, eventually, press, see, test } from './harness.mjs';
 
 const committed = async (group) => (await run('group describe', group)).groups[0].partitions.map((it) => it.committed_offset);
@@ -94,4 +95,19 @@ test('groups are sorted by lag across pages', async ({ open }) => {
   await press(page, 'Next page');
   await expectRow(page, 'ranked', /^ranked-102.*ranked-101/);
   await sortBy(page, 'Lag', name(1));
+});
+
+test('a streams group shows its tasks', async ({ open, after, skip }) => {
+  if (!existsSync(`${CACHE}/kafka-libs`)) return skip("the member needs Kafka's message schemas: run tests/setup java");
+  await run('topic create streamed --partitions 2');
+  await run('group reset application --topic streamed --to earliest');
+  const member = launch(
+    [`${CACHE}/venv/bin/python`, '-B', `${import.meta.dirname}/streams_member.py`, cluster.bootstrap, PASSWORD, 'application', 'streamed'],
+    { PYTHONPATH: `${ROOT}/tests/clients`, RINGLOG_TEST_CACHE: CACHE });
+  after(() => member.stop());
+  const page = await open('/groups');
+  await press(page, 'Streams');
+  await expectRow(page, 'application', /\|Stable\|streams\|streamed\|1\|/);
+  await page.visit('/groups/application/members');
+  await see(page, 'Active tasks 0_0, 0_1');
 });

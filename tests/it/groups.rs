@@ -1,8 +1,9 @@
-//! Consumer groups and share groups, through the command line and the metrics.
+//! Consumer, share and streams groups, through the command line and the metrics.
 
 mod limits;
 pub mod members;
 mod queue;
+mod streams;
 
 use crate::metrics::{LAG, expect, series};
 use members::{Worker, consumer, join_consumer, send};
@@ -42,7 +43,7 @@ fn fill(broker: &Broker, count: usize) {
 }
 
 #[test]
-fn all_three_types_are_listed_described_and_counted() {
+fn classic_consumer_and_share_groups_are_listed_described_and_counted() {
     let data = folder();
     let broker = start(data.path()).ready();
     fill(&broker, 5);
@@ -75,7 +76,12 @@ fn all_three_types_are_listed_described_and_counted() {
     expect(
         &broker,
         "ringlog_group_members",
-        &[(r#"type="classic""#, 0), (r#"type="consumer""#, 1), (r#"type="share""#, 2)],
+        &[
+            (r#"type="classic""#, 0),
+            (r#"type="consumer""#, 1),
+            (r#"type="share""#, 2),
+            (r#"type="streams""#, 0),
+        ],
     );
     let expected = [
         r#"type="classic",state="Empty""#,
