@@ -86,6 +86,8 @@ def streams_group(t: Case) -> None:
     same(member.commit(0), NONE, "commit")
 
     def run(line: str) -> str:
+        if member.epoch > 0:
+            member.confirm()  # The tools together can outlast a session.
         return tool(t, STREAMS_GROUPS, "--group", group, *line.split()).out
 
     assert re.search(rf"{group}\s+Stable", tool(t, STREAMS_GROUPS, "--list", "--state", "Stable").out)
