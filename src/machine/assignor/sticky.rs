@@ -1,8 +1,8 @@
 //! The task assignor of streams groups.
 //!
-//! Tasks go first to processes, in proportion to their threads, and then to the threads of each process. Stateful active
-//! tasks are placed first, then stateless ones, then standbys. Balance comes before stickiness: the members' numbers of
-//! active tasks differ by at most one. A task that must move prefers a process that has its state.
+//! Each process gets a quota in proportion to its threads, and divides it among them. Stateful active tasks are placed
+//! first, then stateless ones, then standbys. Balance comes before stickiness: the members' numbers of active tasks differ
+//! by at most one. A task that must move prefers a process that has its state.
 
 use std::collections::BTreeSet;
 
@@ -51,90 +51,159 @@ impl Holders {
 /// Returns the holders of each task. `processes` has the members of each process, and neither level is empty.
 /// Neighbouring tasks tend to go to the same member.
 pub(crate) fn assign(tasks: &[TaskSpec], processes: &[Vec<usize>], standbys: usize) -> Vec<Holders> {
-    let mut seats = vec![(0, 0); processes.iter().map(Vec::len).sum()];
-    for (process, members) in processes.iter().enumerate() {
-        members.iter().enumerate().for_each(|(thread, member)| seats[*member] = (process, thread));
-    }
-    let [stateful, stateless] = [true, false]
-        .map(|wanted| (0..tasks.len()).filter(|task| tasks[*task].is_stateful == wanted).collect::<Vec<_>>());
-    let by_process = |task: &usize| tasks[*task].previous.map(|member| Some(seats[member].0));
-    let previous: Vec<Holders> = stateful.iter().map(by_process).collect();
-    let mut bins: Vec<Bin> = processes.iter().map(|it| Bin { threads: it.len(), tasks: 0 }).collect();
-    let owners = place(&previous, &mut bins);
-    let stateless_owners = place(&stateless.iter().map(by_process).collect::<Vec<_>>(), &mut bins);
-    let copies = place_standbys(&previous, &owners, &mut bins, standbys.min(processes.len() - 1));
-
-    // The stateful, stateless and standby tasks of each process.
-    let mut shares = vec![[const { Vec::new() }; 3]; processes.len()];
-    stateful.iter().zip(owners).for_each(|(task, process)| shares[process][0].push(*task));
-    stateless.iter().zip(stateless_owners).for_each(|(task, process)| shares[process][1].push(*task));
-    for (task, copies) in stateful.iter().zip(copies) {
-        copies.into_iter().for_each(|process| shares[process][2].push(*task));
-    }
+    let mut group = Group::new(processes);
     let mut assigned = vec![Holders::default(); tasks.len()];
-    for (process, (members, shares)) in processes.iter().zip(shares).enumerate() {
-        let mut bins = vec![Bin { threads: 1, tasks: 0 }; members.len()];
-        let by_thread = |task: &usize| {
-            let seat = tasks[*task].previous.all().map(|member| seats[member]).find(|it| it.0 == process);
-            Holders { active: seat.map(|(_, thread)| thread), standbys: Vec::new() }
-        };
-        for (share, is_active) in shares.iter().zip([true, true, false]) {
-            let threads = place(&share.iter().map(by_thread).collect::<Vec<_>>(), &mut bins);
-            for (task, thread) in share.iter().zip(threads) {
-                match is_active {
-                    true => assigned[*task].active = Some(members[thread]),
-                    false => assigned[*task].standbys.push(members[thread]),
-                }
-            }
-        }
+    let [(stateful, owners), _] = [true, false].map(|wanted| {
+        let chosen: Vec<usize> = (0..tasks.len()).filter(|task| tasks[*task].is_stateful == wanted).collect();
+        let owners =
+            group.place_active(&chosen.iter().map(|it| tasks[*it].previous.clone()).collect::<Vec<_>>());
+        chosen.iter().zip(&owners).for_each(|(task, member)| assigned[*task].active = Some(*member));
+        (chosen, owners)
+    });
+    let previous: Vec<Holders> =
+        stateful.iter().map(|task| group.by_process(&tasks[*task].previous)).collect();
+    let owners: Vec<usize> = owners.into_iter().map(|member| group.seats[member].0).collect();
+    let copies = place_standbys(&previous, &owners, &mut group.bins, standbys.min(processes.len() - 1));
+    let mut shares = vec![Vec::new(); processes.len()];
+    for (task, copies) in stateful.into_iter().zip(copies) {
+        copies.into_iter().for_each(|process| shares[process].push(task));
+    }
+    for (process, share) in shares.into_iter().enumerate() {
+        let threads = group.place_within(process, share.iter().map(|task| &tasks[*task].previous));
+        share
+            .into_iter()
+            .zip(threads)
+            .for_each(|(task, at)| assigned[task].standbys.push(processes[process][at]));
     }
     assigned
 }
 
-/// Adds the tasks to the least loaded bins. Returns how many each bin must gain, or lose if negative.
-fn deficits(previous: &[Holders], bins: &mut [Bin]) -> Vec<isize> {
-    let (mut deficits, mut promotable) = (vec![0; bins.len()], vec![0; bins.len()]);
-    for holders in previous {
-        match holders.active {
-            Some(bin) => deficits[bin] -= 1,
-            None => holders.standbys.iter().for_each(|bin| promotable[*bin] += 1),
-        }
-    }
-    // Among equally loaded bins, one that can keep a task comes first, then one that can promote a standby.
-    let rank =
-        |at: usize, bin: Bin, deficit: isize| (bin.load_with(0), deficit >= 0, deficit >= promotable[at], at);
-    let mut queue = BTreeSet::new();
-    queue.extend((0..bins.len()).map(|at| rank(at, bins[at], deficits[at])));
-    for _ in previous {
-        let (.., at) = queue.pop_first().expect("there is a bin");
-        bins[at].tasks += 1;
-        deficits[at] += 1;
-        queue.insert(rank(at, bins[at], deficits[at]));
-    }
-    deficits
+/// The members, and the loads so far.
+struct Group<'a> {
+    processes: &'a [Vec<usize>],
+    /// The process of each member, and its position there.
+    seats: Vec<(usize, usize)>,
+    bins: Vec<Bin>,
+    /// By process.
+    thread_bins: Vec<Vec<Bin>>,
 }
 
-/// Returns one bin for each task.
-fn place(previous: &[Holders], bins: &mut [Bin]) -> Vec<usize> {
-    let mut deficits = deficits(previous, bins);
+impl Group<'_> {
+    fn new(processes: &[Vec<usize>]) -> Group<'_> {
+        let mut seats = vec![(0, 0); processes.iter().map(Vec::len).sum()];
+        for (process, members) in processes.iter().enumerate() {
+            members.iter().enumerate().for_each(|(thread, member)| seats[*member] = (process, thread));
+        }
+        let bins = processes.iter().map(|it| Bin { threads: it.len(), tasks: 0 }).collect();
+        let thread_bins = processes.iter().map(|it| vec![Bin { threads: 1, tasks: 0 }; it.len()]).collect();
+        Group { processes, seats, bins, thread_bins }
+    }
+
+    fn by_process(&self, holders: &Holders) -> Holders {
+        holders.map(|member| Some(self.seats[member].0))
+    }
+
+    /// Returns a member for each task.
+    fn place_active(&mut self, previous: &[Holders]) -> Vec<usize> {
+        let by_process: Vec<Holders> = previous.iter().map(|it| self.by_process(it)).collect();
+        let (mut of_processes, mut of_members) =
+            (quotas(&by_process, self.bins.len()), quotas(previous, self.seats.len()));
+        divide(previous.len(), &mut of_processes, &mut self.bins);
+        for ((members, bins), quota) in self.processes.iter().zip(&mut self.thread_bins).zip(of_processes) {
+            let mut of_threads: Vec<Quota> = members.iter().map(|member| of_members[*member]).collect();
+            divide(quota.granted, &mut of_threads, bins);
+            members.iter().zip(of_threads).for_each(|(member, quota)| of_members[*member] = quota);
+        }
+        fill(previous, of_members, &|member| &self.processes[self.seats[member].0])
+    }
+
+    /// Returns the position of a thread for each standby of a process.
+    fn place_within<'a>(
+        &mut self,
+        process: usize,
+        previous: impl Iterator<Item = &'a Holders>,
+    ) -> Vec<usize> {
+        let by_thread = |holders: &Holders| {
+            let seat = holders.all().map(|member| self.seats[member]).find(|seat| seat.0 == process);
+            Holders { active: seat.map(|(_, thread)| thread), standbys: Vec::new() }
+        };
+        let previous: Vec<Holders> = previous.map(by_thread).collect();
+        let mut quotas = quotas(&previous, self.processes[process].len());
+        divide(previous.len(), &mut quotas, &mut self.thread_bins[process]);
+        fill(&previous, quotas, &|_| &[])
+    }
+}
+
+/// A bin's part of the tasks that are being placed.
+#[derive(Clone, Copy, Default)]
+struct Quota {
+    granted: usize,
+    held: usize,
+    /// The tasks without an owner whose state it has.
+    promotable: usize,
+}
+
+impl Quota {
+    fn has_room(self) -> bool {
+        self.held < self.granted
+    }
+}
+
+fn quotas(previous: &[Holders], bins: usize) -> Vec<Quota> {
+    let mut quotas = vec![Quota::default(); bins];
+    for holders in previous {
+        match holders.active {
+            Some(bin) => quotas[bin].held += 1,
+            None => holders.standbys.iter().for_each(|bin| quotas[*bin].promotable += 1),
+        }
+    }
+    quotas
+}
+
+/// Grants each task to the least loaded bin.
+fn divide(tasks: usize, quotas: &mut [Quota], bins: &mut [Bin]) {
+    // Among equally loaded bins, one that can keep a task comes first, then one that can promote a standby.
+    let rank = |at: usize, bin: Bin, it: Quota| {
+        (bin.load_with(0), it.granted >= it.held, it.granted >= it.held + it.promotable, at)
+    };
+    let mut queue = BTreeSet::new();
+    queue.extend((0..bins.len()).map(|at| rank(at, bins[at], quotas[at])));
+    for _ in 0..tasks {
+        let (.., at) = queue.pop_first().expect("there is a bin");
+        bins[at].tasks += 1;
+        quotas[at].granted += 1;
+        queue.insert(rank(at, bins[at], quotas[at]));
+    }
+}
+
+/// Returns a thread for each task. Only the tasks that have no owner or exceed its quota move.
+fn fill<'a>(
+    previous: &[Holders],
+    mut quotas: Vec<Quota>,
+    siblings: &dyn Fn(usize) -> &'a [usize],
+) -> Vec<usize> {
+    type Choose<'a> = &'a mut dyn FnMut(&Holders, &[Quota]) -> Option<usize>;
     let mut owners: Vec<Option<usize>> = previous.iter().map(|holders| holders.active).collect();
-    let mut move_tasks = |choose: &mut dyn FnMut(&Holders, &[isize]) -> Option<usize>| {
+    let mut move_tasks = |choose: Choose| {
         for (owner, holders) in owners.iter_mut().zip(previous) {
-            if owner.is_none_or(|bin| deficits[bin] < 0)
-                && let Some(to) = choose(holders, &deficits)
+            if owner.is_none_or(|bin| quotas[bin].held > quotas[bin].granted)
+                && let Some(to) = choose(holders, &quotas)
             {
-                owner.replace(to).into_iter().for_each(|from| deficits[from] += 1);
-                deficits[to] -= 1;
+                owner.replace(to).into_iter().for_each(|from| quotas[from].held -= 1);
+                quotas[to].held += 1;
             }
         }
     };
-    move_tasks(&mut |holders, deficits| holders.standbys.iter().copied().find(|bin| deficits[*bin] > 0));
+    move_tasks(&mut |holders, quotas| holders.all().find(|bin| quotas[*bin].has_room()));
+    move_tasks(&mut |holders, quotas| {
+        holders.all().flat_map(siblings).copied().find(|bin| quotas[*bin].has_room())
+    });
     let mut next = 0;
-    move_tasks(&mut |_, deficits| {
-        next = (next..deficits.len()).find(|bin| deficits[*bin] > 0)?;
+    move_tasks(&mut |_, quotas| {
+        next = (next..quotas.len()).find(|bin| quotas[*bin].has_room())?;
         Some(next)
     });
-    owners.into_iter().map(|owner| owner.expect("the deficits cover all tasks")).collect()
+    owners.into_iter().map(|owner| owner.expect("the quotas cover all tasks")).collect()
 }
 
 /// Returns `count` distinct processes for each task, none of which is its owner.
