@@ -57,10 +57,17 @@ pub(super) fn next(
     image: &Image,
 ) -> Option<Current> {
     let (current, epoch) = (&member.current, group.target_epoch);
+    // A standby stays until the active task replaces it. Revoking it first would discard its in-memory stores.
+    let is_promoted = |task, tasks: &Partitions| {
+        group.group_type == GroupType::Streams && tasks.contains(Role::Active.copy(task))
+    };
+    // A member that still reports the standby has not applied its promotion, and so has not closed the task.
     let is_revoked = |partitions: &Partitions| {
         partitions.is_empty()
             || group.group_type == GroupType::Share
-            || reported.is_some_and(|reported| reported.is_disjoint(partitions))
+            || reported.is_some_and(|reported| {
+                reported.is_disjoint(partitions) && !reported.iter().any(|task| is_promoted(task, partitions))
+            })
     };
     if current.is_reconciled(epoch) || !is_revoked(&current.revoking.partitions) {
         return None;
@@ -71,10 +78,6 @@ pub(super) fn next(
         None => member.target.filter_topics(|topic| {
             image.topic(topic).is_some_and(|topic| group.subscriptions.includes(&member.profile, &topic.name))
         }),
-    };
-    // A standby stays until the active task replaces it. Revoking it first would discard its in-memory stores.
-    let is_promoted = |task, tasks: &Partitions| {
-        group.group_type == GroupType::Streams && tasks.contains(Role::Active.copy(task))
     };
     let own = |partitions| Owned::new(partitions, |it| current.assigned.since(it).unwrap_or(epoch));
     // A member loses partitions only on the way to a higher epoch, which fences its late commits for them.

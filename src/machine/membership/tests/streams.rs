@@ -136,6 +136,19 @@ fn a_standby_is_promoted_in_one_step_even_if_the_response_is_lost() {
 }
 
 #[test]
+fn a_promoted_task_is_not_revoked_while_its_standby_is_reported() {
+    let mut lab = Lab::with_threads(1, &["b", "a"]);
+    let before = lab.tasks("b");
+    lab.streams(leave("a"));
+    lab.settle();
+    lab.streams(join("c"));
+    assert_eq!(lab.streams(lab.report("b")).tasks, Some(tasks(&[1], &[])));
+    lab.streams(holding("b", lab.member("b").member_epoch, before));
+    lab.streams(lab.report("c"));
+    assert_eq!(lab.tasks("c").active, []);
+}
+
+#[test]
 fn a_thread_waits_for_the_copy_in_its_process() {
     let mut lab = Lab::with_threads(1, &["a", "b1"]);
     lab.streams(join("b2"));
