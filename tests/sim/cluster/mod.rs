@@ -419,6 +419,26 @@ fn seeds_with_rebalances() {
     seeds::run_all::<Rebalancing>();
 }
 
+/// All faults, with a streams group whose threads start, stop and crash all the time.
+struct WithStreams;
+
+impl Simulated for WithStreams {
+    const SEEDS: u64 = 5;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = world::members::streams::EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_streams";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::members::streams::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_streams() {
+    seeds::run_all::<WithStreams>();
+}
+
 /// Brokers have up to three data directories. Drives fail, and replicas move between them.
 struct WithDirectories;
 

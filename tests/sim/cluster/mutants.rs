@@ -6,7 +6,7 @@ use super::world::stalls::histories as stall_histories;
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
 use super::{
     Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups, WithShardMoves,
-    WithStalls,
+    WithStalls, WithStreams,
 };
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
@@ -208,6 +208,13 @@ mod groups {
         migration_drops_owners: membership MigrationDropsOwners, "has two owners", from 5;
         removal_not_logged: membership RemovalNotLogged, "replay differs from the live state";
         stale_commit_accepted: membership StaleCommitAccepted, "a former owner commits";
+    }
+
+    bugs! { WithStreams:
+        streams_assign_before_revocation: membership AssignsBeforeRevocation, "has two owners";
+        streams_ignore_processes: membership ProcessIgnored, "has two copies";
+        streams_accept_stale_commits: membership StaleCommitAccepted, "a former owner commits";
+        streams_do_not_resend_tasks: membership TasksNotResent, "has two copies", from 6;
     }
 
     bugs! { WithGroups:

@@ -51,6 +51,7 @@ impl World {
             {
                 panic!("{key} has two owners: {member:?} and {other:?}");
             }
+            self.check_copies(member, other);
         }
     }
 
@@ -91,6 +92,9 @@ impl World {
     fn unconverged(&self, group: usize) -> Option<String> {
         let members =
             self.members.clients.values().map(|client| &client.member).filter(|it| it.group == group);
+        if GROUPS[group].1 == GroupType::Streams {
+            return self.unconverged_tasks(&members.collect::<Vec<_>>());
+        }
         let (mut subscribed, mut owned) = (BTreeSet::new(), BTreeSet::new());
         for member in members {
             let partitions = member.subscription.partitions(&self.image);

@@ -34,6 +34,7 @@ impl World {
             self.check_start_offsets(group);
         }
         match (self.rng.below(100), self.members.in_slot(group, slot)) {
+            (0..40, _) if GROUPS[group].1 == GroupType::Streams => self.change_application(),
             (0..10, _) => self.change_topics(),
             (10..14, _) if is_share => self.reset_at_random(group),
             (14..17, _) if is_share && self.commands.is_empty() => {
@@ -105,14 +106,18 @@ impl World {
             return;
         }
         let (number, is_consumer) = (self.next_id(), GROUPS[group].1 == GroupType::Consumer);
+        let is_share = GROUPS[group].1 == GroupType::Share;
         let is_classic = is_consumer && self.members.groups[group].is_classic;
         let has_pattern = is_consumer && !is_classic && self.rng.percent(25);
         let topics = if has_pattern && self.rng.percent(70) { Vec::new() } else { self.some_topics() };
+        // A process has several threads, and the static member moves between processes.
+        let process = (GROUPS[group].1 == GroupType::Streams).then(|| self.rng.below(3));
         let member = Member {
             group,
             slot,
             id: if is_classic { String::new() } else { number.to_string() },
-            instance_id: (is_consumer && slot == STATIC_SLOT).then(|| "static".to_owned()),
+            process,
+            instance_id: (!is_share && slot == STATIC_SLOT).then(|| "static".to_owned()),
             subscription: Subscription { topics, has_pattern },
             ..Member::default()
         };
@@ -128,7 +133,7 @@ impl World {
         }
         self.log(|| format!("client {number} starts: {member:?}, {protocol:?}"));
         self.park_client(number, Client { member, protocol, ticket: number }, 1_000);
-        if !is_consumer {
+        if is_share {
             self.start_sessions(number, group);
         }
     }

@@ -1,13 +1,14 @@
-//! The client side of ConsumerGroupHeartbeat and ShareGroupHeartbeat.
+//! The client side of ConsumerGroupHeartbeat, ShareGroupHeartbeat and StreamsGroupHeartbeat.
 
 use super::commits::OldCommit;
 use super::member::{Member, PATTERN};
 use super::network::{RETRIABLE, RETRY_US, Sent};
-use super::{GROUPS, SESSION_TIMEOUT_MS, World};
+use super::{GROUPS, SESSION_TIMEOUT_MS, World, streams};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::membership::{
     GroupError, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
 };
+use ringlog_machine::metadata::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -29,6 +30,7 @@ fn identify(member: &Member, member_epoch: i32) -> Heartbeat {
         member_id: member.id.clone(),
         member_epoch,
         instance_id: member.instance_id.clone(),
+        streams: member.process.map(|_| Box::default()),
         ..Heartbeat::default()
     }
 }
@@ -46,7 +48,7 @@ impl Heartbeats {
         self.has_new_subscription = true;
     }
 
-    pub fn next_request(&mut self, member: &mut Member, now_us: u64) -> Heartbeat {
+    pub fn next_request(&mut self, member: &mut Member, image: &Image, now_us: u64) -> Heartbeat {
         let adopted = self.pending.take_if(|(_, due_us)| *due_us <= now_us);
         if let Some((assignment, _)) = &adopted {
             if let Some(key) = member.owned.keys().find(|key| !assignment.contains(key)) {
@@ -57,6 +59,9 @@ impl Heartbeats {
         let is_full = !std::mem::take(&mut self.is_confirmed);
         let subscribes = std::mem::take(&mut self.has_new_subscription) || is_full;
         let mut heartbeat = identify(member, member.epoch);
+        if heartbeat.group_type == GroupType::Streams {
+            return streams::complete(heartbeat, member, image, is_full || adopted.is_some());
+        }
         heartbeat.topics = subscribes.then(|| member.subscription.topics.clone());
         if heartbeat.group_type == GroupType::Consumer {
             let pattern = if member.subscription.has_pattern { PATTERN } else { "" };
@@ -83,7 +88,8 @@ impl World {
         self.counts.add("previous member epochs accepted", u64::from(has_missed_epoch));
         self.counts.add("live classic groups converted", u64::from(sent.is_to_live_classic_group));
         (member.epoch, client.is_confirmed) = (reply.member_epoch, reply.member_epoch != JOIN_EPOCH);
-        if let Some(assignment) = &reply.assignment {
+        let tasks = reply.streams.as_ref().and_then(|reply| self.on_streams_reply(member, reply));
+        if let Some(assignment) = tasks.as_ref().or(reply.assignment.as_ref()) {
             let assignment =
                 assignment.iter().map(|(topic, partition)| PartitionKey { topic, partition }).collect();
             let due_us = match &client.pending {

@@ -33,7 +33,7 @@ pub(super) fn keys_of(topic: &Topic) -> impl Iterator<Item = PartitionKey> {
 #[derive(Debug)]
 pub(super) enum Protocol {
     Classic(Classic),
-    /// Of a consumer group or a share group.
+    /// Of a consumer, share or streams group.
     Heartbeats(Heartbeats),
 }
 
@@ -45,6 +45,8 @@ pub(super) struct Member {
     pub slot: u64,
     pub id: String,
     pub instance_id: Option<String>,
+    /// The process of a stream thread.
+    pub process: Option<u64>,
     /// The member epoch, or the generation.
     pub epoch: i32,
     pub subscription: Subscription,

@@ -1,4 +1,4 @@
-//! Worlds with the members of classic, consumer and share groups.
+//! Worlds with the members of classic, consumer, share and streams groups.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -8,6 +8,7 @@
 //! | `commits`, `checks` | check offset commits; owners, replay and convergence |
 //! | `sessions`, `effects`, `resets` | share consumers; the I/O of share partitions; the administrator of share groups |
 //! | `ledger`, `queues` | check locks and redeliveries; start offsets and dead letters |
+//! | `streams` | the threads of a Kafka Streams application, and their checks |
 //! | `histories` | fixed sequences that random seeds rarely produce |
 
 mod checks;
@@ -24,6 +25,7 @@ mod network;
 mod queues;
 mod resets;
 mod sessions;
+pub mod streams;
 
 pub use network::Caller;
 pub use sessions::Acks;
@@ -86,12 +88,13 @@ pub const EXPECTED: &[&str] = &[
     "full disks",
 ];
 
-/// Each partition of the offsets topic has a group of each type. A consumer group is a classic one at times.
-const GROUPS: [(&str, GroupType); 4] = [
+/// Each partition of the offsets topic has a consumer group and a share group. A consumer group is a classic one at times.
+const GROUPS: [(&str, GroupType); 5] = [
     ("consumers-0", GroupType::Consumer),
     ("consumers-1", GroupType::Consumer),
     ("queue-0", GroupType::Share),
     ("queue-1", GroupType::Share),
+    ("application", GroupType::Streams),
 ];
 pub(super) const DEAD_LETTER_TOPIC: &str = "dlq.all";
 
@@ -194,6 +197,10 @@ pub fn run_rebalances(seed: u64, counts: &mut Counts) -> u64 {
     (world.members.active, world.fault_every_us) = (vec![0, 1], world.rng.pick(&[1_000_000, 3_000_000]));
     world.set_up();
     world.set_up_groups();
+    churn_with_faults(world, counts)
+}
+
+fn churn_with_faults(mut world: World, counts: &mut Counts) -> u64 {
     world.is_calm = false;
     world.schedule(100_000, MemberEvent::Churn);
     world.after(500_000, Event::Fault);

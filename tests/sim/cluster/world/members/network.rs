@@ -167,7 +167,9 @@ impl World {
         };
         let request: GroupRequest = match protocol {
             Protocol::Classic(classic) => classic.next_request(member, *ticket).into(),
-            Protocol::Heartbeats(heartbeats) => heartbeats.next_request(member, self.now_us).into(),
+            Protocol::Heartbeats(heartbeats) => {
+                heartbeats.next_request(member, &self.image, self.now_us).into()
+            }
         };
         let (group, name, coordinator) =
             (member.group, GROUPS[member.group].0, self.coordinator(id, member.group));
