@@ -78,6 +78,8 @@ def migration(m, libraries, assignor="range"):
             m.settle()
             if protocol == "consumer":
                 same(m.group.describe().type, ConsumerGroupType.CONSUMER)
+    eventually(lambda: m.group.describe().type == ConsumerGroupType.CLASSIC, "the group is classic again")
+    m.settle()
     m.catch_up()
     # A classic member's commit can fail during a rebalance, and only then may records be read again.
     if not m.events.errors:

@@ -1,11 +1,12 @@
 """Consumer groups (KIP-848) and group settings, request by request."""
 
+import struct
 import uuid
 
 import group_protocol as g
 import protocol as p
 from group_protocol import ConsumerMember, ShareMember
-from harness import create_topic, eventually, same, test
+from harness import Case, create_topic, eventually, same, test
 from protocol import NONE
 
 
@@ -229,3 +230,36 @@ def group_settings(t):
     eventually(lambda: group in repr(c.call("ListConfigResources", 1, listing)), "the group is listed")
     same(g.alter_settings(c, group, {limit: None}), NONE, "deletion")
     eventually(lambda: g.settings_of(c, group)[limit].Value == "5", "the default applies again")
+
+
+def classic_join(a: ConsumerMember, instance: str, member: str = "") -> tuple[str, int]:
+    """Joins and syncs as a static classic member with the subscription of `a`. Returns its id and generation."""
+    subscription = struct.pack(f">hih{len(a.topic)}si", 0, 1, len(a.topic), a.topic.encode(), -1)
+    fields = {"GroupInstanceId": instance, "Protocols": [{"Name": "range", "Metadata": subscription}]}
+    joined = a.c.call("JoinGroup", 9, {**p.join_body(a.group, member), **fields})
+    body = {"GroupId": a.group, "MemberId": joined.MemberId, "GenerationId": joined.GenerationId}
+    same((joined.ErrorCode, a.c.call("SyncGroup", 3, body).ErrorCode), (NONE, NONE), "JoinGroup and SyncGroup")
+    return joined.MemberId, joined.GenerationId
+
+
+@test()
+def downgrade_by_leaving(t: Case) -> None:
+    """Without its last member of the consumer protocol, the group rebalances as a classic one and keeps its offsets."""
+    a, _ = pair(t)
+    a.start(2)
+    same(a.commit(0), NONE, "commit")
+    member, _ = classic_join(a, "old")
+    a.leave()
+    same(g.listed(a.c, a.group), [("classic", "consumer", "PreparingRebalance")])
+    classic_join(a, "old", member)
+    same((g.listed(a.c, a.group), a.committed(0)), ([("classic", "consumer", "Stable")], (NONE, 7)))
+
+
+@test()
+def downgrade_by_replacement(t: Case) -> None:
+    """The classic successor of the last static member converts the group without a rebalance."""
+    a, _ = pair(t)
+    a.start(2, InstanceId="i")
+    same(classic_join(a, "i")[1], a.epoch, "generation")
+    same(g.listed(a.c, a.group), [("classic", "consumer", "Stable")])
+    same(a.heartbeat(InstanceId="i"), p.GROUP_ID_NOT_FOUND, "heartbeat of the predecessor")

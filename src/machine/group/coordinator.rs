@@ -19,7 +19,7 @@ use super::records::{StateRecord, encode_group_key};
 use super::reply::{FetchReply, FetchedGroup, GroupDescription, LeaveReply, LeftMember, ListReply, Reply};
 use super::request::{CommitRequest, FetchRequest, JoinRequest, Request};
 use super::settings::{EXPIRY_GROUPS_PER_TICK, GROUPS_MAX, GroupSettings, RECORD_STRING_BYTES_MAX};
-use super::state::Group;
+use super::state::{Group, GroupState};
 use super::timers::TimerKey;
 use ringlog_storage::transactions::Producer;
 
@@ -120,7 +120,11 @@ impl Coordinator {
             for member in group.members.keys().cloned().collect::<Vec<_>>() {
                 group.restart_session(&mut cx, &member);
             }
-            if group.members.len() > cx.settings.max_size {
+            if group.state == GroupState::PreparingRebalance {
+                cx.io
+                    .timers
+                    .set(TimerKey::Join { group: group.id.clone() }, now.monotonic_ms + group.rebalance_ms());
+            } else if group.members.len() > cx.settings.max_size {
                 // The maximum was lowered: the members that rejoin last are turned away.
                 group.prepare_rebalance(&mut cx);
             }
@@ -363,7 +367,7 @@ impl Coordinator {
     }
 
     /// Makes sure that a group exists. Error: there are too many.
-    fn create_group(&mut self, now: Now, id: &str) -> Result<(), ErrorCode> {
+    pub(super) fn create_group(&mut self, now: Now, id: &str) -> Result<(), ErrorCode> {
         if self.groups.contains_key(id) {
             return Ok(());
         }

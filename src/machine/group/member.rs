@@ -40,7 +40,7 @@ pub(crate) fn protocol_bytes(protocols: &[(String, Bytes)]) -> usize {
 }
 
 /// A member: what it said when it joined, what it is assigned, and which of its requests are parked.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Member {
     pub(crate) id: Rc<str>,
     pub(crate) instance_id: Option<Rc<str>>,
@@ -95,7 +95,7 @@ impl Member {
     }
 
     /// Bytes that the member takes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let instance = self.instance_id.as_deref().unwrap_or_default();
         let names = self.id.len() + instance.len() + self.client_id.len() + self.client_host.len();
         MEMBER_BYTES + names + protocol_bytes(&self.protocols) + self.assignment.len()

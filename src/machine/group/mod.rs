@@ -13,6 +13,7 @@ mod commit;
 pub(crate) mod consumer_protocol;
 mod coordinator;
 mod embedded;
+mod handover;
 mod join;
 pub(crate) mod limit;
 mod load;
@@ -32,6 +33,7 @@ mod timers;
 
 pub(crate) use admin::describe_unknown;
 pub(crate) use embedded::Generation;
+pub(crate) use handover::Handover;
 pub(crate) use member::{Member as ClassicMember, MemberBytes, protocol_bytes};
 pub(crate) use timers::Timers;
 

@@ -154,6 +154,8 @@ impl Group {
         for member in decoded.members {
             self.insert(Member::restore(member, self.protocol.as_deref().unwrap_or_default()));
         }
+        // See `handover.rs`.
+        let must_rebalance = decoded.leader.is_none() && !self.members.is_empty();
         // After the members, because the first of them is made leader on the way in.
         self.leader = decoded.leader.map(Rc::from).filter(|leader| self.members.contains_key(leader));
         if self.leader.is_none() {
@@ -161,6 +163,9 @@ impl Group {
         }
         self.state = if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
         self.previous = self.state;
+        if must_rebalance {
+            self.state = GroupState::PreparingRebalance;
+        }
         self.subscribed = self.compute_subscribed();
         self.logged = Some(value);
     }

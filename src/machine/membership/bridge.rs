@@ -5,7 +5,7 @@
 
 use super::context::{Cx, Shared, Timer};
 use super::groups::Groups;
-use super::{FetchingMember, GroupType, classic, describe, fencing};
+use super::{FetchingMember, GroupType, classic, describe, downgrade, fencing};
 use crate::cold::ColdSort;
 use crate::coordinator::Output;
 use crate::error::ErrorCode;
@@ -106,13 +106,15 @@ impl Bridge {
                 classic::leave(groups.get_mut(Consumer, &leave.group)?, cx, leave).map(Reply::Leave),
             ),
             Request::Heartbeat(heartbeat) => {
-                // The reply grants nothing, so it need not wait.
                 let result = classic::heartbeat(groups.get_mut(Consumer, &heartbeat.group)?, cx, heartbeat);
-                return Some((0, Reply::Heartbeat(result.err().unwrap_or(ErrorCode::NONE))));
+                (&heartbeat.group, result.map(|()| Reply::Heartbeat(ErrorCode::NONE)))
             }
             _ => return None,
         };
-        Some((groups.last_append(id), result.unwrap_or_else(|error| request.refuse(error))))
+        let mut reply = result.unwrap_or_else(|error| request.refuse(error));
+        downgrade::after_request(groups, &mut self.classic, cx, request, &mut reply);
+        // The reply to a heartbeat grants nothing, so it need not wait.
+        Some((if matches!(reply, Reply::Heartbeat(_)) { 0 } else { groups.last_append(id) }, reply))
     }
 
     pub fn commit(

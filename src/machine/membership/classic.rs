@@ -15,6 +15,7 @@ use crate::group::{
     SyncRequest,
 };
 use crate::metadata::Image;
+use bytes::Bytes;
 use std::sync::Arc;
 
 /// The partitions that exist, of those given by topic name.
@@ -24,7 +25,17 @@ pub(super) fn partitions_in(image: &Image, named: &[(String, Vec<i32>)]) -> Part
     partitions.filter(|(topic, index)| image.partition(*topic, *index).is_some()).collect()
 }
 
+pub(super) fn encode_assignment(image: &Image, partitions: &Partitions) -> Bytes {
+    let named =
+        partitions.by_topic().filter_map(|(id, indexes)| Some((image.topic(id)?.name.to_string(), indexes)));
+    Assignment::encode(&named.collect::<Vec<_>>())
+}
+
 pub(super) fn join(group: &mut Group, cx: &mut Cx, join: &JoinRequest) -> Result<JoinReply, ErrorCode> {
+    let policy = cx.env.config.consumer_groups.migration;
+    if !policy.allows_upgrade && !policy.allows_downgrade {
+        return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+    }
     let subscription =
         Subscription::of(&join.protocols).ok().filter(|_| join.protocol_type == CONSUMER_PROTOCOL_TYPE);
     let subscription = subscription.ok_or(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)?;
@@ -109,13 +120,11 @@ pub(super) fn sync(group: &Group, cx: &mut Cx, sync: &SyncRequest) -> Result<Syn
     if member.current.state != MemberState::Unrevoked {
         cx.cancel(&group.id, GroupTimer::Rebalance(Arc::clone(&member.id)));
     }
-    let topics = member.current.assigned.partitions.by_topic();
-    let named = topics.filter_map(|(id, indexes)| Some((cx.env.image.topic(id)?.name.to_string(), indexes)));
     Ok(SyncReply {
         error: ErrorCode::NONE,
         protocol_type: sync.protocol_type.clone(),
         protocol: sync.protocol.clone(),
-        assignment: Assignment::encode(&named.collect::<Vec<_>>()),
+        assignment: encode_assignment(&cx.env.image, &member.current.assigned.partitions),
     })
 }
 

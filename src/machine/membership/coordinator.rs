@@ -304,7 +304,7 @@ impl StateMachine for GroupCoordinator {
         };
         self.bridge.classic.on_tick(now.into(), &env.image, &is_retained);
         self.drain();
-        self.groups.tick(&self.bridge.classic, &mut Cx { now, env, shared: &mut self.shared });
+        self.groups.tick(&mut self.bridge.classic, &mut Cx { now, env, shared: &mut self.shared });
         self.shares.tick(now, env, &mut self.shared.journal);
     }
 

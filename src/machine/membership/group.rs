@@ -306,6 +306,14 @@ impl Group {
         self.start_expiry_timer(cx);
     }
 
+    /// Removes all members, before the group is deleted.
+    pub fn dissolve(&mut self, cx: &mut Cx) {
+        while let Some(id) = self.members.keys().next().cloned() {
+            let member = self.detach(cx, &id);
+            self.unsubscribe(cx, &member.profile);
+        }
+    }
+
     /// Removes a member except for its subscription, so that a successor can keep the resolved pattern.
     fn detach(&mut self, cx: &mut Cx, id: &Arc<str>) -> Member {
         let member = self.members.remove(id).expect("the caller has found the member");

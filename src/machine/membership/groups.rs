@@ -7,8 +7,8 @@ use super::mutant::{self, Mutant};
 use super::patterns::Resolver;
 use super::subscriptions::Resolution;
 use super::{
-    GroupError, GroupReply, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, heartbeat, limit, migrate,
-    streams, target, validate,
+    GroupError, GroupReply, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, downgrade,
+    heartbeat, limit, migrate, streams, target, validate,
 };
 use crate::error::ErrorCode;
 use crate::group::Coordinator;
@@ -123,6 +123,9 @@ impl Groups {
         resolution: Option<&Resolution>,
     ) {
         let result = self.apply(classic, cx, heartbeat, resolution);
+        if result.is_ok() && heartbeat.member_epoch == LEAVE_EPOCH {
+            downgrade::after_removal(self, classic, cx, &heartbeat.group);
+        }
         // A member waits only for its own records, so an unchanged heartbeat succeeds while appends are stuck.
         let member = self.by_id.get(&*heartbeat.group).and_then(|it| it.members.get(&*heartbeat.member_id));
         let append = match (&result, member) {
@@ -182,7 +185,7 @@ impl Groups {
         shared.timers.next_ms().map(|due_ms| due_ms.max(self.paused_until_ms))
     }
 
-    pub fn tick(&mut self, classic: &Coordinator, cx: &mut Cx) {
+    pub fn tick(&mut self, classic: &mut Coordinator, cx: &mut Cx) {
         for _ in 0..TIMERS_PER_TICK {
             match cx.shared.timers.pop_due(cx.now.ms()) {
                 None => return,
@@ -199,12 +202,13 @@ impl Groups {
         self.paused_until_ms = cx.now.ms() + 1;
     }
 
-    fn fire(&mut self, classic: &Coordinator, cx: &mut Cx, id: &str, timer: GroupTimer) {
+    fn fire(&mut self, classic: &mut Coordinator, cx: &mut Cx, id: &str, timer: GroupTimer) {
         let group = self.by_id.get_mut(id).expect("a group's timers end with it");
         match timer {
             GroupTimer::Session(member) | GroupTimer::Rebalance(member) => {
                 group.remove(cx, &member);
                 target::refresh(group, cx);
+                downgrade::after_removal(self, classic, cx, id);
             }
             GroupTimer::Target => target::advance(group, cx),
             GroupTimer::Expiry if group.members.is_empty() && !classic.knows(id) => self.delete(cx, id),

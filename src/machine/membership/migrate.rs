@@ -64,7 +64,7 @@ fn copy(generation: &Generation, group: &mut Group, cx: &mut Cx) -> Result<(), G
         );
         return Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message));
     }
-    if !cx.env.config.consumer_groups.allows_upgrade {
+    if !cx.env.config.consumer_groups.migration.allows_upgrade {
         return Err(refusal("group.consumer.migration.policy forbids it"));
     }
     if !generation.is_of_consumers {
@@ -92,15 +92,18 @@ fn copy(generation: &Generation, group: &mut Group, cx: &mut Cx) -> Result<(), G
     }
     // Such a revocation needs a higher target epoch, and the unassigned partitions need another target.
     (group.target_epoch, group.epoch) = (epoch.saturating_add(1), epoch.saturating_add(2));
-    let size =
-        |it: StateRecord| RECORD_OVERHEAD_BYTES + it.key.len() + it.value.as_ref().map_or(0, Bytes::len);
-    if group.records(0).map(size).sum::<usize>() + RECORD_OVERHEAD_BYTES + group.id.len()
+    if group.records(0).map(|it| record_bytes(&it)).sum::<usize>() + RECORD_OVERHEAD_BYTES + group.id.len()
         > limit::APPEND_BYTES_MAX
     {
         cx.shared.report(limit::MIGRATION_BYTES, &group.id);
         return Err(refusal("it is too large"));
     }
     Ok(())
+}
+
+/// The size of a record in a batch, at most.
+pub(super) fn record_bytes(record: &StateRecord) -> usize {
+    RECORD_OVERHEAD_BYTES + record.key.len() + record.value.as_ref().map_or(0, Bytes::len)
 }
 
 /// A member's profile, its assignment, and the partitions that it has reported in its last JoinGroup.

@@ -18,7 +18,7 @@
 //! | `reconcile` | moves one member towards its target |
 //! | `streams/` | topologies and tasks |
 //! | `bridge` | the classic APIs, for groups of any type |
-//! | `migrate`, `classic` | converts a classic group; serves its remaining classic members |
+//! | `migrate`, `classic`, `downgrade` | converts a classic group; serves its remaining classic members; converts it back |
 //! | `fencing`, `describe` | validates offset commits and fetches; descriptions |
 //! | `records`, `json`, `replay` | the records in `__consumer_offsets` |
 //! | `limit`, `mutant` | limits; deliberate bugs for the simulator |
@@ -28,6 +28,7 @@ mod classic;
 mod context;
 mod coordinator;
 mod describe;
+mod downgrade;
 mod fencing;
 mod group;
 mod groups;

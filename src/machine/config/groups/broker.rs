@@ -64,9 +64,20 @@ settings! {
         => assignors: Vec<&'static str> = consumer_assignors,
     OptionDef::new("group.consumer.migration.policy", Kind::String, "bidirectional",
         "With upgrade or bidirectional, a classic group with members becomes a consumer group when a member joins with \
-         the consumer protocol. It still serves classic members, and converts back only when it is empty.")
+         the consumer protocol. With downgrade or bidirectional, it converts back when only classic members remain. \
+         With disabled, a consumer group with members refuses classic ones.")
         .one_of(&["bidirectional", "upgrade", "downgrade", "disabled"]).any_case()
-        => allows_upgrade: bool = |value| value.has("bidirectional") || value.has("upgrade"),
+        => migration: MigrationPolicy = |value| MigrationPolicy {
+            allows_upgrade: value.has("bidirectional") || value.has("upgrade"),
+            allows_downgrade: value.has("bidirectional") || value.has("downgrade"),
+        },
+}
+
+/// In which directions a group with members may convert between the classic and the consumer protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MigrationPolicy {
+    pub(crate) allows_upgrade: bool,
+    pub(crate) allows_downgrade: bool,
 }
 
 settings! {

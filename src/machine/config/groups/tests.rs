@@ -89,8 +89,9 @@ fn custom_assignors_are_left_out() {
 
 #[test]
 fn the_migration_policy_ignores_case() {
-    let allows =
-        |policy| broker(&format!("group.consumer.migration.policy={policy}")).consumer_groups.allows_upgrade;
+    let allows = |policy| {
+        broker(&format!("group.consumer.migration.policy={policy}")).consumer_groups.migration.allows_upgrade
+    };
     assert_eq!(["BIDIRECTIONAL", "upgrade", "downgrade", "Disabled"].map(allows), [true, true, false, false]);
 }
 

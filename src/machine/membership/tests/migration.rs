@@ -7,9 +7,9 @@ use crate::group::{HeartbeatRequest, JoinRequest, LeaveRequest, LeavingMember, S
 use bytes::Bytes;
 
 /// The member id that `classic_join` gets.
-const OLD: &str = "old-1";
+pub(super) const OLD: &str = "old-1";
 
-fn classic_join(member_id: &str, owned: &[i32]) -> JoinRequest {
+pub(super) fn classic_join(member_id: &str, owned: &[i32]) -> JoinRequest {
     let mut subscription = Writer::new(1);
     subscription.list(&["t"], |writer, topic| writer.string(topic));
     subscription.bytes(&[]);
@@ -33,7 +33,7 @@ fn classic_join(member_id: &str, owned: &[i32]) -> JoinRequest {
     }
 }
 
-fn sync(generation: i32, assignment: Bytes) -> Request {
+pub(super) fn sync(generation: i32, assignment: Bytes) -> Request {
     Request::Sync(SyncRequest {
         group: "g".to_owned(),
         generation,
@@ -45,7 +45,7 @@ fn sync(generation: i32, assignment: Bytes) -> Request {
     })
 }
 
-fn assignment(indexes: &[i32]) -> Bytes {
+pub(super) fn assignment(indexes: &[i32]) -> Bytes {
     Assignment::encode(&[("t".to_owned(), indexes.to_vec())])
 }
 
@@ -68,7 +68,7 @@ fn classic_heartbeat(lab: &mut Lab) -> Reply {
 }
 
 /// Rejoins at the coordinator's request, and returns the new assignment.
-fn rejoin(lab: &mut Lab, owned: &[i32]) -> Vec<i32> {
+pub(super) fn rejoin(lab: &mut Lab, owned: &[i32]) -> Vec<i32> {
     assert_eq!(classic_heartbeat(lab), Reply::Heartbeat(ErrorCode::REBALANCE_IN_PROGRESS));
     let Reply::Join(joined) = lab.plain(Request::Join(classic_join(OLD, owned))) else { unreachable!() };
     let Reply::Sync(synced) = lab.plain(sync(joined.generation, Bytes::new())) else { unreachable!() };
@@ -76,7 +76,7 @@ fn rejoin(lab: &mut Lab, owned: &[i32]) -> Vec<i32> {
     Assignment::decode(&synced.assignment).unwrap().partitions.into_iter().flat_map(|(_, it)| it).collect()
 }
 
-fn join_error(lab: &Lab, token: u64) -> ErrorCode {
+pub(super) fn join_error(lab: &Lab, token: u64) -> ErrorCode {
     let GroupReply::Plain(Reply::Join(reply)) = &lab.replies[&token] else { unreachable!() };
     reply.error
 }
@@ -111,6 +111,7 @@ fn a_live_group_converts_and_rolls_back_with_its_offsets() {
     assert_eq!(rejoin(&mut lab, &kept), kept);
     assert_eq!(lab.settle(), [1, 1]);
     assert_eq!(classic_heartbeat(&mut lab), Reply::Heartbeat(ErrorCode::NONE));
+    lab.configure("group.consumer.migration.policy", "upgrade");
     lab.start(beat("new", LEAVE_EPOCH));
     assert_eq!(rejoin(&mut lab, &kept), [0, 1]);
     let members = vec![LeavingMember { member_id: OLD.to_owned(), instance_id: None, reason: None }];
@@ -145,7 +146,7 @@ fn a_static_member_keeps_its_partitions_across_protocols() {
     let mut lab = Lab::new();
     lab.start(as_static(join("a")));
     lab.plain(Request::Join(JoinRequest { instance_id: Some("i".to_owned()), ..classic_join("", &[]) }));
-    assert_eq!(lab.member("i-1").assignment, partitions(&[0, 1]));
+    assert_eq!(lab.machine.summary("g").unwrap().group_type, None);
     assert_eq!(lab.heartbeat(as_static(join("b"))).unwrap().assignment, Some(partitions(&[0, 1])));
 }
 
@@ -157,6 +158,7 @@ fn a_refused_conversion_leaves_the_classic_group() {
         ("connect", assignment(&[0]), (policy, "upgrade"), not_found),
         ("consumer", with_user_data, (policy, "upgrade"), not_found),
         ("consumer", assignment(&[0]), (policy, "disabled"), not_found),
+        ("consumer", assignment(&[0]), (policy, "downgrade"), not_found),
         ("consumer", assignment(&[0]), ("group.consumer.max.size", "1"), ErrorCode::GROUP_MAX_SIZE_REACHED),
     ] {
         let mut lab =

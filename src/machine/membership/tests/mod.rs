@@ -1,6 +1,7 @@
 //! A coordinator with an in-memory log. After every input its invariants are checked, and replay must equal its state.
 
 mod consumers;
+mod downgrade;
 mod failures;
 mod migration;
 mod offsets;

@@ -31,6 +31,8 @@ pub(super) struct Classic {
     step: Step,
     is_leader: bool,
     must_rejoin: bool,
+    /// Whether its last assignment came from a consumer group.
+    is_in_consumer_group: bool,
     assignment: NamedPartitions,
 }
 
@@ -157,6 +159,12 @@ impl World {
             Some(_) => "classic members served by a consumer group",
             None => "assignments in classic groups",
         });
+        let was_in_consumer_group =
+            std::mem::replace(&mut client.is_in_consumer_group, sent.stored_epoch.is_some());
+        self.counts.add(
+            "members kept by a downgrade",
+            u64::from(was_in_consumer_group && !client.is_in_consumer_group),
+        );
         let key = |(topic, partition): &(String, i32)| {
             Some(PartitionKey { topic: *sent.topic_ids.get(topic)?, partition: *partition })
         };

@@ -48,6 +48,7 @@ use std::collections::BTreeMap;
 pub const REBALANCES_EXPECTED: &[&str] = &[
     "assignments in classic groups",
     "live classic groups converted",
+    "members kept by a downgrade",
     "classic members served by a consumer group",
     "revocations",
     "revocations beyond the rebalance timeout",
