@@ -272,7 +272,7 @@ def metadata_quorum(t):
 
 @test()
 def features(t):
-    """kafka-features: shows what is finalized; a level that is not supported changes nothing."""
+    """kafka-features: shows what is finalized; an unsupported level is refused, and one that is in force is accepted."""
     def described():
         lines = tool(t, "FeatureCommand", "describe").lines()
         rows = [dict(re.findall(r"(\w+): (\S+)", line)) for line in lines]
@@ -281,7 +281,9 @@ def features(t):
     name = next(name for name in before if name.startswith("ringlog." if t.against == "ringlog" else "metadata."))
     beyond = tool(t, "FeatureCommand", "upgrade", "--feature", f"{name}=999", check=False)
     assert beyond.code != 0 and f"Could not upgrade {name} to 999" in beyond.out + beyond.err, beyond
-    same(described(), before, "after the refusal")
+    in_force = [f"--feature={it}.version={before[f'{it}.version']}" for it in ("group", "share", "transaction")]
+    tool(t, "FeatureCommand", "upgrade", *in_force)
+    same(described(), before, "afterwards")
 
 
 @test()

@@ -21,14 +21,19 @@ pub(super) fn update(
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     for update in updates {
-        let before = image.features().get(&update.name).copied().unwrap_or(0);
-        check(image, context.node_id, update, before)?;
+        check(image, context.node_id, update, level_in_force(image, &update.name))?;
     }
-    let changes = updates
-        .iter()
-        .filter(|update| image.features().get(&update.name).copied().unwrap_or(0) != update.level);
+    let changes = updates.iter().filter(|update| level_in_force(image, &update.name) != update.level);
     records.extend(changes.map(|update| Record::Feature { name: update.name.clone(), level: update.level }));
     Ok(())
+}
+
+/// The level that clients see.
+fn level_in_force(image: &Image, name: &str) -> i16 {
+    match IMPLIED_FEATURES.iter().find(|(feature, ..)| *feature == name) {
+        Some((_, implied, since)) if image.metadata_level() >= *since => *implied,
+        _ => image.features().get(name).copied().unwrap_or(0),
+    }
 }
 
 /// In Kafka's order: whoever asks for a level that nobody supports is told so, whichever way it is.
@@ -43,6 +48,9 @@ fn check(image: &Image, controller: i32, update: &FeatureUpdate, before: i16) ->
         return invalid("A feature version cannot be less than 0.");
     }
     if let Some((_, implied, since)) = IMPLIED_FEATURES.iter().find(|(feature, ..)| feature == name) {
+        if *level == before {
+            return Ok(());
+        }
         return invalid(&format!("It cannot be set: it is {implied} from {METADATA_LEVEL}={since} on."));
     }
     if let Some(why) = who_lacks(image, controller, name, *level) {
@@ -204,6 +212,19 @@ mod tests {
             assert_eq!(result, expected, "{before} to {level} of {name}");
             let after = if expected.is_ok() { level } else { before };
             assert_eq!(cluster.image.features().get(name).copied().unwrap_or(0), after);
+        }
+    }
+
+    #[test]
+    fn an_implied_feature_accepts_only_the_level_in_force() {
+        for (name, level, since) in IMPLIED_FEATURES {
+            let mut cluster = cluster(&[(0, 2)]);
+            assert!(update(&mut cluster, &[(name, level, UpgradeType::Upgrade)]).is_err());
+            update(&mut cluster, &[(METADATA_LEVEL, since, UpgradeType::Upgrade)]).unwrap();
+            assert_eq!(update(&mut cluster, &[(name, level, UpgradeType::Upgrade)]), Ok(()));
+            assert!(update(&mut cluster, &[(name, level + 1, UpgradeType::Upgrade)]).is_err());
+            assert!(update(&mut cluster, &[(name, 0, UpgradeType::SafeDowngrade)]).is_err());
+            assert!(!cluster.image.features().contains_key(name));
         }
     }
 
