@@ -13,7 +13,7 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 use ringlog_machine::error::ErrorCode;
-use ringlog_storage::producer::ActiveProducer;
+use ringlog_storage::producer::{ActiveProducer, Producers};
 use ringlog_storage::transactions::Transactions;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -37,12 +37,10 @@ pub fn plan(request: &DescribeProducersRequest, view: View<'_>) -> Plan<()> {
 
 /// A partition's producers. One that commits offsets has a transaction but no sequence numbers.
 #[doc(hidden)]
-pub fn states(
-    producers: impl Iterator<Item = ActiveProducer>,
-    transactions: &Transactions,
-) -> Vec<ProducerState> {
-    let mut states: BTreeMap<i64, _> =
-        producers.map(|producer| (producer.producer_id, state(&producer))).collect();
+pub fn states(producers: &Producers, transactions: &Transactions) -> Vec<ProducerState> {
+    let describe =
+        |it: ActiveProducer| state(&it).with_coordinator_epoch(producers.coordinator_epoch(it.producer_id));
+    let mut states: BTreeMap<i64, _> = producers.active().map(|it| (it.producer_id, describe(it))).collect();
     for open in transactions.open() {
         let (producer_id, epoch) = (open.producer.id, open.producer.epoch);
         let unsequenced =

@@ -9,7 +9,7 @@ use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
 use crate::producer::Producers;
 use crate::seed;
-use crate::transactions::{Outcome, Transactions};
+use crate::transactions::{Outcome, Transactions, coordinator_epoch_of};
 use crate::wal::{Frame, Lsn};
 
 /// The state of a partition's log as of a frame, without its files.
@@ -90,9 +90,12 @@ impl LogState {
                 let change = self.append(segment, position, info)?;
                 // A marker is too small to be written directly, so its frame always has its record.
                 if info.is_control()
-                    && let Some(outcome) = Outcome::of_marker(&[head, rest].concat())
+                    && let marker = [head, rest].concat()
+                    && let Some(outcome) = Outcome::of_marker(&marker)
                 {
                     self.transactions.on_marker(&info, outcome);
+                    self.producers
+                        .set_coordinator_epoch(info.producer_id, coordinator_epoch_of(&marker).unwrap_or(-1));
                 }
                 return Ok(change);
             }

@@ -103,6 +103,8 @@ struct Entry {
     /// The producer that wrote last before this one did, and the one after it.
     older: u32,
     newer: u32,
+    /// That of its last marker, or -1. Snapshots omit it, because no decision depends on it.
+    coordinator_epoch: i32,
     epoch: i16,
     kept: u8,
     batches: [Appended; BATCHES_KEPT],
@@ -245,6 +247,18 @@ impl Producers {
             (entry.epoch, entry.kept) = (marker.producer_epoch, 0);
             entry.push(Appended::marker(offset, marker.max_timestamp));
             self.touch(marker.producer_id);
+        }
+    }
+
+    /// The coordinator epoch of a producer's last marker, or -1 if it has had none since this state was restored.
+    #[doc(hidden)]
+    pub fn coordinator_epoch(&self, producer_id: i64) -> i32 {
+        self.entry(producer_id).map_or(-1, |entry| entry.coordinator_epoch)
+    }
+
+    pub(crate) fn set_coordinator_epoch(&mut self, producer_id: i64, epoch: i32) {
+        if let Some(&at) = self.by_id.get(&producer_id) {
+            self.at_mut(at).coordinator_epoch = epoch;
         }
     }
 
@@ -398,6 +412,7 @@ impl Producers {
         }
         let at = u32::try_from(self.len()).expect("below `max`, a u32");
         self.entries.push(Entry {
+            coordinator_epoch: -1,
             producer_id,
             seen_ms: None,
             older: NIL,

@@ -3,7 +3,7 @@
 import copy
 
 import batches
-from harness import eventually, same, test
+from harness import Case, eventually, same, test
 from protocol import (
     ILLEGAL_GENERATION,
     INVALID_PRODUCER_EPOCH,
@@ -328,3 +328,19 @@ def operator_aborts(t):
     for epoch, code in ((p.epoch - 1, INVALID_PRODUCER_EPOCH), (p.epoch, NONE)):
         same(p.call("WriteTxnMarkers", 1, {"Markers": [{**marker, "ProducerEpoch": epoch}]}), code)
     same(p.fetch(), (2, [0, 1], [0]))
+
+
+@test()
+def coordinator_epoch(t: Case) -> None:
+    """DescribeProducers has the coordinator epoch of a producer's last marker."""
+    def described(p: Producer) -> int:
+        response = p.c.call("DescribeProducers", 0, {"Topics": [{"Name": p.topic, "PartitionIndexes": [0]}]})
+        return int(response.Topics[0].Partitions[0].ActiveProducers[0].CoordinatorEpoch)
+
+    for p in (Producer(t), Producer(t, kip_890=True)):
+        p.write()
+        same(described(p), -1, "before the first marker")
+        same(p.end(COMMIT), NONE)
+        p.write()
+        [topic] = p.c.call("Metadata", 12, {"Topics": [{"Name": "__transaction_state"}]}).Topics
+        assert described(p) in {it.LeaderEpoch for it in topic.Partitions}, described(p)

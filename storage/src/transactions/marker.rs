@@ -45,6 +45,12 @@ impl Outcome {
     }
 }
 
+/// The epoch of the coordinator that has written a marker.
+pub(crate) fn coordinator_epoch_of(marker: &[u8]) -> Option<i32> {
+    let value = RecordIter::new(marker.get(HEADER_BYTES..)?, 1).next()?.ok()?.value?;
+    Some(i32::from_be_bytes(*value.get(2..)?.first_chunk()?))
+}
+
 /// A marker that is ready to be appended.
 #[must_use]
 pub fn marker_batch(producer: Producer, outcome: Outcome, coordinator_epoch: i32, wall_ms: i64) -> Vec<u8> {

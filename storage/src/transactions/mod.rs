@@ -18,6 +18,7 @@ pub mod mutant;
 
 pub(crate) use aborted::{AbortedFile, AbortedIndex};
 pub use aborted::{AbortedLookup, AbortedRange, decode_aborted_file};
+pub(crate) use marker::coordinator_epoch_of;
 pub use marker::{Outcome, Producer, marker_batch};
 
 use crate::PartitionKey;

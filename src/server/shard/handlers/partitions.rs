@@ -109,7 +109,7 @@ pub(super) async fn describe_producers(
     let mut plan = describe_producers::plan(&request, call.view(&call.shard.image()));
     let describe = async |owner: &Rc<Shard>, query: About<()>| {
         let (ix, store) = (owner.replicas().table().find(&query.key)?.ix, owner.store());
-        Ok(describe_producers::states(store.producers(ix).active(), store.transactions(ix)))
+        Ok(describe_producers::states(store.producers(ix), store.transactions(ix)))
     };
     let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, describe).await;
     describe_producers::respond(plan, answers)
