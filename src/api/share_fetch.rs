@@ -76,7 +76,7 @@ pub fn plan(request: &ShareFetchRequest, image: &Image) -> Result<(Plan, Limits)
         max_wait_ms: u64::try_from(max_wait_ms).unwrap_or(0),
         min_bytes: u64::try_from(min_bytes.min(max_bytes)).unwrap_or(0),
         max_bytes: usize::try_from(max_bytes).unwrap_or(0),
-        max_records: if epoch == CLOSE_EPOCH { 0 } else { max_records.max(0) },
+        max_records: if epoch == CLOSE_EPOCH || max_bytes <= 0 { 0 } else { max_records.max(0) },
         is_strict: request.share_acquire_mode == RECORD_LIMIT,
     };
     Ok((plan, limits))

@@ -7,7 +7,7 @@ import group_protocol as g
 import protocol as p
 import test_transactions
 from group_protocol import ACCEPT, REJECT, RELEASE, RENEW, ConsumerMember, ShareMember
-from harness import STAMP, eventually, same, test
+from harness import STAMP, Case, eventually, same, test
 from protocol import NONE
 
 RECORD_LIMIT = {"ShareAcquireMode": 1}
@@ -193,3 +193,13 @@ def reset_and_deletion(t):
     for name in (topic, t.name()):
         same(g.share_offsets(c, group, [{"TopicName": name, "Partitions": [0]}]), {(name, 0): (-1, -1)}, "no offset")
     same((reset(), g.listed(c, group)), (NONE, [("share", "share", "Empty")]), "a reset creates the group")
+
+
+@test()
+def zero_max_bytes(t: Case) -> None:
+    """A fetch with MaxBytes=0 acknowledges, and acquires nothing."""
+    a, _ = pair(t, 1)
+    same(a.acquire(1), {0: 1})
+    same(a.fetch((0, 0, RELEASE), MaxBytes=0).ErrorCode, NONE, "release")
+    same(a.poll(MaxBytes=0), {}, "acquired")
+    same(a.acquire(1), {0: 2})
