@@ -29,7 +29,8 @@ pub fn reply_to(
     match request.endpoint_type {
         BROKERS => {}
         CONTROLLERS => {
-            let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER";
+            let message = "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER. \
+                           Ringlog has no controller endpoints: use --bootstrap-server or bootstrap.servers.";
             return refuse(MISMATCHED_ENDPOINT_TYPE, message);
         }
         other => return refuse(UNSUPPORTED_ENDPOINT_TYPE, &format!("Unsupported endpoint type {other}")),
