@@ -131,6 +131,8 @@ pub mod transactions;
 #[doc(hidden)]
 pub mod txn_offset_commit;
 pub mod unregister_broker;
+#[doc(hidden)]
+pub mod unregister_controller;
 pub mod update_features;
 #[doc(hidden)]
 pub mod write_txn_markers;

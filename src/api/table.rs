@@ -395,6 +395,8 @@ apis! {
         versions(0, 0).since_level(LEVEL_11).exclusive(), "request latencies by stage, and background work";
     20_011 DescribeArchive(DescribeArchiveRequest) => archive::describe,
         versions(0, 0).since_level(LEVEL_12).exclusive(), "the object store and the archives of tiered topics";
+    94 UnregisterController(latest::UnregisterControllerRequest) => cluster::unregister_controller,
+        versions(0, 0).flexible_since(0).exclusive(), "confirm that a node no longer votes";
     20_012 Scrub(ScrubRequest) => directories::scrub,
         versions(0, 0).since_level(LEVEL_13).exclusive(), "verify the stored records of a broker";
     88 StreamsGroupHeartbeat(latest::streams::StreamsGroupHeartbeatRequest) => streams_groups::heartbeat,
@@ -500,7 +502,7 @@ mod tests {
             exclusive,
             [
                 3, 10, 17, 19, 20, 21, 27, 30, 31, 33, 34, 36, 37, 42, 43, 44, 45, 47, 49, 51, 57, 64, 80,
-                81, 91, 92
+                81, 91, 92, 94
             ]
         );
     }

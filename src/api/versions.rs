@@ -248,6 +248,7 @@ fn quorum_apis(tried: &mut Tried) {
         });
         tried.every_version(ApiId::RemoveRaftVoter, |_| remove_raft_voter::reply(&result));
         tried.every_version(ApiId::UnregisterBroker, |_| unregister_broker::reply(&result));
+        tried.every_version(ApiId::UnregisterController, |_| crate::unregister_controller::reply(&result));
         tried.every_version(ApiId::UpdateFeatures, |v| update_features::reply(v, &features, result.clone()));
         let moved = PartitionResult { topic: "t".to_owned(), index: 1, result: result.clone() };
         tried.every_version(ApiId::AlterPartitionReassignments, |_| {

@@ -274,6 +274,7 @@ def cluster_cases(topics):
     yield case("DescribeQuorum", quorum, IMPLIES_DESCRIBE)
     yield case("UpdateFeatures", {"FeatureUpdates": [{"Feature": "none", "MaxVersionLevel": 1}]}, {ALTER})
     yield case("UnregisterBroker", {"BrokerId": 99}, {ALTER})
+    yield case("UnregisterController", {"ControllerId": 99}, {ALTER})
     yield case("AddRaftVoter", {"ClusterId": "other", "TimeoutMs": 1000}, {ALTER})
     yield case("RemoveRaftVoter", {"ClusterId": "other"}, {ALTER})
 

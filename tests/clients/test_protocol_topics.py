@@ -300,6 +300,8 @@ def changes_of_the_cluster_are_refused_in_kafkas_words(t):
         same((other.ErrorCode, other.ErrorMessage),
              (UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition."))
         leader = quorum("__cluster_metadata").LeaderId
+        same(refused("UnregisterController", 0, ControllerId=77)[0], CONTROLLER_ID_NOT_REGISTERED)
+        same(refused("UnregisterController", 0, ControllerId=leader)[0], INVALID_REQUEST)
         for level, kind, why in ((-1, 1, "A feature version cannot be less than 0."),
                                  (1, 9, "The controller does not support the given upgrade type."),
                                  (1, 1, f"Local controller {leader} does not support this feature."),

@@ -14,7 +14,7 @@ from pathlib import Path
 import aiokafka
 import confluent_kafka
 import kafka
-from harness import BROKER_SETTINGS, CACHE, HERE, JAVA_FLAGS, PEER, eventually, same, test
+from harness import BROKER_SETTINGS, CACHE, HERE, JAVA_FLAGS, PEER, Case, eventually, same, test
 from installed import need
 from ports import reserve
 from secured import BINARY, PASSWORD, Broker, Login
@@ -172,3 +172,21 @@ def every_client_reads_after_a_broker_joins(t, directory):
     # Only a client that has passed the emptied end of each log receives these.
     expect(clients, transact(producer, ["new"], "late"))
     same([broker.poll() for broker in brokers], [None] * 4, "exit codes of the brokers")
+
+
+@test(timeout_s=90, fixture=tempfile.TemporaryDirectory)
+def kafkas_tool_removes_the_controller(t: Case, directory: str) -> None:
+    """remove-controller --unregister leaves a learner. --bootstrap-controller fails and names the flag that works."""
+    port, config = reserve(range(9)), f"--command-config={directory}/admin.properties"
+    start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
+
+    def member(role: str) -> tuple[int, str] | None:
+        members = json.loads(t.run(BINARY, "cluster", "status", "--json", config).out)["members"]
+        return next(((it["node"], it["directory_id"]) for it in members if it["role"] == role), None)
+
+    node, directory_id = eventually(lambda: member("leader"), "a controller")
+    remove = [config, "remove-controller", f"--controller-id={node}", f"--controller-directory-id={directory_id}"]
+    refused = t.tool("MetadataQuorumCommand", f"--bootstrap-controller=127.0.0.1:{port}", *remove, check=False)
+    assert refused.code == 1 and "use --bootstrap-server" in refused.err, refused
+    t.tool("MetadataQuorumCommand", f"--bootstrap-server=127.0.0.1:{port}", *remove, "--unregister")
+    same(member("learner"), (node, directory_id))

@@ -57,7 +57,7 @@ const LISTENERS_MAX: u32 = 20;
 const FILTERS_MAX: u32 = 100;
 
 /// The skeletons, by ascending API key.
-pub(super) static APIS: [Api; 66] = [
+pub(super) static APIS: [Api; 67] = [
     api(0, "Produce", 3..=13, 9, LARGE, PRODUCE),
     api(1, "Fetch", 4..=18, 12, LARGE, FETCH),
     api(2, "ListOffsets", 1..=11, 6, LARGE, LIST_OFFSETS),
@@ -124,6 +124,7 @@ pub(super) static APIS: [Api; 66] = [
     api(90, "DescribeShareGroupOffsets", 0..=1, 0, LARGE, groups::DESCRIBE_OFFSETS),
     api(91, "AlterShareGroupOffsets", 0..=0, 0, LARGE, groups::ALTER_OFFSETS),
     api(92, "DeleteShareGroupOffsets", 0..=0, 0, LARGE, groups::DELETE_OFFSETS),
+    api(94, "UnregisterController", 0..=0, 0, SMALL, UNREGISTER_CONTROLLER),
 ];
 
 const fn api(
@@ -465,6 +466,7 @@ const DESCRIBE_PRODUCERS: &[Field] =
     &[structs("topics", TOPICS_MAX, &[str("name"), i32s("partition_indexes", PARTITIONS_MAX)])];
 
 const UNREGISTER_BROKER: &[Field] = &[i32("broker_id")];
+const UNREGISTER_CONTROLLER: &[Field] = &[i32("controller_id")];
 
 const LIST_CONFIG_RESOURCES: &[Field] = &[i8s("resource_types", FILTERS_MAX).since(1)];
 

@@ -1,4 +1,4 @@
-//! ListOffsets 11, ApiVersions 5, WriteTxnMarkers 2, DescribeLogDirs 5, DeleteGroups 3 and AddRaftVoter 1.
+//! ListOffsets 11, ApiVersions 5, WriteTxnMarkers 2, DescribeLogDirs 5, DeleteGroups 3, AddRaftVoter 1 and UnregisterController.
 
 use super::codec::{self, fields, message, structures, unchanged, wrapper};
 use kafka_protocol::messages::add_raft_voter_request::Listener;
@@ -114,4 +114,16 @@ unchanged!(AddRaftVoterResponse since 0);
 fields! {
     AddRaftVoterRequest { cluster_id, timeout_ms, voter_id, voter_directory_id, listeners, ack_when_committed [1..] }
     Listener { name, host, port }
+}
+
+message!(key 94, UnregisterControllerRequest => UnregisterControllerResponse, 0..=0);
+structures! {
+    UnregisterControllerRequest {
+        controller_id: i32,
+    }
+    UnregisterControllerResponse {
+        throttle_time_ms: i32,
+        error_code: i16,
+        error_message: Option<StrBytes>,
+    }
 }

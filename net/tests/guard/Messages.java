@@ -26,7 +26,7 @@ import org.apache.kafka.common.record.internal.MemoryRecords;
  * The fields get distinct values, written as Rust's Debug writes them. A second line has null in every nullable field.
  */
 public class Messages {
-    private static final short[] KEYS = {2, 8, 9, 18, 27, 28, 35, 42, 68, 69, 76, 77, 78, 79, 80, 88, 89, 90, 91, 92};
+    private static final short[] KEYS = {2, 8, 9, 18, 27, 28, 35, 42, 68, 69, 76, 77, 78, 79, 80, 88, 89, 90, 91, 92, 94};
 
     private final boolean usesNull;
     private final List<String> fields = new ArrayList<>();

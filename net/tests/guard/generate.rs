@@ -649,4 +649,5 @@ requests! {
     90 latest::DescribeShareGroupOffsetsRequest |g, v| groups::describe_offsets(g);
     91 AlterShareGroupOffsetsRequest |g, v| groups::alter_offsets(g);
     92 DeleteShareGroupOffsetsRequest |g, v| groups::delete_offsets(g);
+    94 latest::UnregisterControllerRequest |g, v| latest::UnregisterControllerRequest { controller_id: g.i32() };
 }

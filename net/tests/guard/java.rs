@@ -84,6 +84,7 @@ fn ringlogs_codecs_match_java() {
     compare_api::<ShareFetchRequest>();
     compare_api::<ShareAcknowledgeRequest>();
     compare_api::<AddRaftVoterRequest>();
+    compare_api::<UnregisterControllerRequest>();
     compare_api::<streams::StreamsGroupHeartbeatRequest>();
     compare_api::<streams::StreamsGroupDescribeRequest>();
     compare_api::<DescribeShareGroupOffsetsRequest>();

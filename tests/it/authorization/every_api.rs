@@ -236,6 +236,7 @@ impl Probe<'_> {
                 StreamsGroupDescribeRequest { group_ids: vec![group_id], ..Default::default() },
                 denied,
             ),
+            94 => self.expect(latest::UnregisterControllerRequest::default(), &[CLUSTER_DENIED]),
             _ => panic!("API {key} needs a case here"),
         }
     }

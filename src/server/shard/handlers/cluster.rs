@@ -9,13 +9,16 @@ use ringlog_api::access::Authorized;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use ringlog_api::{
     add_raft_voter, alter_partition_reassignments, describe_quorum, elect_leaders,
-    list_partition_reassignments, remove_raft_voter, unregister_broker, update_features,
+    list_partition_reassignments, remove_raft_voter, unregister_broker, unregister_controller,
+    update_features,
 };
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
 use ringlog_machine::security::acl::{Operation, ResourceType};
-use ringlog_net::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use ringlog_net::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+};
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
 const QUORUM_MS: u64 = PROPOSAL_MS / 2;
@@ -90,6 +93,18 @@ pub(super) async fn unregister_broker(
     // An unregistered broker may still be a member: it never registered, or an earlier request stopped at this point.
     let left = change(call, VoterChange::Leave(request.broker_id.0), QUORUM_MS).await;
     unregister_broker::reply(if is_unknown(&left) { &unregistered } else { &left })
+}
+
+pub(super) async fn unregister_controller(
+    call: &Call,
+    request: Authorized<UnregisterControllerRequest>,
+) -> UnregisterControllerResponse {
+    let result = match call.shard.ask_quorum(QuorumAsk::Describe, QUORUM_MS).await {
+        Ok(QuorumTold::Described(quorum)) => unregister_controller::check(request.controller_id, &quorum),
+        Ok(_) => unreachable!("{MISMATCH}"),
+        Err(code) => Err(ApiError::bare(code)),
+    };
+    unregister_controller::reply(&result)
 }
 
 pub(super) async fn update_features(
