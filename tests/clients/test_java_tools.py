@@ -272,7 +272,7 @@ def metadata_quorum(t):
 
 @test()
 def features(t):
-    """kafka-features: shows what is finalized; an unsupported level is refused, and one that is in force is accepted."""
+    """kafka-features: shows what is finalized; refuses an unsupported level, and accepts one in force."""
     def described():
         lines = tool(t, "FeatureCommand", "describe").lines()
         rows = [dict(re.findall(r"(\w+): (\S+)", line)) for line in lines]
