@@ -346,6 +346,7 @@ fn serve(
     // The mode may have changed during recovery. From now on the controller checks this broker's registration.
     security::check_peers(security, options, &image)?;
     security::warn_of_unenforced_acls(&security.config, options, &image);
+    security::warn_of_stored_kerberos_rules(&security.config, options, &image);
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
     directories.note_registered(&mut plan)?;
     let recovered = volumes.into_iter().map(|(_, recovered)| recovered).collect();

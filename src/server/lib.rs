@@ -13,6 +13,7 @@ pub mod escape;
 pub mod host;
 #[doc(hidden)]
 pub mod http;
+mod java_regex;
 #[doc(hidden)]
 pub mod logging;
 pub mod node;

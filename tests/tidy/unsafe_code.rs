@@ -29,6 +29,7 @@ const MAY: &[(&str, &str)] = &[
     ),
     ("src/server/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
     ("src/server/transport/timestamp.rs", "receives a timestamp with recvmsg"),
+    ("src/server/security/kerberos/gssapi.rs", "loads and calls the system's GSSAPI library"),
     ("src/server/runtime/fd.rs", "registers a descriptor with tokio"),
     ("src/server/runtime/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),
 ];

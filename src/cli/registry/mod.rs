@@ -115,7 +115,7 @@ pub(super) fn run(Args { connect, command: Command::Serve(options) }: &Args) -> 
 /// The mechanisms for users. One that sends the secret itself needs TLS, unless the registry's own login does without.
 fn mechanisms(profile: &Profile) -> Vec<Mechanism> {
     let mut mechanisms = vec![Mechanism::ScramSha256, Mechanism::ScramSha512];
-    if profile.tls.is_some() || !matches!(profile.login, Some(Login::Scram { .. })) {
+    if profile.tls.is_some() || !matches!(profile.login, Some(Login::Scram { .. } | Login::Gssapi(_))) {
         mechanisms.extend([Mechanism::Plain, Mechanism::OAuthBearer]);
     }
     // Users probably have the same mechanism as the registry.

@@ -20,6 +20,7 @@ use ringlog_server::clock::monotonic_ms;
 /// The longest user name, which also bounds the log message of a failed login.
 const USER_BYTES_MAX: usize = 1_024;
 pub(crate) const LIMITED: &str = "too many failed logins; try again in a minute";
+const NO_KERBEROS: &str = "--login checks passwords and tokens, not Kerberos tickets; use SCRAM, PLAIN or OAUTHBEARER on the listener";
 
 pub(crate) struct Logins {
     bootstrap: Vec<String>,
@@ -65,6 +66,9 @@ impl Logins {
             return Err(Failure::failed(
                 "--login needs a listener with SASL; give its address with --bootstrap",
             ));
+        }
+        if offered == [Mechanism::Gssapi.name()] || mechanisms == [Mechanism::Gssapi] {
+            return Err(Failure::failed(NO_KERBEROS));
         }
         mechanisms.retain(|mechanism| offered.iter().any(|name| name == mechanism.name()));
         if mechanisms.is_empty() {
@@ -128,6 +132,7 @@ pub(crate) fn credentials(mechanism: Mechanism, user: &str, secret: &str) -> Res
         Mechanism::OAuthBearer => {
             return Ok(Login::OAuthBearer(TokenSource::Fixed(Secret::new(sasl_field("token", secret)?))));
         }
+        Mechanism::Gssapi => return Err(NO_KERBEROS.to_owned()),
         Mechanism::Plain => None,
         Mechanism::ScramSha256 => Some(ScramHash::Sha256),
         Mechanism::ScramSha512 => Some(ScramHash::Sha512),

@@ -42,8 +42,12 @@ pub(super) fn start(
     registry: Option<SocketAddr>,
     log_format: LogFormat,
 ) -> Vec<ChildStdin> {
-    // A listener without TLS needs no trust settings.
-    let endpoint = broker.endpoints().min_by_key(|(listener, _)| listener.protocol.has_tls());
+    // A listener without TLS needs no trust settings. One with only Kerberos cannot check passwords.
+    let is_kerberos_only =
+        |it: &ListenerConfig| it.sasl.as_ref().is_some_and(|sasl| sasl.mechanisms == [Mechanism::Gssapi]);
+    let endpoint = broker
+        .endpoints()
+        .min_by_key(|(listener, _)| (is_kerberos_only(listener), listener.protocol.has_tls()));
     let (listener, (host, port)) = endpoint.expect("a broker has a client listener");
     let bootstrap = format!("{}:{port}", bracketed(host));
     let has_properties = std::env::var_os("RINGLOG_COMMAND_CONFIG").is_some();
@@ -93,7 +97,7 @@ impl Parent<'_> {
             let mechanism = sasl
                 .mechanisms
                 .iter()
-                .filter(|it| **it != Mechanism::OAuthBearer)
+                .filter(|it| !matches!(it, Mechanism::OAuthBearer | Mechanism::Gssapi))
                 .min_by_key(|it| **it == Mechanism::Plain);
             let (mechanism, (user, password)) = mechanism
                 .zip(self.broker.bootstrap_user())

@@ -66,7 +66,11 @@ impl Client {
             return error;
         }
         let problem = format!("the listener requires a SASL login with {mechanisms}");
-        ClientError::security(peer, problem, "add --sasl-user, --sasl-token-file or --command-config")
+        let fix = match mechanisms.as_str() {
+            "GSSAPI" => "run kinit and add --sasl-mechanism GSSAPI, or add --command-config",
+            _ => "add --sasl-user, --sasl-token-file or --command-config",
+        };
+        ClientError::security(peer, problem, fix)
     }
 }
 

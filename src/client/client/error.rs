@@ -31,6 +31,8 @@ pub enum ClientError {
     QuorumLost { peer: String, down: Vec<i32>, cause: Box<ClientError> },
 }
 
+pub(super) const NO_TICKET_FIX: &str = "run kinit, or check the keytab, the KDC and the broker's host name";
+
 impl ClientError {
     /// An error code for a named thing, without the broker's own text.
     pub fn kafka(code: i16, what: impl Into<String>) -> ClientError {
@@ -149,7 +151,7 @@ impl ClientError {
             ClientError::Malformed { .. } | ClientError::Unsupported { .. } => None,
             ClientError::Setup { fix, .. } => Some(fix),
             // The bootstrap broker accepted the same protocol, so an advertised address that closes is more likely wrong.
-            ClientError::Unreachable { node, cause, .. } if matches!(**cause, ClientError::Setup { is_retriable, .. } if node.is_none() || !is_retriable) => {
+            ClientError::Unreachable { node, cause, .. } if matches!(**cause, ClientError::Setup { is_retriable, fix, .. } if node.is_none() || !is_retriable || fix == NO_TICKET_FIX) => {
                 cause.fix()
             }
             ClientError::Unreachable { node: None, .. } => {

@@ -9,11 +9,12 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::caps;
 use super::connection::Connection;
-use super::error::{ClientError, Result};
+use super::error::{ClientError, NO_TICKET_FIX, Result};
 use super::profile::{Login, Profile};
 use crate::secret;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::scram::ScramClient;
+use ringlog_server::security::kerberos::initiator::{Initiator, NoTicket};
 
 /// Authenticates, or re-authenticates. Returns the session's lifetime in milliseconds, if it is limited.
 pub fn log_in(connection: &mut Connection, login: &Login, timeout_ms: u64) -> Result<Option<u64>> {
@@ -29,6 +30,7 @@ pub fn log_in(connection: &mut Connection, login: &Login, timeout_ms: u64) -> Re
             scram.verify(&last.auth_bytes).map_err(|why| exchange.untrusted(why))?;
             last
         }
+        Login::Gssapi(initiator) => exchange.kerberos(initiator)?,
         Login::OAuthBearer(source) => {
             let fix = "check the token file, or the token endpoint and the client's id and secret";
             let token = source.token().map_err(|why| exchange.failure(why, fix))?;
@@ -88,6 +90,17 @@ impl Exchange<'_> {
         }
     }
 
+    fn kerberos(&mut self, initiator: &Initiator) -> Result<SaslAuthenticateResponse> {
+        let peer = self.connection.peer();
+        let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host).trim_matches(['[', ']']);
+        let (mut kerberos, ticket) = initiator.begin(host).map_err(|NoTicket { reason, is_retriable }| {
+            ClientError::Setup { peer: peer.to_owned(), problem: reason, fix: NO_TICKET_FIX, is_retriable }
+        })?;
+        let proof = self.send(ticket)?.auth_bytes;
+        let offer = self.send(kerberos.check_broker(&proof).map_err(|why| self.untrusted(why))?)?.auth_bytes;
+        self.send(kerberos.finish(&offer).map_err(|why| self.untrusted(why))?)
+    }
+
     fn send(&mut self, message: impl Into<Bytes>) -> Result<SaslAuthenticateResponse> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let response = self.connection.call(&request, caps::ANY, self.timeout_ms)?;
@@ -104,6 +117,10 @@ impl Exchange<'_> {
                 format!("the login of user `{user}` was refused: {reason}"),
                 "check the user name and the password; `ringlog user list` shows each user's mechanisms",
             ),
+            Login::Gssapi(_) => self.failure(
+                format!("the Kerberos ticket was refused: {reason}"),
+                "the broker's log has the details",
+            ),
             Login::OAuthBearer(_) => self.failure(
                 format!("the token was refused: {reason}"),
                 "check its expiry, issuer and audience; the broker's log has the reason",
@@ -112,8 +129,9 @@ impl Exchange<'_> {
     }
 
     fn untrusted(&self, why: impl std::fmt::Display) -> ClientError {
+        let mechanism = if matches!(self.login, Login::Gssapi(_)) { "GSSAPI" } else { "SCRAM" };
         self.failure(
-            format!("invalid SCRAM response: {why}"),
+            format!("invalid {mechanism} response: {why}"),
             "check that the address is that of your cluster",
         )
     }

@@ -8,6 +8,7 @@ use super::token::TokenSource;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
+use ringlog_server::security::kerberos::initiator::Initiator;
 
 /// The default `client.id`.
 pub const CLIENT_ID: &str = "ringlog-cli";
@@ -63,14 +64,16 @@ pub enum Login {
     Plain { user: String, password: Secret },
     Scram { hash: ScramHash, user: String, password: Secret },
     OAuthBearer(TokenSource),
+    Gssapi(Arc<Initiator>),
 }
 
 impl Login {
-    /// The user name, or the token's subject.
+    /// The user name, the token's subject, or the configured Kerberos principal.
     pub fn user(&self) -> Option<String> {
         match self {
             Login::Plain { user, .. } | Login::Scram { user, .. } => Some(user.clone()),
             Login::OAuthBearer(source) => source.subject(),
+            Login::Gssapi(initiator) => initiator.principal().map(str::to_owned),
         }
     }
 
@@ -80,6 +83,7 @@ impl Login {
             Login::Scram { hash: ScramHash::Sha256, .. } => Mechanism::ScramSha256,
             Login::Scram { hash: ScramHash::Sha512, .. } => Mechanism::ScramSha512,
             Login::OAuthBearer(_) => Mechanism::OAuthBearer,
+            Login::Gssapi(_) => Mechanism::Gssapi,
         }
     }
 }

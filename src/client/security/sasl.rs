@@ -13,10 +13,12 @@ use crate::client::profile::Login;
 use crate::client::token::{Endpoint, TokenSource};
 use crate::failure::Failure;
 use crate::secret;
+use ringlog_machine::config::security::kerberos::{self, ModuleOptions};
 use ringlog_machine::config::security::{Mechanism, Passwords, PemSource, jaas};
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
 use ringlog_server::escape;
+use ringlog_server::security::kerberos::initiator::Initiator;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_SASL_PASSWORD";
 const TOKEN_VARIABLE: &str = "RINGLOG_SASL_TOKEN";
@@ -40,7 +42,7 @@ pub(super) struct SaslArgs {
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE",
         conflicts_with_all = ["sasl_user", "sasl_password_file"])]
     sasl_token_file: Option<PathBuf>,
-    /// SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER [default: SCRAM-SHA-256]
+    /// SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or GSSAPI [default: SCRAM-SHA-256]
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", value_parser = mechanism)]
     sasl_mechanism: Option<Mechanism>,
     /// The secrets in the environment belong to the cluster of `--bootstrap`, and must not reach another one.
@@ -50,7 +52,7 @@ pub(super) struct SaslArgs {
 
 fn mechanism(name: &str) -> Result<Mechanism, String> {
     Mechanism::from_name(name).ok_or_else(|| {
-        format!("`{name}` is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER")
+        format!("`{name}` is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or GSSAPI")
     })
 }
 
@@ -79,17 +81,25 @@ impl SaslArgs {
     }
 
     pub(super) fn resolve(&self, properties: &mut Properties) -> Result<Login, Failure> {
-        let chosen = self.mechanism(properties)?.unwrap_or(Mechanism::ScramSha256);
-        let mut options = match properties.take(&["sasl.jaas.config"]) {
-            Some(text) => {
-                jaas::parse(&text).map_err(|why| Failure::failed(format!("sasl.jaas.config: {why}")))?.options
-            }
-            None => JaasOptions::new(),
-        };
+        let chosen = self.mechanism(properties)?;
+        let jaas = properties.take(&["sasl.jaas.config"]).map(|text| jaas::parse(&text)).transpose();
+        let jaas = jaas.map_err(|why| Failure::failed(format!("sasl.jaas.config: {why}")))?;
+        let (module, mut options) = jaas.map(|jaas| (jaas.module, jaas.options)).unwrap_or_default();
+        let chosen = chosen.unwrap_or_else(|| self.default_mechanism(&properties.names(), &module, &options));
         let login = self.login(chosen, properties, &mut options)?;
         // The options that are left, such as `tokenauth`, are reported with the unused properties.
         options.keys().for_each(|name| properties.add(&format!("{name} in sasl.jaas.config"), ""));
         Ok(login)
+    }
+
+    /// GSSAPI is the default of Kafka's clients, so their files for Kerberos often name no mechanism.
+    fn default_mechanism(&self, properties: &[&str], module: &str, options: &JaasOptions) -> Mechanism {
+        let has_user = self.sasl_user.is_some()
+            || properties.contains(&"sasl.username")
+            || options.contains_key("username");
+        let has_kerberos = module == kerberos::LOGIN_MODULE
+            || properties.iter().any(|name| name.starts_with("sasl.kerberos."));
+        if has_kerberos && !has_user { Mechanism::Gssapi } else { Mechanism::ScramSha256 }
     }
 
     fn login(
@@ -100,6 +110,7 @@ impl SaslArgs {
     ) -> Result<Login, Failure> {
         let hash = match chosen {
             Mechanism::OAuthBearer => return self.token_source(properties, options).map(Login::OAuthBearer),
+            Mechanism::Gssapi => return self.initiator(properties, options).map(Arc::new).map(Login::Gssapi),
             Mechanism::Plain => None,
             Mechanism::ScramSha256 => Some(ScramHash::Sha256),
             Mechanism::ScramSha512 => Some(ScramHash::Sha512),
@@ -139,6 +150,32 @@ impl SaslArgs {
             }
         };
         Ok((user, password))
+    }
+
+    fn initiator(
+        &self,
+        properties: &mut Properties,
+        options: &mut JaasOptions,
+    ) -> Result<Initiator, Failure> {
+        if self.sasl_password_file.is_some() || self.sasl_token_file.is_some() {
+            return Err(Failure::usage(
+                "GSSAPI takes no password or token; run kinit, or add -X sasl.kerberos.keytab=FILE",
+            ));
+        }
+        let module = ModuleOptions::take(options);
+        let keytab =
+            properties.take(&["sasl.kerberos.keytab"]).map(|name| kerberos::keytab_path(&name).to_owned());
+        let options = ModuleOptions {
+            principal: self
+                .sasl_user
+                .clone()
+                .or(properties.take(&["sasl.kerberos.principal"]))
+                .or(module.principal),
+            keytab: keytab.or(module.keytab),
+            service_name: properties.take(&["sasl.kerberos.service.name"]).or(module.service_name),
+            ..module
+        };
+        Initiator::new(options).map_err(Failure::failed)
     }
 
     fn token_source(

@@ -47,6 +47,12 @@ fn flags_override_single_properties_which_override_the_file() {
 }
 
 #[test]
+fn leftover_kerberos_properties_do_not_change_a_password_login() {
+    let text = "security.protocol=SASL_PLAINTEXT\nsasl.kerberos.service.name=kafka\nsasl.username=a\nsasl.password=pw";
+    assert_eq!(credentials(&resolve(text, "").unwrap()), ("SCRAM-SHA-256", "a", "pw"));
+}
+
+#[test]
 fn a_secret_is_sent_unencrypted_only_on_request() {
     let error = resolve("sasl.password=pw", "--sasl-user alice --sasl-mechanism PLAIN").unwrap_err();
     assert!(error.contains("add --tls"), "{error}");
@@ -74,10 +80,7 @@ fn a_wrong_property_is_named() {
     for (text, expected) in [
         ("security_protocl=SSL", "write security.protocol"),
         ("security.protocol=TLS", "security.protocol is `TLS`"),
-        (
-            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI",
-            "sasl.mechanism: `GSSAPI` is not supported",
-        ),
+        ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=NTLM", "sasl.mechanism: `NTLM` is not supported"),
         ("security.protocol=SASL_PLAINTEXT", "needs a user name"),
         ("security.protocol=SASL_PLAINTEXT\nsasl.jaas.config=Module", "sasl.jaas.config: "),
         ("security.protocol=SSL\nssl.key.location=k.pem", "the client key has no certificate"),

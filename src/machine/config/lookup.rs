@@ -4,6 +4,7 @@ use super::groups::{CONSUMER_GROUP_OPTIONS, DELIVERY_OPTIONS, SHARE_GROUP_OPTION
 use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
+use super::security::kerberos::RULES_OPTION;
 use super::{
     BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, OptionDef, REMOTE_OPTIONS, TOPIC_OPTIONS,
     TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS,
@@ -38,6 +39,7 @@ pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(STREAMS_GROUP_OPTIONS)
         .chain(REMOTE_OPTIONS)
         .chain(SECURITY_OPTIONS)
+        .chain([&RULES_OPTION])
         .chain(NO_EFFECT_BROKER_OPTIONS)
         .chain(LEVEL_9_BROKER_OPTIONS)
 }

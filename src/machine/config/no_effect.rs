@@ -15,7 +15,7 @@ const SEEDS: &str =
 pub(super) const OFFLOAD: &str = "No effect: large assignments are always computed on a worker thread.";
 const PLUGINS: &str = "No effect: Ringlog loads no Java classes.";
 const SHARE_STATE: &str = "No effect: the group coordinator stores the state of share groups.";
-const KERBEROS: &str = "No effect: Kerberos is not supported.";
+const KERBEROS: &str = "No effect: a broker only accepts tickets, for the principal in sasl.jaas.config.";
 const PEER_LOGIN: &str =
     "No effect: brokers authenticate each other with certificates that name the node id.";
 const JAVA_TLS: &str =
@@ -131,7 +131,6 @@ pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
     DECOMPRESSED_BYTES,
     level_9("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
     level_9("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),
-    level_9("sasl.kerberos.principal.to.local.rules", List, "DEFAULT", KERBEROS).per_broker(),
     level_9("sasl.kerberos.service.name", String, "", KERBEROS).per_broker(),
     level_9("sasl.kerberos.ticket.renew.jitter", Double, "0.05", KERBEROS).per_broker(),
     level_9("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", KERBEROS).per_broker(),
@@ -183,9 +182,11 @@ mod tests {
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
         let broker = broker_options().filter(|def| def.update != Update::ReadOnly).map(|def| (def, false));
-        // Replication, placement, the authorizer and share groups read these from the metadata themselves.
+        // Replication, placement, the authorizer and share groups read these from the metadata themselves. The Kerberos
+        // rules are read only from the file.
         let is_resolved = |name: &str| {
             !name.contains(".throttled.")
+                && name != crate::config::security::kerberos::RULES
                 && !["cordoned.log.dirs", "ringlog.acl.mode", DEAD_LETTERS_OPTION.name].contains(&name)
         };
         for (def, is_topic) in topic.chain(broker) {

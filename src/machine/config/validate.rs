@@ -3,7 +3,7 @@
 use super::layers::{Layers, Settings, TopicLayers};
 use super::option::{OptionDef, Update};
 use super::remote::{check_tiered, is_tiered};
-use super::security::ACL_MODE;
+use super::security::{ACL_MODE, kerberos};
 use super::unsupported::{check_connection_overrides, check_lockout};
 use super::{
     BrokerConfig, TopicConfig, broker_setting, has_effect, kafka, nearest_broker_option,
@@ -109,7 +109,8 @@ pub fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
     if let Some(flag) = def.flag {
         return Err(format!("{name}: set it with {flag}"));
     }
-    if def.update == Update::PerBroker && has_effect(name) && def.default != Some(value) {
+    let is_runtime_only = def.update == Update::PerBroker && def.name != kerberos::RULES;
+    if is_runtime_only && has_effect(name) && def.default != Some(value) {
         return Err(format!(
             "{name} can only be set while the broker runs: use `ringlog cluster config set`"
         ));

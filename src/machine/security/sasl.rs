@@ -1,12 +1,12 @@
 //! The SASL state of one connection: its first login, re-authentication (KIP-368), and the end of its session.
 //!
 //! The shell passes SaslHandshake to `Sasl::handshake`, and each message of the client to `Sasl::authenticate`. Work that
-//! is too slow for a shard comes back as a `Step`, and its result goes to `password_checked` or `token_checked`. After a
+//! is too slow for a shard comes back as a `Step`, and its result goes to one of the `*_checked` methods. After a
 //! fatal `Failure` the shell closes the connection, and the machine accepts nothing more.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `messages` | parses the messages of PLAIN and OAUTHBEARER |
+//! | `messages` | parses the messages of PLAIN, OAUTHBEARER and GSSAPI |
 //! | `users` | finds a user's credential, or a decoy for an unknown user |
 
 mod messages;
@@ -14,6 +14,7 @@ mod users;
 
 #[doc(hidden)]
 pub use messages::parse_messages;
+pub use messages::{NO_SECURITY_LAYER, allows_no_security_layer};
 pub use users::{PasswordCheck, Users};
 
 use super::Secret;
@@ -22,8 +23,10 @@ use super::scram::{self, ClientFirst, ProofError, ScramServer};
 use crate::config::security::{Mechanism, SaslConfig};
 use crate::error::ErrorCode;
 
-/// The longest message of OAUTHBEARER, and the largest frame before a login.
+/// The longest message of OAUTHBEARER, and the largest frame before a login on a listener without GSSAPI.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
+/// Both limits for GSSAPI. Active Directory's tickets alone have up to 64 KiB.
+pub const KERBEROS_BYTES_MAX: usize = 128 << 10;
 /// The longest message of PLAIN and SCRAM. The machine keeps copies of it.
 const PASSWORD_MESSAGE_BYTES_MAX: usize = 4 << 10;
 /// A client's text is truncated to this length in a failure, which gets logged.
@@ -45,6 +48,12 @@ pub struct Token {
     pub lifetime_ms: u64,
 }
 
+/// The result of a valid Kerberos message.
+pub enum KerberosStep {
+    Challenge(Vec<u8>),
+    Done { user: String },
+}
+
 /// What the shell does next.
 pub enum Step {
     /// Send this, and wait for the client's next message.
@@ -53,6 +62,8 @@ pub enum Step {
     CheckPassword(PasswordCheck),
     /// Validate the token on another thread, and call [`Sasl::token_checked`].
     CheckToken(Secret),
+    /// Pass the message to the Kerberos library on another thread, and call [`Sasl::kerberos_checked`].
+    CheckKerberos,
     /// The client has authenticated. Send the reply.
     Done { user: String, reply: Vec<u8>, lifetime_ms: Option<u64> },
 }
@@ -86,6 +97,11 @@ impl Failure {
         Failure { reason: reason.to_owned(), ..Failure::refused(user, "invalid user name or password") }
     }
 
+    /// A refused Kerberos login. Only the operator sees the detail.
+    pub fn kerberos(user: &str, cause: &str, detail: &str) -> Failure {
+        Failure { reason: format!("{cause} ({})", quoted(detail)), ..Failure::refused(user, cause) }
+    }
+
     /// A request that does not fit the state of the connection, which stays usable.
     pub fn misplaced(reason: &str) -> Failure {
         Failure { is_fatal: false, ..Failure::public(ErrorCode::ILLEGAL_SASL_STATE, "", reason) }
@@ -109,6 +125,8 @@ enum State {
     ChecksToken {
         authorization_id: String,
     },
+    AwaitsKerberos,
+    ChecksKerberos,
     Failed,
 }
 
@@ -163,8 +181,11 @@ impl Sasl {
         if matches!(self.state, State::Idle) && self.login.is_some() {
             return Err(Failure::misplaced("the connection has already authenticated"));
         }
-        let is_token = self.mechanism == Some(Mechanism::OAuthBearer);
-        let bytes_max = if is_token { MESSAGE_BYTES_MAX } else { PASSWORD_MESSAGE_BYTES_MAX };
+        let bytes_max = match self.mechanism {
+            Some(Mechanism::OAuthBearer) => MESSAGE_BYTES_MAX,
+            Some(Mechanism::Gssapi) => KERBEROS_BYTES_MAX,
+            _ => PASSWORD_MESSAGE_BYTES_MAX,
+        };
         match (std::mem::replace(&mut self.state, State::Failed), self.mechanism) {
             _ if message.len() > bytes_max => Err(Failure::refused("", "the SASL message is too long")),
             (State::AwaitsFirst, Some(mechanism)) => match mechanism {
@@ -175,7 +196,9 @@ impl Sasl {
                 Mechanism::ScramSha256 => self.scram_first(context, ScramHash::Sha256, message),
                 Mechanism::ScramSha512 => self.scram_first(context, ScramHash::Sha512, message),
                 Mechanism::OAuthBearer => self.bearer(message),
+                Mechanism::Gssapi => Ok(self.kerberos()),
             },
+            (State::AwaitsKerberos, _) => Ok(self.kerberos()),
             (State::AwaitsProof(server), _) => self.scram_final(context, &server, message),
             _ => Err(Failure::public(ErrorCode::ILLEGAL_SASL_STATE, "", "unexpected SaslAuthenticate")),
         }
@@ -209,6 +232,29 @@ impl Sasl {
         let token = token.map_err(|reason| Failure::refused("", &format!("invalid token: {reason}")))?;
         check_authorization_id(&authorization_id, &token.subject)?;
         self.complete(context, &token.subject, false, Some(token.lifetime_ms), Vec::new())
+    }
+
+    /// Takes the result of the Kerberos library. As in Kafka, a session outlives its ticket.
+    pub fn kerberos_checked(
+        &mut self,
+        context: &Context<'_>,
+        step: Result<KerberosStep, Failure>,
+    ) -> Result<Step, Failure> {
+        let State::ChecksKerberos = std::mem::replace(&mut self.state, State::Failed) else {
+            return Err(Failure::refused("", "the exchange was interrupted"));
+        };
+        match step? {
+            KerberosStep::Challenge(message) => {
+                self.state = State::AwaitsKerberos;
+                Ok(Step::Challenge(message))
+            }
+            KerberosStep::Done { user } => self.complete(context, &user, false, None, Vec::new()),
+        }
+    }
+
+    fn kerberos(&mut self) -> Step {
+        self.state = State::ChecksKerberos;
+        Step::CheckKerberos
     }
 
     fn plain(&mut self, context: &Context<'_>, message: &[u8]) -> Result<Step, Failure> {

@@ -8,7 +8,7 @@ use crate::security::Security;
 use crate::tls::{ReloadEvent, Reloader};
 use ringlog_machine::config::Settings;
 use ringlog_machine::config::security::{
-    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
+    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive, kerberos,
 };
 use ringlog_machine::metadata::{BrokerState, Image};
 use ringlog_machine::peer;
@@ -72,6 +72,16 @@ pub(super) fn warn_of_unenforced_acls(config: &SecurityConfig, options: &Options
     config.unenforced(&options.settings, image.acl_mode(config.acl.mode)).iter().for_each(warn_of_unused);
 }
 
+/// Kafka would apply these from its next start.
+pub(super) fn warn_of_stored_kerberos_rules(config: &SecurityConfig, options: &Options, image: &Image) {
+    let has_kerberos = config.listeners.iter().any(|listener| listener.kerberos().is_some());
+    let stored = image.broker_settings(options.node_id).keys();
+    for name in stored.filter(|name| has_kerberos && name.ends_with(kerberos::RULES)) {
+        let reason = "it was set at runtime: move it to the configuration file".to_owned();
+        warn_of_unused(&Invalid { setting: name.clone(), reason });
+    }
+}
+
 /// Prepares the settings that the broker's threads share and describe: without secrets, and with the ACL mode that
 /// `authorizer.class.name` implies.
 pub(super) fn publish(settings: &mut Settings, config: &SecurityConfig) {
@@ -105,10 +115,11 @@ pub(super) fn bind(security: &mut Security) -> Result<Vec<(Taken, SocketAddr)>, 
     Ok(sockets)
 }
 
-/// A TLS listener keeps its host name, because clients check it against the certificate. A plaintext listener advertises
-/// its IP address, as released versions do: its clients may be unable to resolve the name.
+/// A listener with TLS or Kerberos keeps its host name, which is part of its certificate or principal. Any other
+/// advertises its IP address, as released versions do: its clients may be unable to resolve the name.
 fn default_advertised_host(listener: &ListenerConfig, bound: SocketAddr) -> String {
-    let keeps_name = listener.protocol.has_tls() && listener.bind.parse::<SocketAddr>().is_err();
+    let needs_name = listener.protocol.has_tls() || listener.kerberos().is_some();
+    let keeps_name = needs_name && listener.bind.parse::<SocketAddr>().is_err();
     match peering::split(&listener.bind) {
         Ok((name, _)) if keeps_name => name,
         _ => bound.ip().to_string(),

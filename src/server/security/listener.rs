@@ -1,5 +1,6 @@
 //! One client listener of a running broker.
 
+use super::kerberos::acceptor::Acceptor;
 use super::oauth::TokenValidator;
 use crate::tls::ServerTls;
 use ringlog_machine::config::security::ListenerConfig;
@@ -14,6 +15,7 @@ pub(crate) struct Listener {
     pub advertised: (String, u16),
     pub tls: Option<Arc<ServerTls>>,
     pub oauth: Option<Arc<TokenValidator>>,
+    pub kerberos: Option<Arc<Acceptor>>,
     connections: AtomicU32,
     connections_max: AtomicU32,
 }
@@ -21,12 +23,16 @@ pub(crate) struct Listener {
 impl Listener {
     pub(super) fn load(config: &ListenerConfig) -> Result<Listener, String> {
         let oauth = config.sasl.as_ref().and_then(|sasl| sasl.oauth.as_ref());
+        let kerberos = config.kerberos().map(Acceptor::load).transpose();
         Ok(Listener {
             name: config.name.as_str().into(),
             config: config.clone(),
             advertised: (String::new(), 0),
             tls: config.tls.as_ref().map(ServerTls::load).transpose()?,
             oauth: oauth.map(TokenValidator::start).transpose()?,
+            kerberos: kerberos
+                .map_err(|why| format!("GSSAPI on listener {}: {why}", config.name))?
+                .map(Arc::new),
             connections: AtomicU32::new(0),
             connections_max: AtomicU32::new(u32::MAX),
         })

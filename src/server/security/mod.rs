@@ -5,11 +5,13 @@
 //! | `listener` | one client listener: its keys, its advertised address, its connection count |
 //! | `admission` | the limit on unauthenticated connections |
 //! | `oauth` | validates OAUTHBEARER tokens |
+//! | `kerberos` | both sides of GSSAPI |
 //! | `quotas` | what the shards share of the client quotas |
 //! | `audit` | the audit log |
 
 pub(crate) mod admission;
 pub mod audit;
+pub mod kerberos;
 mod listener;
 pub mod oauth;
 pub(crate) mod quotas;

@@ -1,6 +1,7 @@
 //! The principal of a client certificate: its subject as Java prints it, mapped by `ssl.principal.mapping.rules`.
 
-use regex_lite::{Captures, Regex};
+use crate::java_regex;
+use regex_lite::Regex;
 use x509_parser::asn1_rs::{Tag, ToDer};
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName};
@@ -16,12 +17,6 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.11", "OU"),
     ("0.9.2342.19200300.100.1.1", "UID"),
     ("0.9.2342.19200300.100.1.25", "DC"),
-];
-
-/// The ASCII classes that Java writes as `\p{Name}`.
-const POSIX_CLASSES: [&str; 13] = [
-    "ASCII", "Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct", "Space",
-    "Upper", "XDigit",
 ];
 
 /// The subject of a certificate in the form of RFC 2253, on which Kafka's ACLs and rules rely.
@@ -102,7 +97,9 @@ impl Rules {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
             Rule::Replace { pattern, replacement, convert } => {
-                Some(convert(&expand(replacement, &pattern.captures(subject)?)))
+                // As in Kafka, a reference to a group that does not exist stays as it is.
+                let (name, _) = java_regex::expand(replacement, &pattern.captures(subject)?);
+                Some(convert(&name))
             }
         })
     }
@@ -121,43 +118,8 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    let pattern = Regex::new(&format!("^(?:{})$", from_java(pattern)))
-        .map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
+    let pattern = java_regex::compile_whole(pattern)?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), convert }, rest))
-}
-
-/// Rewrites the parts of Java's pattern syntax that regex-lite refuses or reads differently.
-fn from_java(pattern: &str) -> String {
-    let (mut rewritten, mut characters, mut is_in_class) = (String::new(), pattern.chars(), false);
-    while let Some(character) = characters.next() {
-        if character != '\\' {
-            is_in_class = character == '[' || (is_in_class && character != ']');
-            rewritten.push(character);
-            continue;
-        }
-        let (escaped, rest) = (characters.next(), characters.as_str());
-        let named = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
-        match (escaped, named) {
-            (Some('Q'), _) => {
-                let (quoted, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
-                rewritten.push_str(&regex_lite::escape(quoted));
-                characters = rest.chars();
-            }
-            (Some('p'), Some((name, rest))) if POSIX_CLASSES.contains(&name) => {
-                let class = format!("[:{}:]", name.to_ascii_lowercase());
-                rewritten.push_str(&if is_in_class { class } else { format!("[{class}]") });
-                characters = rest.chars();
-            }
-            // These would be word boundaries.
-            (Some(literal @ ('<' | '>')), _) => rewritten.push(literal),
-            _ => rewritten.extend(['\\'].into_iter().chain(escaped)),
-        }
-        // A hyphen after a class, as in `[\w-.]`, starts no range.
-        if escaped.is_some_and(|class| "dDsSwWp".contains(class)) && characters.as_str().starts_with('-') {
-            rewritten.push('\\');
-        }
-    }
-    rewritten
 }
 
 /// Splits at the first slash that no backslash escapes.
@@ -167,36 +129,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
         let is_end = character == '/' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;
         is_end
-    })
-}
-
-/// Expands a replacement in Java's syntax. As in Kafka, a reference to a group that does not exist stays as it is.
-fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let (mut name, mut characters) = (String::new(), replacement.chars());
-    while let Some(character) = characters.next() {
-        if character == '\\' {
-            name.extend(characters.next());
-        } else if character == '$'
-            && let Some((group, rest)) = reference(characters.as_str(), groups)
-        {
-            name.push_str(group);
-            characters = rest.chars();
-        } else {
-            name.push(character);
-        }
-    }
-    name
-}
-
-/// The group that the text after a `$` refers to, and what follows the reference.
-fn reference<'t, 'h>(text: &'t str, groups: &Captures<'h>) -> Option<(&'h str, &'t str)> {
-    if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
-        return Some((groups.name(name)?.as_str(), rest));
-    }
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    (1..=digits).rev().find_map(|length| {
-        let number = text[..length].parse().ok().filter(|number: &usize| *number < groups.len())?;
-        Some((groups.get(number).map_or("", |group| group.as_str()), &text[length..]))
     })
 }
 

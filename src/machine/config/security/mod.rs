@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `options` | the table of settings; which are secret, and which take a listener prefix |
 //! | `scope` | reads a setting under a listener's prefixes |
-//! | `listeners`, `tls`, `sasl` | resolve the settings of those subjects |
+//! | `listeners`, `tls`, `sasl`, `kerberos` | resolve the settings of those subjects |
 //! | `resolve` | the whole, and the checks across subjects |
 //! | `unused` | valid settings that protect nothing |
 //! | `jaas` | parses `sasl.jaas.config` |
 
 pub mod jaas;
+pub mod kerberos;
 mod listeners;
 mod options;
 mod resolve;
@@ -108,6 +109,13 @@ pub struct ListenerConfig {
     pub sasl: Option<SaslConfig>,
 }
 
+impl ListenerConfig {
+    /// Set if and only if GSSAPI is enabled.
+    pub fn kerberos(&self) -> Option<&kerberos::KerberosConfig> {
+        self.sasl.as_ref()?.kerberos.as_ref()
+    }
+}
+
 /// Where certificates or keys come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PemSource {
@@ -195,17 +203,24 @@ pub enum Mechanism {
     ScramSha512,
     /// RFC 7628.
     OAuthBearer,
+    /// RFC 4752: Kerberos.
+    Gssapi,
 }
 
 impl Mechanism {
     /// Every mechanism.
-    pub const ALL: [Mechanism; 4] =
-        [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512, Mechanism::OAuthBearer];
+    pub const ALL: [Mechanism; 5] = [
+        Mechanism::Plain,
+        Mechanism::ScramSha256,
+        Mechanism::ScramSha512,
+        Mechanism::OAuthBearer,
+        Mechanism::Gssapi,
+    ];
 
     /// Its name in settings and in SaslHandshake.
     #[must_use]
     pub fn name(self) -> &'static str {
-        ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"][self as usize]
+        ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI"][self as usize]
     }
 
     /// The mechanism with this name, in any case.
@@ -230,6 +245,8 @@ pub struct SaslConfig {
     pub plain_hashes: Vec<ScramHash>,
     /// Set if and only if OAUTHBEARER is enabled.
     pub oauth: Option<OAuthConfig>,
+    /// Set if and only if GSSAPI is enabled.
+    pub kerberos: Option<kerberos::KerberosConfig>,
 }
 
 impl SaslConfig {

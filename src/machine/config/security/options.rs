@@ -89,8 +89,8 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     text("ringlog.http.tls.ca.file", "PEM file with the CAs that sign the certificates of HTTP clients."),
     new("ringlog.http.tls.client.auth", String, "none", "Whether HTTP clients must show a certificate.").one_of(CLIENT_AUTH),
     // Logins.
-    new("sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512", "Any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. Kafka's default, GSSAPI, is not supported."),
-    text("sasl.jaas.config", "The user_NAME options of PlainLoginModule define users for PLAIN."),
+    new("sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512", "Any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER and GSSAPI. Kafka's default is GSSAPI."),
+    text("sasl.jaas.config", "The user_NAME options of PlainLoginModule define users for PLAIN. Krb5LoginModule names the keyTab and principal for GSSAPI."),
     new("ringlog.sasl.plain.jaas.only", Boolean, "false", "Whether PLAIN admits only the users in sasl.jaas.config, as in Kafka. Otherwise it also admits SCRAM users."),
     new("ringlog.sasl.allow.plaintext", Boolean, "false", "Allows PLAIN and OAUTHBEARER without TLS, which exposes passwords and tokens to the network."),
     text("sasl.oauthbearer.jwks.endpoint.url", "The https:, http: or file: URL of the keys that sign tokens. Required for OAUTHBEARER."),

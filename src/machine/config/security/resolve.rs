@@ -1,5 +1,6 @@
 //! Builds the [`SecurityConfig`], and checks the security settings against each other.
 
+use super::kerberos::RULES;
 use super::listeners::{self, Names};
 use super::options::ACL_MODE;
 use super::scope::{Invalid, Scope};
@@ -135,7 +136,15 @@ impl SecurityConfig {
 
 /// Checks the values of the security settings, which a caller of the library may not have done, and drops the others.
 fn valid(settings: &Settings) -> Result<Settings, Vec<Invalid>> {
-    let is_read = |option: &str| option.ends_with("listeners") || super::is_security_option(option);
+    // Without Kerberos, leftover rules may name a listener that does not exist, as in released versions.
+    let has_kerberos = settings.iter().any(|(name, value)| {
+        name.ends_with(super::sasl::MECHANISMS) && value.to_ascii_uppercase().contains("GSSAPI")
+    });
+    let is_read = |option: &str| {
+        option.ends_with("listeners")
+            || super::is_security_option(option)
+            || (has_kerberos && option == RULES)
+    };
     let (mut valid, mut errors) = (Settings::new(), Vec::new());
     for (name, value) in settings {
         let Some(def) = broker_setting(name).filter(|def| is_read(def.name)) else { continue };

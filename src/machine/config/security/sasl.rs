@@ -2,14 +2,14 @@
 
 use super::jaas::{self, Jaas};
 use super::scope::{Invalid, Scope};
-use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig};
+use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig, kerberos};
 use crate::cold::ColdCollect;
 use crate::config::{Settings, split_list};
 use crate::security::credential::ScramHash;
 use std::collections::BTreeMap;
 
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
-const JAAS: &str = "sasl.jaas.config";
+pub(super) const JAAS: &str = "sasl.jaas.config";
 const JAAS_ONLY: &str = "ringlog.sasl.plain.jaas.only";
 
 pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> Result<SaslConfig, Invalid> {
@@ -21,6 +21,7 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
         is_plain_jaas_only: listener.find(JAAS_ONLY).map(|_| listener.boolean(JAAS_ONLY)),
         plain_hashes: ScramHash::ALL.to_vec(),
         oauth: None,
+        kerberos: None,
     };
     for word in split_list(listener.text(MECHANISMS)) {
         let mechanism =
@@ -58,6 +59,7 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
                 });
                 config.oauth = Some(oauth(&scope, trust)?);
             }
+            Mechanism::Gssapi => config.kerberos = Some(kerberos::listener(&listener, name, options)?),
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
         }
         // A listener has one limit: the shortest of its mechanisms'.
@@ -89,9 +91,8 @@ pub(super) fn limit_plain_hashes(listeners: &mut [ListenerConfig]) {
 }
 
 fn unsupported(word: &str) -> String {
-    let kerberos = if word.eq_ignore_ascii_case("GSSAPI") { " (Kerberos)" } else { "" };
     let supported = Mechanism::ALL.map(Mechanism::name).join(", ");
-    format!("{word}{kerberos} is not supported: remove it, and move its clients to one of {supported}")
+    format!("{word} is not supported: remove it, and move its clients to one of {supported}")
 }
 
 /// The mechanism's login module, if one is configured. A custom module may check passwords in ways that Ringlog cannot.
@@ -99,6 +100,7 @@ fn login_module(scope: &Scope<'_>, mechanism: Mechanism) -> Result<Option<Jaas>,
     let Some((name, text)) = scope.find(JAAS) else { return Ok(None) };
     let jaas = jaas::parse(text).map_err(|reason| Invalid::new(name, reason))?;
     let module = match mechanism {
+        Mechanism::Gssapi => kerberos::LOGIN_MODULE,
         Mechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
         Mechanism::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
         Mechanism::ScramSha256 | Mechanism::ScramSha512 => {

@@ -105,7 +105,8 @@ fn what_would_weaken_security_is_refused_with_the_fix() {
         (&ssl, "ssl.enabled.protocols=TLSv1.1", "write TLSv1.2"),
         (&ssl, "listener.name.sll.ssl.client.auth=required", "no listener named SLL"),
         ("listeners=SSL://h:1\nssl.keystore.location=k", "ringlog.tls.cert.file=c", "remove one"),
-        (&sasl, "sasl.enabled.mechanisms=PLAIN,GSSAPI", "GSSAPI (Kerberos) is not supported"),
+        (&sasl, "sasl.enabled.mechanisms=PLAIN,GSSAPI", "GSSAPI needs a keytab"),
+        (&sasl, "sasl.enabled.mechanisms=PLAIN,NTLM", "NTLM is not supported"),
         (&sasl, "sasl.enabled.mechanisms=OAUTHBEARER", "and sasl.oauthbearer.expected.audience"),
         ("listeners=SASL_PLAINTEXT://h:1", "sasl.enabled.mechanisms=PLAIN", "ringlog.sasl.allow.plaintext"),
         (

@@ -1,5 +1,6 @@
 //! Valid security settings that protect nothing, because what they configure is turned off.
 
+use super::kerberos::RULES;
 use super::listeners::Names;
 use super::scope::{Invalid, Scope};
 use super::{ACL_MODE, ListenerConfig, Mechanism, SecurityConfig};
@@ -32,6 +33,10 @@ impl SecurityConfig {
             _ if is_tls && named.is_some() && listeners().all(|it| it.tls.is_none()) => "TLS",
             _ if is_sasl && enabled().next().is_none() => "SASL",
             Some(mechanism) if enabled().all(|it| *it != mechanism) => mechanism.name(),
+            None if option == RULES && enabled().all(|it| *it != Mechanism::Gssapi) => "GSSAPI",
+            Some(_) if option == RULES => {
+                return Some("as in Kafka, it takes no mechanism prefix".to_owned());
+            }
             _ => return None,
         };
         let named = named.map(|name| format!(" named {}", name.to_ascii_uppercase())).unwrap_or_default();
@@ -72,6 +77,9 @@ mod tests {
             ("listener.name.ssl.ssl.client.auth", "required", "named SSL uses TLS"),
             ("listener.name.plaintext.sasl.enabled.mechanisms", "PLAIN", "named PLAINTEXT uses SASL"),
             ("listener.name.sasl_ssl.plain.sasl.jaas.config", "x", "named SASL_SSL uses PLAIN"),
+            ("listener.name.sasl_ssl.gssapi.sasl.jaas.config", "x", "named SASL_SSL uses GSSAPI"),
+            (RULES, "x", "listener uses GSSAPI"),
+            ("listener.name.gone.sasl.kerberos.principal.to.local.rules", "x", "named GONE uses SASL"),
             ("sasl.oauthbearer.expected.issuer", "x", "listener uses OAUTHBEARER"),
             ("listener.name.controller.ssl.client.auth", "required", "ringlog.peer.tls is off"),
             ("ringlog.peer.tls.ca.file", "x", "ringlog.peer.tls is off"),

@@ -1,4 +1,4 @@
-//! The messages of PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628).
+//! The messages of PLAIN (RFC 4616), OAUTHBEARER (RFC 7628) and GSSAPI (RFC 4752).
 
 use crate::security::scram;
 
@@ -17,6 +17,15 @@ pub(super) fn parse_bearer(message: &[u8]) -> Option<(String, &str)> {
     scheme.eq_ignore_ascii_case("bearer").then_some((id, token.trim_ascii()))
 }
 
+/// GSSAPI's offer or choice of no security layer: a bit mask of layers, and a buffer size of three bytes.
+pub const NO_SECURITY_LAYER: [u8; 4] = [1, 0, 0, 0];
+
+/// Whether an offer or a choice includes "no security layer". As in Kafka, the authorization id after a choice is
+/// ignored: kafka-python sends the broker's name there.
+pub fn allows_no_security_layer(message: &[u8]) -> bool {
+    matches!(message, [layers, _, _, _, ..] if layers & NO_SECURITY_LAYER[0] != 0)
+}
+
 /// Runs every SASL parser on `data`, for fuzzing. Returns whether any accepted it.
 ///
 /// # Panics
@@ -28,6 +37,7 @@ pub fn parse_messages(data: &[u8]) -> bool {
     let accepted = [
         plain.is_some(),
         last.is_some(),
+        allows_no_security_layer(data),
         parse_bearer(data).is_some(),
         scram::ClientFirst::parse(data).is_some(),
         scram::parse_server_first(data).is_some(),

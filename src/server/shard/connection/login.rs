@@ -15,13 +15,15 @@ use crate::tls::{self, ServerTls};
 use crate::transport::IoError;
 use bytes::Bytes;
 use futures_lite::FutureExt;
+use kafka_protocol::messages::SaslHandshakeRequest;
 use ringlog_api::api_versions;
 use ringlog_api::sasl::{self as api, LoginRequest};
+use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::latency::Arrivals;
 use ringlog_machine::security::Principal;
 use ringlog_machine::security::admission::Ticket;
-use ringlog_machine::security::sasl::MESSAGE_BYTES_MAX;
+use ringlog_machine::security::sasl::{KERBEROS_BYTES_MAX, MESSAGE_BYTES_MAX};
 use ringlog_net::frame::LENGTH_BYTES;
 use ringlog_net::response;
 use std::cell::RefCell;
@@ -29,12 +31,14 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::rc::Rc;
 
-/// A frame above this size is large. Only a long token makes one.
+/// A frame above this size is large. Only a long token or ticket makes one.
 const SMALL_FRAME_BYTES_MAX: usize = 8 << 10;
 /// The most unauthenticated connections of a shard that have sent a large frame. Beyond it, the oldest is closed.
 const LARGE_FRAMES_MAX: usize = 64;
-/// The most requests before a login. SCRAM needs five if the client has to repeat ApiVersions.
+/// The most requests before a login. GSSAPI needs six if the client has to repeat ApiVersions.
 const REQUESTS_MAX: usize = 8;
+/// The first byte of a GSSAPI token. No API key starts with it.
+const GSSAPI_TAG: u8 = 0x60;
 
 /// The unauthenticated connections of a shard, by the id of their ticket.
 #[derive(Default)]
@@ -76,7 +80,9 @@ pub(in crate::shard) fn report(shard: &Shard, conn: &Conn, problem: Problem, rea
         Problem::UnexpectedSasl => {
             "client tried to log in with SASL: set its security.protocol to SSL or PLAINTEXT"
         }
-        Problem::Credentials => "authentication failed",
+        Problem::Credentials | Problem::Keytab | Problem::KeyVersion | Problem::ClockSkew => {
+            "authentication failed"
+        }
         Problem::Timeout | Problem::Evicted | Problem::SessionEnded => "closing client connection",
     };
     logging::warn!(client = %conn.peer, listener = &*conn.session.listener, reason, suppressed, "{message}");
@@ -92,7 +98,7 @@ pub(in crate::shard) async fn run(
     let (security, logins) = (shard.security(), &shard.clients.logins);
     logins.pending.borrow_mut().insert(ticket.id, Rc::clone(conn));
     security.metrics.unauthenticated_connections.inc();
-    let (login, end) = (Login { shard, conn, ticket }, Rc::new(Signal::default()));
+    let (login, end) = (Login { shard, conn, listener, ticket }, Rc::new(Signal::default()));
     let deadline_ms = monotonic_ms() + security.config.login_timeout_ms;
     shard.timers.set_at(deadline_ms, &end);
     let interrupted = async {
@@ -106,7 +112,7 @@ pub(in crate::shard) async fn run(
         }
         login.refuse(Problem::Timeout, "it did not authenticate within ringlog.login.timeout.ms")
     };
-    let is_authenticated = login.authenticate(listener).or(interrupted).await.is_some();
+    let is_authenticated = login.authenticate().or(interrupted).await.is_some();
     logins.pending.borrow_mut().remove(&ticket.id);
     logins.large.borrow_mut().retain(|id| *id != ticket.id);
     security.metrics.unauthenticated_connections.dec();
@@ -123,12 +129,13 @@ pub(in crate::shard) async fn run(
 struct Login<'a> {
     shard: &'a Shard,
     conn: &'a Conn,
+    listener: &'a Listener,
     ticket: Ticket,
 }
 
 impl Login<'_> {
-    async fn authenticate(&self, listener: &Listener) -> Option<()> {
-        let certified = match &listener.tls {
+    async fn authenticate(&self) -> Option<()> {
+        let certified = match &self.listener.tls {
             Some(tls) => self.accept_tls(tls).await?,
             None => None,
         };
@@ -162,6 +169,9 @@ impl Login<'_> {
         let (shard, conn) = (self.shard, self.conn);
         for _ in 0..REQUESTS_MAX {
             let frame = self.read_frame().await?;
+            if self.listener.kerberos.is_some() && frame.first() == Some(&GSSAPI_TAG) {
+                return self.exchange_without_handshake(frame).await;
+            }
             let (head, request) = match api::decode(&frame) {
                 Ok(decoded) => decoded,
                 Err(reason) => return self.refuse(Problem::MissingSasl, &reason),
@@ -193,21 +203,36 @@ impl Login<'_> {
             } else if conn.session.is_authenticated() {
                 return Some(());
             } else if is_bare {
-                return self.exchange_bare_messages().await;
+                return self.exchange_bare_messages(self.read_frame().await?).await;
             }
         }
         self.refuse(Problem::MissingSasl, "too many requests before the login")
     }
 
     /// After version 0 of SaslHandshake, messages have only a length prefix, and a failure has no response.
-    async fn exchange_bare_messages(&self) -> Option<()> {
-        while !self.conn.session.is_authenticated() {
-            let frame = self.read_frame().await?;
+    async fn exchange_bare_messages(&self, mut frame: Bytes) -> Option<()> {
+        loop {
             let message = sasl::authenticate(self.shard, self.conn, &frame).await.ok()?.message;
-            let length = u32::try_from(message.len()).ok()?.to_be_bytes();
-            self.write(&[&length[..], &message].concat()).await?;
+            let is_done = self.conn.session.is_authenticated();
+            // GSSAPI ends with the client's message. The other mechanisms end with the broker's, even if it is empty.
+            if !(is_done && self.conn.sasl.as_ref()?.uses_kerberos()) {
+                let length = u32::try_from(message.len()).ok()?.to_be_bytes();
+                self.write(&[&length[..], &message].concat()).await?;
+            }
+            if is_done {
+                return Some(());
+            }
+            frame = self.read_frame().await?;
         }
-        Some(())
+    }
+
+    /// Sarama sends its Kerberos token without SaslHandshake, which Kafka accepts before 4.0.
+    async fn exchange_without_handshake(&self, token: Bytes) -> Option<()> {
+        let implied = SaslHandshakeRequest::default().with_mechanism(Mechanism::Gssapi.name().into());
+        if sasl::handshake(self.shard, self.conn, 0, &implied).await.error_code != 0 {
+            return None;
+        }
+        self.exchange_bare_messages(token).await
     }
 
     /// Reads a frame, and returns it without its length prefix.
@@ -215,9 +240,10 @@ impl Login<'_> {
         let mut prefix = [0; LENGTH_BYTES];
         self.read(&mut prefix).await?;
         let len = u32::from_be_bytes(prefix) as usize;
+        let len_max = if self.listener.kerberos.is_some() { KERBEROS_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         if tls::looks_like_handshake(&prefix) {
             return self.refuse(Problem::TlsOnPlaintext, "TLS handshake in place of a request");
-        } else if len > MESSAGE_BYTES_MAX {
+        } else if len > len_max {
             return self.refuse(Problem::MissingSasl, &format!("request of {len} bytes before the login"));
         } else if len > SMALL_FRAME_BYTES_MAX {
             self.make_room_for_large_frame();

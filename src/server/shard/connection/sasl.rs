@@ -7,13 +7,14 @@ use crate::clock::{monotonic_ms, wall_ms};
 use crate::logging;
 use crate::security::Listener;
 use crate::security::admission::Problem;
+use crate::security::kerberos::acceptor::{Exchange, Refusal};
 use crate::shard::{Shard, audit};
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_api::sasl::{self as api, Reply};
 use ringlog_machine::config::security::{Mechanism, SaslConfig};
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::security::Principal;
-use ringlog_machine::security::sasl::{Context, Failure, Sasl, Step, Users};
+use ringlog_machine::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Users};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -23,12 +24,19 @@ const NOT_ENABLED: &str = "this listener does not use SASL";
 pub(super) struct SaslState {
     listener: Arc<Listener>,
     machine: RefCell<Sasl>,
+    kerberos: RefCell<Option<Exchange>>,
 }
 
 impl SaslState {
     /// `None` if the listener does not use SASL.
     pub fn new(listener: &Arc<Listener>) -> Option<Box<SaslState>> {
-        let state = || Box::new(SaslState { listener: Arc::clone(listener), machine: RefCell::default() });
+        let state = || {
+            Box::new(SaslState {
+                listener: Arc::clone(listener),
+                machine: RefCell::default(),
+                kerberos: RefCell::default(),
+            })
+        };
         listener.config.sasl.is_some().then(state)
     }
 
@@ -38,6 +46,23 @@ impl SaslState {
 
     fn mechanism_name(&self) -> &'static str {
         self.machine.borrow().mechanism().map_or("", Mechanism::name)
+    }
+
+    pub fn uses_kerberos(&self) -> bool {
+        self.machine.borrow().mechanism() == Some(Mechanism::Gssapi)
+    }
+
+    /// Runs the next step of a Kerberos login on a login thread.
+    async fn check_kerberos(&self, shard: &Shard, message: &[u8]) -> Result<KerberosStep, Refusal> {
+        let acceptor = self.listener.kerberos.clone().expect("GSSAPI has an acceptor");
+        let (mut pending, message) = (self.kerberos.take(), message.to_vec());
+        let checked =
+            shard.security().pool.run(move || (acceptor.step(&mut pending, &message), pending)).await;
+        let (result, pending) = checked.ok_or_else(|| {
+            (Problem::Credentials, Failure::kerberos("", "the broker could not check the ticket", "panic"))
+        })?;
+        self.kerberos.replace(pending);
+        result
     }
 
     /// Gives the machine an input, with the users of the shard's current image.
@@ -62,7 +87,7 @@ pub(in crate::shard) async fn handshake(
     };
     let result = state.machine.borrow_mut().handshake(state.config(), version, &request.mechanism);
     if let Err(failure) = &result {
-        fail(shard, conn, state, failure, monotonic_ms()).await;
+        fail(shard, conn, state, Problem::Credentials, failure, monotonic_ms()).await;
     }
     api::handshake_response(&state.config().mechanisms, &result)
 }
@@ -76,6 +101,7 @@ pub(in crate::shard) async fn authenticate(
     let state = conn.sasl.as_ref().ok_or_else(|| Failure::misplaced(NOT_ENABLED))?;
     let (began_ms, pool) = (monotonic_ms(), &shard.security().pool);
     let mut step = state.input(shard, |sasl, context| sasl.authenticate(context, message));
+    let mut problem = Problem::Credentials;
     loop {
         step = match step {
             Ok(Step::Challenge(message)) => return Ok(Reply { message, lifetime_ms: None }),
@@ -89,6 +115,13 @@ pub(in crate::shard) async fn authenticate(
                 let token = token.unwrap_or_else(|| Err("the broker could not check it".to_owned()));
                 state.input(shard, |sasl, context| sasl.token_checked(context, token))
             }
+            Ok(Step::CheckKerberos) => {
+                let checked = state.check_kerberos(shard, message).await.map_err(|(kind, failure)| {
+                    problem = kind;
+                    failure
+                });
+                state.input(shard, |sasl, context| sasl.kerberos_checked(context, checked))
+            }
             Ok(Step::Done { user, reply, lifetime_ms }) => {
                 conn.session.authenticate(Principal::user(user.as_str()));
                 conn.session_ends_ms.set(monotonic_ms().saturating_add(lifetime_ms.unwrap_or(u64::MAX)));
@@ -96,7 +129,7 @@ pub(in crate::shard) async fn authenticate(
                 return Ok(Reply { message: reply, lifetime_ms });
             }
             Err(failure) => {
-                fail(shard, conn, state, &failure, began_ms).await;
+                fail(shard, conn, state, problem, &failure, began_ms).await;
                 return Err(failure);
             }
         };
@@ -105,13 +138,20 @@ pub(in crate::shard) async fn authenticate(
 
 /// Records a fatal failure, ends the session and delays the response. The delay counts from the request's arrival, so
 /// that it hides how long the check took.
-async fn fail(shard: &Shard, conn: &Conn, state: &SaslState, failure: &Failure, began_ms: u64) {
+async fn fail(
+    shard: &Shard,
+    conn: &Conn,
+    state: &SaslState,
+    problem: Problem,
+    failure: &Failure,
+    began_ms: u64,
+) {
     if !failure.is_fatal {
         return;
     }
     let (mechanism, Failure { user, reason, .. }) = (state.mechanism_name(), failure);
     audit::login(shard, conn.peer, &conn.session, mechanism, user, Err(reason));
-    if let Some(suppressed) = shard.security().admission.may_log(began_ms, Problem::Credentials) {
+    if let Some(suppressed) = shard.security().admission.may_log(began_ms, problem) {
         let (client, listener) = (conn.peer, &*conn.session.listener);
         logging::warn!(%client, listener, mechanism, user, reason, suppressed, "authentication failed");
     }
