@@ -13,7 +13,7 @@ pub use ringlog_machine::files::version_file;
 pub use ringlog_machine::limits;
 pub use ringlog_server::{broker, clock, config, control, host, node, shard, telemetry};
 #[doc(hidden)]
-pub use ringlog_server::{objects::parse_s3_text, security::kerberos::map_principal, tls::parse_jks};
+pub use ringlog_server::{objects::parse_s3_text, tls::parse_jks};
 
 /// The command line.
 pub mod cli {

@@ -5,4 +5,9 @@ says why. Everything not named here must hold on both.
 """
 
 # Test name: (broker, reason).
-ONLY_ON = {"streams_groups.backup_and_restore": ("ringlog", "a backup uses Ringlog's own APIs")}
+ONLY_ON = {
+    "kerberos.sarama": ("ringlog", "since 4.0, Kafka refuses a Kerberos token without SaslHandshake"),
+    "kerberos.start_errors": ("ringlog", "it checks Ringlog's messages"),
+    "kerberos.console_and_registry": ("ringlog", "they are Ringlog's own servers"),
+    "streams_groups.backup_and_restore": ("ringlog", "a backup uses Ringlog's own APIs"),
+}

@@ -21,7 +21,7 @@ import (
 
 // login is one way to authenticate: see Login in secured.py.
 type login struct {
-	Name, Bootstrap, CA, Mechanism, Password, Token, Certificate string
+	Name, Bootstrap, CA, Mechanism, Password, Token, Certificate, Keytab, Realm string
 }
 
 // logins reads the JSON list in the variable LOGINS.
@@ -129,6 +129,8 @@ func (l login) configureSarama(config *sarama.Config) {
 	sasl := &config.Net.SASL
 	sasl.Enable, sasl.Mechanism = l.Mechanism != "", sarama.SASLMechanism(l.Mechanism)
 	sasl.User, sasl.Password, sasl.TokenProvider = l.Name, l.Password, saramaToken(l.Token)
+	sasl.GSSAPI = sarama.GSSAPIConfig{AuthType: sarama.KRB5_KEYTAB_AUTH, KeyTabPath: l.Keytab, Username: l.Name,
+		Realm: l.Realm, ServiceName: "kafka", KerberosConfigPath: os.Getenv("KRB5_CONFIG"), DisablePAFXFAST: true}
 	sasl.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaScram{hash: hashes[l.Mechanism]} }
 }
 

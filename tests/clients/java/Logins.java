@@ -29,7 +29,9 @@ public final class Logins {
             for (String file : List.of(args).subList(2, args.length)) {
                 roundTrip(file, args[0]);
             }
-            wrongPassword(args[1]);
+            if (load(args[1]).getProperty("sasl.jaas.config").contains("password=")) {
+                wrongPassword(args[1]);
+            }
             reauthentication.get();
         } catch (Throwable e) {
             e.printStackTrace();

@@ -1,11 +1,12 @@
-//! JKS stores, the keys and tokens of OAuth, and the URLs, credentials files and responses of object stores.
+//! JKS stores, the keys and tokens of OAuth, Kerberos rules, and the URLs, credentials files and responses of object stores.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringlog_server::objects::Location;
+use ringlog_server::security::kerberos::map_principal;
 use ringlog_server::security::oauth::verify_es512;
 
-const TEXTS: [&str; 11] = [
+const TEXTS: [&str; 12] = [
     "s3://bucket/a/b",
     "gs://bucket",
     "az://container/a/",
@@ -16,19 +17,33 @@ const TEXTS: [&str; 11] = [
     "<Blob><Name>a</Name></Blob><Blob><Name>&#x1;</Name></Blob></EnumerationResults>",
     r#"{"kty":"EC","crv":"P-521","kid":"k","x":"AAE=","y":"+/8"} {"alg":"ES512","kid":"k"} .e30.AAAA"#,
     r#"{"kty":"RSA","use":"sig","n":"AP//","e":"AQAB"} {"alg":"ES512"} .e30.AAAA"#,
+    "jörg/h@B.TEST\nRULE:[1:$1]U,RULE:[2:$1/$2@$0](.*@\\QB.\\E\\p{Upper}+)s/(?<a>\\w*)\\W?/${a}\\$$1/g/L,DEFAULT",
     super::metrics::SEED,
 ];
 
 /// The input is the file or text.
 pub(super) fn run(input: &[u8]) -> bool {
-    let is_valid =
-        |text| ringlog::parse_s3_text(text) | location(text) | token(text) | super::metrics::run(text);
+    let is_valid = |text| {
+        ringlog::parse_s3_text(text)
+            | location(text)
+            | token(text)
+            | kerberos_rules(text)
+            | super::metrics::run(text)
+    };
     ringlog::parse_jks(input) || str::from_utf8(input).is_ok_and(is_valid)
 }
 
 fn location(url: &str) -> bool {
     let Ok(location) = Location::parse(url) else { return false };
     assert_eq!(Location::parse(&location.to_string()), Ok(location));
+    true
+}
+
+/// The first line is a principal, and the rest are the rules.
+fn kerberos_rules(text: &str) -> bool {
+    let Some((principal, rules)) = text.split_once('\n') else { return false };
+    let Ok(name) = map_principal(rules, "A.TEST", principal) else { return false };
+    assert!(name.is_none_or(|name| !name.contains(['/', '@'])));
     true
 }
 

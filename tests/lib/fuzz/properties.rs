@@ -17,6 +17,9 @@ const SASL: &str = "listeners=SASL_SSL://127.0.0.1:9093\nringlog.tls.cert.file=a
     required user_alice=\"one\" user_bob='t\\\\\"wo';\n\
     sasl.oauthbearer.jwks.endpoint.url=file:///jwks.json\nsasl.oauthbearer.expected.issuer=issuer\n\
     sasl.oauthbearer.expected.audience=a,b\nringlog.acl.mode=log\nsuper.users=User:admin;User:CN=a,O=b\n";
+const KERBEROS: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:9093\nsasl.enabled.mechanisms=GSSAPI\n\
+    sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
+    keyTab=\"FILE:/a.keytab\" principal=\"kafka/a@A.TEST\";\n";
 const NUMBERS: &str = "num.partitions=3\nlog.retention.hours=1\nlog.segment.bytes=64MiB\n";
 
 /// The input is the file.
@@ -37,12 +40,19 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let plain = "# A comment\nnum.partitions = 3\nlog.retention.ms:3600000\n! Another\n\
         log.segment.bytes 64MiB\nlog.cleanup.policy=\\\n  delete\ncompression.type=\\u007astd\r\n";
     let utf16: Vec<u8> = "\u{feff}num.partitions=3\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    vec![plain.into(), TLS.into(), SASL.into(), utf16, b"# caf\xe9\nnum.partitions=3".to_vec()]
+    vec![
+        plain.into(),
+        TLS.into(),
+        SASL.into(),
+        KERBEROS.into(),
+        utf16,
+        b"# caf\xe9\nnum.partitions=3".to_vec(),
+    ]
 }
 
 /// The file, key and value of each sample setting.
 fn settings() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> + Clone {
-    [TLS, SASL, NUMBERS].into_iter().flat_map(|file| {
+    [TLS, SASL, NUMBERS, KERBEROS].into_iter().flat_map(|file| {
         file.lines().filter_map(|line| line.split_once('=')).map(move |(key, value)| (file, key, value))
     })
 }

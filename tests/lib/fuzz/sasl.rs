@@ -1,4 +1,4 @@
-//! SASL: the messages of PLAIN, OAUTHBEARER and both sides of SCRAM. The parsers are private, so the invariants are
+//! SASL: the messages of PLAIN, OAUTHBEARER, GSSAPI and both sides of SCRAM. The parsers are private, so the invariants are
 //! asserted beside them.
 
 /// The input is one message, which every parser receives.
@@ -14,6 +14,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         "n,a=a=3Db,n=a=3Db,r=nonce,extension=1",
         "r=nonceserver,s=c2FsdA==,i=4096",
         "c=biws,r=nonceserver,p=cHJvb2Y=",
+        "\x01\0\0\0",
+        "\x01\x01\0\0alice@A.TEST",
         "v=c2lnbmF0dXJl",
     ];
     messages.map(Vec::from).into()
