@@ -25,6 +25,7 @@ ENTER = """
 mount --bind "$1" "$1"; cd "$1"
 mount --bind -o ro /usr usr; mount --bind local usr/local
 mount --rbind /dev dev; mount --rbind /sys sys; mount -t proc proc proc; mount --bind mnt mnt
+mount -t tmpfs tmpfs dev/shm
 mount -o "remount,bind,$2" "$1"
 echo "$3" > proc/sys/kernel/hostname
 exec chroot . setpriv --reuid "${4%:*}" --regid "${4#*:}" --clear-groups --no-new-privs "${@:5}"
@@ -47,7 +48,7 @@ def eventually(what: str, condition: Callable[[], object]) -> None:
 
 def enter(root: Path, name: str, user: str, access: str = "rw") -> list[str]:
     namespaces = ["unshare", "--mount", "--uts", "--pid", "--fork"]
-    environment = ["env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin"]
+    environment = ["env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", *INSTRUCTIONS.get("ENV", "").split()]
     return [*namespaces, "bash", "-ec", ENTER, "enter", str(root), access, name, user, *environment]
 
 

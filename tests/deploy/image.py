@@ -5,6 +5,7 @@ docker/examples/docker-compose-files/ in github.com/apache/kafka, and followed b
 """
 
 from containers import BINARY, WORK, Container, run
+from kdc import Kdc
 
 READY = "Transitioning from RECOVERY to RUNNING"
 SECRETS = "/etc/kafka/secrets"
@@ -194,10 +195,28 @@ def test_sasl_with_a_jaas_file() -> None:
     broker, bob = Container("broker"), 'user_bob="a;b//c}"'
     env = SASL | kafka(opts=f"-Dx=y -Djava.security.auth.login.config={SECRETS}/jaas")
     broker.write(f"{SECRETS}/jaas", "KafkaServer { com.example.Module required; };")
-    assert_refused(broker, env, "use PLAIN, SCRAM or OAUTHBEARER")
+    assert_refused(broker, env, "use GSSAPI, PLAIN, SCRAM or OAUTHBEARER")
     server = f'{PLAIN_MODULE} required\n username="x" password="y" // {bob}\n /* {bob}\n*/ user_ann="a;b//c}}";'
     broker.write(f"{SECRETS}/jaas", f"Client {{ {PLAIN_MODULE} required {bob}; }};\nKafkaServer {{\n {server}\n}};\n")
     assert_only_ann_logs_in(broker.start(env))
+
+
+def test_kerberos_with_a_jaas_file_and_a_read_only_root() -> None:
+    broker, realm = Container("broker", read_only=True), WORK / "realm"
+    realm.mkdir()
+    with Kdc(realm).running() as kdc:
+        kdc.add("kafka/localhost")
+        kdc.add("ann")
+        kdc.run("kinit", "-k", "-t", kdc.keytab("ann"), "-c", realm / "cache", "-S", "kafka/localhost", "ann")
+    entry = kdc.jaas("kafka/localhost").replace(str(realm), SECRETS)
+    broker.write(f"{SECRETS}/jaas", f"KafkaServer {{\n {entry}\n}};\n")
+    for name, source in {"kafka.keytab": "kafka.keytab", "cache": "cache", "krb5": kdc.env["KRB5_CONFIG"]}.items():
+        broker.write(f"{SECRETS}/{name}", (realm / source).read_bytes())
+    (broker.root / "mnt").chmod(0o777)
+    opts = f"-Djava.security.auth.login.config={SECRETS}/jaas -Djava.security.krb5.conf={SECRETS}/krb5"
+    broker.start(SASL | kafka(opts=opts, sasl_enabled_mechanisms="", log_dirs="/mnt/data")).wait_for(READY)
+    env = f"KRB5_CONFIG={SECRETS}/krb5 KRB5CCNAME={SECRETS}/cache"
+    assert "orders" in broker.shell(f"{env} ringlog topic create orders -b localhost:9094 --sasl-mechanism GSSAPI")
 
 
 def test_sasl_and_acls_from_variables() -> None:

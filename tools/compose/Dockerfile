@@ -10,8 +10,9 @@ ARG BUILD_COMMIT
 RUN cargo build --release --locked && strip target/release/ringlog
 
 FROM debian:bookworm-slim
-# Object stores need the CAs. Health checks and the Helm chart use the programs.
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl jq netcat-openbsd \
+# Object stores need the CAs, and Kerberos the library. Health checks and the Helm chart use the programs.
+RUN apt-get update && apt-get install --yes --no-install-recommends \
+        ca-certificates curl jq libgssapi-krb5-2 netcat-openbsd \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --no-log-init --uid 10001 --no-create-home ringlog
 COPY --from=build /ringlog/target/release/ringlog /usr/local/bin/ringlog
@@ -24,6 +25,8 @@ COPY tools/compose/kafka-tool /opt/kafka/bin/kafka-topics.sh
 RUN install --directory --owner=10001 --group=10001 --mode=1777 /var/lib/ringlog /var/lib/kafka /var/lib/kafka/data \
     && for tool in cluster broker-api-versions metadata-quorum console-producer console-consumer consumer-groups \
         configs acls storage server-start; do ln -s kafka-topics.sh "/opt/kafka/bin/kafka-$tool.sh"; done
+# Kerberos's replay cache must be writable, even if the root file system is not.
+ENV KRB5RCACHEDIR=/dev/shm
 USER 10001:10001
 VOLUME /var/lib/ringlog /var/lib/kafka/data
 EXPOSE 9092 9640
