@@ -139,7 +139,7 @@ struct Args {
     /// Measure replica moves: a rebalance under load, a move on an idle cluster, and the planner
     #[arg(long, group = "suite", conflicts_with_all = ["baseline"])]
     moves: bool,
-    /// Measure the cost of TLS and ACLs, the accuracy of quotas, and with --baseline the plaintext path
+    /// Measure the cost of TLS, ACLs and Kerberos logins, the accuracy of quotas, and with --baseline the plaintext path
     #[arg(long, group = "suite", conflicts_with_all = ["add", "seconds"])]
     security: bool,
     /// Measure log compaction: its speed, many keys, and loading a coordinator

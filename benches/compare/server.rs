@@ -1,5 +1,6 @@
 //! A running broker or cluster of any peer.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -204,6 +205,12 @@ impl Server {
         ));
         self.launch()?;
         Ok(index as i32 + 1)
+    }
+
+    /// Restarts a single Ringlog broker with more arguments and environment variables.
+    pub fn restart_with(&mut self, arguments: &[&str], variables: &BTreeMap<String, String>) -> Outcome<()> {
+        self.commands[0].args(arguments).envs(variables);
+        self.restart_killed()
     }
 
     /// Kills Ringlog's brokers or a single Kafka broker with SIGKILL, and restarts them over their data.

@@ -197,6 +197,7 @@ pub const SECURITY: &[Step] = &[
     Step::new("acls", Own(security::acls::measure)),
     Step::new("tls", Own(security::tls::measure)),
     Step::new("quota", Own(security::quota::measure)),
+    Step::new("kerberos", Own(security::kerberos::measure)),
 ];
 
 /// The steps of `--compaction`. Each runs its own rounds.

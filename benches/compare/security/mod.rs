@@ -9,9 +9,11 @@
 //! | `acls` | one broker with 10,000 ACLs, enforced and off |
 //! | `tls` | Ringlog without and with TLS, and Kafka with TLS |
 //! | `quota` | the rate that a byte quota allows |
+//! | `kerberos` | produce latency with and without Kerberos logins |
 //! | `page` | the tables |
 
 pub mod acls;
+pub mod kerberos;
 pub mod page;
 pub mod plaintext;
 pub mod quota;

@@ -1,6 +1,7 @@
 //! The tables of `--security`.
 
-use super::{Load, acls, plaintext, quota, tls};
+use super::{Load, acls, kerberos, plaintext, quota, tls};
+use crate::feature_page;
 use crate::peers::Peer::Ringlog;
 use crate::report::{cell, markdown};
 use crate::results::{Key, Results, Spread};
@@ -42,7 +43,7 @@ pub fn tables(results: &Results) -> String {
         let deviation = Spread::of(ratios.map(|ratio| percent_above(ratio, 1.0).abs()).collect());
         text += &format!("\nDeviation from a byte quota, {load}: {} %.\n", cell(deviation, 1.0));
     }
-    text
+    text + &feature_page::sections(results, &[kerberos::SECTION])
 }
 
 fn key(load: Load, subject: &str) -> Key<'_> {
