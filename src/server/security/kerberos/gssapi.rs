@@ -127,12 +127,11 @@ impl Output {
     }
 
     fn to_vec(&self) -> Vec<u8> {
-        // SAFETY: the library has written this many bytes there, and they stay until the drop.
         if self.1.is_null() {
-            Vec::new()
-        } else {
-            unsafe { std::slice::from_raw_parts(self.1, self.0) }.to_vec()
+            return Vec::new();
         }
+        // SAFETY: the library has written this many bytes there, and they stay until the drop.
+        unsafe { std::slice::from_raw_parts(self.1, self.0) }.to_vec()
     }
 }
 
