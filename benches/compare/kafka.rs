@@ -9,17 +9,16 @@ use ringlog::clock::wall_ms;
 use ringlog_tests::ports;
 
 use super::server::TlsListener;
-use super::{Outcome, process};
+use super::{Args, Outcome, process};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/peers/kafka/kafka");
 
-/// The settings that differ from Kafka's defaults. None of them is on the path of a request.
-const SETTINGS: [&str; 3] = [
-    // A deleted topic goes at once, and not during a later step. With 0, Kafka would poll every millisecond.
-    "log.segment.delete.delay.ms=100",
-    "log.initial.task.delay.ms=1000",
-    super::server::RETENTION_CHECK,
-];
+/// The settings that always differ from Kafka's defaults. They make retention run within a benchmark's time.
+const SETTINGS: [&str; 2] = ["log.initial.task.delay.ms=1000", super::server::RETENTION_CHECK];
+/// A deleted topic goes at once, and not during a later step. With 0, Kafka would poll every millisecond.
+const PROMPT_DELETION: &str = "log.segment.delete.delay.ms=100";
+/// The default of that setting.
+pub const DELETE_DELAY_SECONDS: f64 = 60.0;
 /// Keeps the controller from fencing a single broker after a pause.
 const LONG_SESSION: &str = "broker.session.timeout.ms=86400000";
 
@@ -29,13 +28,22 @@ pub fn version() -> &'static str {
 }
 
 /// Formats `dir` and starts the nodes, each on one of `log_dirs` unless that is empty. Returns the bootstrap addresses.
-pub fn start(dir: &Path, nodes: u16, log_dirs: &[PathBuf], tls: Option<&TlsListener>) -> Outcome<String> {
+pub fn start(
+    args: &Args,
+    dir: &Path,
+    nodes: u16,
+    log_dirs: &[PathBuf],
+    tls: Option<&TlsListener>,
+) -> Outcome<String> {
     // Node n listens on port + n and port + 100 + n.
     let port = ports::reserve(&(0..nodes).flat_map(|n| [n, n + 100]).collect::<Vec<_>>());
     let mut command = script();
     command.args(["start", "--port", &port.to_string(), "--nodes", &nodes.to_string(), "--dir"]).arg(dir);
     command.args(log_dirs.iter().flat_map(|dir| [Path::new("--log-dir"), dir]));
-    for setting in SETTINGS.into_iter().chain((nodes == 1).then_some(LONG_SESSION)) {
+    // These two suites neither delete topics nor pause a broker.
+    let is_reused = !(args.steady || args.tailing);
+    let for_reuse = [PROMPT_DELETION].into_iter().chain((nodes == 1).then_some(LONG_SESSION));
+    for setting in SETTINGS.into_iter().chain(for_reuse.filter(|_| is_reused)) {
         command.args(["--set", setting]);
     }
     if let Some(tls) = tls {

@@ -172,8 +172,13 @@ impl Server {
             children: Vec::new(),
         };
         if peer.is_kafka() {
-            let started =
-                kafka::start(&server.dir, layout.brokers() as u16, &server.log_dirs, server.tls.as_ref());
+            let started = kafka::start(
+                &setup.args,
+                &server.dir,
+                layout.brokers() as u16,
+                &server.log_dirs,
+                server.tls.as_ref(),
+            );
             // Even after a failure, so that the nodes are killed.
             server.pids = kafka::pids(&server.dir)?;
             server.bootstrap = started?;

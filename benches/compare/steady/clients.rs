@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringlog::clock::monotonic_ns;
 
-use super::{Counters, LATEST, MEASURED_SECONDS, SETTLE_SECONDS, fill, offsets, quiet};
+use super::{Counters, LATEST, MEASURED_SECONDS, fill, offsets, quiet, settle_seconds};
 use crate::generator::{Load, Topic};
 use crate::process::{cpu_seconds, poll_until, seconds_since};
 use crate::run::Turn;
@@ -32,7 +32,7 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
         java.args(["-Xmx512M", "org.apache.kafka.tools.ProducerPerformance", "--throughput", "-1"]);
         java.args(["--num-records", "1000000000", "--record-size", &RECORD_BYTES.to_string()]);
         java.args(["--bootstrap-server", &server.bootstrap, "--topic", &topic.name]);
-        run(turn, &topic, "java", java, SETTLE_SECONDS)?;
+        run(turn, &topic, "java", java, settle_seconds(turn, 1.0))?;
     }
     let Some(python) = test_cache().map(|cache| cache.join("venv/bin/python")).filter(|path| path.exists())
     else {
@@ -41,7 +41,7 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     };
     let mut python = Command::new(python);
     python.args(["-c", include_str!("librdkafka.py"), &server.bootstrap, &topic.name]);
-    run(turn, &topic, "librdkafka", python, LIBRDKAFKA_SETTLE_SECONDS)
+    run(turn, &topic, "librdkafka", python, scale.timed(LIBRDKAFKA_SETTLE_SECONDS))
 }
 
 /// Measures a client that never ends, by the records that the brokers commit.
@@ -59,7 +59,7 @@ fn run(turn: &mut Turn, topic: &Topic, name: &str, mut command: Command, settle_
         Ok(records - before)
     };
     progress()?;
-    thread::sleep(Duration::from_secs_f64(scale.timed(settle_s)));
+    thread::sleep(Duration::from_secs_f64(settle_s));
     let counters = Counters::read(turn, server);
     progress()?;
     let (began_ns, cpu_before) = (monotonic_ns(), cpu_seconds(&server.pids)?);

@@ -27,7 +27,7 @@ use crate::run::Turn;
 use crate::scale::SEGMENT_BYTES_MIN;
 use crate::server::{Layout, Server};
 use crate::timeline::{Interval, Recording, print_p99, quantile_ms, timing};
-use crate::{Outcome, disk};
+use crate::{Outcome, disk, kafka};
 
 /// From retention's first deletion to the measurement, and the length of that.
 const SETTLE_SECONDS: f64 = 30.0;
@@ -67,13 +67,13 @@ fn measure(turn: &mut Turn, shape: &str, partitions: i32, factor: f64) -> Outcom
     let server = Server::start(turn.setup, turn.peer, Layout::Observed)?;
     let topic = Topic::new(&server, "steady");
     let (settle_s, seconds) = if turn.peer == Peer::Bare {
-        (1.0, MEASURED_SECONDS / 3.0)
+        (scale.timed(1.0), MEASURED_SECONDS / 3.0)
     } else {
         fill(turn, &topic, shape, partitions, RETAINED_BYTES * factor, RETAINED_SEGMENTS)?;
-        (SETTLE_SECONDS * factor, MEASURED_SECONDS * factor)
+        (settle_seconds(turn, factor), MEASURED_SECONDS * factor)
     };
     let options = format!("produce {shape} --partitions {partitions}");
-    let load = Recording::start(&topic, &options, scale.timed(settle_s), scale.timed(seconds))?;
+    let load = Recording::start(&topic, &options, settle_s, scale.timed(seconds))?;
     let counters = Counters::read(turn, &server);
     let (report, intervals) = load.finish()?;
     for metric in ["mb_per_s", "broker_cpu_s_per_gb", "p50_us", "p99_us", "p999_us"] {
@@ -87,6 +87,12 @@ fn measure(turn: &mut Turn, shape: &str, partitions: i32, factor: f64) -> Outcom
     }
     turn.record_series(seconds);
     counters.map_or(Ok(()), |counters| counters.print_change(&server))
+}
+
+/// The unmeasured load after retention has begun. Kafka's is longer, so that it removes files and its JVM is warm.
+fn settle_seconds(turn: &Turn, factor: f64) -> f64 {
+    let delay = if turn.peer.is_kafka() { kafka::DELETE_DELAY_SECONDS } else { 0.0 };
+    delay + turn.setup.scale.timed(SETTLE_SECONDS * factor)
 }
 
 /// Waits until the machine has recovered from the previous step.
