@@ -43,7 +43,7 @@ pub struct Results {
     pub machine: String,
     /// Every `--label` that was used.
     pub labels: BTreeSet<String>,
-    /// By row and peer: the latest turn.
+    /// By row and peer: all rounds, one after the other.
     pub series: BTreeMap<String, BTreeMap<Peer, Vec<Second>>>,
     /// By row: why this host could not measure all of it.
     pub skipped: BTreeMap<String, String>,
@@ -94,7 +94,14 @@ impl Results {
     pub fn merge(&mut self, found: Results) {
         self.figures.extend(found.figures);
         for (row, series) in found.series {
-            self.series.entry(row).or_default().extend(series);
+            let by_peer = self.series.entry(row).or_default();
+            for (peer, seconds) in series {
+                let all = by_peer.entry(peer).or_default();
+                let start_s = all.last().map_or(0.0, |last| last.end_s);
+                all.extend(
+                    seconds.into_iter().map(|second| Second { end_s: start_s + second.end_s, ..second }),
+                );
+            }
         }
         self.skipped.extend(found.skipped);
     }

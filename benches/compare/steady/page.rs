@@ -99,6 +99,11 @@ pub fn picture(results: &Results) -> Option<Picture> {
     ];
     let panels: Vec<Panel> = panels.into_iter().flatten().collect();
     let legend = peers.map(|(peer, colour)| (peer.name(), colour));
-    (!panels.is_empty())
-        .then(|| Picture::panels("64 KiB produce requests while retention deletes", legend, &panels))
+    (!panels.is_empty()).then(|| {
+        Picture::panels(
+            "64 KiB produce requests while retention deletes, all rounds in sequence",
+            legend,
+            &panels,
+        )
+    })
 }
