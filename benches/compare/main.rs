@@ -3,7 +3,7 @@
 //! ```sh
 //! cargo bench --bench compare -- --background     # produce p99 beside each kind of background work
 //! cargo bench --bench compare -- --steady         # throughput, CPU and p99 while retention deletes
-//! cargo bench --bench compare -- --report         # writes their saved results into the manual and the README
+//! cargo bench --bench compare -- --report         # writes their saved results into the manual
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
 //! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry

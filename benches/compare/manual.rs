@@ -1,4 +1,4 @@
-//! Writes the tables and pictures of `--background` and `--steady` into the manual and the README.
+//! Writes the tables and pictures of `--background` and `--steady` into the manual.
 //!
 //! Each page has one generated block between two HTML comments. The rest of it is written by hand.
 
@@ -15,7 +15,6 @@ const END: &str = "<!-- end of the generated part -->";
 /// Reads the pages of the repository at `source`, and writes them below `target`. A page without results is left alone.
 pub fn update(source: &Path, target: &Path, results: &Results) -> Outcome<()> {
     let pages = [
-        ("README.md", steady::page::summary(results), None),
         ("docs/benchmarks/performance.md", steady::page::table(results), steady::page::picture(results)),
         (
             "docs/benchmarks/performance-background.md",

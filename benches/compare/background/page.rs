@@ -20,16 +20,16 @@ const ROWS: [(&str, &str); 11] = [
     ("all", "all at once, on 2 shards"),
 ];
 const HEADER: [&str; 10] = [
-    "",
-    "p50, ms",
-    "p99, ms",
-    "undisturbed p99, ms",
-    "ratio",
-    "bare path p99, ms",
-    "time, s",
-    "work, MB",
-    "MB/s",
-    "MB/s without load",
+    "Background work",
+    "Produce p50, ms",
+    "Produce p99, ms",
+    "Undisturbed p99, ms",
+    "p99 / undisturbed p99",
+    "Bare path's p99, ms",
+    "Duration of the work, s",
+    "Size of the work, MB",
+    "Speed of the work, MB/s",
+    "Its speed without producers, MB/s",
 ];
 
 /// The row in which `--idle` records a row's figures.

@@ -1,10 +1,10 @@
-//! The table of `--steady`, its summary for the README, and its picture.
+//! The table of `--steady`, and its picture.
 
 use crate::labels;
 use crate::peers::Peer::{self, Bare, Baseline, Disk, Kafka, Ringlog};
 use crate::plot::{BLUE, GREY, ORANGE, Panel, Picture};
 use crate::report::{cell, markdown};
-use crate::results::{Results, Second, shown};
+use crate::results::{Results, Second};
 use Reference::{Other, Own};
 
 /// What a figure of Ringlog is divided by.
@@ -19,12 +19,17 @@ enum Reference {
 const CPU: &str = "broker_cpu_s_per_gb";
 const KAFKA: &[Reference] = &[Other(Kafka)];
 
-/// Step, metric, title and references. Those with Kafka among them are also in the README.
+/// Step, metric, title and references.
 const ROWS: &[(&str, &str, &str, &[Reference])] = &[
     ("saturated", "mb_per_s", "saturated, 64 KiB requests: MB/s", &[Other(Kafka), Other(Bare)]),
     ("saturated", CPU, "saturated, 64 KiB requests: CPU, s/GB", &[Other(Kafka), Other(Bare)]),
     ("fixed-rate", "p50_us", "at 150 MB/s: p50, ms", &[Other(Kafka), Other(Bare)]),
-    ("fixed-rate", "p99_us", "at 150 MB/s: p99, ms", &[Other(Kafka), Other(Bare), Own("p50_us", "its p50")]),
+    (
+        "fixed-rate",
+        "p99_us",
+        "at 150 MB/s: p99, ms",
+        &[Other(Kafka), Other(Bare), Own("p50_us", "Ringlog's p50")],
+    ),
     ("large", "mb_per_s", "saturated, 900 KiB requests: MB/s", &[Other(Disk), Other(Bare)]),
     ("clients", "java_mb_per_s", "Java producer, three replicas: MB/s", KAFKA),
     ("clients", "java_cpu_s_per_gb", "Java producer, three replicas: CPU, s/GB", KAFKA),
@@ -43,7 +48,11 @@ const ROWS: &[(&str, &str, &str, &[Reference])] = &[
 
 /// Empty without results.
 pub fn table(results: &Results) -> String {
-    let mut table = vec![["", "Ringlog", "against", "its figure", "ratio"].map(str::to_owned).to_vec()];
+    let mut table = vec![
+        ["Load and measure", "Ringlog", "Reference", "Result of the reference", "Ringlog / reference"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
     for &(step, metric, title, references) in ROWS {
         for (row, title) in results.labelled(&[(step, title)]) {
             let (ours, factor) = ((row.as_str(), metric, Ringlog), labels::metric(metric).1);
@@ -69,17 +78,6 @@ pub fn table(results: &Results) -> String {
         }
     }
     markdown(&table)
-}
-
-/// Every figure that Kafka has too. Empty without results.
-pub fn summary(results: &Results) -> String {
-    let row = |&(step, metric, title, _): &(&str, &str, &str, _)| {
-        let median =
-            |peer| Some(shown(results.spread((step, metric, peer))?.median * labels::metric(metric).1));
-        Some(vec![title.to_owned(), median(Ringlog)?, median(Kafka)?])
-    };
-    let header = ["Producing while retention deletes", "Ringlog", "Kafka"].map(str::to_owned).to_vec();
-    markdown(&[header].into_iter().chain(ROWS.iter().filter_map(row)).collect::<Vec<_>>())
 }
 
 pub fn picture(results: &Results) -> Option<Picture> {
