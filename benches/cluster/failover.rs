@@ -8,6 +8,7 @@ use ringlog_tests::requests::{PREFERRED, create_topic};
 use ringlog_tests::writer::Writer;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 const TOPIC: &str = "load";
 /// Each has a producer that sends the next request as soon as it has the answer to the last one.
@@ -39,7 +40,7 @@ impl Drop for Over<'_> {
 type Gaps = BTreeMap<String, Vec<u64>>;
 
 /// Ends the controller and another broker so often in each way, under requests of so many bytes, and prints the rows of the table.
-pub fn run(nodes: &mut Nodes, rounds: usize, request_bytes: usize) {
+pub fn run(nodes: &mut Nodes, rounds: usize, request_bytes: usize, warm_up: Duration) {
     let mut request = create_topic(TOPIC, PARTITIONS, &[]);
     request.topics[0].replication_factor = 3;
     assert_eq!(nodes.client(1).call(&request, CREATE).topics[0].error_code, 0);
@@ -55,6 +56,7 @@ pub fn run(nodes: &mut Nodes, rounds: usize, request_bytes: usize) {
         };
         let writers: Vec<_> = (0..).zip(&told).map(begin).collect();
         let over = Over(&is_over);
+        std::thread::sleep(warm_up);
         for _ in 0..rounds {
             for (way, end) in [("killed", Nodes::kill as fn(&mut Nodes, i32)), ("stopped", Nodes::stop)] {
                 for is_controller in [true, false] {
@@ -133,7 +135,7 @@ fn make_whole(nodes: &Nodes) -> Vec<i32> {
     let mut client = nodes.client(1);
     let mut partitions: Vec<MetadataResponsePartition> = Vec::new();
     until(|| {
-        std::thread::sleep(std::time::Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(20));
         partitions = metadata(&mut client, TOPIC).topics.remove(0).partitions;
         let are_in_sync = !partitions.is_empty() && partitions.iter().all(|one| one.isr_nodes.len() == 3);
         let are_preferred = partitions.iter().all(|one| one.leader_id == one.replica_nodes[0]);

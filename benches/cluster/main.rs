@@ -62,6 +62,9 @@ struct Args {
     /// Measure failover instead: each round kills and stops the controller and another broker under full load
     #[arg(long, value_name = "ROUNDS")]
     failover: Option<usize>,
+    /// Seconds of load before Kafka's first failover
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    jvm_warm_up: u64,
     /// Count controller elections instead, under full load on a disk that stalls for 500 ms every 10 s
     #[arg(long, value_name = "SECONDS")]
     stable: Option<u64>,
@@ -100,13 +103,14 @@ fn main() {
     }
     for peer in &args.peers {
         println!("\n{peer:?}, 3 brokers\n");
-        println!("| operation | p50 | p99 | max | samples |\n| --- | --- | --- | --- | --- |");
+        println!("| operation | min | p50 | p99 | max | samples |\n| --- | --- | --- | --- | --- | --- |");
+        let warm_up = Duration::from_secs(if *peer == PeerKind::Kafka { args.jvm_warm_up } else { 0 });
         match args.failover {
-            Some(rounds) => failover::run(&mut Nodes::start(*peer), rounds, 64 << 10),
+            Some(rounds) => failover::run(&mut Nodes::start(*peer), rounds, 64 << 10, warm_up),
             None => measure(*peer, &args),
         }
         if !args.bench {
-            failover::run(&mut Nodes::start(*peer), 1, 1 << 10);
+            failover::run(&mut Nodes::start(*peer), 1, 1 << 10, warm_up);
         }
     }
 }
@@ -117,7 +121,14 @@ fn show((what, mut times): Row<'_>) {
     }
     times.sort_unstable();
     let at = |percent: usize| times[(times.len() * percent / 100).min(times.len() - 1)] as f64 / 1000.0;
-    println!("| {what} | {:.2} ms | {:.2} ms | {:.2} ms | {} |", at(50), at(99), at(100), times.len());
+    println!(
+        "| {what} | {:.2} ms | {:.2} ms | {:.2} ms | {:.2} ms | {} |",
+        at(0),
+        at(50),
+        at(99),
+        at(100),
+        times.len()
+    );
 }
 
 /// POLICY_VIOLATION: a request that would become more metadata than an entry may hold.
@@ -152,7 +163,7 @@ fn measure(peer: PeerKind, args: &Args) {
             "idle CPU of all three brokers, {there} partitions, replication factor {}",
             args.replicas
         );
-        println!("| {name} | {cpu:.1} % of a core | | | {} s |", args.idle);
+        println!("| {name} | | {cpu:.1} % of a core | | | {} s |", args.idle);
     }
     let (mut elected, mut decided) = (Vec::new(), Vec::new());
     for round in 0..args.elections {
