@@ -1,5 +1,6 @@
 """Reports the clients' latency while one broker has a fault. No figure fails the run."""
 
+import statistics
 import time
 from argparse import ArgumentParser, Namespace
 from contextlib import ExitStack
@@ -25,6 +26,7 @@ def add_options(parser: ArgumentParser) -> None:
     add("--systems", type=names_of(SYSTEMS), default=",".join(SYSTEMS), help="Ringlog's durabilities, and Kafka")
     add("--faults", type=names_of(FAULTS), default=",".join(FAULTS), help="the ratios need `none`")
     add("--seconds", type=float, default=30, help="duration of each measurement")
+    add("--rounds", type=int, default=1, help="repeat all faults, and report the medians and ranges")
     add("--settle", type=float, default=10, help="seconds of `slow` and `pause` before the measurement")
     add("--victim", choices=("controller", "other"), default="other", help="the faulty broker")
     add("--load", type=float, nargs="?", const=0, help="repeat beside these MB/s, or a third of the saturated rate")
@@ -90,6 +92,15 @@ def report(latencies: dict[str, list[float]], calm: dict[str, list[float]] | Non
         print(f"  {kind:14}{len(values):6} samples   p50 {p50:7.1f} ms   p99 {p99:7.1f} ms {ratio}")
 
 
+def report_rounds(rounds: list[dict[str, list[float]]]) -> None:
+    for kind in rounds[0]:
+        cells = []
+        for percent in 50, 99:
+            values = [percentile(latencies[kind], percent) for latencies in rounds]
+            cells.append(f"p{percent} {statistics.median(values):.1f} ms ({min(values):.1f} to {max(values):.1f})")
+        print(f"  {kind:14}", *cells, sep="   ")
+
+
 def run_system(stack: ExitStack, directory: Path, system: str, options: Namespace) -> None:
     # Kafka needs a long warm-up and demotes no broker, so one cluster serves all measurements.
     shared = start(stack, directory / system, system, options) if system == "kafka" else None
@@ -99,13 +110,18 @@ def run_system(stack: ExitStack, directory: Path, system: str, options: Namespac
             cluster = shared or start(case, directory / system, system, options)
             loads[1] = Bench(case, cluster, "bulk", SATURATION_S).await_mb_per_s() / 3
     for load in loads:
-        results = {}
-        for fault in options.faults:
-            print(f"{system}, fault {fault}" + (f", beside {load:.1f} MB/s" if load else ""))
-            with ExitStack() as case:
-                cluster = shared or start(case, directory / f"{system}-{fault}-{load:g}", system, options)
-                results[fault] = measure(case, cluster, fault, load, options)
-            report(results[fault], results.get("none"))
+        beside = f", beside {load:.1f} MB/s" if load else ""
+        rounds: list[dict[str, dict[str, list[float]]]] = [{} for _ in range(options.rounds)]
+        for number, results in enumerate(rounds):
+            for fault in options.faults:
+                print(f"{system}, fault {fault}{beside}")
+                with ExitStack() as case:
+                    cluster = shared or start(case, directory / f"{system}-{fault}-{load:g}-{number}", system, options)
+                    results[fault] = measure(case, cluster, fault, load, options)
+                report(results[fault], results.get("none"))
+        for fault in options.faults if len(rounds) > 1 else ():
+            print(f"{system}, fault {fault}{beside}, median and range of {len(rounds)} rounds")
+            report_rounds([results[fault] for results in rounds])
 
 
 def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
