@@ -8,6 +8,8 @@ use ringlog_machine::config::split_list;
 
 const FORM: &str =
     "write DEFAULT or RULE:[COUNT:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L, with commas between rules";
+/// A KDC with anonymous PKINIT gives anyone a ticket with this name (RFC 8062).
+const ANONYMOUS: &str = "WELLKNOWN/ANONYMOUS";
 
 pub(super) struct Rules {
     rules: Vec<Rule>,
@@ -53,6 +55,9 @@ impl Rules {
     /// The user name from the first rule that matches. If that rule fails, the later ones are not tried.
     pub fn apply(&self, principal: &str) -> Result<String, String> {
         let (name, realm) = principal.split_once('@').ok_or("it has no realm")?;
+        if name == ANONYMOUS {
+            return Err("anonymous tickets are not accepted".to_owned());
+        }
         let fields: Vec<&str> = [realm].into_iter().chain(name.split('/')).collect();
         // Java and the library escape special characters differently.
         if fields.len() > 3 || realm.contains(['/', '@']) || principal.contains('\\') {
@@ -153,6 +158,14 @@ mod tests {
             };
             assert_eq!(result, expected, "{line}");
         }
+    }
+
+    #[test]
+    fn an_anonymous_ticket_gets_no_name() {
+        let map = |principal: &str| map_principal("DEFAULT,RULE:[2:$2]", "A.TEST", principal).unwrap();
+        assert_eq!(map("WELLKNOWN/ANONYMOUS@A.TEST"), None);
+        assert_eq!(map("WELLKNOWN/ANONYMOUS@WELLKNOWN:ANONYMOUS"), None);
+        assert_eq!(map("app/ann@B.TEST").as_deref(), Some("ann"));
     }
 
     #[test]
