@@ -21,8 +21,16 @@ pub(in crate::config) const RULES_OPTION: OptionDef = OptionDef::new(
 .since_level(9);
 
 /// Options that only tune how Java obtains and keeps its tickets.
-const JAVA_OPTIONS: [&str; 7] =
-    ["client", "debug", "doNotPrompt", "isInitiator", "refreshKrb5Config", "renewTicket", "storeKey"];
+const JAVA_OPTIONS: [&str; 8] = [
+    "client",
+    "debug",
+    "doNotPrompt",
+    "isInitiator",
+    "refreshKrb5Config",
+    "renewTGT",
+    "renewTicket",
+    "storeKey",
+];
 
 /// GSSAPI on one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,4 +96,18 @@ pub(super) fn listener(
     };
     // Kafka does not read the rules under a mechanism's prefix.
     Ok(KerberosConfig { principal, keytab, rules: scope.text(RULES).to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::security::jaas;
+
+    #[test]
+    fn only_unknown_options_are_left() {
+        let text = "M required useTicketCache=true renewTGT=true doNotPrompt=true keytab=x;";
+        let mut options = jaas::parse(text).unwrap().options;
+        assert!(ModuleOptions::take(&mut options).uses_ticket_cache);
+        assert_eq!(options.into_keys().collect::<Vec<String>>(), ["keytab"]);
+    }
 }
