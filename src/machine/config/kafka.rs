@@ -4,7 +4,7 @@
 use crate::config::without_listener_prefix;
 
 /// Prefixes of whole families that are ignored. No setting that has an effect starts with one, except
-/// those of groups and tiered storage: earlier releases accepted any name in those families.
+/// those of groups, Kerberos and tiered storage: earlier releases accepted any name in those families.
 const IGNORED_PREFIXES: &[&str] = &[
     "add.partitions.to.txn.",
     "alter.log.dirs.",
