@@ -40,10 +40,11 @@ pub(crate) fn updated(
     (Some(&new) != old).then(|| Box::new(new))
 }
 
-/// The topology of a joining member, unless it is the group's or an older one.
+/// The topology of a joining member, unless it is the group's. A lower epoch is no exception: the member is authorized
+/// only for the topics of its own topology.
 fn new_topology<'a>(group: &Group, heartbeat: &'a StreamsHeartbeat) -> Option<&'a Topology> {
     let old = group.application.as_ref().map(|it| &*it.topology);
-    heartbeat.topology.as_ref().filter(|new| old.is_none_or(|old| new.epoch >= old.epoch && *new != old))
+    heartbeat.topology.as_ref().filter(|new| Some(*new) != old)
 }
 
 pub(in crate::membership) fn admit(group: &Group, heartbeat: &StreamsHeartbeat) -> Result<(), GroupError> {
@@ -138,13 +139,6 @@ fn statuses(group: &Group, cx: &Cx, member: &Member) -> Option<Vec<Status>> {
     let problem = &application.layout.problem;
     let mut statuses = Vec::from_iter(problem.clone());
     let mut add = |code, detail| statuses.push(Status { code, detail });
-    let (own, current) = (profile.topology_epoch, application.topology.epoch);
-    if own < current {
-        add(
-            StatusCode::StaleTopology,
-            format!("The member has topology epoch {own}, and the group has {current}."),
-        );
-    }
     if group.progress.delay_ms(cx.now.ms()) > 0 {
         add(
             StatusCode::AssignmentDelayed,

@@ -85,7 +85,6 @@ pub struct StreamsHeartbeat {
 /// The values are those of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StatusCode {
-    StaleTopology = 0,
     MissingSourceTopics = 1,
     IncorrectlyPartitionedTopics = 2,
     MissingInternalTopics = 3,

@@ -214,7 +214,17 @@ fn only_an_empty_group_changes_its_topology() {
     lab.streams(leave("a"));
     lab.start(changed);
     assert_eq!(lab.tasks("b").active, [("fifteen-letters".to_owned(), vec![0, 1])]);
-    assert_eq!(lab.statuses(join("a")).0[0], StatusCode::StaleTopology);
+}
+
+#[test]
+fn a_lower_topology_epoch_gives_no_tasks_of_another_topology() {
+    let mut lab = Lab::with_threads(0, &[]);
+    lab.start(join_with("a", 1, vec![Subtopology { id: "1".into(), ..counting() }]));
+    assert_eq!(lab.heartbeat(join_with("b", -1, Vec::new())), Err(ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH));
+    assert_eq!(lab.heartbeat(join_with("b", 0, Vec::new())), Err(ErrorCode::INVALID_REQUEST));
+    lab.streams(leave("a"));
+    lab.start(join("b"));
+    assert_eq!(lab.tasks("b"), tasks(&[0, 1], &[]));
 }
 
 #[test]
