@@ -71,6 +71,10 @@ fn are_copied_again(damage: impl Fn(&Path), mut meet: impl FnMut(&mut Cluster, i
     assert!((0..RECORDS).map(padded).eq(found), "all of them are as they were");
     let kept = files(&kept, "from-0");
     assert_eq!(kept.len(), 1, "what was damaged is kept: {kept:?}");
+    let data = cluster.broker(leader).data.clone();
+    cluster.take(leader).stop();
+    let checked = run(&["check", "--data-dir", data.to_str().unwrap()]);
+    assert_eq!(checked.status, Some(0), "{}", checked.out);
 }
 
 #[test]

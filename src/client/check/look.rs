@@ -286,7 +286,7 @@ fn names(disk: &dyn Disk, dir: &str) -> io::Result<Vec<(String, bool)>> {
 /// Reports what nobody knows, and notes what is waiting to be removed or was set aside.
 fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> io::Result<()> {
     // The last one is ext4's own, where the folder is a mount.
-    const KNOWN: [&str; 12] = [
+    const KNOWN: [&str; 13] = [
         "VERSION",
         Membership::PATH,
         "LOCK",
@@ -296,6 +296,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         "checkpoint",
         "topics",
         "stray",
+        "scrub",
         ringlog_machine::search::index::DIRECTORY,
         ringlog_server::security::audit::DIRECTORY,
         "lost+found",
