@@ -31,6 +31,14 @@ def scan(cluster: Cluster, topic: str, starts: list[int], visit: Callable[[Any],
         cluster.tasks.until(has_ended, f"{topic} is read to its end", every_s=0)
 
 
+def check_static(cluster: Cluster, topic: str, values: list[list[bytes]]) -> None:
+    """The partitions must hold exactly these values."""
+    found: list[list[bytes]] = [[] for _ in values]
+    scan(cluster, topic, [0] * len(values), lambda it: found[it.partition()].append(it.value()))
+    same([len(it) for it in found], [len(it) for it in values], f"the numbers of records in {topic}")
+    same(found, values, f"the records of {topic}")
+
+
 def read_table(cluster: Cluster) -> list[Table]:
     tables = [Table(partition) for partition in range(PARTITIONS)]
     starts = [OFFSET_BEGINNING] * PARTITIONS

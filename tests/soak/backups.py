@@ -10,22 +10,28 @@ from confluent_kafka import OFFSET_BEGINNING
 from harness import same
 from ledger import PARTITIONS, Sequences, keys_of
 from queue_load import ACTIONS
-from workload import COPIES, EVENTS, HISTORY, JOBS, TICKS_PER_JOB, Workload, group_offsets
+from schemas import VERSIONS, Instance, Schemas
+from workload import COPIES, EVENTS, HISTORY, JOBS, SCHEMAS, TABLE, TICKS_PER_JOB, TIERED, Workload, group_offsets
+
+TOPICS = [f"--topic={name}" for name in (*TIERED, TABLE, JOBS, members.DEAD_LETTERS + JOBS, SCHEMAS)]
 
 
 class Backups:
-    def __init__(self, cluster: Cluster, load: Workload) -> None:
-        self.cluster, self.load = cluster, load
+    def __init__(self, cluster: Cluster, load: Workload, schemas: Schemas) -> None:
+        self.cluster, self.load, self.schemas = cluster, load, schemas
         self.directory = cluster.directory / "data/backup"
         self.url = f"file://{self.directory}"
         # The last point must hold the ticks from `first` to each client's progress before the backup.
         self.first, self.progress = 0, load.progress()
         self.share_offsets: list[int] = []
+        self.schema_ids: dict[int, int] = {}
 
     def back_up(self) -> None:
         self.progress, self.share_offsets = self.load.progress(), group_offsets(self.cluster, JOBS)
-        point = self.cluster.json("backup", "create", self.url, "--keep=1m")
+        ids = self.schemas.ids.copy()
+        point = self.cluster.json("backup", "create", self.url, "--keep=1m", *TOPICS)
         assert point["atomic"] and not point["stale_partitions"], f"an incomplete restore point: {point}"
+        self.schema_ids = {number: ids[number] for number in ids if number in self.schemas.ids}
         self.first = max(0, self.load.writer.ticks - HISTORY)
         self.cluster.tasks.work["backups"] += 1
 
@@ -46,6 +52,7 @@ class Backups:
             for table in read_table(new):
                 table.require(self.progress["producer"])
             self._check_jobs(new)
+            self._check_schemas(new)
             new.stop(*new.processes)
             new.check()
 
@@ -55,6 +62,12 @@ class Backups:
         same(found.started, set(found.next), f"the keys of {found.name}")
         found.require(self.progress[topic])
         return found
+
+    def _check_schemas(self, cluster: Cluster) -> None:
+        with contextlib.ExitStack() as stack:
+            registry = Instance(stack, cluster, "registry")
+            registry.check(self.schema_ids)
+            registry.register(max(self.schemas.ids) + VERSIONS, above=max(self.schema_ids.values()))
 
     def _check_jobs(self, cluster: Cluster) -> None:
         ends: dict[int, int] = {}

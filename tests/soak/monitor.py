@@ -7,7 +7,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from brokers import MIB, NEVER_KILLED, NEVER_REMOVED, SHARDS, WAL_MIB, Cluster
+from brokers import MIB, NEVER_KILLED, NEVER_REMOVED, SHARDS, WAL_MIB, Broker, Cluster
 from workload import Workload
 
 SAMPLE_S = 5
@@ -44,9 +44,9 @@ def disk_mib(directory: Path) -> float:
     return blocks * 512 / MIB
 
 
-def broker_disk_mib(data: Path) -> float:
+def broker_disk_mib(broker: Broker) -> float:
     """Counts the WALs with at least their limit: they approach it in rare steps, which would look like a leak."""
-    return disk_mib(data) + sum(max(0, SHARDS * WAL_MIB - disk_mib(wal)) for wal in (data / "a/wal", data / "b/wal"))
+    return sum(disk_mib(it) + max(0, SHARDS * WAL_MIB - disk_mib(it / "wal")) for it in broker.directories)
 
 
 def usage(pid: int) -> dict[str, float]:
@@ -87,7 +87,7 @@ class Monitor:
         self.was_faulty = self.is_faulty
         row |= {f"{kind}/soak test": value for kind, value in usage(os.getpid()).items()}
         for node, process in list(self.cluster.processes.items()):
-            used = {**usage(process.child.pid), "disk": broker_disk_mib(self.cluster.brokers[node].data)}
+            used = {**usage(process.child.pid), "disk": broker_disk_mib(self.cluster.brokers[node])}
             row |= {f"{kind}/broker {node}": value for kind, value in used.items()}
         row |= {name: disk_mib(path) for name, path in self.stores.items()}
         with self.path.open("a", newline="") as file:
@@ -113,6 +113,10 @@ class Monitor:
                 self.tasks.work[name] = sum(map(int, values))
             replicas = re.findall(r"(?m)^ringlog_directory_replicas\b.* [1-9][\d.]*$", metrics)
             self.tasks.work["samples with replicas in both directories"] += len(replicas) == 2
+        for broker in self.cluster.brokers.values():
+            if broker.is_portable and broker.metric("io_backend_info", 'backend="portable"'):
+                is_used = bool(broker.metric("produce_records_total"))
+                self.tasks.work["samples with a leader without io_uring"] += is_used
 
     def series(self, name: str, first_tick: int) -> list[float]:
         with self.path.open(newline="") as file:

@@ -1,4 +1,4 @@
-"""The soak test: injects the faults, and runs the final checks. The script `run` starts it."""
+"""The soak test: starts the load and the faults, and runs the final checks. The script `run` starts it."""
 
 import argparse
 import contextlib
@@ -10,36 +10,48 @@ import subprocess
 import sys
 import tempfile
 import traceback
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from audits import Audits
 from backups import Backups
 from brokers import NEVER_KILLED, NEVER_REMOVED, Cluster
+from flips import create_cold_topic
 from growth import SAMPLES_MIN, growth, levels
 from harness import ROOT, same
 from installed import CACHE
 from ledger import PERMANENT_KEYS
 from members import LIBRARIES
 from monitor import COUNTERS, SAMPLE_S, TOLERANCES, Monitor
+from nemesis import Faults
+from schemas import Schemas
 from tasks import Task, Tasks
 from warm_up import fill_pools
 from workload import COPIES, JOBS, TIERED, Workload, provision
 
 TARGET = Path(ROOT, os.environ.get("CARGO_TARGET_DIR") or "target")
 RECORD_BYTES = 2500
+# At that record size. A drive uses memory only for the blocks that were written.
+DRIVE_MIB = 1024
 # By then, retention and pruning delete as much as is written.
 TICKS_MIN = 1200
 # By then, the caches of recent and archived records have reached their limits.
 WARM_UP_TICKS = 2400
 # A run of this length always checks growth. On a slow host it continues until it has enough samples.
 GROWTH_MINUTES = 20
-FAULTS = "kill", "pause", "add", "remove", "kill_worker"
+# Each must occur at least once.
+FLIP_EVENTS = ["flipped bits that a fetch found"]
+STALL_EVENTS = [
+    "commit writes that waited for a stalled drive",
+    *(f"{durability} writes that passed a stalled drive" for durability in ("quorum", "async")),
+]
+# On a slow host, the drive can be demoted before the test has seen these.
+STALL_RETRIES = 4
 # Each must advance in the second half of the run.
 FEATURES = [
     *(f"{what} of {topic}" for what in ("records", "archived records", "expired offsets") for topic in TIERED),
     *(f"jobs accepted by {library}" for library in LIBRARIES),
-    *("records removed by compaction", "search matches", "backups", "denied writes"),
+    *("records removed by compaction", "search matches", "backups", "denied writes", "schemas", "deleted subjects"),
+    "samples with a leader without io_uring",
     "samples with replicas in both directories",
     *COUNTERS,
 ]
@@ -47,68 +59,6 @@ FEATURES = [
 
 def can_check_growth(monitor: Monitor) -> bool:
     return all(len(monitor.series(name, WARM_UP_TICKS)) >= SAMPLES_MIN for name in TOLERANCES)
-
-
-class Faults:
-    """One fault at a time. They run on the main thread, because a process dies with the thread that started it."""
-
-    def __init__(self, cluster: Cluster, load: Workload, monitor: Monitor, seed: int) -> None:
-        self.cluster, self.load, self.monitor, self.tasks = cluster, load, monitor, cluster.tasks
-        self.random = random.Random(seed)
-
-    def schedule(self) -> Iterator[Callable[[], None]]:
-        while True:
-            for resize in self.add, self.remove:
-                yield resize
-                yield from self.random.sample([self.kill, self.pause, self.kill_worker], 3)
-
-    def inject(self, fault: Callable[[], None]) -> None:
-        if fault != self.kill_worker:
-            self.monitor.is_faulty = self.monitor.was_faulty = True
-        fault()
-        self.cluster.await_health()
-        self.load.catch_up()
-        self.monitor.is_faulty = False
-        self.tasks.work[fault.__name__] += 1
-        self.tasks.sleep(self.random.uniform(1, 3 * SAMPLE_S))
-
-    def _victim(self, action: str, *spared: int) -> int:
-        node = self.random.choice([node for node in self.cluster.processes if node not in spared])
-        self.tasks.log(f"{action} broker {node}")
-        return node
-
-    def _outage(self) -> None:
-        """Some outages end before the broker is fenced, and some outlast the transaction timeout."""
-        self.tasks.sleep(self.random.uniform(0.2, 12))
-
-    def kill(self) -> None:
-        process = self.cluster.processes[self._victim("killing", NEVER_KILLED)]
-        assert not process.has_failed(), f"{process.name} has exited"
-        process.kill()
-        self._outage()
-        process.start()
-
-    def pause(self) -> None:
-        child = self.cluster.processes[self._victim("pausing")].child
-        child.send_signal(signal.SIGSTOP)
-        self._outage()
-        child.send_signal(signal.SIGCONT)
-
-    def add(self) -> None:
-        self.tasks.log(f"adding broker {self.cluster.spares[0]}")
-        node = self.cluster.add()
-        self.cluster.client("cluster", "rebalance")
-        topics = self.cluster.json("topic", "describe", *TIERED)["topics"]
-        assert any(node in it["isr"] for topic in topics for it in topic["partitions"]), f"broker {node} got no replica"
-
-    def remove(self) -> None:
-        self.cluster.remove(self._victim("removing", NEVER_KILLED, NEVER_REMOVED))
-
-    def kill_worker(self) -> None:
-        """The workload starts it again."""
-        worker = self.random.choice(self.load.workers)
-        self.tasks.log(f"killing worker {worker.name}")
-        worker.child.kill()
 
 
 class Soak:
@@ -120,20 +70,31 @@ class Soak:
         self.results.append(is_ok)
         print("ok" if is_ok else "FAIL", message)
 
-    def run(self, stack: contextlib.ExitStack, binary: Path) -> None:
-        tasks, seed = self.tasks, self.options.seed
-        cluster = stack.enter_context(contextlib.closing(Cluster(tasks, binary, self.directory, voters=3, spares=2)))
+    def _start_cluster(self, stack: contextlib.ExitStack, binary: Path) -> Cluster:
+        cluster = Cluster(self.tasks, binary, self.directory, voters=3, spares=2)
+        permanent = [cluster.brokers[node] for node in (NEVER_REMOVED, NEVER_KILLED)]
+        permanent[self.options.seed % 2].is_portable = True
+        for index, broker in enumerate(permanent if self.options.drives else []):
+            broker.mount_drive(stack, index, DRIVE_MIB * self.options.record_bytes // RECORD_BYTES)
+        stack.callback(cluster.close)
         cluster.form()
+        return cluster
+
+    def run(self, stack: contextlib.ExitStack, binary: Path) -> None:
+        tasks, seed, cluster = self.tasks, self.options.seed, self._start_cluster(stack, binary)
         provision(cluster, self.options.record_bytes)
+        create_cold_topic(cluster)
         fill_pools(cluster)
+        schemas = Schemas(stack, cluster, seed)
         load = Workload(stack, cluster, self.options.record_bytes)
         stack.callback(lambda: tasks.log(f"{load.writer.ticks} ticks written; finished: {load.progress()}"))
-        audits, backups = Audits(cluster, load, seed), Backups(cluster, load)
+        audits, backups = Audits(cluster, load, seed), Backups(cluster, load, schemas)
         monitor = Monitor(cluster, load, backups.directory)
         loading, sampling = Task(tasks, load.step, 0), Task(tasks, monitor.sample, SAMPLE_S)
         tasks.until(lambda: load.finished() > PERMANENT_KEYS, "all clients work")
         background = [Task(tasks, backups.back_up, 20), Task(tasks, audits.audit, 20), sampling]
-        halfway = self._inject(Faults(cluster, load, monitor, seed))
+        background.append(Task(tasks, schemas.step, 2))
+        halfway = self._inject(Faults(cluster, load, schemas, monitor, seed))
         for task in background:
             task.stop()
         self._drain(cluster, load)
@@ -141,10 +102,12 @@ class Soak:
         monitor.count_work()
         loading.stop()
         self.report(True, "records: every acknowledged record is accounted for")
+        schemas.check()
+        self.report(True, "registry: every acknowledged schema kept its id and text")
         self._check_work(halfway)
         self._check_growth(monitor)
-        for worker in load.workers:
-            worker.kill()
+        for client in *load.workers, *(it.process for it in schemas.instances):
+            client.kill()
         for topic in TIERED:
             cluster.client("remote", "verify", topic, "--deep")
         cluster.stop(*cluster.processes)
@@ -159,10 +122,14 @@ class Soak:
         for fault in faults.schedule():
             faults.inject(fault)
             done = min(self.tasks.seconds() / 60 / self.options.minutes, faults.load.finished() / TICKS_MIN)
-            if done >= 1 and (self.options.minutes < GROWTH_MINUTES or can_check_growth(faults.monitor)):
+            has_samples = self.options.minutes < GROWTH_MINUTES or can_check_growth(faults.monitor)
+            if done >= 1 and has_samples and faults.have_all_occurred():
                 break
             if done < 0.5:
                 halfway = dict(self.tasks.work)
+        for _ in range(STALL_RETRIES if self.options.drives else 0):
+            if not all(self.tasks.work[it] for it in STALL_EVENTS):
+                faults.inject(faults.stall)
         return halfway
 
     def _drain(self, cluster: Cluster, load: Workload) -> None:
@@ -181,7 +148,8 @@ class Soak:
         work = self.tasks.work
         for name, count in sorted(work.items()):
             print(f"{count:15,} {name}")
-        idle = [it for it in FEATURES if work[it] <= halfway.get(it, 0)] + [it for it in FAULTS if not work[it]]
+        events = FLIP_EVENTS + (STALL_EVENTS if self.options.drives else [])
+        idle = [it for it in FEATURES if work[it] <= halfway.get(it, 0)] + [it for it in events if not work[it]]
         self.report(not idle, f"work: none for {idle}" if idle else "work: every feature and fault took part")
 
     def _check_growth(self, monitor: Monitor) -> None:
@@ -209,6 +177,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="chooses the faults")
     parser.add_argument("--dir", type=Path, default=TARGET / "soak", help="gets a subdirectory for this run")
     parser.add_argument("--record-bytes", type=int, default=RECORD_BYTES, help="raises the load and the disk use")
+    parser.add_argument("--drives", action="store_true", help=argparse.SUPPRESS)  # `run` has made a mount namespace
     options = parser.parse_args()
     if options.minutes < 5:
         parser.error("--minutes must be 5 or more")

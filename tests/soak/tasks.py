@@ -43,9 +43,9 @@ class Tasks:
         minutes, seconds = divmod(int(self.seconds()), 60)
         print(f"{minutes:3}:{seconds:02} {message}\n", end="")
 
-    def until(self, condition: Callable[[], object], what: str, every_s: float = 0.2) -> None:
+    def until(self, condition: Callable[[], object], what: str, every_s: float = 0.2, extra_s: float = 0) -> None:
         """Waits for a state. Unlike `eventually`, it raises at once if the condition or any task fails."""
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + PATIENCE_S + extra_s
         while not (condition() or self.failures):
             assert time.monotonic() < deadline, f"timed out waiting until {what}"
             time.sleep(every_s)

@@ -5,6 +5,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from brokers import Log
 from growth import growth
 from ledger import KEY_LIFETIME, STEPS, Jobs, Sequences, Table, event, table_record
 from members import Events
@@ -102,6 +103,15 @@ class WithLog(unittest.TestCase):
     def test_the_return_of_a_forgotten_job_is_found(self):
         self.finished_after("delivered accept-0 1", "delivered retry-1 2")
         self.assertRaises(AssertionError, self.finished_after, "delivered accept-0 2")
+
+    def test_only_the_errors_of_a_planted_fault_pass(self):
+        log = Log(self.events.path)
+        log.expected = ["topic=t partition=1 "]
+        planted, other = (f"0 ERROR replica is corrupt topic=t partition={n} offset=5\n" for n in (1, 10))
+        log.path.write_text(planted)
+        log.check()
+        log.path.write_text(planted + other)
+        self.assertRaises(AssertionError, log.check)
 
     def test_trimming_frees_space_and_loses_no_event(self):
         self.events.path.write_bytes(b"x" * LOG_BYTES_MAX + b"\n")

@@ -8,10 +8,9 @@ import contextlib
 
 from brokers import MIB, NEVER_KILLED, Cluster
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
 from exactly_once import PATIENCE_S
 from harness import same
-from workload import PREFIX, client_settings
+from workload import PREFIX, client_settings, create_topic
 
 TOPIC = PREFIX + "warm-up"
 # Enough for both shards and both directories, and more records than the caches hold.
@@ -20,8 +19,8 @@ PARTITIONS, RECORDS, RECORD_BYTES = 4, 400, 60_000
 
 def fill_pools(cluster: Cluster) -> None:
     settings = client_settings(cluster)
-    admin, producer = AdminClient(settings), Producer({**settings, "batch.num.messages": 1})
-    admin.create_topics([NewTopic(TOPIC, PARTITIONS, replica_assignment=[[NEVER_KILLED]] * PARTITIONS)])[TOPIC].result()
+    producer = Producer({**settings, "batch.num.messages": 1})
+    create_topic(cluster, TOPIC, [[NEVER_KILLED]] * PARTITIONS, {})
     for n in range(RECORDS * PARTITIONS):
         producer.produce(TOPIC, bytes(RECORD_BYTES), partition=n % PARTITIONS)
         if n % 100 == 99:

@@ -19,6 +19,7 @@ from typing import Any
 import members
 from brokers import Cluster
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 from exactly_once import PROTOCOLS, Process
 from harness import HERE, same
 from ledger import KEYS, KEYS_PER_PARTITION, PARTITIONS, STEPS, Jobs, Sequences, event, table_record
@@ -30,7 +31,12 @@ EVENTS, TABLE, JOBS = (PREFIX + name for name in ("events", "table", "jobs"))
 # The name of each is also that of the group which writes it.
 COPIES = [PREFIX + protocol for protocol in PROTOCOLS]
 TIERED = [EVENTS, *COPIES]
-FORBIDDEN = "forbidden"
+FORBIDDEN, SCHEMAS = "forbidden", "_schemas"
+# Written once, and read only by the checks of a flipped bit.
+COLD = PREFIX + "cold"
+# The prefix of topics that exist only during one fault.
+SCRATCH = PREFIX + "scratch."
+DURABILITIES = "quorum", "async", "commit"
 TICK_S = 0.25
 TICKS_PER_JOB = 4
 # In ticks: how far the live readers may lag, where a read of the history starts, and what retention must keep.
@@ -59,6 +65,17 @@ def group_offsets(cluster: Cluster, group: str) -> list[int]:
 
 def configs(settings: Mapping[str, object]) -> list[str]:
     return [f"--config={name}={value}" for name, value in settings.items()]
+
+
+def create_topic(cluster: Cluster, name: str, replicas: list[list[int]], settings: dict[str, str]) -> None:
+    admin = AdminClient(client_settings(cluster))
+    admin.create_topics([NewTopic(name, len(replicas), replica_assignment=replicas, config=settings)])[name].result()
+
+
+def assign_durabilities(cluster: Cluster, turn: int) -> None:
+    """Only one broker fails at a time, so no durability may lose a record."""
+    for n, topic in enumerate([*TIERED, TABLE, JOBS], turn):
+        cluster.client("topic", "alter", topic, f"--config=ringlog.durability={DURABILITIES[n % len(DURABILITIES)]}")
 
 
 def provision(cluster: Cluster, size: int) -> None:

@@ -1,0 +1,106 @@
+"""Chooses and injects the faults."""
+
+import itertools
+import random
+import signal
+import time
+from collections.abc import Callable, Iterator
+
+from brokers import NEVER_KILLED, NEVER_REMOVED, SHARDS, Cluster
+from flips import flip_bits
+from monitor import SAMPLE_S, Monitor
+from schemas import Schemas
+from skew import skew_load
+from stalls import stall_drive
+from workload import TIERED, Workload, assign_durabilities
+
+
+class Faults:
+    """One fault at a time. They run on the main thread, because a process dies with the thread that started it."""
+
+    def __init__(self, cluster: Cluster, load: Workload, schemas: Schemas, monitor: Monitor, seed: int) -> None:
+        self.cluster, self.load, self.monitor, self.tasks = cluster, load, monitor, cluster.tasks
+        self.schemas, self.random = schemas, random.Random(seed)
+        self.with_drives = [broker for broker in cluster.brokers.values() if broker.drive]
+        self.random.shuffle(self.with_drives)
+        self.round = [self.kill, self.pause, self.kill_worker, self.kill_registry, self.flip, self.skew]
+        self.round += [self.stall] if self.with_drives else []
+
+    def schedule(self) -> Iterator[Callable[[], None]]:
+        for turn, resize in enumerate(itertools.cycle([self.add, self.remove])):
+            assign_durabilities(self.cluster, turn)
+            yield resize
+            yield from self.random.sample(self.round, len(self.round))
+
+    def have_all_occurred(self) -> bool:
+        return all(self.tasks.work[fault.__name__] for fault in (self.add, self.remove, *self.round))
+
+    def inject(self, fault: Callable[[], None]) -> None:
+        if fault not in (self.kill_worker, self.kill_registry):
+            self.monitor.is_faulty = self.monitor.was_faulty = True
+        fault()
+        self.cluster.await_health()
+        self.load.catch_up()
+        self.monitor.is_faulty = False
+        self.tasks.work[fault.__name__] += 1
+        self.tasks.sleep(self.random.uniform(1, 3 * SAMPLE_S))
+
+    def _victim(self, action: str, *spared: int) -> int:
+        node = self.random.choice([node for node in self.cluster.processes if node not in spared])
+        self.tasks.log(f"{action} broker {node}")
+        return node
+
+    def _outage(self) -> None:
+        """Some outages end before the broker is fenced, and some outlast the transaction timeout."""
+        self.tasks.sleep(self.random.uniform(0.2, 12))
+
+    def kill(self) -> None:
+        process = self.cluster.processes[self._victim("killing", NEVER_KILLED)]
+        assert not process.has_failed(), f"{process.name} has exited"
+        process.kill()
+        self._outage()
+        process.start()
+
+    def pause(self) -> None:
+        child = self.cluster.processes[self._victim("pausing")].child
+        child.send_signal(signal.SIGSTOP)
+        self._outage()
+        child.send_signal(signal.SIGCONT)
+
+    def add(self) -> None:
+        self.tasks.log(f"adding broker {self.cluster.spares[0]}")
+        node = self.cluster.add()
+        self.cluster.client("cluster", "rebalance", "--include-manual")
+        topics = self.cluster.json("topic", "describe", *TIERED)["topics"]
+        assert any(node in it["isr"] for topic in topics for it in topic["partitions"]), f"broker {node} got no replica"
+
+    def remove(self) -> None:
+        self.cluster.remove(self._victim("removing", NEVER_KILLED, NEVER_REMOVED))
+
+    def kill_worker(self) -> None:
+        """The workload starts it again."""
+        worker = self.random.choice(self.load.workers)
+        self.tasks.log(f"killing worker {worker.name}")
+        worker.child.kill()
+
+    def kill_registry(self) -> None:
+        process = self.random.choice(self.schemas.instances).process
+        self.tasks.log(f"killing {process.name}")
+        assert not process.has_failed(), f"{process.name} has exited"
+        self.tasks.until(self.schemas.lock.locked, "a registration is in progress", every_s=0.005)
+        time.sleep(self.random.uniform(0, 0.05))
+        process.kill()
+        process.start()
+        self.schemas.check()
+
+    def stall(self) -> None:
+        broker = self.with_drives[self.tasks.work["stall"] % len(self.with_drives)]
+        self.tasks.log(f"stalling a drive of broker {broker.node}")
+        stall_drive(self.cluster, self.load, broker, self.random.uniform(0, 12))
+
+    def flip(self) -> None:
+        flip_bits(self.cluster, self.cluster.brokers[self._victim("flipping bits of", NEVER_KILLED)], self.random)
+
+    def skew(self) -> None:
+        self.tasks.log(f"overloading a shard of broker {NEVER_KILLED}")
+        skew_load(self.cluster, self.load.size, self.random.randrange(SHARDS))
