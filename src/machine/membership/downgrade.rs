@@ -30,10 +30,10 @@ pub(super) fn after_request(
 ) {
     match (request, reply) {
         (Request::Leave(leave), _) => after_removal(groups, classic, cx, &leave.group),
-        (Request::Join(join), Reply::Join(reply))
-            if join.instance_id.is_some() && join.member_id.is_empty() && !reply.error.is_error() =>
-        {
-            if convert(groups, classic, cx, &join.group, Some(&reply.member_id)) {
+        (Request::Join(join), Reply::Join(reply)) => {
+            let is_static_join =
+                join.instance_id.is_some() && join.member_id.is_empty() && !reply.error.is_error();
+            if is_static_join && convert(groups, classic, cx, &join.group, Some(&reply.member_id)) {
                 *reply = classic.reply_to_adopted(join, &reply.member_id);
             }
         }
