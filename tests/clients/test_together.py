@@ -175,8 +175,9 @@ def every_client_reads_after_a_broker_joins(t, directory):
 
 
 @test(timeout_s=90, fixture=tempfile.TemporaryDirectory)
-def kafkas_tool_removes_the_controller(t: Case, directory: str) -> None:
+def kafkas_tool_removes_the_controller(t: Case, shared: str) -> None:
     """remove-controller --unregister leaves a learner. --bootstrap-controller fails and names the flag that works."""
+    directory = tempfile.mkdtemp(dir=shared)
     port, config = reserve(range(9)), f"--command-config={directory}/admin.properties"
     start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
 
