@@ -85,6 +85,11 @@ impl Log {
         (commit.info.first_lsn..).zip(Frame::decode_all(body)).map(|(lsn, (key, frame))| (lsn, key, frame))
     }
 
+    /// The highest LSN that a commit or checkpoint records as durable.
+    fn durable(&self, checkpoints: &Checkpoints) -> Lsn {
+        self.found.iter().map(|f| f.info.durable_lsn).fold(checkpoints.durable, Lsn::max)
+    }
+
     /// Looks at what was written to segments directly. Returns the last LSN that a recovery would replay.
     fn check_references(
         &self,
@@ -92,8 +97,7 @@ impl Log {
         replay: &[Found],
         checkpoints: &Checkpoints,
     ) -> Result<Lsn, Error> {
-        let stated = self.found.iter().map(|f| f.info.durable_lsn).max().unwrap_or(0);
-        let mut references = References::new(stated.max(checkpoints.durable));
+        let mut references = References::new(self.durable(checkpoints));
         for (lsn, key, frame) in replay.iter().flat_map(|commit| self.frames(commit)) {
             if lsn > checkpoints.applied(&key) {
                 references.note(lsn, key, &frame);
@@ -162,6 +166,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
     };
     let end = log.check_references(disk, &replay, &checkpoints)?;
     survey.torn += replay.iter().filter(|commit| commit.info.last_lsn() > end).count();
+    let durable = log.durable(&checkpoints);
     for commit in &replay {
         for (lsn, key, frame) in log.frames(commit) {
             if lsn <= checkpoints.applied(&key) || lsn > end {
@@ -173,7 +178,8 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
                 fresh.log_segments.insert(0);
                 fresh
             });
-            if matches!(frame, Frame::Direct { .. }) {
+            // A later direct write may be torn in the logged batches at its start, which recovery writes again.
+            if matches!(frame, Frame::Direct { .. }) && lsn <= durable {
                 partition.note_direct();
             }
             if !partition.apply(lsn, &frame) {

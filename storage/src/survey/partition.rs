@@ -22,7 +22,7 @@ pub struct Surveyed {
     pub cut_segments: BTreeSet<i64>,
     /// The high watermark.
     pub high_watermark: i64,
-    /// The beginnings of segments that direct writes have synced since the checkpoints: all before the last direct batch.
+    /// The beginnings of segments that direct writes have synced since the checkpoints: all before the last durable direct batch.
     #[doc(hidden)]
     pub synced: Vec<SegmentState>,
     /// The end of the rewritten segments in the checkpoints. A later full truncation does not lower it.
@@ -83,7 +83,7 @@ impl Inspected {
         }
     }
 
-    /// The next frame is a direct batch, so the active segment has everything before it.
+    /// The next frame is a durable direct batch, so the active segment has everything before it.
     pub fn note_direct(&mut self) {
         let LogState { segment, position, end, .. } = self.log;
         self.synced.insert(segment, SegmentState { bytes: position, end, ..SegmentState::empty(segment) });

@@ -1,6 +1,8 @@
 //! Logs with holes: what is said of them, and how they are cut.
 
 use super::*;
+use crate::batch::{BatchBuilder, HEADER_BYTES};
+use crate::compression::Codec;
 use crate::disk::RealDisk;
 use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::store::fixture::recovered;
@@ -17,12 +19,17 @@ fn start(disk: &dyn Disk) -> Result<FileUse, Error> {
 
 /// Writes commits of one log start frame each, the n-th with LSN n + 1, and returns the file.
 fn write_log(disk: &dyn Disk, usage: &FileUse, partitions: &[i32]) -> String {
+    let frame = |(n, partition): (i64, &i32)| (*partition, Frame::LogStart { start: 10 * n });
+    write_frames(disk, usage, &(1..).zip(partitions).map(frame).collect::<Vec<_>>())
+}
+
+/// Writes one commit per frame, each of which records the previous one as durable.
+fn write_frames(disk: &dyn Disk, usage: &FileUse, frames: &[(i32, Frame<'_>)]) -> String {
     let path = layout::wal_file(usage.generation, 0, 0);
     let file = disk.open(&path, Open::Direct).unwrap();
-    for (n, partition) in (0u64..).zip(partitions) {
+    for (n, (partition, frame)) in (0u64..).zip(frames) {
         let mut block = AlignedBuffer::zeroed(BLOCK);
-        let start = 10 * (n.cast_signed() + 1);
-        let len = Frame::LogStart { start }.encode(&key(*partition), &mut block[COMMIT_HEAD..]);
+        let len = frame.encode(&key(*partition), &mut block[COMMIT_HEAD..]);
         let position = BLOCK as u64 * (n + 1);
         let body_len = u32::try_from(len).unwrap();
         let info = CommitInfo { position, first_lsn: n + 1, durable_lsn: n, body_len, frames: 1 };
@@ -51,6 +58,41 @@ fn an_undamaged_log_is_followed_to_its_end() {
     assert_eq!((survey.frames, survey.torn, survey.hole), (3, 0, None));
     let starts: Vec<_> = survey.partitions.values().map(|p| p.log_start).collect();
     assert_eq!(starts, [30, 20]);
+}
+
+#[test]
+fn a_direct_write_that_is_torn_in_a_logged_batch_is_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(dir.path());
+    let usage = start(&disk).unwrap();
+    let [logged, direct] = [(0, 1_000), (1, 2 * BLOCK)].map(|(offset, bytes)| {
+        let mut builder = BatchBuilder::new(Codec::None);
+        builder.push(0, None, Some(&vec![7; bytes]), &[]);
+        builder.build(offset, 0)
+    });
+    let (whole, position) = ([&logged[..], &direct].concat(), logged.len() as u64);
+    let (written, last_block) = whole.split_at(2 * BLOCK);
+    let segment = layout::segment_file(&key(0), 0);
+    disk.make_dirs(parent(&segment)).unwrap();
+    replace_file(&disk, &segment, &[&[0; 512], &written[512..]].concat()).unwrap();
+    let frames = [
+        (0, Frame::Append { segment: 0, position: 0, batch: (&logged, &[]) }),
+        (0, Frame::Direct { segment: 0, position, header: &direct[..HEADER_BYTES], last_block }),
+        (1, Frame::LogStart { start: 0 }),
+    ];
+    let synced_bytes = || {
+        let partition = &survey(&disk, 1, 0).unwrap().partitions[&key(0)];
+        assert_eq!(partition.end, 2);
+        partition.synced.iter().map(|segment| segment.bytes).sum::<u64>()
+    };
+
+    let wal = write_frames(&disk, &usage, &frames);
+    assert_eq!(synced_bytes(), position);
+    // Without the last commit, nothing shows that the direct write has completed.
+    damage(&disk, &wal, 3, COMMIT_HEAD);
+    assert_eq!(synced_bytes(), 0);
+    start(&disk).unwrap();
+    assert!(read_file(&disk, &segment).unwrap().starts_with(&whole));
 }
 
 #[test]
