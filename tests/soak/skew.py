@@ -1,9 +1,11 @@
 """Overloads one shard until the balancer moves a partition of the workload to the other."""
 
 import time
+from typing import Any
 
 from brokers import NEVER_KILLED, SHARDS, Cluster
 from confluent_kafka import Producer
+from harness import same
 from workload import SCRATCH, TIERED, client_settings, create_topic
 
 # Twice the traffic of the tiered topics.
@@ -18,11 +20,15 @@ def skew_load(cluster: Cluster, size: int, first: int) -> None:
     create_topic(cluster, topic, [[broker.node]] * SHARDS, {"segment.ms": "5000", "retention.ms": "5000"})
     producer, began, sent = Producer(client_settings(cluster)), time.monotonic(), 0
 
+    def on_delivery(error: Any, _: Any) -> None:
+        same(error, None, f"the error of a write to {topic}")
+
     def has_moved() -> bool:
         nonlocal sent
         seconds = time.monotonic() - began
         while sent < seconds * RECORDS_PER_S:
-            producer.produce(topic, bytes(size), partition=(first + int(seconds / TURN_S)) % SHARDS)
+            partition = (first + int(seconds / TURN_S)) % SHARDS
+            producer.produce(topic, bytes(size), partition=partition, on_delivery=on_delivery)
             sent += 1
         producer.poll(0)
         moves = broker.log.find(start, "moved the replica to another shard")

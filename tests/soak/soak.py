@@ -150,7 +150,8 @@ class Soak:
             print(f"{count:15,} {name}")
         events = FLIP_EVENTS + (STALL_EVENTS if self.options.drives else [])
         idle = [it for it in FEATURES if work[it] <= halfway.get(it, 0)] + [it for it in events if not work[it]]
-        self.report(not idle, f"work: none for {idle}" if idle else "work: every feature and fault took part")
+        complete = "every feature and fault took part" + ("" if self.options.drives else ", except stalled drives")
+        self.report(not idle, f"work: none for {idle}" if idle else f"work: {complete}")
 
     def _check_growth(self, monitor: Monitor) -> None:
         if not can_check_growth(monitor):

@@ -57,6 +57,18 @@ class Probe:
         views = (self.cluster.json("topic", "describe", self.topic, node=node)["topics"][0] for node in self.others)
         return all(any(self.broker.node in it["partitions"][n]["isr"] for n in self.on_drive) for it in views)
 
+    def check_stalled_replicas(self) -> None:
+        """Removes the other replicas, so that the records are read from the broker with the drive."""
+
+        def has_single_replicas() -> bool:
+            (topic,) = self.cluster.json("topic", "describe", self.topic)["topics"]
+            return all(len(it["isr"]) == 1 for it in topic["partitions"])
+
+        for partition in range(PARTITIONS):
+            self.cluster.client("cluster", "move", self.topic, partition, f"--to={self.broker.node}")
+        self.cluster.tasks.until(has_single_replicas, f"{self.topic} has single replicas", every_s=0.5)
+        check_static(self.cluster, self.topic, self.values)
+
 
 def stall_drive(cluster: Cluster, load: Workload, broker: Broker, seconds: float) -> None:
     """The stall lasts until the drive is demoted and all clients have progressed, and then for `seconds`."""
@@ -82,7 +94,9 @@ def stall_drive(cluster: Cluster, load: Workload, broker: Broker, seconds: float
         began = tasks.seconds()
         for probe in probes:
             probe.write_to_drive()
-        for probe in probes:
+        # A commit write that has not waited must be examined before the demotion excuses it.
+        probes[0].flush()
+        for probe in reversed(probes) if probes[-1].producer.flush(0.1) == 0 else probes:
             probe.flush()
             delay, in_sync[probe] = tasks.seconds() - began, probe.is_drive_in_sync()
             tasks.log(f"{probe.durability}: acknowledged within {delay:.1f} s; drive in sync: {in_sync[probe]}")
@@ -100,7 +114,9 @@ def stall_drive(cluster: Cluster, load: Workload, broker: Broker, seconds: float
                 # On a slow host the demotion can come first.
                 tasks.work[f"{probe.durability} writes that passed a stalled drive"] += in_sync[probe]
         check_static(cluster, probe.topic, probe.values)
-        cluster.client("topic", "delete", probe.topic)
     # The probation doubles at each relapse.
     probations_ms = re.findall(r"probation_ms=(\d+)", " ".join(witness.log.find(witness_start, "is degraded")))
     cluster.await_health(extra_s=max(map(int, probations_ms), default=0) / 1000)
+    for probe in probes:
+        probe.check_stalled_replicas()
+        cluster.client("topic", "delete", probe.topic)
