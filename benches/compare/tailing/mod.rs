@@ -45,9 +45,12 @@ pub struct TailingArgs {
     /// Seconds of load before each measurement
     #[arg(long, value_name = "N", default_value_t = 2)]
     warmup: u64,
-    /// Seconds of load on each new cluster, in which JVMs compile and Ringlog's caches and WAL grow
+    /// Seconds of load on each new Ringlog cluster, in which its caches and WAL grow
     #[arg(long, value_name = "N", default_value_t = 60)]
     first_warmup: u64,
+    /// Seconds of load on each new Kafka cluster, in which its JVMs compile
+    #[arg(long, value_name = "N", default_value_t = 360)]
+    jvm_warm_up: u64,
     /// Shards of each Ringlog broker [default: a quarter of the cores]
     #[arg(long, value_name = "N")]
     pub shards: Option<usize>,
@@ -112,8 +115,9 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
         let mut clusters = Vec::new();
         for subject in &subjects {
             let cluster = Cluster::start(setup, subject, partitions)?;
+            let warmup_s = if subject.peer.is_kafka() { options.jvm_warm_up } else { options.first_warmup };
             // With keys, every partition gets records.
-            cluster.run(setup, &mut clients, Keys::Random, options.first_warmup, 0)?;
+            cluster.run(setup, &mut clients, Keys::Random, warmup_s, 0)?;
             clusters.push((subject, cluster));
         }
         for round in 1..=setup.args.rounds {
