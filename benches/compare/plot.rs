@@ -33,7 +33,7 @@ const BARS_LEFT: f64 = 340.0;
 const BAR: f64 = 13.0;
 
 type Point = (f64, f64);
-type Legend = [(&'static str, RGBColor); 3];
+type Legend<'a> = &'a [(&'static str, RGBColor)];
 
 /// Values over time.
 pub struct Panel {
@@ -71,7 +71,7 @@ impl Picture {
         let mut y = HEAD + BAR;
         for (name, values) in groups {
             picture.text(name, (BARS_LEFT - 10.0, y + BAR), HPos::Right, 17);
-            for (value, (_, colour)) in values.iter().zip(legend) {
+            for (value, &(_, colour)) in values.iter().zip(legend) {
                 let end = BARS_LEFT + ((RIGHT - BARS_LEFT) * value / most).max(1.0);
                 picture.lines.push((vec![(BARS_LEFT, y), (end, y)], colour, BAR as u32 - 3));
                 picture.text(&shown(*value), (end + 6.0, y), HPos::Left, 14);
@@ -97,7 +97,7 @@ impl Picture {
     fn new(title: &'static str, legend: Legend, body_height: f64) -> Picture {
         let mut picture = Picture { title, height: HEAD + body_height, lines: Vec::new(), texts: Vec::new() };
         picture.text(title, (LEFT, 24.0), HPos::Left, 22);
-        for (index, (name, colour)) in legend.into_iter().enumerate() {
+        for (index, &(name, colour)) in legend.iter().enumerate() {
             let x = LEFT + 180.0 * index as f64;
             picture.lines.push((vec![(x, 54.0), (x + 28.0, 54.0)], colour, 4));
             picture.text(name, (x + 36.0, 54.0), HPos::Left, 17);

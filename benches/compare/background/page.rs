@@ -78,5 +78,5 @@ pub fn picture(results: &Results) -> Option<Picture> {
     };
     let groups: Vec<_> = rows(results).into_iter().filter_map(group).collect();
     let legend = [("during the work", BLUE), ("undisturbed", LIGHT_BLUE), ("bare path", GREY)];
-    (!groups.is_empty()).then(|| Picture::bars("Produce p99 at 60 MB/s, ms", legend, &groups))
+    (!groups.is_empty()).then(|| Picture::bars("Produce p99 at 60 MB/s, ms", &legend, &groups))
 }

@@ -96,11 +96,12 @@ pub fn picture(results: &Results) -> Option<Picture> {
         panel("At 150 MB/s: p50 of each second, ms", "fixed-rate", true, |second| second.p50_ms),
     ];
     let panels: Vec<Panel> = panels.into_iter().flatten().collect();
-    let legend = peers.map(|(peer, colour)| (peer.name(), colour));
+    let measured = peers.iter().filter(|(peer, _)| results.series.values().any(|row| row.contains_key(peer)));
+    let legend: Vec<_> = measured.map(|(peer, colour)| (peer.name(), *colour)).collect();
     (!panels.is_empty()).then(|| {
         Picture::panels(
             "64 KiB produce requests while retention deletes, all rounds in sequence",
-            legend,
+            &legend,
             &panels,
         )
     })
