@@ -7,6 +7,7 @@
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Random;
 import java.util.Scanner;
@@ -20,30 +21,32 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.ByteBufferDeserializer;
 
-public final class Tail implements AutoCloseable {
+public final class Tail {
     private static final int RECORD_BYTES = 1024;
     private static final Duration TIMEOUT = Duration.ofSeconds(120);
 
     private final KafkaProducer<byte[], byte[]> producer;
     private final KafkaConsumer<ByteBuffer, ByteBuffer> consumer;
     private final String topic;
-    private final boolean hasKeys;
-    private final long rate;
+    private boolean hasKeys;
+    private long rate;
 
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> exitOn(error));
+        // Each cluster keeps its clients: new ones take code paths that a warm JVM has not compiled.
+        Map<String, Tail> clients = new HashMap<>();
         for (Scanner input = new Scanner(System.in); input.hasNext(); ) {
-            try (var tail = new Tail(input.next(), input.next(), input.nextBoolean(), input.nextLong())) {
-                tail.run(input.nextLong());
-                tail.measure(input.nextLong());
-            }
+            String bootstrap = input.next(), topic = input.next();
+            Tail tail = clients.computeIfAbsent(bootstrap, it -> new Tail(it, topic));
+            tail.hasKeys = input.nextBoolean();
+            tail.rate = input.nextLong();
+            tail.run(input.nextLong());
+            tail.measure(input.nextLong());
         }
     }
 
-    private Tail(String bootstrap, String topic, boolean hasKeys, long rate) {
+    private Tail(String bootstrap, String topic) {
         this.topic = topic;
-        this.hasKeys = hasKeys;
-        this.rate = rate;
         producer = new KafkaProducer<>(Map.of("bootstrap.servers", bootstrap, "acks", "all", "linger.ms", 1),
                 new ByteArraySerializer(), new ByteArraySerializer());
         consumer = new KafkaConsumer<>(Map.of("bootstrap.servers", bootstrap),
@@ -96,12 +99,6 @@ public final class Tail implements AutoCloseable {
             byte[] key = hasKeys ? ByteBuffer.allocate(8).putLong(random.nextLong()).array() : null;
             producer.send(new ProducerRecord<>(topic, key, value), (metadata, error) -> exitOn(error));
         }
-    }
-
-    @Override
-    public void close() {
-        producer.close();
-        consumer.close();
     }
 
     /** The requests that a client has sent to all brokers. */

@@ -49,7 +49,7 @@ pub struct TailingArgs {
     #[arg(long, value_name = "N", default_value_t = 60)]
     first_warmup: u64,
     /// Seconds of load on each new Kafka cluster, in which its JVMs compile
-    #[arg(long, value_name = "N", default_value_t = 360)]
+    #[arg(long, value_name = "N", default_value_t = 300)]
     jvm_warm_up: u64,
     /// Shards of each Ringlog broker [default: a quarter of the cores]
     #[arg(long, value_name = "N")]
@@ -110,9 +110,9 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     if let Some(path) = options.builds.iter().find(|path| !path.is_file()) {
         return Err(format!("--builds: {} is not a file", path.display()).into());
     }
-    let mut clients = Jvm::start(&[SOURCE])?;
     for &partitions in &options.partitions {
         let mut clusters = Vec::new();
+        let mut clients = Jvm::start(&[SOURCE])?;
         for subject in &subjects {
             let cluster = Cluster::start(setup, subject, partitions)?;
             let warmup_s = if subject.peer.is_kafka() { options.jvm_warm_up } else { options.first_warmup };
