@@ -64,6 +64,7 @@ class Probe:
             (topic,) = self.cluster.json("topic", "describe", self.topic)["topics"]
             return all(len(it["isr"]) == 1 for it in topic["partitions"])
 
+        self.cluster.client("topic", "alter", self.topic, "--config=min.insync.replicas=1")
         for partition in range(PARTITIONS):
             self.cluster.client("cluster", "move", self.topic, partition, f"--to={self.broker.node}")
         self.cluster.tasks.until(has_single_replicas, f"{self.topic} has single replicas", every_s=0.5)
