@@ -46,7 +46,8 @@ SETTINGS = {
     # Whatever grows up to a limit must reach it during the warm-up.
     "ringlog.memory.total.bytes": 512 * MIB,
     "ringlog.memory.bytes": 16 * MIB,
-    "ringlog.remote.cache.bytes": 16 * MIB,
+    # The audits add less than 1 MiB a minute.
+    "ringlog.remote.cache.bytes": 4 * MIB,
     "ringlog.remote.delete.delay.ms": 10_000,
     "log.cleaner.dedupe.buffer.size": 2 * MIB,
     "log.cleaner.backoff.ms": 2000,
