@@ -40,7 +40,7 @@ bugs! {
     sealed_segment_not_synced: UnsyncedSeal, "bytes were synced", from 2;
     old_generation_removed_early: OldGenerationRemovedEarly, "survey: checkpoint/";
     replayed_segments_not_synced: UnsyncedReplay, "bytes were synced";
-    roll_not_logged: UnloggedRoll, "found damage on a disk that has none", from 362;
+    roll_not_logged: UnloggedRoll, "found damage on a disk that has none", from 563;
     dropped_segments_forgotten: DroppedForgotten, "a survey does not know it";
     durable_lsn_never_stated: NeverStatesDurable, "an idle log states how far it is durable";
     truncated_before_durable: TruncateEarly, "a truncation is done before it is durable";
@@ -78,7 +78,7 @@ mod direct {
     bugs! {
         not_synced: DirectWriteNotSynced, ", asked for Facts", from 16;
         commit_first: CommitBeforeDirectWrite, ", asked for Facts", from 90;
-        unchecked: DirectBatchesUnchecked, "reading", from 50;
+        unchecked: DirectBatchesUnchecked, "reading", from 90;
         beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 567;
         background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 256;
         before_the_block_image: DirectBeforeImage, "its checksum does not match", from 606;

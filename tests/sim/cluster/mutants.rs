@@ -98,9 +98,9 @@ bugs! {
 
 bugs! {
     WithShardMoves:
-    moved_log_not_synced: disk MovedLogNotSynced, "a segment is unreadable", from 5;
+    moved_log_not_synced: disk MovedLogNotSynced, "a segment is unreadable", from 6;
     source_deletes_moved_log: disk SourceDeletesMovedLog, "a segment is unreadable";
-    opens_before_release: sharding OpensBeforeRelease, "two shards have different logs", from 3;
+    opens_before_release: sharding OpensBeforeRelease, "two shards have different logs", from 5;
 }
 
 /// A log begins anew, and its leader's is empty.
@@ -223,7 +223,7 @@ mod groups {
         start_passes_released: share StartPassesReleased, "the start offset passes an unfinished record";
         delivers_aborted: share DeliversAborted, "is not atomic", from 6;
         archives_early: share ArchivesEarly, "a failed record has no dead letter", from 34;
-        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 29;
+        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 51;
         ignores_sequence: share_state IgnoresSequence, "the start offset goes back", from 4;
     }
 

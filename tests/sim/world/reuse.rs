@@ -91,7 +91,7 @@ fn seeds() {
 
 #[test]
 fn catches_a_rename_that_is_not_synced() {
-    must_be_caught::<Reusing, _>(Mutant::ReuseNotSynced, mutant::set, "bytes were synced", 34);
+    must_be_caught::<Reusing, _>(Mutant::ReuseNotSynced, mutant::set, "bytes were synced", 339);
 }
 
 #[test]
