@@ -14,7 +14,7 @@ use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::perturb::{Step, pause};
 use crate::shard::file_reads::SEARCHES_MAX;
 use crate::shard::memory::Held;
-use crate::shard::storage_io::{DmaCommit, thread_set};
+use crate::shard::storage_io::{DmaCommit, hold_unless_hung, thread_set};
 use crate::shard::{Shard, cleaner};
 use bytes::Bytes;
 use ringlog_machine::budget::Class;
@@ -102,17 +102,17 @@ pub(super) async fn validate(
 
 /// Runs a step of a compaction pass, off the shard. Later attempts handle only the batch that needs them.
 pub(super) async fn compact(shard: &Rc<Shard>, mut pass: Box<Pass>, budget: Budget) -> Box<Pass> {
-    let set = thread_set(shard, pass.volume());
+    let (volume, set) = (pass.volume(), thread_set(shard, pass.volume()));
     for limits in attempts(COMPACTION_BYTES) {
         // Beside the window, a step holds a small batch's records, and the batch that it rewrites.
         let batch_bytes = 2 * COMPACTION_BYTES + pass.deferred_batch_bytes().unwrap_or(0);
-        let _held = acquire_memory(shard, limits.window_bytes + batch_bytes).await;
+        let held = acquire_memory(shard, limits.window_bytes + batch_bytes).await;
         let node = Arc::clone(&shard.shared);
         let step = move || {
             cleaner::work(&node, &mut pass, budget, limits);
             pass
         };
-        pass = run_attempt(set, Lane::Read, limits, step).await;
+        pass = hold_unless_hung(shard, volume, held, run_attempt(set, Lane::Read, limits, step)).await;
         if pass.deferred_batch_bytes().is_none() {
             break;
         }
@@ -165,17 +165,21 @@ async fn run_search(
     for limits in attempts(SEARCH_BYTES) {
         // Memory before the permit, so that a search that waits for memory blocks no fetch.
         let held = acquire_memory(shard, limits.window_bytes).await;
-        let permit = shard.file_reads.thread_permit(current_volume()?).await;
-        // The log may have been moved or deleted meanwhile.
-        let volume = current_volume()?;
-        let (dir, set) = (&shard.shared.data_dirs[volume], thread_set(shard, volume));
-        // Planned last, because a plan keeps tail chunks in memory.
-        let plan = plan(&shard.store());
-        let (disk, segments) = (dir.disk.clone(), dir.segments.clone());
-        let found =
-            run_attempt(set, Lane::General, limits, move || plan.run_within(&segments, &*disk, limits)).await;
-        pause(Step::Read).await;
-        drop((permit, held));
+        let attempt = async {
+            let _permit = shard.file_reads.thread_permit(current_volume()?).await;
+            // The log may have been moved or deleted meanwhile.
+            let volume = current_volume()?;
+            let (dir, set) = (&shard.shared.data_dirs[volume], thread_set(shard, volume));
+            // Planned last, because a plan keeps tail chunks in memory.
+            let plan = plan(&shard.store());
+            let (disk, segments) = (dir.disk.clone(), dir.segments.clone());
+            let found =
+                run_attempt(set, Lane::General, limits, move || plan.run_within(&segments, &*disk, limits))
+                    .await;
+            pause(Step::Read).await;
+            found
+        };
+        let found = hold_unless_hung(shard, current_volume()?, held, attempt).await;
         let needs_more = found.as_ref().is_err_and(|failed| failed.error.kind() == ErrorKind::FileTooLarge);
         if !needs_more || limits == DecodeLimits::MAX {
             return found;

@@ -104,7 +104,7 @@ pub(super) fn is_partition_busy(shard: &Shard, key: &PartitionKey) -> bool {
     volume.is_some_and(|volume| is_volume_busy(shard, volume))
 }
 
-fn volume_of(shard: &Shard, key: &PartitionKey) -> Option<VolumeIx> {
+pub(super) fn volume_of(shard: &Shard, key: &PartitionKey) -> Option<VolumeIx> {
     shard.replicas().table().find(key).ok().map(|partition| shard.store().volume_of(partition.ix))
 }
 

@@ -2,6 +2,7 @@
 
 use super::ask::{Ask, Question, Told};
 use super::host::WaitToken;
+use super::storage_io::hold_unless_hung;
 use super::watch::{self, Signal, Watcher};
 use super::{Shard, decompress, file_reads};
 use crate::clock::monotonic_ms;
@@ -173,9 +174,10 @@ async fn search(
             return Ok(Some(found));
         }
         let start = start_offset();
-        let _permit = shard.file_reads.search_permit().await;
+        let permit = shard.file_reads.search_permit().await;
         let topic = Rc::clone(&shard.replicas().table().leader(ix)?.topic);
-        match decompress::search(shard, ix, target, limit).await {
+        let volume = shard.store().volume_of(ix);
+        match hold_unless_hung(shard, volume, permit, decompress::search(shard, ix, target, limit)).await {
             // Neither search has seen the records that have left the disk meanwhile.
             Ok(_) if start_offset() != start && shard.image().archives().pointer(&key).is_some() => {}
             Ok(found) => return Ok(archived.result(found)),

@@ -73,6 +73,27 @@ pub(super) fn thread_set(shard: &Shard, volume: VolumeIx) -> usize {
     if shard.storage.has_one_volume() { 0 } else { 1 + volume.index() }
 }
 
+/// Holds `shared`, which the shard's other drives need too, until `work` ends or its drive hangs. The work then continues
+/// without it, limited by the worker threads.
+pub(super) async fn hold_unless_hung<T>(
+    shard: &Shard,
+    volume: VolumeIx,
+    shared: impl Sized,
+    work: impl Future<Output = T>,
+) -> T {
+    if shard.storage.has_one_volume() {
+        return work.await;
+    }
+    let release = async {
+        while !shard.shared.data_dirs[volume].is_stalled() {
+            shard.timers.sleep(TICK_INTERVAL_MS_MAX).await;
+        }
+        drop(shared);
+        std::future::pending().await
+    };
+    futures_lite::future::or(work, release).await
+}
+
 /// Runs blocking work on the helper threads of a directory.
 pub(super) fn blocking_on<T: Send + 'static>(
     shard: &Shard,

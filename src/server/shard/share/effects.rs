@@ -7,6 +7,7 @@ use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::task::begin_later;
 use crate::shard::host::RequestToken;
 use crate::shard::memory::Held;
+use crate::shard::storage_io::hold_unless_hung;
 use crate::shard::{PROPOSAL_MS, Shard, controller, coordinators, fetch, file_reads, handlers, queries};
 use ringlog_api::partitions::About;
 use ringlog_machine::budget::Class;
@@ -80,9 +81,16 @@ async fn fill_buffer(shard: Rc<Shard>, id: PartitionId, mut read: ShareRead) {
 
 async fn copy_dead_letters(shard: Rc<Shard>, id: PartitionId, mut read: ShareRead, job: DeadLetterJob) {
     // This memory comes first, so that a job that waits for it blocks no fetch.
-    let _decompression = shard.memory.wait_for(Class::Opened, DeadLetterJob::MEMORY_BYTES).await;
-    let _records = complete(&shard, &mut read).await;
-    let batch = blocking_in_set(0, Lane::General, move || job.run(&read.read.records)).await;
+    let held = shard.memory.wait_for(Class::Opened, DeadLetterJob::MEMORY_BYTES).await;
+    let volume = file_reads::volume_of(&shard, &read.key);
+    let copy = async {
+        let _records = complete(&shard, &mut read).await;
+        blocking_in_set(0, Lane::General, move || job.run(&read.read.records)).await
+    };
+    let batch = match volume {
+        Some(volume) => hold_unless_hung(&shard, volume, held, copy).await,
+        None => copy.await,
+    };
     shard.pulse().beat();
     input(&shard, |shares, now, replicas| shares.on_dead_letters(now, replicas, id, batch));
 }

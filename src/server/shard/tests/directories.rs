@@ -1,17 +1,78 @@
 //! A shard with two data directories.
 
 use super::lab::{Lab, wait};
+use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::perturb::{Perturbation, Step};
+use crate::runtime::task::spawn;
 use crate::shard::COLD_READS_MAX;
+use crate::shard::file_reads::{SEARCHES_MAX, volume_of};
+use crate::shard::storage_io::thread_set;
 use kafka_protocol::messages::FetchRequest;
+use ringlog_machine::budget::Class;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::folder;
+use ringlog_tests::client::Client;
 use ringlog_tests::files::partition_folder;
-use ringlog_tests::requests::{FETCH, KEPT_FROM, batches, fetch, fetched, record};
+use ringlog_tests::requests::{FETCH, KEPT_FROM, PRODUCE, batch, batches, fetch, fetched, produce, record};
+use std::sync::{Arc, RwLock};
 use tempfile::TempDir;
 
 fn start(dirs: &[TempDir; 2]) -> Lab {
     let list = format!("{},{}", dirs[0].path().display(), dirs[1].path().display());
-    Lab::over(dirs[0].path(), 1, &[("log.dirs", &list)], Perturbation::default())
+    let settings = [
+        ("log.dirs", &*list),
+        // A busy host must not look like a hung drive.
+        ("replica.lag.time.max.ms", "10000"),
+        // A search by timestamp needs all of this budget.
+        ("ringlog.budget.decompression.bytes", "8388608"),
+        ("log.cleaner.backoff.ms", "100"),
+    ];
+    Lab::over(dirs[0].path(), 1, &settings, Perturbation::default())
+}
+
+#[test]
+fn compaction_and_searches_on_a_hung_drive_block_no_search_on_another() {
+    let dirs = [folder(), folder()];
+    let lab = start(&dirs);
+    let mut client = lab.client();
+    client.create_topic("hung", 1, &[("cleanup.policy", "compact"), ("segment.bytes", "1048576")]);
+    client.create_topic("healthy", 1, &[("retention.ms", "-1")]);
+    assert_eq!(client.produce("healthy", 0, batch(&[b"value"], 7, None)), (0, 0));
+    assert_ne!(client.log_dir_of("hung", 0), client.log_dir_of("healthy", 0));
+
+    // Occupies every thread that reads the drive.
+    let (key, gate) =
+        (PartitionKey { topic: client.topic_id("hung"), partition: 0 }, Arc::new(RwLock::new(())));
+    let (closed, gates) = (gate.write().unwrap(), vec![Arc::clone(&gate); 64]);
+    lab.on(0, move |shard| {
+        let set = thread_set(shard, volume_of(shard, &key).unwrap());
+        for (gate, lane) in gates.into_iter().zip([Lane::Read, Lane::General].into_iter().cycle()) {
+            spawn(blocking_in_set(set, lane, move || drop(gate.read())));
+        }
+    });
+    let keyed = || {
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.push(7, Some(b"key"), Some(&vec![0; 600_000]), &[]);
+        batch.build(0, -1).into()
+    };
+    (0..4).for_each(|offset| assert_eq!(client.produce("hung", 0, keyed()), (0, offset)));
+    wait("compaction waits for the drive", || lab.used(Class::Opened) > 0);
+    let search = |mut client: Client| std::thread::spawn(move || client.list_offset("hung", 0, 1));
+    let searches: Vec<_> = (0..SEARCHES_MAX).map(|_| search(lab.client())).collect();
+    wait("the searches have all permits", || {
+        lab.on(0, |shard| shard.memory.budget().waiting(Class::Opened)) == SEARCHES_MAX
+    });
+
+    lab.perturbation.hold(Step::Commit);
+    client.send(&produce(-1, &[("hung", 0, keyed())]), PRODUCE);
+    assert_eq!(lab.client().list_offset("healthy", 0, 1), (0, 7, 0));
+
+    lab.perturbation.let_go(Step::Commit);
+    drop(closed);
+    searches.into_iter().for_each(|search| assert_eq!(search.join().unwrap().0, 0));
+    wait("all memory is released", || lab.used(Class::Opened) == 0);
 }
 
 #[test]

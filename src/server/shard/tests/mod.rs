@@ -15,7 +15,7 @@
 //! | `lifetimes` | what a connection holds goes back when it is done or closed |
 //! | `proposals` | proposals that come while an image is published |
 //! | `deletion` | topics that go while their segments are at work, and are made again |
-//! | `directories` | reads that race with a move between data directories |
+//! | `directories` | reads that race with a move between data directories, or wait for a hung drive |
 //! | `retention` | what goes with time and what never does, over restarts |
 //! | `stopping` | what a stop waits for |
 
