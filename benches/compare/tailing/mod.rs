@@ -49,7 +49,7 @@ pub struct TailingArgs {
     #[arg(long, value_name = "N", default_value_t = 60)]
     first_warmup: u64,
     /// Seconds of load on each new Kafka cluster, in which its JVMs compile
-    #[arg(long, value_name = "N", default_value_t = 300)]
+    #[arg(long, value_name = "N", default_value_t = 900)]
     jvm_warm_up: u64,
     /// Shards of each Ringlog broker [default: a quarter of the cores]
     #[arg(long, value_name = "N")]
