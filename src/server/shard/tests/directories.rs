@@ -16,7 +16,7 @@ use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::files::partition_folder;
 use ringlog_tests::requests::{FETCH, KEPT_FROM, PRODUCE, batch, batches, fetch, fetched, produce, record};
-use std::sync::{Arc, RwLock};
+use std::sync::mpsc;
 use tempfile::TempDir;
 
 fn start(dirs: &[TempDir; 2]) -> Lab {
@@ -43,13 +43,12 @@ fn compaction_and_searches_on_a_hung_drive_block_no_search_on_another() {
     assert_ne!(client.log_dir_of("hung", 0), client.log_dir_of("healthy", 0));
 
     // Occupies every thread that reads the drive.
-    let (key, gate) =
-        (PartitionKey { topic: client.topic_id("hung"), partition: 0 }, Arc::new(RwLock::new(())));
-    let (closed, gates) = (gate.write().unwrap(), vec![Arc::clone(&gate); 64]);
+    let key = PartitionKey { topic: client.topic_id("hung"), partition: 0 };
+    let (closed, gates): (Vec<_>, Vec<_>) = (0..64).map(|_| mpsc::channel::<()>()).unzip();
     lab.on(0, move |shard| {
         let set = thread_set(shard, volume_of(shard, &key).unwrap());
         for (gate, lane) in gates.into_iter().zip([Lane::Read, Lane::General].into_iter().cycle()) {
-            spawn(blocking_in_set(set, lane, move || drop(gate.read())));
+            spawn(blocking_in_set(set, lane, move || _ = gate.recv()));
         }
     });
     let keyed = || {
