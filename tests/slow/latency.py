@@ -31,7 +31,7 @@ def add_options(parser: ArgumentParser) -> None:
     add("--victim", choices=("controller", "other"), default="other", help="the faulty broker")
     add("--load", type=float, nargs="?", const=0, help="repeat beside these MB/s, or a third of the saturated rate")
     add("--records-only", action="store_true", help="no offset commits or transactions, for hosts with few cores")
-    add("--jvm-warm-up", type=float, default=120, help="seconds of requests before Kafka is measured")
+    add("--jvm-warm-up", type=float, default=480, help="seconds of requests before Kafka is measured")
 
 
 def start(stack: ExitStack, directory: Path, system: str, options: Namespace) -> Cluster:
