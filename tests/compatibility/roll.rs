@@ -1,7 +1,8 @@
 //! Rolls a loaded cluster of three from the released binary to the current one and back: first with clean stops, then
 //! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged, and every
 //! broker must forward security and balance changes. From 0.3.0 on, brokers have two data directories, and every round
-//! also uses a share group, uploads to a tiered store and extends a backup.
+//! also uses a share group, uploads to a tiered store and extends a backup. From 0.4.0 on, it also registers a
+//! schema and writes to a `quorum` topic, and the cluster has a streams group.
 
 use crate::forwarding;
 use ringlog::clock::monotonic_ms;

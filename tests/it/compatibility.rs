@@ -9,7 +9,7 @@ use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::contents::{Contents, Lines};
 use ringlog_tests::released::fixture::{CLUSTER, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch};
 use ringlog_tests::released::state::State;
-use ringlog_tests::released::{RELEASES, V0_2, V0_3, interface};
+use ringlog_tests::released::{RELEASES, V0_2, V0_3, V0_4, interface};
 use std::os::unix::fs::MetadataExt;
 
 /// Where a record batch has its producer id.
@@ -108,6 +108,16 @@ fn the_directories_and_the_store_of_a_killed_broker_of_0_3_open_whole() {
 #[test]
 fn the_directories_and_the_store_of_a_killed_cluster_of_0_3_open_whole() {
     opens_whole(CLUSTER.of(V0_3));
+}
+
+#[test]
+fn the_schemas_and_the_streams_group_of_a_killed_broker_of_0_4_open_whole() {
+    opens_whole(SINGLE.of(V0_4));
+}
+
+#[test]
+fn the_schemas_and_the_streams_group_of_a_killed_cluster_of_0_4_open_whole() {
+    opens_whole(CLUSTER.of(V0_4));
 }
 
 /// The committed records of some topics. A restore changes leader epochs and producer ids, so batches would differ.

@@ -270,7 +270,7 @@ impl Contents<'_> {
         self.read_settings(Resource::Broker, "1", &mut lines)?;
         for found in &metadata.topics {
             let name = found.name.as_ref()?.as_str();
-            if name.starts_with(UNREAD_PREFIX) {
+            if name.starts_with(UNREAD_PREFIX) || name == super::registry::TOPIC {
                 continue;
             }
             self.read_settings(Resource::Topic, name, &mut lines)?;

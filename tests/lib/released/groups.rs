@@ -38,7 +38,7 @@ pub(super) const SETTINGS: &[&str] = &[
     "group.share.max.record.lock.duration.ms=3600000",
     "group.share.record.lock.duration.ms=3600000",
 ];
-const MEMBER: &str = "member";
+pub(super) const MEMBER: &str = "member";
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
@@ -62,17 +62,29 @@ fn create_readers(cluster: &Cluster) {
         join.member_epoch = response.member_epoch;
         response.assignment.is_some_and(|it| !it.topic_partitions.is_empty())
     });
-    // The metadata keep the member's epoch for `resume`.
+    commit_with_epoch(cluster, "readers", join.member_epoch);
+}
+
+/// Commits offset 3 of `jobs` as the group's member. The metadata keep the member's epoch for [`committed_epoch`].
+pub(super) fn commit_with_epoch(cluster: &Cluster, group: &str, epoch: i32) {
     let offset = OffsetCommitRequestPartition::default()
         .with_committed_offset(3)
-        .with_committed_metadata(Some(text(&join.member_epoch.to_string())));
+        .with_committed_metadata(Some(text(&epoch.to_string())));
     let offsets = OffsetCommitRequestTopic::default().with_name(topic("jobs")).with_partitions(vec![offset]);
     let commit = OffsetCommitRequest::default()
-        .with_group_id(join.group_id)
-        .with_member_id(join.member_id)
-        .with_generation_id_or_member_epoch(join.member_epoch)
+        .with_group_id(text(group).into())
+        .with_member_id(text(MEMBER))
+        .with_generation_id_or_member_epoch(epoch)
         .with_topics(vec![offsets]);
     accepted(cluster, &commit, 9, |it| it.topics[0].partitions[0].error_code);
+}
+
+/// The epoch with which the group's member has committed.
+pub(super) fn committed_epoch(cluster: &Cluster, group: &str) -> i32 {
+    let request = OffsetFetchRequest::default().with_group_id(text(group).into()).with_topics(None);
+    let offsets = accepted(cluster, &request, 7, |it| it.error_code);
+    let epoch = offsets.topics[0].partitions[0].metadata.as_ref().and_then(|it| it.parse().ok());
+    epoch.expect("the metadata hold the epoch")
 }
 
 /// Fetches as the member of `workers`, in a new share session. Returns the session's connection, and the offset and
@@ -157,7 +169,7 @@ pub(super) fn write(cluster: &Cluster, round: i32) {
     assert_eq!(delivered, [value]);
 }
 
-fn describe(broker: &Broker, group: &str) -> Value {
+pub(super) fn describe(broker: &Broker, group: &str) -> Value {
     cli(broker, &format!("group describe {group} --json"), "").json()["groups"][0].take()
 }
 
@@ -186,10 +198,7 @@ pub(super) fn verify(cluster: &Cluster) {
 
 /// Both members continue without joining again. The worker receives only the records that it has released.
 pub(super) fn resume(cluster: &Cluster) {
-    let request = OffsetFetchRequest::default().with_group_id(text("readers").into()).with_topics(None);
-    let offsets = accepted(cluster, &request, 7, |it| it.error_code);
-    let epoch = offsets.topics[0].partitions[0].metadata.as_ref().and_then(|it| it.parse().ok());
-    let heartbeat = reader_heartbeat().with_member_epoch(epoch.expect("the metadata hold the epoch"));
+    let heartbeat = reader_heartbeat().with_member_epoch(committed_epoch(cluster, "readers"));
     accepted(cluster, &heartbeat, 1, |it| it.error_code);
     assert_eq!(acquire(cluster).1, [(1, 2), (4, 2)], "offsets and delivery counts");
 }

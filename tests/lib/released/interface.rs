@@ -2,7 +2,7 @@
 
 use super::contents::{Contents, Lines};
 use super::fixture::{CLUSTER, SINGLE};
-use super::{V0_2, V0_3, features, flags, outputs, outputs_0_3};
+use super::{V0_2, V0_3, V0_4, features, flags, outputs, outputs_0_3, outputs_0_4};
 use crate::broker::{Broker, PATIENCE, eventually};
 use crate::cluster::Cluster;
 use crate::requests::Resource;
@@ -118,6 +118,11 @@ pub fn collect(expected: &Lines) -> Lines {
     recorded.state.verify(&recorded.cluster);
     outputs_0_3::of_client_commands(&recorded, &mut lines);
     await_metrics([&cluster, &recorded.cluster], expected, &mut lines);
+    drop(recorded);
+    let mut recorded = SINGLE.of(V0_4).open();
+    recorded.cluster.start_again(&[1]);
+    recorded.state.verify(&recorded.cluster);
+    outputs_0_4::collect(&recorded, &mut lines);
     drop(recorded);
     outputs::of_quorum_commands(&cluster, &mut lines);
     outputs::of_single_broker(&mut lines);

@@ -11,8 +11,11 @@
 //! | `interface` | API versions, settings, metrics and routes, and the whole list |
 //! | `outputs` | exit codes and JSON keys of the subcommands |
 //! | `outputs_0_3` | the same for the subcommands that 0.3.0 added |
-//! | `state` | selects among `contents`, `features`, `groups` and `store` for a release |
+//! | `outputs_0_4` | the same for 0.4.0 |
+//! | `registry` | writes and checks schemas |
+//! | `state` | selects the kinds of state that a release can store |
 //! | `store` | writes and checks a tiered topic and a backup |
+//! | `streams` | writes and checks a streams group |
 
 pub mod contents;
 pub mod features;
@@ -22,8 +25,11 @@ mod groups;
 pub mod interface;
 mod outputs;
 mod outputs_0_3;
+mod outputs_0_4;
+mod registry;
 pub mod state;
 pub mod store;
+mod streams;
 
 use std::path::{Path, PathBuf};
 
@@ -40,6 +46,8 @@ pub struct Release {
     pub has_groups: bool,
     /// Whether it has tiered storage and backups.
     pub has_store: bool,
+    /// Whether it has the schema registry, streams groups and `quorum` durability.
+    pub has_streams: bool,
     /// The number of data directories of each of its brokers in these tests.
     pub directories: usize,
 }
@@ -51,6 +59,7 @@ pub const V0_1: Release = Release {
     has_features: false,
     has_groups: false,
     has_store: false,
+    has_streams: false,
     directories: 1,
 };
 /// Commit 8c86e7c.
@@ -58,8 +67,10 @@ pub const V0_2: Release = Release { version: "0.2.0", format: 8, has_features: t
 /// Commit 1b4e0e1.
 pub const V0_3: Release =
     Release { version: "0.3.0", format: 9, has_groups: true, has_store: true, directories: 2, ..V0_2 };
+/// Commit 750f78c.
+pub const V0_4: Release = Release { version: "0.4.0", has_streams: true, ..V0_3 };
 /// All releases, oldest first.
-pub const RELEASES: [Release; 3] = [V0_1, V0_2, V0_3];
+pub const RELEASES: [Release; 4] = [V0_1, V0_2, V0_3, V0_4];
 
 impl Release {
     /// The path of a recorded file.
@@ -73,6 +84,7 @@ impl Release {
     pub fn settings(self) -> Vec<&'static str> {
         let common = ["offsets.retention.minutes=2147483647", "offsets.topic.num.partitions=3"];
         let features = if self.has_features { features::SETTINGS } else { &[] };
-        [&common[..], features, if self.has_groups { groups::SETTINGS } else { &[] }].concat()
+        let groups = if self.has_groups { groups::SETTINGS } else { &[] };
+        [&common[..], features, groups, if self.has_streams { streams::SETTINGS } else { &[] }].concat()
     }
 }

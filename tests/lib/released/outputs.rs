@@ -73,7 +73,7 @@ const CLIENT_COMMANDS: &[&str] = &[
 
 /// Adds the path of every key in a document. Keys that are data are left out: node ids, and the stages that a request
 /// happened to spend time in.
-fn keys(path: &str, value: &Value, lines: &mut Lines) {
+pub(super) fn keys(path: &str, value: &Value, lines: &mut Lines) {
     match value {
         Value::Object(_) if path.contains(".stages_us_at.") => {}
         Value::Object(object) => {

@@ -1,11 +1,15 @@
 //! Writes and checks all the kinds of state that a release can store. The fixtures and the rolling upgrade share it.
 
-use super::contents::Contents;
+use super::contents::{Contents, mixed_batch};
 use super::store::{self, Store};
-use super::{Release, features, groups};
+use super::{Release, features, groups, registry, streams};
 use crate::broker::Broker;
 use crate::cluster::Cluster;
+use ringlog_storage::compression::Codec;
 use tempfile::TempDir;
+
+/// The topic with `ringlog.durability=quorum`. [`Contents::read`] lists its setting and its batches.
+const QUORUM_TOPIC: &str = "majority";
 
 /// The state of one cluster. It must outlive the brokers.
 pub struct State {
@@ -37,6 +41,15 @@ impl State {
         if self.release.has_groups {
             groups::create(cluster);
         }
+        if self.release.has_streams {
+            Contents(&cluster.broker(1).address).create_topic(
+                QUORUM_TOPIC,
+                1,
+                &[("ringlog.durability", "quorum")],
+            );
+            streams::create(cluster);
+            registry::create(cluster);
+        }
         if self.store.is_some() {
             store::create(cluster);
         }
@@ -47,6 +60,10 @@ impl State {
         Contents(&cluster.broker(1).address).write(round);
         if self.release.has_groups {
             groups::write(cluster, round);
+        }
+        if self.release.has_streams {
+            Contents(&cluster.broker(1).address).produce(QUORUM_TOPIC, 0, &mixed_batch(Codec::None, round));
+            registry::write(cluster, round);
         }
         if let Some(store) = &self.store {
             store::write(cluster, round);
@@ -61,6 +78,10 @@ impl State {
         }
         if self.release.has_groups {
             groups::verify(cluster);
+        }
+        if self.release.has_streams {
+            streams::verify(cluster);
+            registry::verify(cluster);
         }
         if let Some(store) = &self.store {
             store.verify(cluster);
@@ -80,6 +101,9 @@ impl State {
         }
         if self.release.has_groups {
             groups::resume(cluster);
+        }
+        if self.release.has_streams {
+            streams::resume(cluster);
         }
     }
 }
