@@ -6,7 +6,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_13;
+pub const LEVEL_MAX: i16 = LEVEL_14;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -39,3 +39,6 @@ pub const LEVEL_12: i16 = 12;
 /// The first level that release 0.3.0 cannot apply.
 #[doc(hidden)]
 pub const LEVEL_13: i16 = 13;
+/// The first level that release 0.4.0 cannot apply.
+#[doc(hidden)]
+pub const LEVEL_14: i16 = 14;

@@ -163,6 +163,24 @@ impl Job {
         matches!(self.0, Work::WriteDirect { .. })
     }
 
+    /// The size of each write of records or of zeros that it makes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn write_sizes(&self) -> Vec<u64> {
+        let piece_bytes = |piece: &Piece| match piece {
+            Piece::Chunk(_, slice) => slice.len() as u64,
+            Piece::Padded(_, buffer) => buffer.len() as u64,
+        };
+        match &self.0 {
+            Work::WriteDirect { parts, .. } => vec![parts.iter().map(|part| part.len() as u64).sum()],
+            Work::Writes(writes) => {
+                writes.iter().map(|write| write.pieces.iter().map(piece_bytes).sum()).collect()
+            }
+            Work::PrepareWal { request, .. } => request.zeros.iter().map(|(from, to)| to - from).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Its class for the I/O scheduler. It has none if appends or commits wait for it.
     #[doc(hidden)]
     #[must_use]

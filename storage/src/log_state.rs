@@ -3,7 +3,7 @@
 //! To add a frame kind, give it an encoding in `wal/frames.rs` and an arm in `apply`. If it
 //! changes segment files in a new way, add a [`SegmentChange`] too: the compiler then finds the code that handles files.
 
-use crate::batch::{BatchInfo, peek};
+use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
 use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
@@ -40,7 +40,7 @@ pub(crate) enum SegmentChange {
     None,
     /// An empty segment begins at the log end.
     Roll,
-    /// A batch is appended, to a new segment if `rolls`.
+    /// Batches are appended, to a new segment if `rolls`. `info` is that of the first, with the largest timestamp of all.
     Append {
         info: BatchInfo,
         rolls: bool,
@@ -99,9 +99,9 @@ impl LogState {
                 }
                 return Ok(change);
             }
-            Frame::Reference { segment, position, header, .. }
-            | Frame::Direct { segment, position, header, .. } => {
-                return self.append(segment, position, peek(header).or(Err("a reference holds a header"))?);
+            Frame::Reference { segment, position, header: headers, .. }
+            | Frame::Direct { segment, position, headers, .. } => {
+                return self.append_run(segment, position, headers);
             }
             Frame::Roll { segment } => {
                 require(self.can_roll_to(segment), "a roll closes a non-empty segment at the log end")?;
@@ -168,9 +168,39 @@ impl LogState {
         segment == self.end && self.position > 0
     }
 
-    fn append(&mut self, segment: i64, position: u64, info: BatchInfo) -> Result<SegmentChange, Violation> {
-        require(info.continues(self.end), "batches follow one another")?;
-        require(info.leader_epoch >= 0, "a batch has a leader epoch")?;
+    /// Appends all batches with these headers, or none.
+    fn append_run(
+        &mut self,
+        segment: i64,
+        position: u64,
+        headers: &[u8],
+    ) -> Result<SegmentChange, Violation> {
+        let read = |header| peek(header).or(Err("a reference holds a header"));
+        let (first, rest) = headers.split_at(HEADER_BYTES.min(headers.len()));
+        let first = read(first)?;
+        let (mut end, mut max_timestamp) = (first.last_offset().saturating_add(1), first.max_timestamp);
+        for header in rest.chunks(HEADER_BYTES) {
+            let info = read(header)?;
+            require_next(&info, end)?;
+            (end, max_timestamp) =
+                (info.last_offset().saturating_add(1), max_timestamp.max(info.max_timestamp));
+        }
+        let rolls = segment != self.segment;
+        self.append(segment, position, first)?;
+        for header in rest.chunks(HEADER_BYTES) {
+            self.append(segment, self.position, read(header)?)?;
+        }
+        Ok(SegmentChange::Append { info: BatchInfo { max_timestamp, ..first }, rolls })
+    }
+
+    /// Appends one batch. A marker needs [`apply`](Self::apply), which also ends its transaction.
+    pub fn append(
+        &mut self,
+        segment: i64,
+        position: u64,
+        info: BatchInfo,
+    ) -> Result<SegmentChange, Violation> {
+        require_next(&info, self.end)?;
         let rolls = segment != self.segment;
         let is_next =
             if rolls { position == 0 && self.can_roll_to(segment) } else { position == self.position };
@@ -214,6 +244,11 @@ impl LogState {
     }
 }
 
+fn require_next(info: &BatchInfo, end: i64) -> Result<(), Violation> {
+    require(info.continues(end), "batches follow one another")?;
+    require(info.leader_epoch >= 0, "a batch has a leader epoch")
+}
+
 fn require(holds: bool, rule: Violation) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(rule) }
 }
@@ -241,6 +276,7 @@ mod tests {
             max_timestamp: 1,
             producers,
         };
+        let next_and_next = [&next[..HEADER_BYTES], &next[..HEADER_BYTES]].concat();
         let mut log =
             LogState::new(&PartitionState::fresh(PartitionKey { topic: uuid::Uuid::nil(), partition: 0 }));
         assert!(log.apply(1, &append(0, 0, &first)).is_ok());
@@ -250,6 +286,7 @@ mod tests {
             append(0, size, &next[..next.len() - 1]),
             append(0, size + 1, &next),
             append(1, size, &next),
+            Frame::Direct { segment: 0, position: size, headers: &next_and_next, last_block: &[] },
             Frame::Roll { segment: 2 },
             truncate(0, size, 2, &[]),
             truncate(0, size + 1, 1, &[]),

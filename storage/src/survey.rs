@@ -4,7 +4,7 @@
 mod partition;
 
 use crate::PartitionKey;
-use crate::batch::peek;
+use crate::batch::{HEADER_BYTES, peek};
 use crate::checkpoint::{Checkpoint, PartitionState};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{
@@ -261,10 +261,12 @@ impl Survey {
                 let end =
                     hole.touched.entry(key).or_insert_with(|| self.partitions.get(&key).map_or(0, |p| p.end));
                 match frame {
-                    Frame::Append { batch: (header, _), .. }
-                    | Frame::Reference { header, .. }
-                    | Frame::Direct { header, .. } => {
+                    Frame::Append { batch: (header, _), .. } | Frame::Reference { header, .. } => {
                         *end = peek(header).map_or(*end, |info| (info.last_offset() + 1).max(*end));
+                    }
+                    Frame::Direct { headers, .. } => {
+                        let batches = headers.chunks(HEADER_BYTES).flat_map(peek);
+                        *end = batches.map(|info| info.last_offset() + 1).fold(*end, i64::max);
                     }
                     Frame::LogStart { start } | Frame::Restart { start } | Frame::Seed { start, .. } => {
                         let known = hole.starts.entry(key).or_insert(start);

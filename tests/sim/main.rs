@@ -1,6 +1,7 @@
 //! The deterministic simulators, each from a seed: of storage over a disk that loses what a crash may lose (`world`, with
 //! the files beside it), of moves between its volumes (`volumes`), of searches (`search`),
-//! of whole clusters (`cluster`), of the control plane (`consensus`), and of the I/O scheduler (`io`).
+//! of whole clusters (`cluster`), of the control plane (`consensus`), of the I/O scheduler (`io`), and of
+//! producers on a drive with limits (`governor`).
 //!
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start. A failure names its
 //! seed and the command that repeats it.
@@ -13,13 +14,17 @@ mod counts;
 mod damage;
 mod damage_tests;
 mod disk;
+mod governor;
 mod inode;
 mod io;
 mod kill_tests;
+#[path = "../lib/drive/meter.rs"]
+mod meter;
 mod model;
 mod mutants;
 #[path = "../lib/old_metadata_files.rs"]
 mod old_metadata;
+mod pace;
 mod reference_tests;
 mod rng;
 mod search;

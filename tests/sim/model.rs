@@ -5,6 +5,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchInfo, peek};
 use ringlog_storage::epochs::{EpochStart, Epochs};
 use ringlog_storage::producer::{SequenceError, Verdict};
+use ringlog_storage::store::Appended;
 use ringlog_storage::wal::Lsn;
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -189,6 +190,32 @@ impl Partition {
     pub fn change(&mut self, lsn: Lsn, change: Change) {
         self.log.apply(&change);
         self.changes.push_back((lsn, change));
+    }
+
+    /// The same for a frame that has overtaken the last `gathered_bytes` of batches.
+    pub fn change_before(&mut self, mut gathered_bytes: u64, lsn: Lsn, change: Change) {
+        self.log.apply(&change);
+        let mut at = self.changes.len();
+        while gathered_bytes > 0 {
+            at -= 1;
+            let (_, Change::Append(batch)) = &self.changes[at] else { panic!("only batches are gathered") };
+            gathered_bytes -= batch.bytes.len() as u64;
+        }
+        self.changes.insert(at, (lsn, change));
+    }
+
+    /// A commit has frame `lsn` with this many batches. Gathered batches get their LSN only now.
+    pub fn on_frame(&mut self, lsn: Lsn, batches: usize) {
+        if self.changes.iter().any(|(known, _)| *known == lsn) {
+            return;
+        }
+        for (known, change) in
+            self.changes.iter_mut().filter(|(lsn, _)| *lsn == Appended::GATHERED).take(batches)
+        {
+            let Change::Append(batch) = change else { panic!("only batches are gathered") };
+            *known = lsn;
+            batch.lsn.set(lsn);
+        }
     }
 
     /// Takes note that the truncation on its way is logged by frame `lsn`.

@@ -7,13 +7,15 @@ use crate::disk::SimDisk;
 use crate::model::{Deletion, Facts, Model, Partition};
 use crate::rng::Rng;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::disk::BLOCK;
 use ringlog_storage::index::SegmentIndex;
 use ringlog_storage::job::{Files, Job, JobId, Output, run};
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::Segments;
-use ringlog_storage::store::{Event, LogSettings, PartitionIx, Store};
-use ringlog_storage::wal::Lsn;
+use ringlog_storage::store::{Event, LogSettings, PartitionIx, Store, VolumeIx};
+use ringlog_storage::wal::format::COMMIT_HEAD;
+use ringlog_storage::wal::{Frame, Lsn};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use uuid::Uuid;
@@ -71,6 +73,12 @@ pub struct Shard {
     pub is_damaged: bool,
     /// Partitions whose last block could not be read.
     pub offline: Vec<PartitionKey>,
+    /// Whether batches may be gathered.
+    pub gathers: bool,
+    /// The submitted frames that the model has yet to see, with their numbers of batches.
+    framed: Vec<(PartitionKey, Lsn, usize)>,
+    /// Direct frames with several batches.
+    pub runs: u64,
 }
 
 /// The key in the path of a segment's file, and its base offset.
@@ -133,6 +141,9 @@ impl Shard {
             failed_cuts: Vec::new(),
             is_damaged: false,
             offline: Vec::new(),
+            gathers: false,
+            framed: Vec::new(),
+            runs: 0,
         }
     }
 
@@ -165,6 +176,9 @@ impl Shard {
             if submission.position == BLOCK as u64 && !self.used.insert(submission.file) {
                 self.recycled += 1;
             }
+            if self.gathers {
+                self.read_frames(&bytes[COMMIT_HEAD..], frames);
+            }
             self.next_lsn += frames;
             let last_lsn = self.next_lsn - 1;
             let written = self.disk.submit(&path, submission.position, bytes);
@@ -174,6 +188,27 @@ impl Shard {
             self.submitted.push_back(Submitted { commit: submission.commit, last_lsn, done: false });
         }
         Ok(most)
+    }
+
+    fn read_frames(&mut self, body: &[u8], count: u64) {
+        for (lsn, (key, frame)) in (self.next_lsn..self.next_lsn + count).zip(Frame::decode_all(body)) {
+            let batches = match frame {
+                Frame::Append { .. } => 1,
+                Frame::Direct { headers, .. } => headers.len() / HEADER_BYTES,
+                _ => continue,
+            };
+            self.runs += u64::from(batches > 1);
+            self.framed.push((key, lsn, batches));
+        }
+    }
+
+    /// Takes a turn if the store wants one, and returns whether it did.
+    pub fn take_turn(&mut self) -> bool {
+        let wants_turn = self.store.volume(VolumeIx::FIRST).wants_turn();
+        if wants_turn {
+            self.store.volume_mut(VolumeIx::FIRST).take_turn();
+        }
+        wants_turn
     }
 
     /// Whether commits are in flight.
@@ -215,6 +250,7 @@ impl Shard {
 
     /// Takes the store's events and notes what it acknowledges by them.
     pub fn acknowledge(&mut self, model: &mut Model) {
+        self.framed.drain(..).for_each(|(key, lsn, batches)| model.get(&key).on_frame(lsn, batches));
         self.follow_cuts(model);
         while let Some(event) = self.store.next_event() {
             let (Event::Durable(ix)
@@ -423,7 +459,8 @@ impl Shard {
     ) -> Result<(), Crashed> {
         let until = *now_ms + 120_000;
         loop {
-            let mut moved = self.submit(usize::MAX)? > 0;
+            let mut moved = self.take_turn();
+            moved |= self.submit(usize::MAX)? > 0;
             while self.complete(rng, model, counts)? {
                 moved = true;
                 self.submit(usize::MAX)?;

@@ -3,6 +3,7 @@
 
 mod closing;
 mod cuts;
+mod gathering;
 mod reuse;
 
 use crate::backlog;
@@ -53,6 +54,8 @@ struct Style {
     reuses: bool,
     /// The shards close their WALs, as at a clean stop, and may append again.
     closes: bool,
+    /// The pace changes at random, and mostly gathers batches.
+    gathers: bool,
 }
 
 impl Style {
@@ -92,6 +95,7 @@ impl Style {
             streams: false,
             reuses: false,
             closes: false,
+            gathers: false,
             reuses_wal: false,
             checkpoint_step: 0,
         };
@@ -182,6 +186,7 @@ impl World {
         self.counts
             .add("crashes with commits in flight", u64::from(self.shards.iter().any(Shard::has_flights)));
         self.counts.add("WAL files recycled", self.shards.iter().map(|shard| shard.recycled).sum());
+        self.counts.add("runs of several batches", self.shards.iter().map(|shard| shard.runs).sum());
         self.shards.clear();
         self.power_on(survives, "power losses after a kill and a restart");
     }
@@ -366,6 +371,7 @@ impl World {
         }
         for _ in 0..steps {
             let shard = self.next_shard();
+            self.pace(shard);
             self.step(shard)?;
             self.apply_retention(shard)?;
             assert_eq!(self.shards[shard].failed_cuts, [], "nothing is damaged");
@@ -488,7 +494,7 @@ impl World {
         }
         let wall_ms = self.now_ms as i64;
         let epoch = partition.epoch;
-        let appended = shard.store.append(ix, &batch, epoch, wall_ms);
+        let appended = shard.store.append_or_gather(ix, &batch, epoch, wall_ms);
         assert_eq!(appended.base_offset, partition.end(), "{key}: offsets have no gap");
         let mut stored = batch.header(appended.base_offset, epoch).to_vec();
         stored.extend_from_slice(batch.body());

@@ -18,7 +18,7 @@ use super::unfinished::{self, Unfinished};
 use crate::output;
 use ringlog_machine::control::committed_image;
 use ringlog_machine::files::directories::Membership;
-use ringlog_machine::files::version_file::{DIRECTORIES_FORMAT, RAFT_FORMAT, VersionFile};
+use ringlog_machine::files::version_file::{RAFT_FORMAT, VersionFile};
 use ringlog_machine::metadata::Image;
 use ringlog_server::control;
 
@@ -139,7 +139,7 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
     }
     bar.finish_and_clear();
     look_for_strangers(disk, &folder, &mut report)?;
-    if named.is_some_and(|version| version.format >= DIRECTORIES_FORMAT) {
+    if named.is_some_and(|version| version.has_siblings()) {
         let unrepairable =
             report.findings.iter_mut().filter(|it| it.repair == Repair::No(RESTORE) && it.path != "metadata");
         unrepairable.for_each(|finding| finding.repair = Repair::No(RESTORE_OR_DROP));

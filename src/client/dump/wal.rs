@@ -1,7 +1,7 @@
 //! Write-ahead log files: the head, every commit with its frames, and what lies between them.
 
 use ringlog_storage::PartitionKey;
-use ringlog_storage::batch::peek;
+use ringlog_storage::batch::{HEADER_BYTES, peek};
 use ringlog_storage::disk::BLOCK;
 use ringlog_storage::wal::format::{
     COMMIT_HEAD, COMMIT_MAGIC, CommitInfo, FileUse, open_commit, open_own_commit,
@@ -229,8 +229,9 @@ fn print_frame(
                 batch_text(header)
             )
         }
-        Frame::Direct { segment, position, header, .. } => {
-            format!("direct write to segment {segment} at byte {position}: {}", batch_text(header))
+        Frame::Direct { segment, position, headers, .. } => {
+            let batches: Vec<_> = headers.chunks(HEADER_BYTES).map(batch_text).collect();
+            format!("direct write to segment {segment} at byte {position}: {}", batches.join("; "))
         }
         Frame::PurgeOffset { offset } => format!("purge offset {offset}"),
         Frame::BlockImage { segment, position, bytes } => {
@@ -313,11 +314,12 @@ fn insert_payload(object: &mut Map<String, Value>, frame: &Frame<'_>) {
             object.insert("crc".into(), json!(format!("{crc:08x}")));
             object.insert("batch".into(), batch_json(header));
         }
-        Frame::Direct { segment, position, header, .. } => {
+        Frame::Direct { segment, position, headers, .. } => {
             kind("direct");
             object.insert("segment".into(), json!(segment));
             object.insert("segment_position".into(), json!(position));
-            object.insert("batch".into(), batch_json(header));
+            object.insert("batch".into(), batch_json(&headers[..HEADER_BYTES]));
+            object.insert("batches".into(), headers.chunks(HEADER_BYTES).map(batch_json).collect());
         }
         Frame::PurgeOffset { offset } => {
             kind("purge_offset");
@@ -383,7 +385,7 @@ mod tests {
             (Frame::EpochStart { epoch: 3, start: 7 }, "epoch_start"),
             (Frame::HighWatermark { offset: 7 }, "high_watermark"),
             (Frame::Reference { segment: 7, position: 9, crc: 1, header: &header }, "reference"),
-            (Frame::Direct { segment: 7, position: 9, header: &header, last_block: b"end" }, "direct"),
+            (Frame::Direct { segment: 7, position: 9, headers: &header, last_block: b"end" }, "direct"),
             (Frame::PurgeOffset { offset: 7 }, "purge_offset"),
         ];
         for (frame, kind) in frames {

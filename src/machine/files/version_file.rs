@@ -12,9 +12,13 @@ use uuid::Uuid;
 /// checkpoints, format 3 the times of segments to checkpoints; a binary that knows only a lower one would misread them.
 /// Format 4 keeps the metadata in a Raft log, format 5 says in the WAL and in checkpoints where records count in memory,
 /// format 6 leaves large batches in the WAL to their own checksum. Format 7 adds the WAL's direct frames, and format 8
-/// the state of compaction and of transactions. Format 9 marks one of several directories of a broker.
-pub const FORMAT: u32 = 9;
-/// The format of each directory of a broker that has several. Older versions would take one for the whole broker.
+/// the state of compaction and of transactions. Format 9 marks one of several directories of a broker. Format 10 adds direct
+/// frames of several batches.
+pub const FORMAT: u32 = 10;
+/// From this format on, a direct frame may hold several batches.
+#[doc(hidden)]
+pub const RUNS_FORMAT: u32 = 10;
+/// The lowest format of each directory of a broker that has several. Older versions would take one for the whole broker.
 pub const DIRECTORIES_FORMAT: u32 = 9;
 /// From this format on, checkpoints and the WAL may hold compaction and transaction state.
 pub const COMPACTION_FORMAT: u32 = 8;
@@ -42,6 +46,9 @@ pub struct VersionFile {
     /// The format in which the process left the folder that was registered last, where that was a lower one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_in: Option<u32>,
+    /// Whether the broker has several directories. Format 9 implies it, so it is written only with a higher one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub several_directories: bool,
     /// The cluster's id; none until the folder belongs to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<Uuid>,
@@ -69,6 +76,26 @@ impl VersionFile {
     #[must_use]
     pub fn was_format(&self) -> u32 {
         self.left_in.unwrap_or(self.format)
+    }
+
+    /// Whether it is one of several directories of its broker.
+    #[must_use]
+    pub fn has_siblings(&self) -> bool {
+        self.format == DIRECTORIES_FORMAT || self.several_directories
+    }
+
+    /// The same directory as one of several.
+    #[must_use]
+    pub(crate) fn with_siblings(self) -> VersionFile {
+        let format = self.format.max(DIRECTORIES_FORMAT);
+        VersionFile { format, several_directories: format > DIRECTORIES_FORMAT, ..self }
+    }
+
+    /// The same directory with at least this format.
+    fn raised(self, format: u32) -> VersionFile {
+        let has_siblings = self.has_siblings();
+        let raised = VersionFile { format: self.format.max(format), ..self };
+        if has_siblings { raised.with_siblings() } else { raised }
     }
 
     /// The same directory once this binary has started on it: in [`BASE_FORMAT`], unless it has a higher one.
@@ -145,7 +172,7 @@ pub fn raise_format(disk: &dyn Disk, format: u32) -> io::Result<()> {
     let _only_writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     let file = read_own(disk)?;
     // It is written even if it has the format: a killed process may not have synced it.
-    write(disk, &VersionFile { format: file.format.max(format), ..file })
+    write(disk, &file.raised(format))
 }
 
 /// Notes that the process that has the folder ends in order. The next one takes that back once it is
@@ -197,6 +224,17 @@ pub fn write(disk: &dyn Disk, file: &VersionFile) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_raised_format_keeps_whether_the_broker_has_several_directories() {
+        for (found, has_siblings) in [(6, false), (8, false), (9, true)] {
+            let text = format!("format = {found}\nnode_id = 1\ndirectory_id = \"{}\"", Uuid::nil());
+            let raised = toml::from_str::<VersionFile>(&text).unwrap().raised(RUNS_FORMAT);
+            let read: VersionFile = toml::from_str(&toml::to_string(&raised).unwrap()).unwrap();
+            assert_eq!((read.format, read.has_siblings()), (10, has_siblings));
+            assert!(read.with_siblings().has_siblings());
+        }
+    }
 
     /// The numbers are literal: raising [`FORMAT`] must not change them.
     #[test]

@@ -1,20 +1,29 @@
-//! Scheduling of a device's background I/O. `src/server/device` is the shell.
+//! Scheduling of a device's I/O. `src/server/device` is the shell.
 //!
 //! | File | Contents |
 //! |---|---|
 //! | `cost` | how long operations take, estimated from their completions |
+//! | `limits` | the drive's limits on bytes and operations, learned from completions |
+//! | `governor` | how producers' records are written, and how much room the drive has left |
+//! | `window` | which shard has the next turn at a drive that is short of time |
 //! | `pressure` | whether a shard's writes are a load or a trickle |
 //! | `scheduler` | which request starts next, and with how many bytes |
 //! | `trash` | the steps that free a removed file, and their debt |
 
 mod cost;
+mod governor;
+mod limits;
 mod pressure;
 mod scheduler;
 pub mod trash;
+mod window;
 
 pub use cost::Operation;
+pub use governor::{Governor, Headroom, PERIOD_NS, Policy, SMALL_COMMIT_BYTES};
+pub use limits::{Limit, Totals, operations, queued_ns};
 pub use pressure::Pressure;
 pub use ringlog_storage::background::{Class, ClassSet, Debt};
 pub use scheduler::{
     DEBT_DOUBLINGS, Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler,
 };
+pub use window::Window;

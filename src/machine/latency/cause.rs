@@ -62,6 +62,9 @@ impl Evidence<'_> {
                 "Check `ringlog_budget_waits_total` and the broker's memory.",
             ),
             Stage::Sync => ("The disk is slow or busy.", DISK),
+            Stage::Drive => {
+                ("The drive is near its limit.", "Check its headroom in `ringlog cluster status`.")
+            }
             Stage::Log => ("Earlier WAL writes are still at the disk, or the shard is busy.", DISK),
             Stage::Read => ("Records are read from the disk.", "Look for consumer groups with a large lag."),
             Stage::Replicate => ("The followers' disks or the network are slow.", REPLICAS),

@@ -111,6 +111,15 @@ impl Trace {
         self.mark(Stage::Sync, done.durable_ns);
         self.mark(Stage::Replicate, done.replicated_ns);
     }
+
+    /// As [`mark_done`](Self::mark_done), for an append whose commit had to wait for a turn at the drive.
+    #[doc(hidden)]
+    pub fn mark_done_in_turn(&mut self, done: &Done) {
+        self.mark(Stage::Forward, done.taken_ns);
+        self.mark(Stage::Append, done.appended_ns);
+        self.mark(Stage::Drive, done.logged_ns);
+        self.mark_done(done);
+    }
 }
 
 #[cfg(test)]

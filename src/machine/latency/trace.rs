@@ -44,6 +44,7 @@ stages! {
     Queue = 1, "queue": "Waiting for memory, and for earlier requests of the connection.",
     Forward = 2, "forward": "Waiting for the partition's shard.",
     Append = 3, "append": "Validating the records and appending them in memory.",
+    Drive = 14, "drive": "Waiting for a turn at a drive that is short of time.",
     Log = 4, "log": "Waiting for the WAL write to start.",
     Sync = 5, "sync": "Waiting for the WAL write to become durable.",
     Replicate = 6, "replicate": "Waiting for the in-sync followers.",

@@ -5,7 +5,7 @@ use super::intake::Space;
 use super::message::{Ask, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log, Step};
-use super::position::WalPosition;
+use super::position::{AppendPosition, WalPosition};
 use super::replication::{Place, Replication};
 use bytes::{Buf, Bytes};
 use ringlog_storage::batch::{self, BatchInfo};
@@ -362,16 +362,13 @@ impl Replication {
             if store.must_wait_for_format(ix, &batch.info) {
                 break;
             }
-            let stored = store.append(ix, &batch, batch.info.leader_epoch, wall_ms);
+            let stored = store.append_or_gather(ix, &batch, batch.info.leader_epoch, wall_ms);
             assert_eq!(
                 stored.base_offset, batch.info.base_offset,
                 "a replica stores a batch at the leader's offset"
             );
-            self.intake.note_append(
-                WalPosition { volume, lsn: stored.lsn },
-                following.leader.lane,
-                size as u64,
-            );
+            let position = AppendPosition::of(ix, stored.lsn, store);
+            self.intake.note_append(volume, position, following.leader.lane, size as u64);
             appended += size;
             link.taken += size as u64;
             if following.leader.lane == Lane::CatchUp {

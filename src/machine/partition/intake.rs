@@ -5,7 +5,7 @@
 
 use super::action::{Action, Actions, Lane, Leader};
 use super::link::Link;
-use super::position::WalPosition;
+use super::position::AppendPosition;
 use super::receipts::Receipts;
 use super::replication::{Replication, Settings};
 use ringlog_storage::store::{Store, VolumeIx};
@@ -34,7 +34,7 @@ pub(super) enum Space {
 struct VolumeIntake {
     space: Space,
     /// The appends that are not durable yet: frame, lane and bytes.
-    unwritten: VecDeque<(WalPosition, Lane, u64)>,
+    unwritten: VecDeque<(AppendPosition, Lane, u64)>,
     unwritten_bytes: u64,
     /// Those of them that replicas out of sync have copied.
     copied_bytes: u64,
@@ -114,8 +114,8 @@ impl Intake {
 
     /// Records that came on this lane were appended.
     #[inline]
-    pub fn note_append(&mut self, frame: WalPosition, lane: Lane, bytes: u64) {
-        let volume = self.volume_mut(frame.volume);
+    pub fn note_append(&mut self, volume: VolumeIx, frame: AppendPosition, lane: Lane, bytes: u64) {
+        let volume = self.volume_mut(volume);
         volume.unwritten.push_back((frame, lane, bytes));
         volume.unwritten_bytes += bytes;
         volume.copied_bytes += if lane == Lane::CatchUp { bytes } else { 0 };

@@ -1,7 +1,7 @@
 //! Positions in the WALs of a shard. Each volume numbers its frames itself, so an LSN means nothing without its volume.
 
 use super::directory_mutant::{self as mutant, Mutant};
-use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
+use ringlog_storage::store::{Appended, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -26,5 +26,43 @@ impl WalPosition {
     pub fn is_durable<B: CommitBuffer>(self, store: &Store<B>) -> bool {
         let volume = if mutant::on(Mutant::LsnOfWrongVolume) { VolumeIx::FIRST } else { self.volume };
         self.lsn <= store.volume(volume).wal().durable()
+    }
+}
+
+/// What shows that an append is durable.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AppendPosition {
+    Frame(WalPosition),
+    /// A gathered batch has no frame yet, so the end of its log stands for it.
+    Gathered(PartitionIx, i64),
+}
+
+impl AppendPosition {
+    /// The last append of a log, which has got this LSN.
+    #[inline]
+    pub fn of<B: CommitBuffer>(ix: PartitionIx, lsn: Lsn, store: &Store<B>) -> AppendPosition {
+        match lsn {
+            Appended::GATHERED => AppendPosition::Gathered(ix, store.end_offset(ix)),
+            lsn => AppendPosition::Frame(WalPosition::of(ix, lsn, store)),
+        }
+    }
+
+    /// At or after the last append of a log.
+    #[inline]
+    pub fn last<B: CommitBuffer>(ix: PartitionIx, store: &Store<B>) -> AppendPosition {
+        let is_gathered = store.gathered_bytes(ix) > 0;
+        AppendPosition::of(
+            ix,
+            if is_gathered { Appended::GATHERED } else { WalPosition::last(ix, store).lsn },
+            store,
+        )
+    }
+
+    #[inline]
+    pub fn is_durable<B: CommitBuffer>(self, store: &Store<B>) -> bool {
+        match self {
+            AppendPosition::Frame(frame) => frame.is_durable(store),
+            AppendPosition::Gathered(ix, end) => !store.has_unsynced_below(ix, end),
+        }
     }
 }

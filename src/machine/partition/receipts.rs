@@ -5,7 +5,7 @@ use super::Map;
 use super::action::{Action, Actions, Broken, Leader};
 use super::following::Stage;
 use super::link::Link;
-use super::position::WalPosition;
+use super::position::AppendPosition;
 use super::replication::{Place, Replica, Replication, Settings};
 use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use ringlog_storage::store::{PartitionIx, Store};
@@ -49,10 +49,10 @@ impl Replica {
 #[derive(Debug, Default)]
 struct VolumeReceipts {
     /// The appends that are neither durable nor reported.
-    appends: VecDeque<(WalPosition, PartitionIx)>,
-    last: Option<WalPosition>,
+    appends: VecDeque<(AppendPosition, PartitionIx)>,
+    last: Option<AppendPosition>,
     /// The append that is being timed, and since when.
-    timed: Option<(WalPosition, u64)>,
+    timed: Option<(AppendPosition, u64)>,
     suspect_until_ms: u64,
     is_late: bool,
 }
@@ -75,18 +75,18 @@ impl Receipts {
         if !replica.policy.one_may_lag || store.durable_offset(ix) == store.end_offset(ix) {
             return;
         }
-        let frame = WalPosition::last(ix, store);
-        if self.volumes.len() <= frame.volume.index() {
-            self.volumes.resize_with(frame.volume.index() + 1, VolumeReceipts::default);
+        let (frame, volume) = (AppendPosition::last(ix, store), store.volume_of(ix));
+        if self.volumes.len() <= volume.index() {
+            self.volumes.resize_with(volume.index() + 1, VolumeReceipts::default);
         }
-        let volume = &mut self.volumes[frame.volume.index()];
+        let volume = &mut self.volumes[volume.index()];
         volume.appends.push_back((frame, ix));
         volume.last = Some(frame);
     }
 
     pub fn tick<B: CommitBuffer>(&mut self, now_ms: u64, store: &Store<B>) {
         for volume in &mut self.volumes {
-            let is_pending = |(frame, _): &(WalPosition, u64)| !frame.is_durable(store);
+            let is_pending = |(frame, _): &(AppendPosition, u64)| !frame.is_durable(store);
             volume.timed = volume
                 .timed
                 .filter(is_pending)

@@ -4,7 +4,7 @@
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
 use super::metadata::Metadata;
-use super::{Map, Partition, PartitionTable, Time, Until};
+use super::{Ack, Map, Partition, PartitionTable, Time, Until};
 use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
@@ -13,7 +13,7 @@ use crate::partition::{
     Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, Role, Settings,
 };
 use ringlog_storage::batch::Checked;
-use ringlog_storage::store::{Appended, Event, MovingLogs, PartitionIx, StartCause, Store};
+use ringlog_storage::store::{Appended, Event, MovingLogs, PartitionIx, ReusePolicy, StartCause, Store};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -173,6 +173,24 @@ impl<B: CommitBuffer> Logs<B> {
         !partition.is_replicated || self.leadership(partition).is_some_and(Leadership::is_settled)
     }
 
+    /// Sets up a log that the store has just opened.
+    pub fn open(&mut self, ix: PartitionIx, topic: &str, reuse: Option<ReusePolicy>) {
+        self.store.set_reuse_policy(ix, reuse);
+        if crate::metadata::is_internal(topic) {
+            self.store.exempt_from_gathering(ix);
+        }
+    }
+
+    /// Gives an acknowledgement the frame that made its batch durable, if the batch had none at its append. A batch can be
+    /// acknowledged before it is durable here, and then gets none.
+    #[inline]
+    pub fn with_frame(&self, ix: PartitionIx, mut ack: Ack) -> Ack {
+        if ack.timing.appended.lsn == Appended::GATHERED && ack.base_offset < self.store.durable_offset(ix) {
+            ack.timing.appended.lsn = self.store.last_durable_append(ix);
+        }
+        ack
+    }
+
     /// Assigns a role. Returns whether this broker leads now: not during a handover or a truncation, or if the log has
     /// yet to [restart at the archive end](Self::restart_if_overruled).
     pub fn assign(
@@ -226,7 +244,7 @@ impl<B: CommitBuffer> Logs<B> {
     pub fn append(&mut self, now: Time, partition: &Partition, batch: &Checked<'_>) -> Appended {
         assert!(partition.is_leader, "only the leader assigns offsets");
         let end_offset = self.store.end_offset(partition.ix);
-        let appended = self.store.append(partition.ix, batch, partition.leader_epoch, now.wall_ms);
+        let appended = self.store.append_or_gather(partition.ix, batch, partition.leader_epoch, now.wall_ms);
         assert_eq!(appended.base_offset, end_offset, "a leader's offsets have no gap or overlap");
         assert_eq!(appended.last_offset + 1, self.store.end_offset(partition.ix), "the batch ends the log");
         self.replication.note_producer_write(batch.info.size);

@@ -111,7 +111,7 @@ impl<H: Host> ReplicaManager<H> {
     fn complete(&mut self, now: Time, ix: PartitionIx, waiter: Waiter<H>) {
         match waiter {
             Waiter::Append(PendingAck { origin, ack, .. }) => {
-                self.out.respond(ix, origin, Ok(ack));
+                self.out.respond(ix, origin, Ok(self.logs.with_frame(ix, ack)));
             }
             Waiter::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
             Waiter::Import(written) => written.proceed(self, now, ix),

@@ -204,7 +204,7 @@ impl<H: Host> ReplicaManager<H> {
                         .store
                         .volume_mut(volume)
                         .open(key, self.host.tune_log(log_settings(&config)));
-                    self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
+                    self.logs.open(ix, &topic.name, reuse_policy(&self.metadata.config, &config));
                     let mut partition = Partition::new(key, ix, &view, &config, compaction);
                     partition.set_import(self.metadata.image.importing(topic.id));
                     partition.elected_ms = matches!(view.places[index], Place::Arriving).then_some(now.ms());

@@ -73,6 +73,7 @@ pub(super) fn look(
     let version = VersionFile {
         format: known.as_ref().map_or(BASE_FORMAT, |known| known.format),
         left_in: known.as_ref().and_then(|known| known.left_in),
+        several_directories: known.as_ref().is_some_and(|known| known.several_directories),
         cluster_id: known.as_ref().and_then(|known| known.cluster_id),
         founder_level: known.as_ref().and_then(|known| known.founder_level),
         node_id: options.node_id,

@@ -177,6 +177,7 @@ fn directory_samples(node: &NodeState, image: &Image) -> Vec<DirectorySample> {
             segment_opens: dir.segments.opens(),
             is_full: dir.is_full(),
             is_stalled: dir.is_stalled(),
+            headroom: dir.device.meter.headroom(),
         };
         sample(dir.id, dir.path.display().to_string(), Some(usage))
     });

@@ -25,7 +25,7 @@ use ringlog_machine::control::rpc::{self, Code};
 use ringlog_machine::control::{
     Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot,
 };
-use ringlog_machine::files::version_file::{self, DIRECTORIES_FORMAT, VersionFile};
+use ringlog_machine::files::version_file::{self, VersionFile};
 use ringlog_machine::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
 use ringlog_machine::peer::Identity;
 use ringlog_machine::peer::discovery::Place;
@@ -112,7 +112,7 @@ fn carried_image(carried: &CarriedOver) -> Result<Bytes, String> {
 impl DataFolder {
     /// Whether the Raft log is new, but the broker's directories hold replicas of an existing cluster.
     fn must_join(&self) -> bool {
-        self.version.format >= DIRECTORIES_FORMAT && self.state() == Folder::Fresh
+        self.version.has_siblings() && self.state() == Folder::Fresh
     }
 
     fn state(&self) -> Folder {

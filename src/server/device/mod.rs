@@ -6,12 +6,15 @@
 //! | File | Contents |
 //! |---|---|
 //! | `disk` | the [`Disk`](ringlog_storage::disk::Disk) that splits a classed thread's I/O into turns |
+//! | `meter` | the drive's limits, the pace of its writers, and their turns |
 //! | `trash` | removed files, and the thread that frees them |
 
 mod disk;
+mod meter;
 mod trash;
 
 pub(crate) use disk::{ScheduledDisk, with_class};
+pub(crate) use meter::{Completion, Meter};
 pub(crate) use trash::Trash;
 
 use crate::clock::monotonic_ns;
@@ -38,6 +41,7 @@ pub struct Device {
     next_poll_ns: Padded,
     shards: Vec<ShardLoad>,
     classes: [ClassCounters; Class::ALL.len()],
+    pub(crate) meter: Meter,
 }
 
 /// One shard's part of the [`Load`], on cache lines of its own.
@@ -83,6 +87,7 @@ struct Waiter {
 pub struct Turn<'a> {
     device: &'a Device,
     class: Class,
+    operation: Operation,
     grant: Grant,
     started_ns: u64,
 }
@@ -94,6 +99,7 @@ impl Device {
             next_poll_ns: Padded(NEVER.into()),
             shards: (0..shards).map(|_| ShardLoad::default()).collect(),
             classes: Default::default(),
+            meter: Meter::new(shards),
         }
     }
 
@@ -180,7 +186,7 @@ impl Device {
         let (counters, started_ns) = (&self.classes[class as usize], monotonic_ns());
         counters.wait_ns.fetch_add(started_ns - requested_ns, Relaxed);
         counters.in_flight.fetch_add(1, Relaxed);
-        Turn { device: self, class, grant, started_ns }
+        Turn { device: self, class, operation, grant, started_ns }
     }
 
     fn lock(&self) -> MutexGuard<'_, Scheduler<Arc<Waiter>>> {
@@ -253,6 +259,13 @@ impl Drop for Turn<'_> {
         counters.busy_ns.fetch_add(took_ns, Relaxed);
         counters.finished_ns.fetch_max(now_ns, Relaxed);
         counters.in_flight.fetch_sub(1, SeqCst);
+        if matches!(self.operation, Operation::Read | Operation::Write) {
+            // The governor counts these two by the records that cause them.
+            let has_debt = !matches!(self.class, Class::Flush | Class::Preallocation)
+                && self.device.shards.iter().any(|load| load.debts[self.class as usize].load(Relaxed) > 0);
+            let piece = Completion { bytes: self.grant.bytes, began_ns: self.started_ns, ended_ns: now_ns };
+            self.device.meter.on_background(piece, self.operation == Operation::Write, has_debt);
+        }
         self.device.step(self.device.lock(), |scheduler| scheduler.finish(self.grant, took_ns));
     }
 }

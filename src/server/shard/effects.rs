@@ -38,8 +38,13 @@ impl Driver {
         self.machine.borrow_mut()
     }
 
-    fn set_gathering(&self, is_gathering: bool) {
-        self.machine.borrow_mut().replicas.store_mut().set_gathering(is_gathering);
+    /// Makes [`run`] look at the machine again.
+    pub fn wake(&self) {
+        self.has_input.set();
+    }
+
+    fn let_runs_grow(&self, may_grow: bool) {
+        self.machine.borrow_mut().replicas.store_mut().let_runs_grow(may_grow);
     }
 
     fn poll(&self, now: Time) -> Option<ShardEffect<ShardHost>> {
@@ -54,10 +59,21 @@ pub(super) async fn run(shard: Rc<Shard>) {
         shard.driver.has_input.wait().await;
         drain(&shard, shard.timing.read_time());
         for volume in shard.storage.volumes() {
+            while storage_io::turns::take(&shard, volume) {
+                // A commit follows the start of its direct writes.
+                drain(&shard, shard.timing.time());
+                while submit_commit(&shard, volume) {}
+            }
             while submit_commit(&shard, volume) {}
         }
         if any_wal(&shard, WalWriter::is_stalled) {
             // The WAL has no room, and has asked for a new file.
+            let is_stalled = |volume: &VolumeIx| shard.store().volume(*volume).wal().is_stalled();
+            shard
+                .storage
+                .volumes()
+                .filter(is_stalled)
+                .for_each(|volume| storage_io::turns::give_up(&shard, volume));
             drain(&shard, shard.timing.time());
         }
         if !shard.timers.is_active()
@@ -74,9 +90,9 @@ pub(super) fn flush(shard: &Rc<Shard>) {
         let is_urgent = || shard.store().volume(volume).wal().is_stalled() || task::need_preempt();
         while is_urgent() && submit_commit(shard, volume) {}
     }
-    shard.driver.set_gathering(!task::need_preempt());
+    shard.driver.let_runs_grow(!task::need_preempt());
     drain(shard, shard.timing.time());
-    shard.driver.set_gathering(false);
+    shard.driver.let_runs_grow(false);
     if any_wal(shard, |wal| wal.has_due() || wal.is_held()) {
         shard.driver.has_input.set();
     }
@@ -84,6 +100,7 @@ pub(super) fn flush(shard: &Rc<Shard>) {
 
 /// Ticks the machine, and carries out its effects.
 pub(super) fn tick(shard: &Rc<Shard>) {
+    storage_io::turns::tick(shard);
     shard.input().tick(shard.timing.time());
     flush(shard);
     shard.storage.volumes().for_each(|volume| storage_io::format::raise_when_wanted(shard, volume));

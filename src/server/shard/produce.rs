@@ -6,7 +6,7 @@ pub(super) mod forward;
 
 use super::access::{self, TopicGate};
 use super::connection::{Conn, Response};
-use super::timing::{self, Traced};
+use super::timing::{self, AppendTimes, Traced};
 use super::{Shard, quotas, transactions};
 use crate::logging;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
@@ -19,7 +19,6 @@ use ringlog_api::transactions::{check_level, mark_abortable};
 use ringlog_machine::budget::Reservation;
 use ringlog_machine::connection::{CloseReason, RequestId};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::latency::Done;
 use ringlog_machine::metadata::is_internal;
 use ringlog_machine::replica::{
     Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, Time, TopicView,
@@ -303,14 +302,13 @@ fn append_late(shard: Rc<Shard>, key: PartitionKey, batch: Bytes, part: ProduceP
 
 /// A partition has its result.
 pub(super) fn complete(shard: &Shard, part: ProducePart, result: Result<Ack, AppendError>) {
-    let (result, done) = match result {
+    let (result, times) = match result {
         Ok(Ack { base_offset, log_append_time_ms, log_start_offset, mut timing }) => {
             timing.appended.appended_ns = timing.appended.appended_ns.max(part.appended_ns());
             let none = PartitionResult::error(0, 0, None);
-            (
-                PartitionResult { base_offset, log_append_time_ms, log_start_offset, ..none },
-                shard.timing.done(timing),
-            )
+            let has_turns = shard.store().volume(timing.volume).pace().has_turns();
+            let times = AppendTimes { done: shard.timing.done(timing), has_turns };
+            (PartitionResult { base_offset, log_append_time_ms, log_start_offset, ..none }, times)
         }
         Err(AppendError { code, message, record_errors }) => {
             if let (ErrorCode::POLICY_VIOLATION, Some(transaction)) = (code, part.transaction()) {
@@ -318,16 +316,19 @@ pub(super) fn complete(shard: &Shard, part: ProducePart, result: Result<Ack, App
             }
             let record_errors =
                 record_errors.into_iter().map(|(index, message)| (index, Some(message))).collect();
-            (PartitionResult { record_errors, ..PartitionResult::error(0, code.0, message) }, Done::default())
+            (
+                PartitionResult { record_errors, ..PartitionResult::error(0, code.0, message) },
+                AppendTimes::default(),
+            )
         }
     };
     match part {
         ProducePart::Local(produce, index) => {
-            produce.add_times(&done);
+            produce.add_times(&times);
             produce.set_result(index, result);
             produce.finish_one(shard);
         }
-        ProducePart::Remote(shared, index) => shared.set_result(shard, index, result, done),
+        ProducePart::Remote(shared, index) => shared.set_result(shard, index, result, times),
     }
 }
 
@@ -352,9 +353,9 @@ impl Produce {
         *placeholder = PartitionResult { index: placeholder.index, ..result };
     }
 
-    fn add_times(&self, done: &Done) {
+    fn add_times(&self, times: &AppendTimes) {
         if let Some(traced) = &mut *self.traced.borrow_mut() {
-            traced.part_done(done);
+            traced.append_done(times);
         }
     }
 

@@ -4,13 +4,14 @@ mod direct;
 pub(super) mod format;
 mod resubmit;
 mod state;
+pub(super) mod turns;
 
 pub(super) use state::StorageIo;
 
 use super::Shard;
 use super::timing::{self, Doing};
 use crate::clock::{monotonic_ms, monotonic_ns};
-use crate::device::with_class;
+use crate::device::{Completion, with_class};
 use crate::host::descriptors::OPEN_WAL_FILES_MAX;
 use crate::logging;
 use crate::node::DataDir;
@@ -175,6 +176,7 @@ async fn write_commit(
     halt_if_failed(dir).await;
     let now = shard.timing.read_time();
     device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
+    device.meter.on_commit(shard.id, Completion { bytes, began_ns, ended_ns: now.monotonic_ns });
     count_stall(dir, io.progress_ms.replace(now.ms()), now.ms());
     if let Some(committed_ms) = &dir.committed_ms {
         committed_ms.store(now.ms(), Ordering::Relaxed);
@@ -196,6 +198,7 @@ pub(super) fn publish_wal_debt(shard: &Shard, volume: VolumeIx) {
 /// Holds a commit back while segment writes lag too far behind the WAL. To the store this is a slow disk.
 async fn wait_for_segments(shard: &Shard, volume: VolumeIx) {
     while shard.store().volume(volume).segments_lag() {
+        turns::give_up(shard, volume);
         let job_done = Rc::new(Signal::default());
         shard.storage.held_commits.borrow_mut().push(Rc::clone(&job_done));
         shard.storage[volume].held_commits.update(|count| count + 1);

@@ -118,7 +118,22 @@ pub struct Traced {
     pub partition: Option<Box<str>>,
 }
 
+/// The times of a producer's append.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AppendTimes {
+    pub done: Done,
+    /// Whether its drive is short of time, so that commits wait for turns.
+    pub has_turns: bool,
+}
+
 impl Traced {
+    pub(super) fn append_done(&mut self, times: &AppendTimes) {
+        if times.has_turns {
+            self.trace.mark_done_in_turn(&times.done);
+        }
+        self.part_done(&times.done);
+    }
+
     /// Attributes the time since the last mark to a stage.
     pub fn mark(&mut self, stage: Stage, now_ns: u64) {
         self.trace.mark(stage, now_ns);
@@ -344,10 +359,8 @@ pub(super) fn follow(shard: &Shard, bytes: usize, append: impl FnOnce(Time)) {
     let wals = || shard.storage.volumes().zip(&timing.wals);
     wals().for_each(|(volume, wal)| wal.lsn_before.set(next_lsn(volume)));
     append(now);
-    let is_only = shard.storage.has_one_volume();
-    if let Some((volume, _)) =
-        wals().find(|(volume, wal)| is_only || next_lsn(*volume) > wal.lsn_before.get())
-    {
+    // Gathered batches have no frame yet, and are not timed.
+    if let Some((volume, _)) = wals().find(|(volume, wal)| next_lsn(*volume) > wal.lsn_before.get()) {
         timing.followed(volume, next_lsn(volume) - 1, now.monotonic_ns, bytes);
     }
 }

@@ -2,6 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::io::{Headroom, Limit};
 use std::fmt;
 use uuid::Uuid;
 
@@ -24,6 +25,8 @@ pub(crate) struct Usage {
     pub segment_opens: u64,
     pub is_full: bool,
     pub is_stalled: bool,
+    /// Of its drive, which other directories may share.
+    pub headroom: Headroom,
 }
 
 type Value = fn(&DirectorySample) -> Option<u64>;
@@ -55,6 +58,34 @@ const COUNTERS: [(&str, &str, Value); 2] = [
     }),
 ];
 
+type DriveValue = fn(&Headroom) -> Option<f64>;
+
+/// A figure that is not known has no series.
+const DRIVE_GAUGES: [(&str, &str, DriveValue); 6] = [
+    ("drive_used_ratio", "The share of the drive's time that is used.", |drive| drive.used_ratio),
+    (
+        "drive_operations_limited",
+        "1 if that share is of the limit on operations, 0 if of the limit on bytes.",
+        |drive| Some(u8::from(drive.limit? == Limit::Operations).into()),
+    ),
+    ("drive_write_amplification", "Bytes written to the drive per produced byte.", |drive| {
+        drive.write_amplification
+    }),
+    (
+        "drive_produce_bytes_per_second",
+        "The rate at which leaders and followers append on the drive.",
+        |drive| Some(drive.produce_bytes_per_second as f64),
+    ),
+    ("drive_produce_bytes_per_second_max", "The estimate of that rate on the saturated drive.", |drive| {
+        Some(drive.produce_bytes_per_second_max? as f64)
+    }),
+    (
+        "drive_gathering",
+        "1 while batches wait for their partition's turn, so that they are written once.",
+        |drive| Some(u8::from(drive.is_gathering).into()),
+    ),
+];
+
 impl DirectorySample {
     fn labels(&self) -> [(&'static str, String); 2] {
         [("directory", path_label(&self.path)), ("id", self.id.to_string())]
@@ -70,6 +101,12 @@ pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, dirs: &[DirectorySampl
     for (name, help, value) in GAUGES {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (dir, value) in dirs.iter().filter_map(|dir| Some((dir, value(dir)?))) {
+            family.encode_family(&dir.labels())?.encode_gauge(&value)?;
+        }
+    }
+    for (name, help, value) in DRIVE_GAUGES {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (dir, value) in dirs.iter().filter_map(|dir| Some((dir, value(&dir.usage?.headroom)?))) {
             family.encode_family(&dir.labels())?.encode_gauge(&value)?;
         }
     }

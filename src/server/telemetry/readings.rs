@@ -54,6 +54,8 @@ pub const WITH_HISTORY: &[&str] = &[
     "ringlog_compaction_due_partitions",
     "ringlog_compaction_read_bytes_total",
     "ringlog_disk_free_bytes",
+    "ringlog_drive_produce_bytes_per_second",
+    "ringlog_drive_produce_bytes_per_second_max",
     "ringlog_groups",
     "ringlog_isr_shrinks_total",
     REQUEST_BUCKETS,
@@ -61,6 +63,14 @@ pub const WITH_HISTORY: &[&str] = &[
     "ringlog_scrub_failures_total",
     "ringlog_share_dead_letter_failures_total",
     "ringlog_share_records_total",
+];
+
+/// The metrics that no rule uses, and that `cluster status` shows.
+const SHOWN: &[&str] = &[
+    "ringlog_drive_gathering",
+    "ringlog_drive_operations_limited",
+    "ringlog_drive_used_ratio",
+    "ringlog_drive_write_amplification",
 ];
 
 pub type Labels = BTreeMap<String, String>;
@@ -99,7 +109,7 @@ impl Reading {
         let values = text.lines().filter_map(|line| {
             let (series, value) = line.rsplit_once(' ')?;
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-            let name = *CURRENT.iter().chain(WITH_HISTORY).find(|wanted| **wanted == name)?;
+            let name = *CURRENT.iter().chain(WITH_HISTORY).chain(SHOWN).find(|wanted| **wanted == name)?;
             let is_used = name != REQUEST_BUCKETS || labels.contains(r#"api="Produce""#);
             Some(((name, labels.to_owned()), value.parse().ok().filter(|_| is_used)?))
         });

@@ -170,8 +170,9 @@ fn view(frame: wal::Frame<'_>) -> Frame<'_> {
         }
         wal::Frame::InMemory { counts } => Frame::InMemory { counts },
         wal::Frame::QuorumDurability => Frame::InMemory { counts: true },
-        wal::Frame::Direct { segment, position, header, .. } => {
-            Frame::Reference { segment, position, crc: 0, header }
+        // A released frame has room for only the first batch of a run.
+        wal::Frame::Direct { segment, position, headers, .. } => {
+            Frame::Reference { segment, position, crc: 0, header: &headers[..crate::batch::HEADER_BYTES] }
         }
         wal::Frame::PurgeOffset { .. } => Frame::HighWatermark { offset: 0 },
     }
@@ -220,7 +221,7 @@ mod tests {
         let (segment, position, header) = (8, 5, &[3; HEADER_BYTES]);
         for (frame, expected) in [
             (
-                wal::Frame::Direct { segment, position, header, last_block: b"end" },
+                wal::Frame::Direct { segment, position, headers: header, last_block: b"end" },
                 Frame::Reference { segment, position, crc: 0, header },
             ),
             (wal::Frame::PurgeOffset { offset: 9 }, Frame::HighWatermark { offset: 0 }),

@@ -2,7 +2,7 @@
 //! whose checkpoints those are.
 
 use super::direct::DirectSegment;
-use super::{PartitionLog, encoded};
+use super::{Gathered, PartitionLog, encoded};
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::disk::{block_ceil, block_floor};
 use crate::mutant::{self, Mutant};
@@ -30,6 +30,8 @@ pub(crate) struct Coverage {
     pub dirty: Option<Lsn>,
     /// The log's last frame.
     pub last_lsn: Lsn,
+    /// The last frame whose batches are durable.
+    pub durable_append: Lsn,
     pub capture: Option<Capture>,
     /// The first frame after the capture.
     after_capture: Option<Lsn>,
@@ -44,6 +46,14 @@ impl Coverage {
             self.after_capture.get_or_insert(lsn);
         }
         self.last_lsn = lsn;
+    }
+
+    /// A batch that was captured while it was gathered has got its frame.
+    pub fn on_captured_frame(&mut self, lsn: Lsn) {
+        assert!(self.after_capture.is_none(), "no frame precedes that of a captured batch");
+        self.on_frame(lsn);
+        self.after_capture = None;
+        self.capture.as_mut().expect("the batch was captured").lsn = lsn;
     }
 
     /// The first frame that no checkpoint covers once the one in progress is durable.
@@ -141,6 +151,7 @@ impl PartitionLog {
         (old.dropped, old.damage) = (take(&mut self.dropped), take(&mut self.damage));
         (old.direct, old.queues.checkpoint) = (take(&mut self.direct), take(&mut self.queues.checkpoint));
         self.queues.flush = false;
+        self.gathered = Gathered { is_exempt: self.gathered.is_exempt, ..Gathered::default() };
         self.coverage.last_lsn = copy.applied;
         self.state.in_memory = copy.in_memory.then_some(0);
         self.state.quorum = copy.has_quorum_durability().then_some(0);

@@ -63,7 +63,7 @@ pub(crate) struct DirectSegment {
     end: u64,
     /// Direct writes were started up to here.
     started: u64,
-    /// The append that follows its last block image.
+    /// The frame of its last block image.
     pub image_lsn: Lsn,
     /// Whether its directory entries are synced.
     pub is_linked: bool,
@@ -77,6 +77,11 @@ impl DirectSegment {
     /// Forgets the direct batches, which are all durable, because the segment is truncated.
     pub fn truncate(&mut self) {
         (self.end, self.started, self.wanted_allocation) = (0, 0, None);
+    }
+
+    /// The direct batches now end at this position.
+    pub fn extend_to(&mut self, end: u64) {
+        self.end = block_floor(end);
     }
 
     /// Bytes of direct batches for which no write was started, given how far the segment is written.
@@ -94,6 +99,11 @@ impl OpenSegment {
     /// Whether a background write has to wait.
     pub fn is_held_by_direct_batches(&self) -> bool {
         self.has_direct_batches() && !mutant::on(Mutant::BackgroundBesideDirectWrite)
+    }
+
+    /// The logged bytes before `position` that a direct write from there would have to write too.
+    pub fn carried_bytes(&self, position: u64) -> u64 {
+        position.saturating_sub(self.written.max(self.direct.end))
     }
 
     /// Bytes that its next direct write would have.
@@ -116,13 +126,13 @@ impl PartitionLog {
         size.max(self.direct.waiting_bytes) >= run_bytes
     }
 
-    /// Whether the next batch, of `size` bytes, can go direct. Also plans the allocation that later ones need.
+    /// Whether the next `size` bytes without a frame can go direct. Also plans the allocation that later ones need.
     pub fn prepare_direct(&mut self, size: u64, limits: &DirectLimits) -> bool {
         if self.direct.paused_until > limits.covered && !mutant::on(Mutant::DirectAfterTruncation) {
             return false;
         }
         let segment = &mut self.active;
-        let end = segment.bytes + size;
+        let end = segment.bytes - self.gathered.bytes + size;
         let ahead = end.max(RUNS_AHEAD * size.max(self.direct.waiting_bytes));
         let ahead = ahead.min(AHEAD_BYTES_MAX).min(limits.preallocation_max);
         // A reused file ends within a batch of `segment.bytes`. The seal would only free further blocks again.
@@ -133,7 +143,9 @@ impl PartitionLog {
         if ahead >= size && (segment.allocated < allocation_for(ahead / 2) || !segment.direct.is_linked) {
             segment.direct.wanted_allocation = Some(allocation_for(ahead));
         }
-        let has_image = !segment.wants_image && segment.direct.image_lsn <= limits.durable;
+        // The image that gathered batches need is logged already. A wanted one belongs behind them.
+        let has_image =
+            (!segment.wants_image || self.gathered.bytes > 0) && segment.direct.image_lsn <= limits.durable;
         segment.direct.is_linked
             && (end <= segment.allocated || mutant::on(Mutant::DirectBeyondAllocation))
             && (has_image || mutant::on(Mutant::DirectBeforeImage))
@@ -143,9 +155,9 @@ impl PartitionLog {
     pub(super) fn direct_frame<'a>(&mut self, header: &'a [u8], body: &'a [u8]) -> Frame<'a> {
         let segment = &mut self.active;
         let end = segment.bytes + (header.len() + body.len()) as u64;
-        segment.direct.end = block_floor(end);
+        segment.direct.extend_to(end);
         let last_block = &body[body.len() - (end - segment.direct.end) as usize..];
-        Frame::Direct { segment: segment.base, position: segment.bytes, header, last_block }
+        Frame::Direct { segment: segment.base, position: segment.bytes, headers: header, last_block }
     }
 
     /// Whether any open segment has direct batches that are not durable.

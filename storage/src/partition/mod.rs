@@ -12,6 +12,7 @@ mod cleaning;
 mod coverage;
 mod direct;
 mod flush;
+pub(crate) mod gathered;
 mod reuse;
 mod segment;
 mod spares;
@@ -19,7 +20,7 @@ mod tail;
 mod truncate;
 
 use crate::PartitionKey;
-use crate::batch::{BatchInfo, Checked, crc_is_right};
+use crate::batch::{BatchInfo, Checked, crc_is_right, peek};
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::disk::{block_floor, mutant as disk_mutant};
 use crate::index::SegmentIndex;
@@ -28,10 +29,11 @@ use crate::mutant::{self, Mutant};
 use crate::random::SplitMix;
 use crate::volume_ix::VolumeIx;
 use crate::wal::writer::{CommitBuffer, WalWriter};
-use crate::wal::{Frame, Lsn};
+use crate::wal::{Frame, Lsn, mutant as wal_mutant};
 use cleaning::Cleaning;
 use coverage::Coverage;
 use direct::DirectLog;
+use gathered::Gathered;
 use std::collections::VecDeque;
 
 pub(crate) use coverage::Capture;
@@ -81,6 +83,23 @@ pub struct Appended {
     pub last_offset: i64,
     /// Frame that holds it: acknowledged once the WAL is durable up to here.
     pub lsn: Lsn,
+}
+
+impl Appended {
+    /// The [`lsn`](Self::lsn) of a gathered batch, which has no frame yet. No WAL is ever durable up to here.
+    #[doc(hidden)]
+    pub const GATHERED: Lsn = Lsn::MAX;
+}
+
+/// How a batch reaches the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// Through the WAL.
+    Logged,
+    /// Straight to its segment.
+    Direct,
+    /// That is decided when its partition has a turn.
+    Gathered,
 }
 
 /// Which of the store's queues hold a log, so that none holds it twice.
@@ -135,6 +154,7 @@ pub(crate) struct PartitionLog {
     pub active: OpenSegment,
     pub tail: Tail,
     pub direct: DirectLog,
+    pub gathered: Gathered,
     pub cleaning: Cleaning,
     /// For each segment's share of `segment.jitter.ms`.
     random: SplitMix,
@@ -186,6 +206,7 @@ impl PartitionLog {
             active,
             tail: Tail::default(),
             direct: DirectLog::default(),
+            gathered: Gathered::default(),
             cleaning: Cleaning::default(),
             random,
             coverage: Coverage::default(),
@@ -249,6 +270,12 @@ impl PartitionLog {
         direct_bytes: u64,
     ) -> Lsn {
         assert!(!self.rejects_changes(), "a paused log does not change");
+        assert!(
+            self.gathered.bytes == 0
+                || matches!(frame, Frame::BlockImage { .. } | Frame::HighWatermark { .. })
+                || wal_mutant::on(wal_mutant::Mutant::FrameOvertakesGathered),
+            "gathered batches get their frames first"
+        );
         if let Err(rule) = self.state.apply(wal.next_lsn(), frame) {
             panic!("{}: a new frame breaks the rule that {rule}", self.key);
         }
@@ -260,11 +287,13 @@ impl PartitionLog {
         lsn
     }
 
+    /// Whether the next batch does not belong in the active segment.
     #[inline]
-    fn must_roll(&self, info: &BatchInfo, wall_ms: i64) -> bool {
+    pub fn must_roll(&self, info: &BatchInfo, wall_ms: i64) -> bool {
         if self.active.bytes == 0 {
             return false;
         }
+        let info = info.placed_at(self.end(), 0);
         let LogSettings { segment_bytes, segment_index_bytes, index_interval_bytes, .. } = self.settings;
         let age_max = self.active.age_max(self.settings.segment_ms, self.settings.segment_jitter_ms);
         self.active.bytes + info.size as u64 > segment_bytes
@@ -274,7 +303,7 @@ impl PartitionLog {
     }
 
     /// Starts a new segment at the log's end. The old one is written out, cut, synced and sealed in its turn.
-    fn roll(&mut self) {
+    pub fn roll(&mut self) {
         assert!(self.active.bytes > 0, "an empty segment is not rolled");
         let mut next = OpenSegment::new(self.active.end, self.random.draw());
         next.snapshot = truncate::encoded_producers(&self.state.producers);
@@ -287,15 +316,7 @@ impl PartitionLog {
         self.log_frame(wal, &Frame::Roll { segment: self.active.base });
     }
 
-    /// Starts a new segment if the next batch does not belong in the active one.
-    #[inline]
-    pub fn roll_for(&mut self, info: &BatchInfo, wall_ms: i64) {
-        if self.must_roll(&info.placed_at(self.end(), 0), wall_ms) {
-            self.roll();
-        }
-    }
-
-    /// Appends a batch to the active segment, after [`roll_for`](Self::roll_for). Returns it and the bytes of memory newly
+    /// Appends a batch to the active segment, after any [roll](Self::must_roll). Returns it and the bytes of memory newly
     /// taken.
     pub fn append<B: CommitBuffer>(
         &mut self,
@@ -304,7 +325,7 @@ impl PartitionLog {
         batch: &Checked<'_>,
         leader_epoch: i32,
         wall_ms: i64,
-        is_direct: bool,
+        route: Route,
     ) -> (Appended, usize) {
         assert!(self.deleted.is_none(), "nothing is appended to a deleted partition");
         assert!(self.truncation.is_none(), "nothing is appended while the log is being cut");
@@ -317,18 +338,19 @@ impl PartitionLog {
             "the WAL relies on a batch's own checksum"
         );
         let position = self.active.bytes;
-        if std::mem::take(&mut self.active.wants_image) && !mutant::on(Mutant::NoBlockImage) {
+        if self.active.wants_image && self.gathered.bytes == 0 {
             self.log_block_image(wal);
-            self.active.direct.image_lsn = wal.next_lsn();
         }
-        let lsn = if is_direct {
-            let frame = self.direct_frame(&header, body);
-            self.log_frame_for(wal, &frame, info.size as u64)
-        } else {
-            self.log_frame(
+        let lsn = match route {
+            Route::Logged => self.log_frame(
                 wal,
                 &Frame::Append { segment: self.active.base, position, batch: (&header, body) },
-            )
+            ),
+            Route::Direct => {
+                let frame = self.direct_frame(&header, body);
+                self.log_frame_for(wal, &frame, info.size as u64)
+            }
+            Route::Gathered => self.gather(wal, &header),
         };
         let taken = self.tail.append(spares, self.active.base, position, &info, [&header, body]);
         let active = &mut self.active;
@@ -349,11 +371,28 @@ impl PartitionLog {
         (Appended { base_offset, last_offset: info.last_offset(), lsn }, taken)
     }
 
-    /// Logs the bytes of the block that the coming append will cause to be written again.
+    /// Applies a batch to the state, and leaves its frame for later.
+    fn gather<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, header: &[u8]) -> Lsn {
+        assert!(!self.rejects_changes(), "a paused log does not change");
+        let info = peek(header).expect("the batch was checked");
+        if let Err(rule) = self.state.append(self.active.base, self.active.bytes, info) {
+            panic!("{}: a new batch breaks the rule that {rule}", self.key);
+        }
+        self.gathered.bytes += info.size as u64;
+        wal.set_gathered_bytes(wal.gathered_bytes() + info.size as u64);
+        Appended::GATHERED
+    }
+
+    /// Logs the bytes of the block that the next batch's frame will cause to be written again, if they are wanted.
     fn log_block_image<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>) {
-        let (segment, end) = (self.active.base, self.active.bytes);
+        if !std::mem::take(&mut self.active.wants_image) || mutant::on(Mutant::NoBlockImage) {
+            return;
+        }
+        let (segment, end) = (self.active.base, self.active.bytes - self.gathered.bytes);
         let bytes = self.tail.block_before(segment, end);
-        self.log_frame(wal, &Frame::BlockImage { segment, position: block_floor(end), bytes: &bytes });
+        let lsn =
+            self.log_frame(wal, &Frame::BlockImage { segment, position: block_floor(end), bytes: &bytes });
+        self.active.direct.image_lsn = lsn;
     }
 
     /// The commit of an append that ends at `end` and at byte `position` of `segment` is durable.
@@ -453,6 +492,7 @@ impl PartitionLog {
             );
             assert!(segment.durable <= segment.bytes);
         }
+        assert!(active.durable + self.gathered.bytes <= active.bytes, "a gathered batch is not durable");
         assert!(self.coverage.dirty.is_none_or(|lsn| lsn <= self.coverage.last_lsn));
     }
 }

@@ -13,11 +13,12 @@
 //!
 //! That table is for reference frames. A [direct](Frame::Direct) batch at or below the durable LSN is trusted like any other
 //! part of a segment. One above it may have been written beside its commit, so it is read, and ends the log if it differs. A
-//! batch that a later frame removes is not read: that frame was written only after the batch was durable.
+//! batch that a later frame removes is not read: that frame was written only after the batch was durable. The batches of one
+//! frame are accepted or dropped together.
 
 use super::Error;
 use crate::PartitionKey;
-use crate::batch::{BatchInfo, crc_is_right, peek};
+use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{Disk, Open, block_ceil, block_floor, is_damage};
 use crate::layout;
@@ -44,8 +45,9 @@ enum What {
     Direct {
         segment: i64,
         position: u64,
+        /// The last batch.
         info: BatchInfo,
-        header: Vec<u8>,
+        headers: Vec<u8>,
         last_block: Vec<u8>,
     },
     /// Records from here on are gone.
@@ -72,11 +74,11 @@ impl References {
     pub fn note(&mut self, lsn: Lsn, key: PartitionKey, frame: &Frame<'_>) {
         let info = |header| peek(header).expect("a commit with a right checksum holds whole headers");
         let what = match *frame {
-            Frame::Direct { segment, position, header, last_block } if lsn > self.durable => What::Direct {
+            Frame::Direct { segment, position, headers, last_block } if lsn > self.durable => What::Direct {
                 segment,
                 position,
-                info: info(header),
-                header: header.to_vec(),
+                info: info(&headers[headers.len() - HEADER_BYTES..]),
+                headers: headers.to_vec(),
                 last_block: last_block.to_vec(),
             },
             Frame::Reference { segment, position, crc, header } => {
@@ -160,11 +162,11 @@ impl References {
                 }
                 What::Reference { info, .. } | What::Direct { info, .. }
                     if cut.get(key).is_some_and(|at| info.last_offset() >= *at) => {}
-                What::Direct { segment, position, info, header, last_block } => {
+                What::Direct { segment, position, info, headers, last_block } => {
                     let path = layout::segment_file(key, *segment);
                     // An interrupted recovery may have recreated a part of a segment that retention had removed.
                     let is_below = starts.get(key).is_some_and(|start| info.last_offset() < *start);
-                    if !is_below && !is_intact(disk, &path, *position, info, [header, last_block])? {
+                    if !is_below && !is_intact(disk, &path, *position, headers, last_block)? {
                         first = Some((*lsn, damaged(path, *position, info)));
                     }
                 }
@@ -186,23 +188,31 @@ impl References {
     }
 }
 
-/// Whether a segment holds a direct batch. A missing or unreadable file is no evidence of a torn write: fetches report it.
+/// Whether a segment holds all batches of a direct frame. A missing or unreadable file is no evidence of a torn write:
+/// fetches report it.
 fn is_intact(
     disk: &dyn Disk,
     path: &str,
     position: u64,
-    info: &BatchInfo,
-    [header, last_block]: [&[u8]; 2],
+    headers: &[u8],
+    last_block: &[u8],
 ) -> io::Result<bool> {
     if mutant::on(Mutant::DirectBatchesUnchecked) {
         return Ok(true);
     }
-    let mut batch = match read(disk, path, position, info.size - last_block.len()) {
+    let size = |header| peek(header).expect("a commit with a right checksum holds whole headers").size;
+    let run_bytes: usize = headers.chunks(HEADER_BYTES).map(size).sum();
+    let mut run = match read(disk, path, position, run_bytes - last_block.len()) {
         Err(e) if is_damage(&e) => return Ok(true),
         read => read?,
     };
-    batch.extend_from_slice(last_block);
-    Ok(batch.len() == info.size && batch.starts_with(header) && crc_is_right(&batch))
+    run.extend_from_slice(last_block);
+    let checked = if mutant::on(Mutant::OnlyFirstBatchChecked) { 1 } else { usize::MAX };
+    let mut rest = &run[..];
+    let is_next = |header| {
+        rest.split_off(..size(header)).is_some_and(|batch| batch.starts_with(header) && crc_is_right(batch))
+    };
+    Ok(run.len() == run_bytes && headers.chunks(HEADER_BYTES).take(checked).all(is_next))
 }
 
 fn damaged(path: String, position: u64, info: &BatchInfo) -> Error {

@@ -214,6 +214,11 @@ impl Cycle {
         matches!(self.phase, Phase::Listing(_) | Phase::Syncing(_))
     }
 
+    /// A captured batch that was gathered has got this frame.
+    pub fn on_captured_frame(&mut self, lsn: Lsn) {
+        self.captured_lsn = lsn;
+    }
+
     /// Whether the checkpoint in progress has captured frames beyond `durable`.
     pub fn waits_for_commit(&self, durable: Lsn) -> bool {
         self.phase == Phase::Writing && self.captured_lsn > durable

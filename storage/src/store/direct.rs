@@ -53,7 +53,7 @@ pub(super) struct DirectWrites {
     /// Runs that begin at or before this frame start as soon as they can.
     due_lsn: Lsn,
     /// More appends may follow at once, so small runs are not due yet.
-    pub is_gathering: bool,
+    pub runs_may_grow: bool,
     /// The first frame of each write in progress.
     in_progress: Vec<Lsn>,
     /// A run is due, and its segment is being written in the background.
@@ -74,7 +74,7 @@ impl DirectWrites {
             run_bytes: DIRECT_RUN_BYTES,
             waiting: VecDeque::new(),
             due_lsn: 0,
-            is_gathering: false,
+            runs_may_grow: false,
             in_progress: Vec::new(),
             waits_for_flush: false,
             shares: 0,
@@ -108,6 +108,10 @@ impl DirectWrites {
         self.is_wanted && !self.is_enabled
     }
 
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     pub fn enable(&mut self, run_bytes: u64) {
         (self.is_enabled, self.run_bytes) = (true, run_bytes);
     }
@@ -126,9 +130,11 @@ impl DirectWrites {
         // Overwriting beside the commit needs neither a metadata write nor a flush of its own, so smaller runs pay.
         let is_cheap = self.may_overlap && log.active.reused_bytes > 0;
         let run_bytes = if is_cheap { (3 * self.run_bytes).div_ceil(8) } else { self.run_bytes };
-        if size < DIRECT_BATCH_BYTES_MIN || !log.has_large_runs(size, run_bytes) {
-            return false;
-        }
+        size >= DIRECT_BATCH_BYTES_MIN && log.has_large_runs(size, run_bytes) && self.admit_run(log)
+    }
+
+    /// The same for a run that is known to be large enough.
+    pub fn admit_run(&mut self, log: &mut PartitionLog) -> bool {
         self.is_wanted = true;
         if self.is_enabled {
             let had_share = std::mem::replace(&mut log.direct.has_share, true);
@@ -152,6 +158,21 @@ impl DirectWrites {
         self.hold_commits(wal);
     }
 
+    /// The next frame holds gathered batches, which have waited already. Their write starts as soon as it can, together with
+    /// those of the same commit.
+    pub fn begin_due_run<B: CommitBuffer>(
+        &mut self,
+        partition: PartitionIx,
+        log: &PartitionLog,
+        wal: &mut WalWriter<B>,
+    ) {
+        self.due_lsn = wal.next_lsn();
+        if log.active.direct_run_bytes() == 0 {
+            self.waiting.push_back(Run { first_lsn: wal.next_lsn(), partition, segment: log.active.base });
+            self.hold_commits(wal);
+        }
+    }
+
     /// Frame `lsn` is a direct batch of `size` bytes at the end of the log's active segment.
     pub fn on_appended(&mut self, log: &PartitionLog, lsn: Lsn, size: u64) {
         // Only once for each run: while a large run waits, each of its batches would make all small runs due.
@@ -163,7 +184,7 @@ impl DirectWrites {
 
     /// Starts the writes of the runs that are due.
     pub fn plan<B: CommitBuffer>(&mut self, logs: &mut Logs, wal: &mut WalWriter<B>, jobs: &mut Jobs) {
-        if self.in_progress.is_empty() && !self.is_gathering {
+        if self.in_progress.is_empty() && !self.runs_may_grow {
             self.due_lsn = wal.next_lsn() - 1;
         }
         let mut at = 0;

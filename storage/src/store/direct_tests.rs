@@ -188,8 +188,8 @@ fn the_batches_of_a_turn_share_a_direct_write() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
-    let writes = [true, true, false].map(|is_gathering| {
-        life.store.set_gathering(is_gathering);
+    let writes = [true, true, false].map(|may_grow| {
+        life.store.let_runs_grow(may_grow);
         assert!(life.append(ix, LARGE));
         std::iter::from_fn(|| life.store.next_job()).filter(|(_, job)| job.is_direct_write()).count()
     });

@@ -32,6 +32,8 @@ pub(super) struct Pressure {
     /// No commit has come for a while, or none can.
     pub is_disk_idle: bool,
     pub has_truncations: bool,
+    /// Batches are gathered. A partition's runs are logged while a job writes its segment, so jobs must be few and short.
+    pub is_gathering: bool,
     /// Bytes that one segment may preallocate at a time.
     pub preallocation_max: u64,
 }
@@ -85,16 +87,21 @@ impl Flushes {
     /// Starts jobs, for full chunks first. They run one at a time for as long as that keeps up.
     pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, pressure: &Pressure) {
         assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
-        let lags = pressure.debt > Debt::NONE;
+        let slots = if pressure.is_gathering { pressure.debt.ratio() * FLUSHES_MAX as f64 } else { f64::MAX };
+        let lags = |jobs: &Jobs| {
+            pressure.debt > Debt::NONE && ((FLUSHES_MAX - jobs.free_flush_slots()) as f64) < slots
+        };
         while let Some(&next) = self.due.front() {
             let is_awaited = logs.get(next).is_some_and(is_urgent);
             let are_many = pressure.is_disk_idle && self.due.len() > FLUSHES_MAX;
-            let Some(most) = self.allowance(jobs, pressure, lags || are_many || is_awaited) else { break };
-            start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max);
+            let Some(most) = self.allowance(jobs, pressure, lags(jobs) || are_many || is_awaited) else {
+                break;
+            };
+            start_next(&mut self.due, logs, jobs, most, pressure);
         }
         while !self.captured.is_empty() {
-            let Some(most) = self.allowance(jobs, pressure, lags) else { break };
-            start_next(&mut self.captured, logs, jobs, most, pressure.preallocation_max);
+            let Some(most) = self.allowance(jobs, pressure, lags(jobs)) else { break };
+            start_next(&mut self.captured, logs, jobs, most, pressure);
         }
     }
 
@@ -123,19 +130,20 @@ fn start_next(
     logs: &mut Logs,
     jobs: &mut Jobs,
     most: u64,
-    preallocation_max: u64,
+    pressure: &Pressure,
 ) {
     let (mut writes, mut out, mut bytes) = (Vec::new(), Vec::new(), 0);
     while let Some(ix) = queue.pop_front() {
         let Some(log) = logs.get_mut(ix) else { continue };
         let more = log.unwritten();
-        let fits = more > 0 && bytes + more <= most.min(TOGETHER_BYTES_MAX);
+        let has_runs = pressure.is_gathering && log.direct.has_share;
+        let fits = more > 0 && bytes + more <= most.min(TOGETHER_BYTES_MAX) && !has_runs;
         if !writes.is_empty() && !fits && log.wants_flush() {
             queue.push_front(ix);
             break;
         }
         log.queues.flush = false;
-        let Some(step) = log.next_flush(most, preallocation_max) else { continue };
+        let Some(step) = log.next_flush(most, pressure.preallocation_max) else { continue };
         match flush_work(ix, log, step) {
             (Work::Writes(write), Out::Writes(what)) => {
                 writes.extend(write);

@@ -21,6 +21,7 @@
 //! | data directory | `volume` | the WAL, the appends in flight, and all parts below |
 //! | | `jobs` | blocking jobs and their limits; the pause after a full disk |
 //! | | `flush`, `direct` | background and direct writes of segments |
+//! | | `gather` | batches that wait for their partition's turn, while the drive is short of time |
 //! | | `cycle` | checkpoints |
 //! | | `truncate`, `removal` | truncation and removal of files |
 //! | | `reuse` | expired segments that wait to be overwritten |
@@ -41,6 +42,7 @@ mod direct;
 pub(crate) mod fixture;
 mod flush;
 mod format;
+mod gather;
 mod jobs;
 mod last_block;
 #[cfg(test)]
@@ -78,6 +80,8 @@ pub use cache::{BacklogCache, Resize};
 pub use cycle::DELTAS_MAX;
 #[doc(hidden)]
 pub use direct::DIRECT_RUN_BYTES;
+#[doc(hidden)]
+pub use gather::{AppendTotals, Pace, TURN_RUNS_MAX, TurnSize};
 use logs::Logs;
 use memory::TailMemory;
 use moves::Moves;
@@ -409,8 +413,8 @@ impl<B: CommitBuffer> Store<B> {
 
     /// While this is set, runs grow instead of starting on an idle disk. Ask for jobs again after clearing it.
     #[doc(hidden)]
-    pub fn set_gathering(&mut self, is_gathering: bool) {
-        self.volumes.iter_mut().for_each(|volume| volume.direct.is_gathering = is_gathering);
+    pub fn let_runs_grow(&mut self, may_grow: bool) {
+        self.volumes.iter_mut().for_each(|volume| volume.direct.runs_may_grow = may_grow);
     }
 
     /// Bytes of all direct writes so far.

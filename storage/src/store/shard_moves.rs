@@ -22,6 +22,7 @@ impl<'a, B: CommitBuffer> MovingLogs<'a, B> {
     pub fn close(store: &mut Store<B>, ix: PartitionIx) {
         assert!(store.move_status(ix).is_none(), "a log does not change its shard and its volume at once");
         let (volume, log) = store.volume_and_log(ix);
+        volume.write_gathered(ix, log);
         volume.shard_moves.close(log.key, ix);
     }
 

@@ -1,7 +1,7 @@
 //! The methods of a store that concern one volume.
 
 use super::volume::Volume;
-use super::{DiskUsage, Event, LogSettings, PartitionIx, ShardState};
+use super::{AppendTotals, DIRECT_RUN_BYTES, DiskUsage, Event, LogSettings, Pace, PartitionIx, ShardState};
 use crate::PartitionKey;
 use crate::background::Debt;
 use crate::wal::writer::{CommitBuffer, Submission, WalWriter};
@@ -97,6 +97,38 @@ impl<'a, B: CommitBuffer> VolumeRef<'a, B> {
         self.volume.direct.wants_enabling()
     }
 
+    /// Whether batches would be gathered after [`enable_gathering`](VolumeMut::enable_gathering).
+    #[must_use]
+    pub fn wants_gathering(&self) -> bool {
+        self.volume.gather.pace().gathering.is_some() && !self.volume.gather.is_enabled
+    }
+
+    /// The last [`set_pace`](VolumeMut::set_pace).
+    #[must_use]
+    #[inline]
+    pub fn pace(&self) -> Pace {
+        self.volume.gather.pace()
+    }
+
+    /// Whether anything waits for [`take_turn`](VolumeMut::take_turn), and could then be written.
+    #[must_use]
+    #[inline]
+    pub fn wants_turn(&self) -> bool {
+        self.volume.gather.wants_turn(&self.volume.wal)
+    }
+
+    /// The turns whose commits are not durable yet.
+    #[must_use]
+    pub fn turns_in_flight(&self) -> usize {
+        self.volume.gather.turns_in_flight(&self.volume.wal)
+    }
+
+    /// The bytes of the batches since the start.
+    #[must_use]
+    pub fn append_totals(&self) -> AppendTotals {
+        self.volume.gather.totals
+    }
+
     /// Whether a log waits for [`enable_format_8`](VolumeMut::enable_format_8).
     #[must_use]
     pub fn wants_format_8(&self) -> bool {
@@ -157,6 +189,24 @@ impl<B: CommitBuffer> VolumeMut<'_, B> {
     /// From now on, runs of `run_bytes` and more are written directly. The data directory must have format 7.
     pub fn enable_direct_writes(&mut self, run_bytes: u64) {
         self.volume.direct.enable(run_bytes);
+    }
+
+    /// From now on, the pace may gather batches. The data directory must have format 10.
+    pub fn enable_gathering(&mut self) {
+        self.volume.gather.is_enabled = true;
+        if !self.volume.direct.is_enabled() {
+            self.volume.direct.enable(DIRECT_RUN_BYTES);
+        }
+    }
+
+    /// Sets how the volume writes. Gathered batches get their frames at once if the pace no longer gathers.
+    pub fn set_pace(&mut self, pace: Pace) {
+        self.volume.set_pace(&mut self.shard.logs, pace);
+    }
+
+    /// Uses one turn at the drive. Ask for jobs and then for commits afterwards.
+    pub fn take_turn(&mut self) {
+        self.volume.take_turn(&mut self.shard.logs);
     }
 
     /// The data directory has format 8. The logs that have waited get [`Event::BlockLoaded`], on which appends are retried.

@@ -4,6 +4,7 @@
 
 mod completion;
 mod handover;
+mod runs;
 mod shard_moves;
 
 pub use shard_moves::ClosedLog;
@@ -12,6 +13,7 @@ use super::cycle::Cycle;
 use super::direct::DirectWrites;
 use super::flush::{Flushes, Pressure};
 use super::format::FormatGate;
+use super::gather::Gather;
 use super::jobs::{Jobs, Out};
 use super::last_block::LastBlocks;
 use super::logs::Logs;
@@ -22,12 +24,12 @@ use super::truncate::Truncations;
 use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState, VolumeIx};
 use crate::PartitionKey;
 use crate::background::Debt;
-use crate::batch::Checked;
+use crate::batch::{BatchInfo, Checked};
 use crate::checkpoint::PartitionState;
 use crate::job::{Work, use_id};
 use crate::layout;
 use crate::mutant::{self, Mutant};
-use crate::partition::{Appended, DirectLimits, LogSettings, PartitionLog};
+use crate::partition::{Appended, DirectLimits, LogSettings, PartitionLog, Route};
 use crate::random::SplitMix;
 use crate::wal::writer::{CommitBuffer, FileRequest, Submission, WalWriter};
 use crate::wal::{Frame, Lsn, mutant as wal_mutant};
@@ -38,6 +40,9 @@ use std::collections::VecDeque;
 /// check of retention: a stream processor deletes what it has read every few seconds.
 const ROOM_AT_ONCE: u64 = 1 << 20;
 
+/// After how long an idle WAL states its durable LSN while the drive is short of time, ms. That costs an operation.
+const STATE_DURABLE_LATE_MS: u64 = 100;
+
 /// An append whose commit is not durable.
 struct Pending {
     lsn: Lsn,
@@ -46,7 +51,7 @@ struct Pending {
     position: u64,
     end: i64,
     max_timestamp: i64,
-    /// The batch's size if it is written directly, otherwise 0.
+    /// The size of its batches if they are written directly, otherwise 0.
     direct_bytes: u64,
 }
 
@@ -66,6 +71,7 @@ pub(super) struct Volume<B> {
     pub jobs: Jobs,
     pub flushes: Flushes,
     pub direct: DirectWrites,
+    pub gather: Gather,
     pub truncations: Truncations,
     pub removals: Removals,
     pub reuse: Reuse,
@@ -90,6 +96,7 @@ impl<B: CommitBuffer> Volume<B> {
             jobs: Jobs::new(ix),
             flushes: Flushes::new(settings.write_bytes),
             direct: DirectWrites::new(),
+            gather: Gather::default(),
             truncations: Truncations::default(),
             removals: Removals::default(),
             reuse: Reuse::default(),
@@ -143,6 +150,9 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// Applies a frame that changes no segment to a log, and appends it to the WAL.
     pub fn log_frame(&mut self, ix: PartitionIx, log: &mut PartitionLog, frame: &Frame<'_>) -> Lsn {
+        if !wal_mutant::on(wal_mutant::Mutant::FrameOvertakesGathered) {
+            self.write_gathered(ix, log);
+        }
         self.cycle.note_dirty(ix, log);
         log.log_frame(&mut self.wal, frame)
     }
@@ -154,25 +164,36 @@ impl<B: CommitBuffer> Volume<B> {
         batch: &Checked<'_>,
         leader_epoch: i32,
         wall_ms: i64,
+        may_gather: bool,
     ) -> Appended {
         let (log, size) = (&mut shard.logs[ix], batch.info.size as u64);
-        log.roll_for(&batch.info, wall_ms);
+        if log.must_roll(&batch.info, wall_ms) {
+            if !wal_mutant::on(wal_mutant::Mutant::GatheredAcrossRoll) {
+                self.write_gathered(ix, log);
+            }
+            log.roll();
+        }
         if log.active.bytes == 0 {
             log.directory.spares.on_first_batch(shard.now_ms);
         }
-        let is_direct = self.direct.admit(log, size) && self.prepare_direct(ix, log, size);
+        let route = self.route(ix, log, &batch.info, may_gather);
+        let is_direct = route == Route::Direct;
         let (appended, taken) =
-            log.append(&mut self.wal, &mut shard.memory.spares, batch, leader_epoch, wall_ms, is_direct);
+            log.append(&mut self.wal, &mut shard.memory.spares, batch, leader_epoch, wall_ms, route);
         self.space.appended(size);
-        self.pending.push_back(Pending {
-            lsn: appended.lsn,
-            partition: ix,
-            segment: log.active.base,
-            position: log.active.bytes,
-            end: log.active.end,
-            max_timestamp: batch.info.max_timestamp,
-            direct_bytes: if is_direct { size } else { 0 },
-        });
+        self.gather.totals.appended += size;
+        self.gather.totals.logged += if route == Route::Logged { size } else { 0 };
+        if route != Route::Gathered {
+            self.pending.push_back(Pending {
+                lsn: appended.lsn,
+                partition: ix,
+                segment: log.active.base,
+                position: log.active.bytes,
+                end: log.active.end,
+                max_timestamp: batch.info.max_timestamp,
+                direct_bytes: if is_direct { size } else { 0 },
+            });
+        }
         self.cycle.note_dirty(ix, log);
         if mutant::on(Mutant::AcknowledgeAtAppend) {
             log.durable_end = log.active.end;
@@ -188,8 +209,34 @@ impl<B: CommitBuffer> Volume<B> {
         appended
     }
 
-    /// Returns whether the log's segment is ready for a direct batch, and begins a run for it if the segment has none.
-    fn prepare_direct(&mut self, ix: PartitionIx, log: &mut PartitionLog, size: u64) -> bool {
+    /// Decides how the next batch of a log reaches the disk, and queues the log or begins a run for it.
+    #[inline]
+    fn route(
+        &mut self,
+        ix: PartitionIx,
+        log: &mut PartitionLog,
+        info: &BatchInfo,
+        may_gather: bool,
+    ) -> Route {
+        if may_gather && self.gathers(log, info) {
+            if log.gathered.bytes == 0 {
+                self.gather.queue.push_back(ix);
+            }
+            return Route::Gathered;
+        }
+        self.write_gathered(ix, log);
+        let size = info.size as u64;
+        if !self.direct.admit(log, size) || !self.is_ready_for_direct(ix, log, size) {
+            return Route::Logged;
+        }
+        if log.active.direct_run_bytes() == 0 {
+            self.direct.begin_run(ix, log.active.base, &mut self.wal);
+        }
+        Route::Direct
+    }
+
+    /// Whether the log's segment can take `size` direct bytes. Queues the allocation that later ones need.
+    fn is_ready_for_direct(&mut self, ix: PartitionIx, log: &mut PartitionLog, size: u64) -> bool {
         let limits = DirectLimits {
             preallocation_max: self.space.preallocation_max(self.direct.shares()),
             covered: self.cycle.covered(),
@@ -199,14 +246,12 @@ impl<B: CommitBuffer> Volume<B> {
         if log.active.direct.wanted_allocation.is_some() {
             self.flushes.resume(ix, log);
         }
-        if is_direct && log.active.direct_run_bytes() == 0 {
-            self.direct.begin_run(ix, log.active.base, &mut self.wal);
-        }
         is_direct
     }
 
     pub fn roll(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
         if log.active.bytes > 0 && log.truncation.is_none() && !log.rejects_changes() {
+            self.write_gathered(ix, log);
             log.roll_now(&mut self.wal);
             self.cycle.note_dirty(ix, log);
             self.flushes.enqueue(ix, log);
@@ -221,6 +266,7 @@ impl<B: CommitBuffer> Volume<B> {
         cause: StartCause,
     ) -> Lsn {
         let log = &mut shard.logs[ix];
+        self.write_gathered(ix, log);
         if start >= log.end() && (log.active.bytes >= ROOM_AT_ONCE || log.is_offline()) {
             self.roll(ix, log);
         }
@@ -294,7 +340,9 @@ impl<B: CommitBuffer> Volume<B> {
         // Only a checkpoint frees room in the WAL, so the frames that it waits for get room beyond the limit. They are
         // bounded by what was appended when it began.
         let beyond_limit = self.wal.is_stalled()
-            && (self.cycle.waits_for_commit(self.wal.durable()) || self.awaits_direct_batches(&shard.logs));
+            && (self.cycle.waits_for_commit(self.wal.durable())
+                || self.awaits_direct_batches(&shard.logs)
+                || self.awaits_gathered_batches(&shard.logs));
         if let Some(request) = self.wal.wants_file(use_id(shard.random.draw()), beyond_limit) {
             self.prepare_wal_file(request);
         }
@@ -341,6 +389,7 @@ impl<B: CommitBuffer> Volume<B> {
             let pressure = Pressure {
                 debt: self.flush_debt(shard),
                 is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_stalled(),
+                is_gathering: self.gather.turn_size().is_some(),
                 has_truncations: !self.truncations.partitions().is_empty(),
                 preallocation_max: self.space.preallocation_max(self.log_count),
             };
@@ -387,6 +436,7 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// See [`Store::write_out`](super::Store::write_out).
     pub fn write_out(&mut self, shard: &mut ShardState) -> bool {
+        self.write_all_gathered(&mut shard.logs);
         let is_at_rest = !self.cycle.is_active() && self.jobs.is_idle();
         if is_at_rest && self.cycle.is_dirty() {
             self.begin_checkpoint(shard);
@@ -431,6 +481,10 @@ impl<B: CommitBuffer> Volume<B> {
         Some(self.cycle.due_ms(is_large))
     }
 
+    fn state_durable_after_ms(&self) -> u64 {
+        if self.gather.pace().has_turns() { STATE_DURABLE_LATE_MS } else { STATE_DURABLE_AFTER_MS }
+    }
+
     pub fn tick(&mut self, shard: &mut ShardState) {
         let now_ms = shard.now_ms;
         let has_room = self.has_room_for_spare_files();
@@ -440,7 +494,7 @@ impl<B: CommitBuffer> Volume<B> {
         self.jobs.tick(now_ms);
         if !self.wal.is_idle() || !self.wal.has_unstated() {
             self.idle_since = None;
-        } else if now_ms >= *self.idle_since.get_or_insert(now_ms) + STATE_DURABLE_AFTER_MS {
+        } else if now_ms >= *self.idle_since.get_or_insert(now_ms) + self.state_durable_after_ms() {
             self.wal.state_durable();
         }
         if self.checkpoint_deadline(now_ms).is_some_and(|due_ms| now_ms >= due_ms) {
@@ -450,7 +504,7 @@ impl<B: CommitBuffer> Volume<B> {
 
     pub fn next_deadline(&self, now_ms: u64) -> Option<u64> {
         let state = if self.wal.is_idle() && self.wal.has_unstated() {
-            Some(self.idle_since.unwrap_or(now_ms) + STATE_DURABLE_AFTER_MS)
+            Some(self.idle_since.unwrap_or(now_ms) + self.state_durable_after_ms())
         } else {
             None
         };
@@ -467,6 +521,12 @@ impl<B: CommitBuffer> Volume<B> {
             if let Some(dirty) = log.coverage.dirty {
                 assert!(dirty > self.cycle.covered(), "what is covered is not dirty");
             }
+        }
+        let gathering = || logs.of_volume(self.ix).filter(|log| log.gathered.bytes > 0);
+        assert_eq!(gathering().map(|log| log.gathered.bytes).sum::<u64>(), self.wal.gathered_bytes());
+        for log in gathering() {
+            let is_queued = |ix: &PartitionIx| logs.get(*ix).is_some_and(|queued| std::ptr::eq(queued, log));
+            assert!(self.gather.queue.iter().any(is_queued), "gathered batches wait for a turn");
         }
         self.jobs.check();
         assert!(self.pending.iter().zip(self.pending.iter().skip(1)).all(|(a, b)| a.lsn < b.lsn));

@@ -4,7 +4,7 @@
 use super::Event;
 use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, StartCause, Store, VolumeIx};
 use crate::batch::{BatchInfo, Checked};
-use crate::partition::Target;
+use crate::partition::{Target, gathered};
 use crate::prefetch;
 use crate::seed::Seed;
 use crate::wal::writer::CommitBuffer;
@@ -98,11 +98,57 @@ impl<B: CommitBuffer> Store<B> {
         leader_epoch: i32,
         wall_ms: i64,
     ) -> Appended {
+        let volume = self.volume_for_append(ix, batch);
+        self.volumes[volume].append(&mut self.shard, ix, batch, leader_epoch, wall_ms, false)
+    }
+
+    /// As [`append`](Self::append), but at the volume's [`Pace`](super::Pace). A batch that waits for its frame gets the LSN
+    /// [`Appended::GATHERED`], and only the log's durable offset shows when it is durable.
+    #[doc(hidden)]
+    pub fn append_or_gather(
+        &mut self,
+        ix: PartitionIx,
+        batch: &Checked<'_>,
+        leader_epoch: i32,
+        wall_ms: i64,
+    ) -> Appended {
+        let volume = self.volume_for_append(ix, batch);
+        self.volumes[volume].append(&mut self.shard, ix, batch, leader_epoch, wall_ms, true)
+    }
+
+    #[inline]
+    fn volume_for_append(&self, ix: PartitionIx, batch: &Checked<'_>) -> usize {
         if self.wants_prefetch() {
             self.log(ix).tail.prefetch_chunk(batch.info.size);
         }
-        let volume = self.volume_of(ix);
-        self.volumes[volume.index()].append(&mut self.shard, ix, batch, leader_epoch, wall_ms)
+        self.volume_of(ix).index()
+    }
+
+    /// The log's batches are never gathered: other work waits for each of them.
+    #[doc(hidden)]
+    pub fn exempt_from_gathering(&mut self, ix: PartitionIx) {
+        self.log_mut(ix).gathered.is_exempt = true;
+    }
+
+    /// The bytes at a log's end that have no frame yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn gathered_bytes(&self, ix: PartitionIx) -> u64 {
+        self.log(ix).gathered.bytes
+    }
+
+    /// Whether a log still has records below `offset` that are not durable. A deleted or closed log has none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unsynced_below(&self, ix: PartitionIx, offset: i64) -> bool {
+        self.shard.logs.live(ix).is_some_and(|log| log.durable_end < offset.min(log.end()))
+    }
+
+    /// The frame of a log's last durable batch, or 0.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_durable_append(&self, ix: PartitionIx) -> Lsn {
+        self.log(ix).coverage.durable_append
     }
 
     /// Notes that leader epoch `epoch` begins at the log's end, before it has a record. Returns the frame to wait for
@@ -110,6 +156,7 @@ impl<B: CommitBuffer> Store<B> {
     pub fn start_epoch(&mut self, ix: PartitionIx, epoch: i32) -> Option<Lsn> {
         assert!(self.log(ix).truncation.is_none(), "a log that is being cut has no leader here");
         let (volume, log) = self.volume_and_log(ix);
+        volume.write_gathered(ix, log);
         let lsn = log.start_epoch(&mut volume.wal, epoch)?;
         volume.cycle.note_dirty(ix, log);
         Some(lsn)
@@ -122,6 +169,10 @@ impl<B: CommitBuffer> Store<B> {
         let (volume, log) = self.volume_and_log(ix);
         if log.rejects_changes() {
             return None;
+        }
+        // The frame may overtake gathered batches above the watermark, unless a checkpoint will cover theirs.
+        if offset > log.durable_end.max(log.state.high_watermark) || gathered::is_captured(log) {
+            volume.write_gathered(ix, log);
         }
         let lsn = log.note_high_watermark(&mut volume.wal, offset)?;
         volume.cycle.note_dirty(ix, log);
@@ -229,6 +280,7 @@ impl<B: CommitBuffer> Store<B> {
     fn request_truncation(&mut self, ix: PartitionIx, target: Target, is_urgent: bool) {
         self.moves.restart(&mut self.shard, ix);
         let (volume, log) = self.volume_and_log(ix);
+        volume.write_gathered(ix, log);
         volume.truncations.request(ix, log, target, is_urgent);
     }
 
@@ -255,6 +307,8 @@ impl<B: CommitBuffer> Store<B> {
     /// [Pauses](Self::is_paused) a log whose move has caught up.
     #[doc(hidden)]
     pub fn pause_move(&mut self, ix: PartitionIx) {
+        let (volume, log) = self.volume_and_log(ix);
+        volume.write_gathered(ix, log);
         self.moves.pause(&mut self.shard, ix);
     }
 

@@ -77,7 +77,7 @@ fn a_direct_write_that_is_torn_in_a_logged_batch_is_no_damage() {
     replace_file(&disk, &segment, &[&[0; 512], &written[512..]].concat()).unwrap();
     let frames = [
         (0, Frame::Append { segment: 0, position: 0, batch: (&logged, &[]) }),
-        (0, Frame::Direct { segment: 0, position, header: &direct[..HEADER_BYTES], last_block }),
+        (0, Frame::Direct { segment: 0, position, headers: &direct[..HEADER_BYTES], last_block }),
         (1, Frame::LogStart { start: 0 }),
     ];
     let synced_bytes = || {

@@ -91,6 +91,8 @@ pub(super) struct Files {
     unprepared_bytes: u64,
     /// Moving average.
     commit_bytes: u64,
+    /// The drive has no time for zeros, however small the commits are.
+    pub skips_zeros: bool,
 }
 
 impl Files {
@@ -117,6 +119,7 @@ impl Files {
             part: None,
             unprepared_bytes: 0,
             commit_bytes: 0,
+            skips_zeros: false,
         }
     }
 
@@ -164,6 +167,7 @@ impl Files {
     pub fn place(&mut self, disk_len: u64, durable: Lsn) -> Option<(u32, u64)> {
         if let Some(at) = self.current {
             let is_replaced = self.files[at as usize].is_unfilled
+                && !self.skips_zeros
                 && self.commit_bytes.max(disk_len) < SMALL_COMMIT_BYTES
                 && self.files.iter().any(|file| file.state == State::Ready);
             let file = &mut self.files[at as usize];
@@ -227,12 +231,12 @@ impl Files {
     /// [`WalWriter::wants_file`](super::writer::WalWriter::wants_file).
     pub fn wants(&mut self, largest: u64, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
         if let Some(part) = self.part.take() {
-            let has_large_commits = self.commit_bytes >= LARGE_COMMIT_BYTES;
-            if !has_large_commits && self.debt() == Debt::NONE {
+            let skips_zeros = self.skips_zeros || self.commit_bytes >= LARGE_COMMIT_BYTES;
+            if !skips_zeros && self.debt() == Debt::NONE {
                 return Some(part);
             }
             // If filling could not keep up, a replacement would be no better.
-            self.files[part.file as usize].is_unfilled = has_large_commits;
+            self.files[part.file as usize].is_unfilled = skips_zeros;
             // The rest is allocated, and reads as zeros once the last block has set the file's size.
             self.unprepared_bytes = BLOCK as u64;
             let end = part.usage.file_bytes;

@@ -24,6 +24,7 @@
 //!  11  in memory       1: records count before they are durable from here on, 0: not any more, 2: as 1, for `quorum`
 //!  12  direct          segment | position | header of the batch, 61 bytes | its bytes behind the last block boundary
 //!  13  purge offset    offset i64
+//!  14  direct run      segment | position | number of batches u32 | their headers | the bytes behind the last block boundary
 //! ```
 
 use crate::PartitionKey;
@@ -62,6 +63,7 @@ const KIND_REFERENCE: u16 = 10;
 const KIND_IN_MEMORY: u16 = 11;
 const KIND_DIRECT: u16 = 12;
 const KIND_PURGE_OFFSET: u16 = 13;
+const KIND_DIRECT_RUN: u16 = 14;
 
 /// A change to one partition's log.
 #[doc(hidden)]
@@ -157,16 +159,16 @@ pub enum Frame<'a> {
         /// Whether they may.
         counts: bool,
     },
-    /// Since format 7: a record batch was written straight to its segment. The segment was synced up to the batch's last
-    /// block boundary before the commit with this frame was written.
+    /// Since format 7: consecutive record batches were written straight to their segment, up to their last block boundary.
+    /// More than one batch needs format 10.
     Direct {
         /// Base offset of the segment.
         segment: i64,
-        /// Byte position of the batch in the segment.
+        /// Byte position of the first batch in the segment.
         position: u64,
-        /// The batch's header.
-        header: &'a [u8],
-        /// The batch's bytes behind its last block boundary. The segment need not have them yet.
+        /// The batches' headers, concatenated.
+        headers: &'a [u8],
+        /// The bytes behind the last block boundary. The segment need not have them yet.
         last_block: &'a [u8],
     },
     /// Since format 8: sets the log's [purge offset](crate::compaction::CompactionState::purge_offset).
@@ -196,6 +198,7 @@ impl<'a> Frame<'a> {
             Frame::HighWatermark { .. } => KIND_HIGH_WATERMARK,
             Frame::Reference { .. } => KIND_REFERENCE,
             Frame::InMemory { .. } | Frame::QuorumDurability => KIND_IN_MEMORY,
+            Frame::Direct { headers, .. } if headers.len() > HEADER_BYTES => KIND_DIRECT_RUN,
             Frame::Direct { .. } => KIND_DIRECT,
             Frame::PurgeOffset { .. } => KIND_PURGE_OFFSET,
         }
@@ -216,7 +219,10 @@ impl<'a> Frame<'a> {
             Frame::EpochStart { .. } => 12,
             Frame::Reference { header, .. } => 20 + header.len(),
             Frame::InMemory { .. } | Frame::QuorumDurability => 1,
-            Frame::Direct { last_block, .. } => 16 + HEADER_BYTES + last_block.len(),
+            Frame::Direct { headers, last_block, .. } => {
+                let count_bytes = if headers.len() > HEADER_BYTES { 4 } else { 0 };
+                16 + count_bytes + headers.len() + last_block.len()
+            }
         }
     }
 
@@ -272,10 +278,13 @@ impl<'a> Frame<'a> {
             }
             Frame::InMemory { counts } => out.put(&[u8::from(*counts)]),
             Frame::QuorumDurability => out.put(&[2]),
-            Frame::Direct { segment, position, header, last_block } => {
+            Frame::Direct { segment, position, headers, last_block } => {
                 out.put(&segment.to_le_bytes());
                 out.put(&position.to_le_bytes());
-                out.put(header);
+                if headers.len() > HEADER_BYTES {
+                    out.put(&((headers.len() / HEADER_BYTES) as u32).to_le_bytes());
+                }
+                out.put(headers);
                 out.put(last_block);
             }
         }
@@ -380,8 +389,13 @@ fn decode(kind: u16, payload: &[u8]) -> Option<Frame<'_>> {
         KIND_IN_MEMORY if payload == [2] => Frame::QuorumDurability,
         KIND_IN_MEMORY => Frame::InMemory { counts: *payload.first()? != 0 },
         KIND_DIRECT => {
-            let (header, last_block) = payload.get(16..)?.split_at_checked(HEADER_BYTES)?;
-            Frame::Direct { segment: offset(0)?, position: number(8)?, header, last_block }
+            let (headers, last_block) = payload.get(16..)?.split_at_checked(HEADER_BYTES)?;
+            Frame::Direct { segment: offset(0)?, position: number(8)?, headers, last_block }
+        }
+        KIND_DIRECT_RUN => {
+            let count = small(16).filter(|count| *count > 1)? as usize;
+            let (headers, last_block) = payload.get(20..)?.split_at_checked(count * HEADER_BYTES)?;
+            Frame::Direct { segment: offset(0)?, position: number(8)?, headers, last_block }
         }
         KIND_PURGE_OFFSET if payload.len() == 8 => Frame::PurgeOffset { offset: offset(0)? },
         _ => return None,
@@ -409,8 +423,9 @@ mod tests {
             Frame::Reference { segment: 8, position: 5, crc: 77, header: &[3; HEADER_BYTES] },
             Frame::InMemory { counts: true },
             Frame::QuorumDurability,
-            Frame::Direct { segment: 8, position: 5, header: &[3; HEADER_BYTES], last_block: b"end" },
+            Frame::Direct { segment: 8, position: 5, headers: &[3; HEADER_BYTES], last_block: b"end" },
             Frame::PurgeOffset { offset: 9 },
+            Frame::Direct { segment: 8, position: 5, headers: &[3; 3 * HEADER_BYTES], last_block: b"end" },
         ];
         let mut body = vec![0; frames.iter().map(Frame::encoded_len).sum()];
         let mut at = 0;
@@ -420,16 +435,18 @@ mod tests {
         assert_eq!(Frame::decode_all(&body).map(|(_, f)| f).collect::<Vec<_>>(), frames);
         let mut kinds: Vec<u16> = frames.iter().map(Frame::kind).collect();
         kinds.dedup();
-        assert_eq!(kinds, (1..=13).collect::<Vec<u16>>(), "every kind is here");
+        assert_eq!(kinds, (1..=14).collect::<Vec<u16>>(), "every kind is here");
     }
 
     #[test]
     fn the_newer_frames_have_their_documented_layout() {
         let key = PartitionKey { topic: uuid::Uuid::from_bytes([7; 16]), partition: 4 };
         let header = &[3; HEADER_BYTES];
-        let direct = Frame::Direct { segment: 8, position: 5, header, last_block: b"end" };
+        let direct = |headers| Frame::Direct { segment: 8, position: 5, headers, last_block: b"end" };
+        let (two, place) = (&[3; 2 * HEADER_BYTES], [8i64.to_le_bytes(), 5u64.to_le_bytes()].concat());
         for (frame, kind, payload) in [
-            (direct, 12, [&8i64.to_le_bytes()[..], &5u64.to_le_bytes(), header, b"end"].concat()),
+            (direct(&header[..]), 12, [&place[..], header, b"end"].concat()),
+            (direct(&two[..]), 14, [&place[..], &2u32.to_le_bytes(), two, b"end"].concat()),
             (Frame::PurgeOffset { offset: 9 }, 13, 9i64.to_le_bytes().to_vec()),
             (
                 Frame::Seed { start: 9, last_epoch: 2, producers: b"p" },
@@ -452,7 +469,7 @@ mod tests {
 
         /// A payload of any length is a frame or none, never a panic.
         #[test]
-        fn any_payload_decodes_or_not(kind in 0u16..15, payload in proptest::collection::vec(any::<u8>(), 0..100)) {
+        fn any_payload_decodes_or_not(kind in 0u16..16, payload in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = decode(kind, &payload);
         }
     }

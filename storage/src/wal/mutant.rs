@@ -30,6 +30,22 @@ pub enum Mutant {
     SkipsDurableFiles,
     /// Recovery skips files by the first LSN in a later file's header, which is only a lower bound.
     SkipsByFileHeader,
+    /// Recovery checks only the first batch of a direct frame.
+    OnlyFirstBatchChecked,
+    /// A marker is gathered like any batch, so a direct frame can hold only its header.
+    MarkerGathered,
+    /// A frame overtakes the gathered batches of its partition.
+    FrameOvertakesGathered,
+    /// A segment rolls while it has gathered batches.
+    GatheredAcrossRoll,
+    /// A run is written directly although it crosses no block boundary.
+    RunWithinBlock,
+    /// A checkpoint that has captured gathered batches does not cover their frames.
+    CaptureBeforeItsFrames,
+    /// A run passes the end that a checkpoint has captured without a block image.
+    NoImageBehindGathered,
+    /// A full WAL does not grow for the gathered batches that a checkpoint waits for.
+    NoRoomForGathered,
 }
 
 crate::mutant_switch!();

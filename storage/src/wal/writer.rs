@@ -18,6 +18,7 @@ use crate::wal::files::Files;
 use crate::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_frames};
 use crate::wal::{Frame, Lsn};
 use std::collections::VecDeque;
+use std::ops::Range;
 
 /// Memory that a commit is built in and written from: block-aligned, a multiple of a block long.
 pub trait CommitBuffer {
@@ -131,6 +132,10 @@ pub struct WalWriter<B> {
     /// See [`SMALL_COMMITS_TO_SHRINK`].
     small_commits: u32,
     backlog: u64,
+    /// Bytes of appended batches that have no frame yet.
+    gathered: u64,
+    /// Only commits with a lower number are submitted.
+    commit_limit: u64,
     /// The commit with this frame and all later ones are not submitted yet.
     held_from: Option<Lsn>,
     /// The first frame whose direct write is not done. Its commit is not durable, even if it is written.
@@ -158,6 +163,8 @@ impl<B: CommitBuffer> WalWriter<B> {
             capacity: COMMIT_BYTES_MIN,
             small_commits: 0,
             backlog: 0,
+            gathered: 0,
+            commit_limit: u64::MAX,
             held_from: None,
             unsynced_from: None,
             closed_at: None,
@@ -194,10 +201,44 @@ impl<B: CommitBuffer> WalWriter<B> {
         self.files.generation()
     }
 
-    /// Bytes appended that are not durable yet, direct batches included.
+    /// Bytes appended that are not durable yet, direct and gathered batches included.
     #[must_use]
     pub fn backlog_bytes(&self) -> u64 {
-        self.backlog
+        self.backlog + self.gathered
+    }
+
+    /// Bytes of appended batches that have no frame yet.
+    pub(crate) fn gathered_bytes(&self) -> u64 {
+        self.gathered
+    }
+
+    pub(crate) fn set_gathered_bytes(&mut self, bytes: u64) {
+        self.gathered = bytes;
+    }
+
+    /// The numbers of the commits that are begun and not submitted.
+    pub(crate) fn waiting_commits(&self) -> Range<u64> {
+        self.next_commit..self.next_commit + self.closed.len() as u64 + u64::from(self.filling.is_some())
+    }
+
+    /// All commits with a lower number are durable.
+    pub(crate) fn durable_commits(&self) -> u64 {
+        self.next_commit - self.in_flight.len() as u64
+    }
+
+    /// Whether fewer commits are in flight than are allowed.
+    pub(crate) fn has_free_slot(&self) -> bool {
+        self.in_flight.len() < self.settings.commits_in_flight
+    }
+
+    /// While this is set, new files are only allocated, and not filled with zeros.
+    pub(crate) fn skip_zeros(&mut self, skips: bool) {
+        self.files.skips_zeros = skips;
+    }
+
+    /// Holds back the commits from this number on.
+    pub(crate) fn limit_commits(&mut self, limit: u64) {
+        self.commit_limit = limit;
     }
 
     /// Bytes of all files that hold something a checkpoint does not cover.
@@ -219,13 +260,13 @@ impl<B: CommitBuffer> WalWriter<B> {
         self.filling.is_some() && self.closed.is_empty() && self.may_submit()
     }
 
-    /// Whether the next commit waits neither for those in flight nor for a direct write.
+    /// Whether the next commit waits neither for those in flight, nor for its turn, nor for a direct write.
     fn may_submit(&self) -> bool {
         let next = self.closed.front().or(self.filling.as_ref());
         let is_held = |lsn| next.is_some_and(|commit| commit.first_lsn + Lsn::from(commit.frames) > lsn);
         let from =
             if next.is_some_and(|commit| commit.is_barrier) { self.unsynced_from } else { self.held_from };
-        self.in_flight.len() < self.settings.commits_in_flight && !from.is_some_and(is_held)
+        self.has_free_slot() && self.next_commit < self.commit_limit && !from.is_some_and(is_held)
     }
 
     /// Whether a commit waits for a direct write.
@@ -245,10 +286,10 @@ impl<B: CommitBuffer> WalWriter<B> {
         self.closed.extend(self.filling.take());
     }
 
-    /// Whether nothing is being filled or written.
+    /// Whether nothing is being gathered, filled or written.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.in_flight.is_empty() && self.closed.is_empty() && self.filling.is_none()
+        self.in_flight.is_empty() && self.closed.is_empty() && self.filling.is_none() && self.gathered == 0
     }
 
     /// Whether the disk does not know yet how far it is durable.
@@ -257,7 +298,7 @@ impl<B: CommitBuffer> WalWriter<B> {
         self.stated < self.durable
     }
 
-    /// Appends a frame and returns its LSN. `direct_bytes` is the size of a direct batch, and 0 for other frames.
+    /// Appends a frame and returns its LSN. `direct_bytes` is the size of its direct batches, and 0 for other frames.
     #[inline]
     pub(crate) fn append_frame(&mut self, key: &PartitionKey, frame: &Frame<'_>, direct_bytes: u64) -> Lsn {
         let len = frame.encoded_len();

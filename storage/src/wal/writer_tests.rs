@@ -156,6 +156,25 @@ fn a_new_file_is_not_filled_beside_large_commits() {
 }
 
 #[test]
+fn a_drive_that_is_short_of_time_gets_no_zeros_for_small_commits() {
+    const FILE: u64 = 8 << 20;
+    let settings = WalSettings { file_bytes: FILE, max_bytes: 8 * FILE, commits_in_flight: 4 };
+    let mut wal = WalWriter::new(settings, FileUse { file_bytes: FILE, ..usage(100, 1) });
+    wal.skip_zeros(true);
+    let mut zeros = 0;
+    for _ in 0..3_000 {
+        append(&mut wal, 10);
+        let submission = wal.submit().unwrap();
+        wal.written(submission.commit);
+        if let Some(part) = wal.wants_file(7, false) {
+            zeros += part.zeros.map_or(0, |(from, to)| to - from);
+            wal.file_ready(&part);
+        }
+    }
+    assert!(wal.used_bytes() > FILE && zeros < FILE / 2, "{zeros}");
+}
+
+#[test]
 fn small_commits_after_a_burst_move_to_a_filled_file() {
     const FILE: u64 = 8 << 20;
     let settings = WalSettings { file_bytes: FILE, max_bytes: 8 * FILE, commits_in_flight: 4 };

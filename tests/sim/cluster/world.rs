@@ -18,6 +18,7 @@
 //! | `tiering` | archives topics in a faulty object store, and checks both tiers |
 //! | `stalls` | stalls drives with the durability `quorum`; handovers and demotion |
 //! | `shard_moves` | moves partitions between shards, and aims faults at that |
+//! | `metered` | gives the drives limits on bytes and operations, and makes the shards gather batches |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -35,6 +36,7 @@ mod lasting;
 mod loads;
 pub mod lost_quorum;
 pub mod members;
+pub mod metered;
 mod moves;
 mod node;
 mod operator;
@@ -201,6 +203,7 @@ pub struct World {
     tiering: Tiering,
     shard_moves: shard_moves::ShardMoves,
     has_stalls: bool,
+    metered: Option<metered::Metered>,
     is_traced: bool,
 }
 
@@ -268,6 +271,7 @@ impl World {
             fault_every_us: rng.pick(&[150_000, 1_000_000, 1_000_000]),
             faults: faults::some(&mut rng),
             nodes: Node::cluster(&mut rng, brokers, voters.clone()),
+            metered: metered::Metered::if_wanted(&mut rng),
             rng,
             now_us: 0,
             last_id: 0,

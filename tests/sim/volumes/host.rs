@@ -74,6 +74,9 @@ impl Host {
             self.in_progress.push((VolumeIx::of_job(id), Io::Job(id, Box::new(job))));
         }
         for volume in self.store.volumes() {
+            if self.store.volume(volume).wants_turn() && self.store.volume(volume).turns_in_flight() == 0 {
+                self.store.volume_mut(volume).take_turn();
+            }
             while let Some(next) = self.store.volume_mut(volume).next_commit() {
                 let path = self.store.volume(volume).wal_path(next.file);
                 let write = self.disks[volume.index()].submit(&path, next.position, &next.buffer)?;

@@ -289,29 +289,61 @@ impl Simulated for Volumes {
     const REPEAT: &'static str = "cargo test --workspace --test sim volumes::moves";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
-        let mut rng = Rng::new(seed);
-        let disks = VOLUMES.map(|_| SimDisk::new(rng.fork()));
-        let mut models = [Kind::Idempotent, Kind::Transactional, Kind::Compacted].map(Model::new);
-        for start in 1..=STARTS {
-            let mut host = Host::start(&disks, rng.fork()).expect("recovery succeeds");
-            if seed % 2 == 1 {
-                VOLUMES.iter().for_each(|volume| host.store.volume_mut(*volume).set_checkpoint_step(1));
-            }
-            Process { host, rng: rng.fork(), counts }.run(&mut models, start == STARTS);
-            crash(&disks, &mut rng);
-            if rng.percent(30) {
-                disks[rng.index(disks.len())].crash_in(Some(rng.below(30)));
-                assert!(Host::start(&disks, rng.fork()).is_ok() || disks.iter().any(SimDisk::has_crashed));
-                crash(&disks, &mut rng);
-            }
-        }
-        disks.iter().fold(0, |hash, disk| hash ^ disk.trace())
+        run(seed, counts, false)
     }
+}
+
+/// The same on drives that are short of time.
+struct Gathering;
+
+impl Simulated for Gathering {
+    const SEEDS: u64 = 20;
+    const EXPECTED: &'static [&'static str] = &["moves", "truncations during moves", "direct bytes"];
+    const REPEAT: &'static str = "cargo test --workspace --test sim volumes::gathering";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        run(seed, counts, true)
+    }
+}
+
+fn run(seed: u64, counts: &mut Counts, gathers: bool) -> u64 {
+    let mut rng = Rng::new(seed);
+    let disks = VOLUMES.map(|_| SimDisk::new(rng.fork()));
+    let mut models = [Kind::Idempotent, Kind::Transactional, Kind::Compacted].map(Model::new);
+    for start in 1..=STARTS {
+        let mut host = Host::start(&disks, rng.fork()).expect("recovery succeeds");
+        if seed % 2 == 1 {
+            VOLUMES.iter().for_each(|volume| host.store.volume_mut(*volume).set_checkpoint_step(1));
+        }
+        for volume in VOLUMES.into_iter().filter(|_| gathers) {
+            host.store.volume_mut(volume).enable_gathering();
+            host.store.volume_mut(volume).set_pace(crate::pace::random(&mut rng));
+        }
+        Process { host, rng: rng.fork(), counts }.run(&mut models, start == STARTS);
+        crash(&disks, &mut rng);
+        if rng.percent(30) {
+            disks[rng.index(disks.len())].crash_in(Some(rng.below(30)));
+            assert!(Host::start(&disks, rng.fork()).is_ok() || disks.iter().any(SimDisk::has_crashed));
+            crash(&disks, &mut rng);
+        }
+    }
+    disks.iter().fold(0, |hash, disk| hash ^ disk.trace())
 }
 
 #[test]
 fn moves() {
     run_all::<Volumes>();
+}
+
+#[test]
+fn gathering() {
+    run_all::<Gathering>();
+}
+
+#[test]
+fn a_gathered_marker_is_caught() {
+    use ringlog_storage::wal::mutant::{Mutant, set};
+    must_be_caught::<Gathering, _>(Mutant::MarkerGathered, set, "aborted transactions", 1);
 }
 
 #[test]

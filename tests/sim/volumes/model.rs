@@ -50,12 +50,12 @@ impl Model {
         let builder = BatchBuilder::new(Codec::None).producer(1, 0, offset as i32);
         let mut builder = builder.transactional(self.kind == Kind::Transactional, false);
         builder.push(1, Some(&[(offset % KEYS) as u8]), Some(&value), &[]);
-        store.append(ix, &stored(&builder.build(0, 0)).expect("a valid batch"), 0, 1);
+        store.append_or_gather(ix, &stored(&builder.build(0, 0)).expect("a valid batch"), 0, 1);
         self.values.truncate(offset as usize);
         self.values.push(Some(value));
         if self.kind == Kind::Transactional {
             let marker = marker_batch(Producer { id: 1, epoch: 0 }, Outcome::Abort, 0, 1);
-            store.append(ix, &stored(&marker).expect("a valid marker"), 0, 1);
+            store.append_or_gather(ix, &stored(&marker).expect("a valid marker"), 0, 1);
             self.values.push(None);
         }
         true

@@ -68,6 +68,7 @@ impl World {
             }
             self.now_ms += 1;
             shard.store.tick(self.now_ms);
+            shard.take_turn();
             shard.submit(usize::MAX)?;
             shard.complete(&mut self.rng, &mut self.model, &mut self.counts)?;
             shard.take_jobs(&mut self.model);

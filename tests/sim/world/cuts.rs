@@ -61,7 +61,7 @@ impl World {
         let lsn = shard.store.note_high_watermark(ix, offset);
         assert_eq!(lsn.is_some(), offset > partition.log.watermark, "{key}: the high watermark only rises");
         if let Some(lsn) = lsn {
-            partition.change(lsn, Change::Watermark(offset));
+            partition.change_before(shard.store.gathered_bytes(ix), lsn, Change::Watermark(offset));
             self.counts.note("high watermarks noted");
         }
     }

@@ -93,7 +93,7 @@ fn run_legend((index, run): (usize, &Run)) -> (Symbol, String) {
     (Symbol::Line(run_stroke(index)), name)
 }
 
-/// ColorBrewer's Set3, and the tan of its Set2.
+/// ColorBrewer's Set3, and the tan and pink of its Set2.
 fn stage_colour(stage: Stage) -> RGBColor {
     match stage {
         Stage::Socket => RGBColor(229, 196, 148),
@@ -101,6 +101,7 @@ fn stage_colour(stage: Stage) -> RGBColor {
         Stage::Queue => RGBColor(255, 237, 111),
         Stage::Forward => RGBColor(190, 186, 218),
         Stage::Append => RGBColor(179, 222, 105),
+        Stage::Drive => RGBColor(231, 138, 195),
         Stage::Log => RGBColor(253, 180, 98),
         Stage::Sync => RGBColor(128, 177, 211),
         Stage::Replicate => RGBColor(251, 128, 114),

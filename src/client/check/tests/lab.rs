@@ -50,6 +50,7 @@ impl Lab {
         let version = VersionFile {
             format: BASE_FORMAT,
             left_in: None,
+            several_directories: false,
             cluster_id: Some(CLUSTER),
             founder_level: None,
             node_id: 1,

@@ -2,7 +2,7 @@
 
 use super::membership::Membership;
 use crate::cold::{ColdCollect, ColdSort};
-use crate::files::version_file::{self, DIRECTORIES_FORMAT, VersionFile};
+use crate::files::version_file::{self, VersionFile};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
 use std::collections::BTreeSet;
@@ -357,7 +357,7 @@ pub(super) fn write_both(
     membership: &Membership,
     is_new: bool,
 ) -> Result<(), String> {
-    let version = VersionFile { format: version.format.max(DIRECTORIES_FORMAT), ..version.clone() };
+    let version = version.clone().with_siblings();
     let written = match is_new {
         true => membership.write(disk).and_then(|()| version_file::write(disk, &version)),
         false => version_file::write(disk, &version).and_then(|()| membership.write(disk)),

@@ -6,9 +6,9 @@
 
 use super::{Produce, ProducePart};
 use crate::shard::scratch::Lent;
+use crate::shard::timing::AppendTimes;
 use crate::shard::{ById, Shard, outbox, transactions};
 use bytes::Bytes;
-use ringlog_machine::latency::Done;
 use ringlog_machine::replica::{AppendOptions, InTransaction, Records};
 use ringlog_machine::transaction::Call;
 use ringlog_net::produce::PartitionResult;
@@ -50,7 +50,7 @@ pub(in crate::shard) enum Item {
     /// To a partition's owner: append the batch at this index of the request.
     Append { request: Arc<SharedProduce>, index: usize, key: PartitionKey, batch: Batch },
     /// To a request's home: every partition has its result, and these are the times of the last.
-    Finished { number: u64, done: Done },
+    Finished { number: u64, times: AppendTimes },
     /// To a request's home: a partition without a result no longer needs this much memory.
     Release { number: u64, bytes: usize },
     /// Between a transaction coordinator and a partition's owner.
@@ -130,10 +130,16 @@ impl SharedProduce {
     }
 
     /// On an owner: stores a partition's result.
-    pub(super) fn set_result(&self, shard: &Shard, index: usize, result: PartitionResult, done: Done) {
+    pub(super) fn set_result(
+        &self,
+        shard: &Shard,
+        index: usize,
+        result: PartitionResult,
+        times: AppendTimes,
+    ) {
         assert!(self.slots[index].result.set(result).is_ok(), "a partition has one result");
         if self.finish_one() {
-            outbox::push(shard, self.home, Item::Finished { number: self.number, done });
+            outbox::push(shard, self.home, Item::Finished { number: self.number, times });
         }
     }
 
@@ -179,9 +185,9 @@ pub(in crate::shard) fn handle(shard: &Rc<Shard>, items: impl Iterator<Item = It
                 );
             }
             Item::Call(call) => transactions::receive_call(shard, *call),
-            Item::Finished { number, done } => {
+            Item::Finished { number, times } => {
                 let produce = requests.borrow_mut().remove(&number).expect("one shard finishes last");
-                produce.add_times(&done);
+                produce.add_times(&times);
                 produce.finish(shard);
             }
             Item::Release { number, bytes } => {

@@ -3,6 +3,7 @@
 use super::resubmit::is_written;
 use super::{blocking_on, halt_if_failed};
 use crate::clock::monotonic_ns;
+use crate::device::Completion;
 use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor::{self, VectoredWrite};
@@ -37,8 +38,7 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     let volume = VolumeIx::of_job(id);
     let (device, began_ns) = (&shard.shared.data_dirs[volume].device, monotonic_ns());
     device.begin_foreground(shard.id);
-    // The first run of a turn counts for all of them.
-    let bytes = shard.store().direct_bytes().saturating_sub(shard.counters().direct_write_bytes.get());
+    let bytes = job.write_sizes().iter().sum();
     shard.counters().direct_write_bytes.add(bytes);
     shard.storage.jobs_in_flight.update(|count| count + 1);
     let result = submit(&shard, volume, job).await;
@@ -52,6 +52,7 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     let now = shard.timing.read_time();
     shard.input().replicas.on_job(now, id, output);
     device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
+    device.meter.on_direct_write(shard.id, Completion { bytes, began_ns, ended_ns: now.monotonic_ns });
     shard.storage[volume].progress_ms.set(now.ms());
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);

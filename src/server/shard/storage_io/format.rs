@@ -5,8 +5,8 @@ use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::task;
-use ringlog_machine::files::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, raise_format};
-use ringlog_machine::metadata::features::LEVEL_4;
+use ringlog_machine::files::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, RUNS_FORMAT, raise_format};
+use ringlog_machine::metadata::features::{LEVEL_4, LEVEL_14};
 use ringlog_storage::store::{DIRECT_RUN_BYTES, VolumeIx};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +23,10 @@ pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>, volume: VolumeIx) {
         && shard.replicas().image().metadata_level() >= LEVEL_4
     {
         DIRECT_FORMAT
+    } else if shard.store().volume(volume).wants_gathering()
+        && shard.replicas().image().metadata_level() >= LEVEL_14
+    {
+        RUNS_FORMAT
     } else {
         return;
     };
@@ -44,9 +48,10 @@ async fn raise(shard: Rc<Shard>, volume: VolumeIx, format: u32) {
         (Ok(()), DIRECT_FORMAT) => {
             shard.input().replicas.store_mut().volume_mut(volume).enable_direct_writes(DIRECT_RUN_BYTES)
         }
+        (Ok(()), RUNS_FORMAT) => shard.input().replicas.store_mut().volume_mut(volume).enable_gathering(),
         (Ok(()), _) => shard.input().replicas.store_mut().volume_mut(volume).enable_format_8(),
-        (Err(error), DIRECT_FORMAT) => {
-            logging::warn!(%error, "cannot raise the format in VERSION; large batches are still written twice");
+        (Err(error), DIRECT_FORMAT | RUNS_FORMAT) => {
+            logging::warn!(%error, "cannot raise the format in VERSION; batches are still written twice");
         }
         (Err(error), _) => {
             logging::warn!(%error, "cannot raise the format in VERSION; compaction and transactions wait")

@@ -1,5 +1,6 @@
 //! The I/O that a shard has in progress in each data directory.
 
+use super::turns::Turns;
 use crate::node::DataDirs;
 use crate::runtime::file::DirectFile;
 use crate::runtime::signal::Signal;
@@ -34,6 +35,7 @@ pub(in crate::shard) struct VolumeIo {
     pub progress_ms: Cell<u64>,
     pub(super) last_full_ms: Cell<Option<u64>>,
     pub(super) next_format_attempt_ms: Cell<u64>,
+    pub(super) turns: Turns,
     debts: [Cell<Debt>; Class::ALL.len()],
 }
 

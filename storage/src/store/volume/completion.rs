@@ -27,6 +27,7 @@ impl<B: CommitBuffer> Volume<B> {
             let pins_memory = p.direct_bytes > 0 && shard.memory.is_over_limit();
             let Some(log) = shard.logs.live_mut(p.partition) else { continue };
             log.made_durable(p.segment, p.position, p.end, p.max_timestamp);
+            log.coverage.durable_append = p.lsn;
             if shard.events.back() != Some(&Event::Durable(p.partition)) {
                 shard.events.push_back(Event::Durable(p.partition));
             }

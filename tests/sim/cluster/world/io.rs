@@ -88,6 +88,7 @@ impl World {
                 if shard.scrub(now) {
                     self.counts.note("reads of the scrub");
                 }
+                self.change_pace(id);
             }
             ShardEvent::ShardMove(message) => shard_moves::on_message(replicas, *message),
             ShardEvent::Call(call) => shard.machine.on_call(now, *call),
@@ -225,6 +226,7 @@ impl World {
 
     fn submit_commits_of(&mut self, id: ShardId, volume: VolumeIx) -> bool {
         let (now, slow_us, mut any) = (self.time(id.at), self.nodes[id.at].slow_us.clone(), false);
+        any |= self.take_turn(id, volume);
         while let Some(submission) = self.shard_mut(id).machine.replicas.next_commit(volume) {
             any = true;
             let shard = self.shard_mut(id);
@@ -240,9 +242,10 @@ impl World {
                 false if self.promise == Promise::Memory => self.rng.below(20_000),
                 false => self.rng.below(2_000),
             };
+            let queued_us = self.charge_drive(id, volume, submission.buffer.len() as u64);
             self.on_shard(
                 id,
-                100 + delay_us,
+                100 + delay_us + queued_us,
                 ShardEvent::Commit { volume, commit: submission.commit, write },
             );
         }
@@ -259,6 +262,11 @@ impl World {
             Effect::Imported(token, result) => self.on_imported(id, token, result),
             Effect::ResumeImports => self.on_shard(id, 100, ShardEvent::ResumeImports),
             Effect::Validate(validation) => self.on_pool(id, ShardEvent::Validate(Box::new(validation))),
+            Effect::Job(job_id, job) if self.metered.is_some() && job.is_direct_write() => {
+                let queued_us =
+                    self.charge_drive(id, VolumeIx::of_job(job_id), job.write_sizes().iter().sum());
+                self.on_shard(id, queued_us, ShardEvent::Job(job_id, Box::new(job)));
+            }
             Effect::Job(job_id, job) => self.on_pool(id, ShardEvent::Job(job_id, Box::new(job))),
             Effect::Propose { id: proposal, command, timeout_ms } => {
                 self.carry_out_proposal(id, proposal, command, timeout_ms)

@@ -41,6 +41,7 @@ impl World {
         let version = VersionFile {
             format: BASE_FORMAT,
             left_in: None,
+            several_directories: false,
             cluster_id: None,
             founder_level: Some(LEVEL_MAX),
             node_id: at as i32,

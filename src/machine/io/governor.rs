@@ -1,0 +1,245 @@
+//! Decides how producers' records are written to one drive, and estimates how much room it has left.
+//!
+//! While the drive has time to spare, every batch is committed at once, which has the lowest latency. Two states change that:
+//!
+//! | State | Begins when | Ends when | Effect |
+//! |---|---|---|---|
+//! | gathering | the load, with its logged bytes counted twice, nears the limit on bytes | the load has for a while been low enough to be written twice | batches wait for their partition's turn, and are written once |
+//! | crowded | the commits of many shards use up the operations | a larger window lengthens no commit | every commit waits for a turn |
+//!
+//! Gathering ends by the load and not by debt: debt disappears as soon as bytes are written once, so that would oscillate.
+//!
+//! Contract of [`Governor`]: call [`observe`](Governor::observe) about every [`PERIOD_NS`]. Then give the volumes the pace of
+//! its [`policy`](Governor::policy), and the drive's [`Window`](super::Window) the size.
+
+use super::limits::{Limit, Limits, Rates, Totals, UNQUEUED_NS_MIN};
+use ringlog_storage::store::{DIRECT_RUN_BYTES, Pace, TURN_RUNS_MAX, TurnSize};
+use ringlog_storage::wal::writer::COMMIT_BYTES;
+use serde::{Deserialize, Serialize};
+
+/// The time between two observations.
+pub const PERIOD_NS: u64 = 200_000_000;
+/// Only commits up to this size show the drive's latency. The transfer time of a larger one would hide queueing.
+pub const SMALL_COMMIT_BYTES: u64 = 32 << 10;
+const SECOND_NS: u64 = 1_000_000_000;
+/// Gathering begins above the first share of the limit on bytes, and may end below the second.
+const GATHERING_SHARES: (f64, f64) = (0.8, 0.7);
+/// The load must fit for the first of these times. That doubles, up to the second, whenever gathering begins again soon.
+const HOLD_NS: (u64, u64) = (10 * SECOND_NS, 640 * SECOND_NS);
+/// A turn uses this much of the drive's time. A quiet partition waits for two of them.
+const TURN_NS_MIN: u64 = 6_000_000;
+/// On a slow drive a turn is this many latencies long, so that the drive never waits for the next one.
+const TURN_LATENCIES: u64 = 6;
+/// The window is never smaller: one turn is at the drive while the next one is prepared.
+const TURNS_MIN: usize = 2;
+/// An operation is weighted as this many times the ratio of the two limits at most...
+const OPERATION_WEIGHT_MAX: f64 = 1.2;
+/// ... and rises by the first number in a period at the limit on operations, and falls by the second at that on bytes.
+const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.3, 0.15);
+/// A crowded window shrinks while commits take more than this many latencies, and grows below the second number.
+const COMMIT_LATENCIES: (f64, f64) = (3.0, 2.0);
+/// The bytes that a saturated drive writes per byte of gathered batches: with their frames, and the file system's journal.
+const GATHERED_COST: f64 = 1.1;
+/// The reported rates are averages over about this many periods.
+const REPORTED_PERIODS: f64 = 15.0;
+
+/// How the shards write to a drive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    pub pace: Pace,
+    /// The turns that may be in flight.
+    pub window: usize,
+}
+
+/// How close a drive is to its limit. A figure is `None` until the drive has been saturated once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Headroom {
+    /// The share of the drive's time that is used, from 0 to 1.
+    pub used_ratio: Option<f64>,
+    /// Which limit that share is of.
+    pub limit: Option<Limit>,
+    /// The bytes written per produced byte. `None` while nothing is produced.
+    pub write_amplification: Option<f64>,
+    /// The bytes that leaders and followers append.
+    pub produce_bytes_per_second: u64,
+    /// The estimate of that rate at saturation.
+    pub produce_bytes_per_second_max: Option<u64>,
+    /// Whether batches are gathered so that they are written once.
+    pub is_gathering: bool,
+}
+
+/// When batches are gathered.
+#[derive(Debug)]
+struct Gathering {
+    /// While they are: the last time at which the load was too high to be written twice.
+    needed_ns: Option<u64>,
+    ended_ns: Option<u64>,
+    hold_ns: u64,
+}
+
+impl Gathering {
+    fn observe(&mut self, now_ns: u64, rates: &Rates, limit: Option<f64>) {
+        let exceeds =
+            |bytes: f64, share: f64| limit.is_some_and(|limit| bytes + rates.indebted_bytes > share * limit);
+        let (begin_share, end_share) = GATHERING_SHARES;
+        // Gathering saves nothing if little is logged.
+        let is_logging = limit.is_some_and(|limit| rates.logged > limit / 10.0);
+        match self.needed_ns {
+            None if exceeds(rates.appended + rates.logged, begin_share) && is_logging => {
+                let is_soon = self.ended_ns.is_some_and(|ns| now_ns < ns + 6 * self.hold_ns);
+                self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
+                self.needed_ns = Some(now_ns);
+            }
+            Some(_) if exceeds(2.0 * rates.appended, end_share) => self.needed_ns = Some(now_ns),
+            Some(needed_ns) if now_ns >= needed_ns + self.hold_ns => {
+                (self.needed_ns, self.ended_ns) = (None, Some(now_ns))
+            }
+            _ => {}
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Governor {
+    /// The commits that one shard may have in flight, and that all may have.
+    commits_max: (usize, usize),
+    last: Option<(u64, Totals)>,
+    /// The rates of the last period, and their moving average.
+    previous: Rates,
+    average: Rates,
+    /// The time of the fastest recent small commit; 0 before the first.
+    latency_ns: u64,
+    limits: Limits,
+    /// The highest rate of operations so far may be far below the drive's limit. So they count as free for as long as
+    /// bytes run out first.
+    operation_weight: f64,
+    gathering: Gathering,
+    /// The window for all commits, while the drive is crowded.
+    crowded: Option<usize>,
+}
+
+impl Governor {
+    /// The governor of a drive to which `shards` write, each with up to `commits_in_flight`.
+    #[must_use]
+    pub fn new(shards: usize, commits_in_flight: usize) -> Governor {
+        Governor {
+            commits_max: (commits_in_flight, shards * commits_in_flight),
+            last: None,
+            previous: Rates::default(),
+            average: Rates::default(),
+            latency_ns: 0,
+            limits: Limits::default(),
+            operation_weight: 0.0,
+            gathering: Gathering { needed_ns: None, ended_ns: None, hold_ns: HOLD_NS.0 },
+            crowded: None,
+        }
+    }
+
+    /// `fastest_commit_ns` is of the [small](SMALL_COMMIT_BYTES) commits since the last call, if there were any.
+    pub fn observe(&mut self, now_ns: u64, totals: Totals, fastest_commit_ns: Option<u64>) {
+        let Some((last_ns, before)) = self.last.replace((now_ns, totals)) else { return };
+        assert!(now_ns > last_ns, "a period has a length");
+        let rates = Rates::between(&before, &totals, now_ns - last_ns);
+        // Large operations complete in lumps, so a rate counts only if two periods in a row have reached it.
+        let sustained = rates.zip(&std::mem::replace(&mut self.previous, rates), f64::min);
+        self.average = self.average.zip(&rates, |old, new| old + (new - old) / REPORTED_PERIODS);
+        if let Some(fastest_ns) = fastest_commit_ns {
+            // The latency of a drive can rise, but queueing must not pass for that.
+            let may_rise = !rates.is_saturated() && !self.policy().pace.has_turns();
+            let first_ns = if rates.is_saturated() { UNQUEUED_NS_MIN } else { fastest_ns };
+            let known_ns = if self.latency_ns == 0 { first_ns } else { self.latency_ns };
+            self.latency_ns = fastest_ns.min(known_ns + if may_rise { known_ns / 32 } else { 0 });
+        }
+        let limit = self.limits.observe(&sustained);
+        let step = match limit {
+            Some(Limit::Operations) => OPERATION_WEIGHT_STEPS.0,
+            Some(Limit::Bytes) => -OPERATION_WEIGHT_STEPS.1,
+            None if self.limits.has_more_bytes_than_operations(&sustained) => OPERATION_WEIGHT_STEPS.0,
+            None => 0.0,
+        };
+        self.operation_weight = (self.operation_weight + step).clamp(0.0, OPERATION_WEIGHT_MAX);
+        self.gathering.observe(now_ns, &sustained, self.limits.bytes.limit());
+        self.crowded = match self.crowded {
+            Some(window) => self.resized(window, &rates),
+            None => self.first_window(limit, &sustained),
+        };
+    }
+
+    /// The window for a drive that has become crowded: twice the commits that keep it busy.
+    fn first_window(&self, limit: Option<Limit>, rates: &Rates) -> Option<usize> {
+        let is_crowded = limit == Some(Limit::Operations)
+            && rates.commits > rates.operations / 2.0
+            && rates.commits_in_flight > self.commits_max.0 as f64;
+        is_crowded
+            .then(|| ((2.0 * rates.operations * self.latency_ns as f64 / 1e9).ceil() as usize).max(TURNS_MIN))
+    }
+
+    /// The next window of a crowded drive, or `None` once it no longer limits anything.
+    fn resized(&self, window: usize, rates: &Rates) -> Option<usize> {
+        let latencies =
+            rates.commits_in_flight / rates.commits.max(1.0) * 1e9 / self.latency_ns.max(1) as f64;
+        let has_operations_left = rates.operations < 0.85 * self.limits.operations.per_s;
+        let window = if has_operations_left || latencies < COMMIT_LATENCIES.1 {
+            window + window.div_ceil(8)
+        } else if latencies > COMMIT_LATENCIES.0 {
+            (window - window.div_ceil(4)).max(TURNS_MIN)
+        } else {
+            window
+        };
+        (window < self.commits_max.1).then_some(window)
+    }
+
+    /// The drive's latency without queueing, for [`queued_ns`](super::queued_ns).
+    #[must_use]
+    pub fn latency_ns(&self) -> u64 {
+        self.latency_ns
+    }
+
+    #[must_use]
+    pub fn policy(&self) -> Policy {
+        let commits_take_turns = self.crowded.is_some();
+        if self.gathering.needed_ns.is_none() {
+            let pace = Pace { gathering: None, commits_take_turns };
+            return Policy { pace, window: self.crowded.unwrap_or(usize::MAX) };
+        }
+        let bytes_per_s = self.limits.bytes.per_s;
+        let operation_bytes = self.operation_weight * bytes_per_s / self.limits.operations.per_s;
+        let operation_bytes = (operation_bytes as u64).min(DIRECT_RUN_BYTES);
+        let turn_ns = TURN_NS_MIN.max(TURN_LATENCIES * self.latency_ns);
+        let wanted_bytes = (bytes_per_s * turn_ns as f64 / 1e9) as u64;
+        let bytes = wanted_bytes.clamp(DIRECT_RUN_BYTES, COMMIT_BYTES as u64);
+        // A turn of a fast drive ends at its size or its number of runs, before it has used its time.
+        let least_bytes = bytes.min(TURN_RUNS_MAX * operation_bytes.max(DIRECT_RUN_BYTES / 2));
+        let window =
+            (TURNS_MIN * (wanted_bytes / least_bytes).max(1) as usize).max(self.crowded.unwrap_or(0));
+        Policy {
+            pace: Pace { gathering: Some(TurnSize { bytes, operation_bytes }), commits_take_turns },
+            window,
+        }
+    }
+
+    #[must_use]
+    pub fn headroom(&self) -> Headroom {
+        let Rates { bytes, operations, written_bytes, appended, passed, .. } = self.average;
+        let shares = [
+            self.limits.operations.limit().map(|limit| (operations / limit, Limit::Operations)),
+            self.limits.bytes.limit().map(|limit| (bytes / limit, Limit::Bytes)),
+        ];
+        let highest = shares.into_iter().flatten().max_by(|a, b| a.0.total_cmp(&b.0));
+        // Rates decay for ever, and never reach 0.
+        let per_appended = |rate: f64| (appended >= 1_000.0).then(|| rate / appended);
+        let cost = GATHERED_COST + (2.0 - GATHERED_COST) * per_appended(passed).unwrap_or(0.0);
+        Headroom {
+            used_ratio: highest.map(|(share, _)| share.min(1.0)),
+            limit: highest.map(|(_, limit)| limit),
+            write_amplification: per_appended(written_bytes),
+            produce_bytes_per_second: appended as u64,
+            produce_bytes_per_second_max: self
+                .limits
+                .bytes
+                .limit()
+                .map(|limit| (limit / cost).max(appended) as u64),
+            is_gathering: self.gathering.needed_ns.is_some(),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+use super::{Pace, TurnSize};
+use crate::PartitionKey;
+use crate::disk::faulty::FaultyDisk;
+use crate::store::fixture::{batch, commit_all, open, store};
+use crate::store::life::Life;
+use crate::store::{Appended, LogSettings, PartitionIx, Store, VolumeIx};
+use uuid::Uuid;
+
+const GATHERING: Pace =
+    Pace { gathering: Some(TurnSize { bytes: 64 << 10, operation_bytes: 0 }), commits_take_turns: false };
+
+fn gather(store: &mut Store<Vec<u8>>) {
+    store.volume_mut(VolumeIx::FIRST).enable_gathering();
+    store.volume_mut(VolumeIx::FIRST).set_pace(GATHERING);
+}
+
+fn is_gathered(store: &mut Store<Vec<u8>>, ix: PartitionIx, bytes: usize) -> bool {
+    store.append_or_gather(ix, &batch(1, bytes), 0, 1).lsn == Appended::GATHERED
+}
+
+#[test]
+fn a_turn_takes_the_partitions_that_have_waited_longest_with_all_their_batches() {
+    let mut store = store();
+    let logs = [0, 1, 2].map(|partition| open(&mut store, partition, LogSettings::default()));
+    gather(&mut store);
+    for at in [1, 2, 0, 1, 2, 0] {
+        assert!(is_gathered(&mut store, logs[at], 20 << 10));
+    }
+    assert!(store.next_commit().is_none() && store.wal().backlog_bytes() > 120 << 10);
+    store.volume_mut(VolumeIx::FIRST).take_turn();
+    assert_eq!(store.volume(VolumeIx::FIRST).turns_in_flight(), 1);
+    commit_all(&mut store);
+    assert_eq!(logs.map(|ix| store.durable_offset(ix)), [0, 2, 2]);
+    assert_eq!(store.volume(VolumeIx::FIRST).turns_in_flight(), 0);
+    store.volume_mut(VolumeIx::FIRST).set_pace(Pace::default());
+    commit_all(&mut store);
+    assert_eq!(logs.map(|ix| store.durable_offset(ix)), [2; 3], "nothing waits for a turn that never comes");
+    store.check();
+}
+
+#[test]
+fn quiet_and_exempt_partitions_and_plain_appends_do_not_wait() {
+    let mut store = store();
+    let [busy, quiet, exempt] =
+        [0, 1, 2].map(|partition| open(&mut store, partition, LogSettings::default()));
+    store.exempt_from_gathering(exempt);
+    store.volume_mut(VolumeIx::FIRST).set_pace(GATHERING);
+    assert!(!is_gathered(&mut store, busy, 20 << 10), "the directory lacks the format");
+    assert!(store.volume(VolumeIx::FIRST).wants_gathering());
+    assert!(store.volume(VolumeIx::FIRST).append_totals().passed > 20 << 10);
+    gather(&mut store);
+    let small: Vec<bool> = (0..6).map(|_| is_gathered(&mut store, busy, 2 << 10)).collect();
+    assert_eq!(small, [false, false, false, true, true, true]);
+    assert!(!is_gathered(&mut store, quiet, 100) && !is_gathered(&mut store, exempt, 20 << 10));
+    store.append(busy, &batch(1, 10), 0, 1);
+    commit_all(&mut store);
+    assert_eq!([busy, quiet, exempt].map(|ix| store.durable_offset(ix)), [8, 1, 1]);
+}
+
+#[test]
+fn commits_that_need_no_turn_cannot_starve_gathered_batches() {
+    let mut store = store();
+    let [busy, other] = [0, 1].map(|partition| open(&mut store, partition, LogSettings::default()));
+    gather(&mut store);
+    for _ in 0..4 {
+        store.append(other, &batch(1, 10), 0, 1);
+        assert!(store.next_commit().is_some());
+    }
+    assert!(is_gathered(&mut store, busy, 20 << 10) && store.volume(VolumeIx::FIRST).wants_turn());
+    store.volume_mut(VolumeIx::FIRST).take_turn();
+    assert!(is_gathered(&mut store, busy, 20 << 10));
+    assert!(!store.volume(VolumeIx::FIRST).wants_turn(), "only one turn waits for a slot");
+}
+
+#[test]
+fn a_commit_waits_for_its_turn_only_on_a_crowded_drive() {
+    let mut store = store();
+    let ix = open(&mut store, 0, LogSettings::default());
+    store.volume_mut(VolumeIx::FIRST).set_pace(Pace { gathering: None, commits_take_turns: true });
+    store.append(ix, &batch(1, 10), 0, 1);
+    assert!(store.next_commit().is_none() && store.volume(VolumeIx::FIRST).wants_turn());
+    store.volume_mut(VolumeIx::FIRST).take_turn();
+    assert!(!store.volume(VolumeIx::FIRST).wants_turn() && store.next_commit().is_some());
+    store.append(ix, &batch(1, 10), 0, 1);
+    assert!(store.next_commit().is_none());
+    store.volume_mut(VolumeIx::FIRST).set_pace(Pace::default());
+    assert!(store.next_commit().is_some());
+}
+
+#[test]
+fn small_batches_are_written_once_and_recovered_from_one_frame() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, key) =
+        (FaultyDisk::new(directory.path()), PartitionKey { topic: Uuid::from_u128(1), partition: 0 });
+    let mut life = Life::start(&disk);
+    let ix = life.open(key, LogSettings::default());
+    life.store.allow_overlap();
+    gather(&mut life.store);
+    let mut turn = || {
+        let before = life.store.wal().next_lsn();
+        (0..20).for_each(|_| _ = is_gathered(&mut life.store, ix, 2_000));
+        life.store.volume_mut(VolumeIx::FIRST).take_turn();
+        for _ in 0..2 {
+            while let Some((id, job)) = life.store.next_job() {
+                life.run(id, job);
+            }
+            life.commit();
+        }
+        life.store.wal().next_lsn() - before
+    };
+    let frames: Vec<u64> = (0..4).map(|_| turn()).collect();
+    assert_eq!((frames[0], frames[3]), (20, 1), "the segment is allocated first: {frames:?}");
+    assert_eq!(life.store.durable_offset(ix), 80);
+    let mut life = Life::start(&disk);
+    let ix = life.open(key, LogSettings::default());
+    assert_eq!(life.store.end_offset(ix), 80);
+}
