@@ -25,7 +25,8 @@
 //!
 //! Only time in which the leader looks counts. One that stood still has yet to hear what its followers said meanwhile.
 //! Time in which the leader's own disk is stalled does not count either: a smaller ISR would not move the high watermark, and
-//! the followers may share that disk.
+//! the followers may share that disk. While the leader's drive is short of time, a follower that keeps writing may lag for
+//! longer: in a saturated cluster, its lag is the producers' queue.
 
 use super::mutant::{self, Mutant};
 use super::policy::Policy;
@@ -50,6 +51,8 @@ const PASSED_OVER_MS_MAX: u64 = 60_000;
 const RECONNECT_PART: u64 = 4;
 /// Of the lag time, the part without progress after which the leader's own disk is stalled.
 const STALLED_PART: u64 = 2;
+/// While records queue for a drive, this part of the time counts against a follower that keeps writing.
+const QUEUED_PART: u64 = 30;
 /// The time between two proposals of an unchanged ISR.
 const CONFIRMATION_MS: u64 = 1_000;
 /// A follower's end where nothing is known.
@@ -60,6 +63,8 @@ const UNKNOWN: i64 = -1;
 struct Behind {
     end: i64,
     since_ms: u64,
+    /// The part of the time since then that does not count.
+    excused_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +93,7 @@ struct Follower {
 impl Follower {
     /// Whether it has not reached for a while what the log had.
     fn is_late(&self, now_ms: u64, lag_ms: u64) -> bool {
-        let is_it = self.behind.is_some_and(|behind| now_ms >= behind.since_ms + lag_ms);
+        let is_it = self.behind.is_some_and(|behind| now_ms >= behind.since_ms + behind.excused_ms + lag_ms);
         is_it && !mutant::on(Mutant::LateStays)
     }
 
@@ -349,6 +354,17 @@ impl Leadership {
         }
     }
 
+    /// Call it before [`look`](Self::look) while the leader's drive is short of time. The `writing` brokers have just made
+    /// records of some partition durable.
+    pub(super) fn allow_for_queueing(&mut self, now_ms: u64, writing: &[i32]) {
+        let in_sync =
+            self.followers.iter_mut().filter(|(id, _)| writing.contains(id) && self.isr.contains(id));
+        for behind in in_sync.filter_map(|(_, follower)| follower.behind.as_mut()) {
+            let elapsed_ms = now_ms.saturating_sub(behind.since_ms);
+            behind.excused_ms = elapsed_ms - elapsed_ms / QUEUED_PART;
+        }
+    }
+
     /// Looks who is late, and who has caught up. Returns the in-sync replicas to ask for, each with the epoch of the
     /// process that told its end, where they are to be others. `serving` gives the broker epoch of who is in service.
     pub fn look(
@@ -368,7 +384,7 @@ impl Leadership {
         }
         let log_end = self.log_end;
         for follower in self.followers.values_mut().filter(|follower| follower.end < log_end) {
-            follower.behind.get_or_insert(Behind { end: log_end, since_ms: now_ms });
+            follower.behind.get_or_insert(Behind { end: log_end, since_ms: now_ms, excused_ms: 0 });
         }
         self.note_end(now_ms);
         if self.asked.is_some() {

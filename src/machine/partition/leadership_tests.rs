@@ -36,6 +36,20 @@ fn looks(leads: &mut Leadership, times: std::ops::Range<u64>) {
 }
 
 #[test]
+fn beside_a_busy_drive_only_a_follower_that_keeps_writing_may_lag_longer() {
+    for (writing, seconds) in [(&[2][..], 1), (&[2, 3], 30)] {
+        let mut leads = leads(&[1, 2, 3]);
+        leads.note_log(20, 20);
+        leads.note_follower(0, 2, 20, 20);
+        let removed_ms = (1..).map(|look| look * LOOK_MS).find(|now_ms| {
+            leads.allow_for_queueing(*now_ms, writing);
+            leads.look(*now_ms, LAG, serving).is_some()
+        });
+        assert_eq!(removed_ms.map(|ms| ms / 1_000), Some(seconds));
+    }
+}
+
+#[test]
 fn what_a_look_finds_missing_is_timed_until_it_is_there() {
     let mut leads = leads(&[1, 2, 3]);
     leads.note_log(10, 30);

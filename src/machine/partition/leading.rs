@@ -216,7 +216,8 @@ impl Replication {
         store: &Store<B>,
         out: &mut Actions,
     ) -> Result<(), Broken> {
-        let source = self.sources.get(&number).ok_or(Broken)?;
+        let source = self.sources.get_mut(&number).ok_or(Broken)?;
+        source.reported_ms = Some(now_ms);
         // Told before the follower heard that it is sent nothing more.
         let Some(known) = source.slots.get(&slot).copied() else { return Ok(()) };
         if end > known.next {

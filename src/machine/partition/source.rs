@@ -55,6 +55,8 @@ pub(super) struct Source {
     /// Bytes of records sent, and taken by the follower.
     pub sent: u64,
     pub taken: u64,
+    /// When the follower has last reported a durable end.
+    pub reported_ms: Option<u64>,
     pub path: Path,
     /// A file is read for it: one at a time, so that what lies far back never keeps the tail from being sent.
     pub is_reading: bool,
@@ -93,6 +95,7 @@ impl Source {
 
     pub fn new(node: i32, broker_epoch: i64) -> Source {
         Source {
+            reported_ms: None,
             node,
             broker_epoch,
             slots: Map::default(),

@@ -113,9 +113,15 @@ pub(crate) fn step<B: CommitBuffer>(
     let mut rest = replication.restless.range((first, Unbounded)).copied();
     let checked: Vec<PartitionIx> = rest.by_ref().take(STEP_PARTITIONS).collect();
     replication.steps.next_led = rest.next().map(Included);
+    let is_recent = |reported_ms: u64| now_ms < reported_ms + replication.settings.lag_ms / 2;
+    let writing = replication.sources.values().filter(|source| source.reported_ms.is_some_and(is_recent));
+    let writing: Vec<i32> = writing.map(|source| source.node).collect();
     for ix in checked {
         let replica = replication.replicas.get_mut(&ix).expect("a closed partition is not checked");
         let Place::Leading(led) = &mut replica.place else { unreachable!("only a leader checks followers") };
+        if store.volume(store.volume_of(ix)).pace().gathering.is_some() {
+            led.leads.allow_for_queueing(now_ms, &writing);
+        }
         let was_waiting = led.leads.is_waiting();
         if let Some(isr) = led.leads.look(now_ms, replication.settings.lag_ms, &serving) {
             out.push(Action::ChangeIsr(IsrChange {
