@@ -16,7 +16,7 @@ test('the cluster page shows brokers, disks and the quorum, and cancels moves', 
 
   const page = await open('/');
   await expectRow(page, cluster.address(2), /^2.*\|Serving\|/);
-  await expectRow(page, `${cluster.directory}/2`, /replica.* free$/);
+  await expectRow(page, `${cluster.directory}/2`, /replica.* free\|2\|.*\/2.*B\/s/);
   assert.equal(await row(page.getByRole('table', { name: 'Quorum members' }), 'voter').count(), 2);
   await expectRow(page, 'moving-0', /\d → \d.* left/);
   await press(row(page, 'moving-0'), 'Cancel');

@@ -36,6 +36,19 @@ fn listed(broker: &Broker, path: &Path) -> Value {
 }
 
 #[test]
+fn cluster_status_shows_the_headroom_of_each_drive() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut drive = Value::Null;
+    eventually("the drive is listed", || {
+        drive = broker.cli(&["cluster", "status", "--json"]).done().json()["drives"][0].take();
+        drive["path"] == json!(data.path())
+    });
+    assert!(drive.get("produce_bytes_per_second_max").is_some() && drive["is_gathering"] == false, "{drive}");
+    assert!(broker.cli(&["cluster", "status"]).done().out.contains("MAX MB/s"));
+}
+
+#[test]
 fn an_added_directory_is_filled_drained_and_dropped() {
     let dirs = [folder(), folder()];
     let [old, new] = dirs.each_ref().map(|dir| dir.path());

@@ -202,6 +202,15 @@ groups:
           summary: The disk of broker {{ $labels.instance }} does not complete writes.
           runbook: docs/operating/runbooks.md#a-slow-drive-or-host
 
+      - alert: RinglogDriveNearLimit
+        expr: ringlog_drive_produce_bytes_per_second / ringlog_drive_produce_bytes_per_second_max > 0.8
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The drive of {{ $labels.directory }} on broker {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its maximum produce rate.
+          runbook: docs/operating/disks.md#headroom
+
       - alert: RinglogDirectoryOffline
         expr: ringlog_directory_online == 0
         for: 1m

@@ -19,6 +19,8 @@ tests:
       - {series: 'ringlog_share_records_total{job="ringlog", instance="a", event="exhausted"}', values: 7x40}
       - {series: 'ringlog_share_dead_letters_pending{job="ringlog", instance="a"}', values: 3x40}
       - {series: 'ringlog_share_dead_letter_failures_total{job="ringlog", instance="a"}', values: 0x5 9x35}
+      - {series: 'ringlog_drive_produce_bytes_per_second{job="ringlog", instance="a", directory="/d1"}', values: 10x5 99x5 60x30}
+      - {series: 'ringlog_drive_produce_bytes_per_second_max{job="ringlog", instance="a", directory="/d1"}', values: 100x42}
       - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x40}
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
@@ -85,6 +87,9 @@ tests:
       - {series: 'ringlog_degraded{job="ringlog", instance="a", broker="2", symptom="process_pauses"}', values: 1x30}
       - {series: 'ringlog_degraded{job="ringlog", instance="b", broker="2", symptom="process_pauses"}', values: 1x30}
       - {series: 'ringlog_disk_stalled{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_drive_produce_bytes_per_second{job="ringlog", instance="a", directory="/d1"}', values: 90x30}
+      - {series: 'ringlog_drive_produce_bytes_per_second_max{job="ringlog", instance="a", directory="/d1"}', values: 100x30}
+      - {series: 'ringlog_drive_produce_bytes_per_second{job="ringlog", instance="a", directory="/d2"}', values: 90x30}
       - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 0+1x30}
@@ -135,6 +140,7 @@ tests:
           - {labels: '{alertname="RinglogDiskFull"}', value: 1}
           - {labels: '{alertname="RinglogBrokerDegraded"}', value: 1}
           - {labels: '{alertname="RinglogDiskStalled"}', value: 1}
+          - {labels: '{alertname="RinglogDriveNearLimit"}', value: 1}
           - {labels: '{alertname="RinglogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="RinglogDirectoryFilling"}', value: 1}
           - {labels: '{alertname="RinglogDamagedReplicas"}', value: 1}

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::brokers::brokers;
-use super::health::{NO_CONTROLLER, Report, Survey};
+use super::health::{NO_CONTROLLER, Survey, drives};
 use super::moves::{self, Moves, moves};
 use super::tiers::Tiers;
 use super::voters::{Quorum, quorum};
@@ -278,14 +278,14 @@ impl Status {
         Ok(Status { cluster_id, quorum, members, moving, warnings, tiers, balance })
     }
 
-    fn health(&self, client: &mut Client, catalog: &Catalog) -> Report {
+    fn survey(&self, client: &mut Client, catalog: &Catalog) -> Survey {
         let mut survey = survey_metadata(&self.members, catalog, &self.moving);
         survey.has_controller = true;
         survey_brokers(&mut survey, client, &self.members);
         for (alert, problem) in self.tiers.iter().flat_map(|tiers| &tiers.problems) {
             survey.observe(alert, [problem.clone()]);
         }
-        survey.report()
+        survey
     }
 
     pub fn document(&self, client: &mut Client, catalog: &Catalog) -> Value {
@@ -297,7 +297,9 @@ impl Status {
         document["moving_partitions"] = moves::documents(&self.moving).into();
         document["tiered_storage"] = json!(self.tiers);
         document["warnings"] = json!(self.warnings);
-        document["health"] = json!(self.health(client, catalog));
+        let survey = self.survey(client, catalog);
+        document["drives"] = json!(survey.drives());
+        document["health"] = json!(survey.report());
         document
     }
 }
@@ -392,7 +394,8 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
         return print_json(&status_document(&mut client)?);
     }
     let (status, catalog) = (Status::fetch(&mut client)?, Catalog::fetch(&mut client)?);
-    let health = status.health(&mut client, &catalog);
+    let survey = status.survey(&mut client, &catalog);
+    let (drives, health) = (survey.drives(), survey.report());
     let Status { cluster_id, quorum, members, moving, warnings, tiers, .. } = status;
     let (without, under) = unhealthy(&catalog, &moving);
     let log: LogFigures = figures(&quorum.unknown_tagged_fields);
@@ -401,6 +404,9 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
         quorum.leader_id.0, quorum.leader_epoch, quorum.high_watermark
     ))?;
     table(&members).print()?;
+    if !drives.is_empty() {
+        drives::table(&drives).print()?;
+    }
     if log != LogFigures::default() {
         print_line(&shown_log(quorum.leader_id.0, &log))?;
     }

@@ -201,6 +201,15 @@ pub(super) const CHECKS: &[Check] = &[
         runbook: "docs/operating/runbooks.md#a-slow-drive-or-host",
     },
     Check {
+        alert: "RinglogDriveNearLimit",
+        severity: Warning,
+        expression: "ringlog_drive_produce_bytes_per_second / ringlog_drive_produce_bytes_per_second_max > 0.8",
+        lasts_minutes: 10,
+        title: "Drives are near their limit",
+        detail: "broker {instance}: {directory} is at {percent} of its maximum produce rate",
+        runbook: "docs/operating/disks.md#headroom",
+    },
+    Check {
         alert: "RinglogDirectoryOffline",
         severity: Critical,
         expression: "ringlog_directory_online == 0",

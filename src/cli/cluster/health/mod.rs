@@ -1,6 +1,7 @@
 //! The health of a cluster, for `cluster status` and the console: the alert rules, evaluated on the brokers' metrics.
 
 mod checks;
+pub(super) mod drives;
 mod query;
 mod survey;
 #[cfg(test)]

@@ -152,6 +152,23 @@ const DISK_COLUMNS = [
   },
 ];
 
+const NOT_KNOWN = 'not known yet';
+
+/** @param {any} drive */
+function driveLoad({ produce_bytes_per_second: now, produce_bytes_per_second_max: most }) {
+  if (!most) return [rate(now), detail(`limit ${NOT_KNOWN}`)];
+  return [meter(now / most, 'Load', now > 0.8 * most ? 'warn' : 'info'), ` ${format.percent(now / most)}`, detail(`${rate(now)} of about ${rate(most)}`)];
+}
+
+/** @type {Column[]} */
+const DRIVE_COLUMNS = [
+  { title: 'Broker', cell: (row) => row.node },
+  { title: 'Directory', cell: (row) => [h('span', { class: 'mono' }, row.path), row.is_gathering && tag('gathering', 'info')] },
+  { title: 'Load', numeric: true, cell: driveLoad },
+  { title: 'Time used', numeric: true, optional: true, cell: (row) => (row.limit ? `${format.percent(row.used_ratio)} of ${row.limit}` : NOT_KNOWN) },
+  { title: 'Written per byte', numeric: true, optional: true, cell: (row) => row.write_amplification?.toFixed(2) },
+];
+
 /** @type {Column[]} */
 const QUORUM_COLUMNS = [
   { title: 'Broker', cell: (row) => row.node },
@@ -176,6 +193,8 @@ function sections(status) {
       'leader' in status && card({ title: 'Metadata quorum' },
         facts({ Term: format.number(status.term), 'High watermark': format.number(status.high_watermark) }),
         table({ label: 'Quorum members', columns: QUORUM_COLUMNS }, status.members))),
+    status.drives?.length > 0 && card({ title: 'Drive headroom', subtitle: 'A drive’s limit is known once it has been saturated.' },
+      table({ label: 'Drive headroom', columns: DRIVE_COLUMNS }, status.drives)),
     !isMoving && status.balance && moves(status.balance),
   ];
 }
