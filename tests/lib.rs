@@ -14,6 +14,8 @@ pub mod cluster;
 pub mod confine;
 #[path = "lib/directories.rs"]
 pub mod directories;
+#[path = "lib/drive/mod.rs"]
+pub mod drive;
 #[path = "lib/files.rs"]
 pub mod files;
 #[path = "lib/fuzz/mod.rs"]

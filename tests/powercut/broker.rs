@@ -1,7 +1,7 @@
 //! A broker process that may lose its disk at any time, also before it is ready.
 
-use crate::mount::Mount;
 use ringlog_tests::broker::{PATIENCE, eventually, get};
+use ringlog_tests::drive::mount::Mount;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -52,10 +52,22 @@ pub struct Broker<'a> {
 
 impl<'a> Broker<'a> {
     pub fn spawn(binary: &Binary, mounts: &'a [Mount], shards: usize, settings: &[String]) -> Broker<'a> {
+        Broker::spawn_with(binary, mounts, shards, settings, &[])
+    }
+
+    /// The same with further arguments.
+    pub fn spawn_with(
+        binary: &Binary,
+        mounts: &'a [Mount],
+        shards: usize,
+        settings: &[String],
+        arguments: &[String],
+    ) -> Broker<'a> {
         let mut command = Command::new(&binary.path);
         command.arg("start").args(data_dir_args(mounts));
         command.args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--shards", &shards.to_string()]);
         command.args(settings.iter().flat_map(|setting| ["--set", setting]));
+        command.args(arguments);
         command.envs(binary.mutant.map(|name| ("RINGLOG_MUTANT", name)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the binary runs");

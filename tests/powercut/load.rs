@@ -1,13 +1,13 @@
 //! Producers that append until the broker is gone, and remember what it has acknowledged.
 
-use crate::disk::Disk;
-use crate::model::{COMPACTED, LARGE, MANY, REUSING, ROLLING, Sent, Topic};
+use crate::model::{COMPACTED, LARGE, MANY, REUSING, ROLLING, SPREAD, Sent, Topic};
 use crate::mover::{Mover, Moves};
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::client::{Client, decode, frame, read_frame};
+use ringlog_tests::drive::disk::Disk;
 use ringlog_tests::requests::{PRODUCE, batch, produce, produced};
 use ringlog_tests::rng::Rng;
 use std::collections::VecDeque;
@@ -54,6 +54,13 @@ const SMALL: Shape =
     Shape { topic: &ROLLING, records: &[1..2, 1..16], partitions_per_request_max: 3, in_flight_max: 5 };
 const WIDE: Shape =
     Shape { topic: &MANY, records: &[1..2, 1..4], partitions_per_request_max: 30, in_flight_max: 2 };
+/// Small and medium batches for many partitions, with enough in flight to saturate a slow drive.
+pub const SATURATING: Shape = Shape {
+    topic: &SPREAD,
+    records: &[1..4, 1..4, 8..24],
+    partitions_per_request_max: 16,
+    in_flight_max: 16,
+};
 const KEYED: Shape = Shape {
     topic: &COMPACTED,
     records: &[1..4, 16..128, 256..400],

@@ -2,8 +2,6 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `disk` | a disk that loses unflushed sectors |
-//! | `mount` | a file system on that disk, through FUSE and a loop device |
 //! | `broker` | the broker's process |
 //! | `load` | producers |
 //! | `mover` | moves between two data directories |
@@ -11,25 +9,25 @@
 //! | `model` | what the broker must still have, and the check |
 //! | `compacted` | the same for a compacted topic |
 //! | `rig` | the scenarios |
+//! | `saturated` | cuts of one and of three brokers whose drives are at their limits |
 
 mod broker;
 mod compacted;
-mod disk;
 mod load;
 mod model;
-mod mount;
 mod mover;
 mod rig;
+mod saturated;
 mod shard_moves;
 
 use broker::Binary;
-use disk::{Disk, Image, Survivors};
 use load::{KEYED_MIXES, MIXES, MOVING_MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed, is_reusing};
-use mount::{EXT4, EXT4_WITHOUT_JOURNAL, FileSystem, Mount, XFS};
 use rig::Scenario::{self, Idle, KillLoad, KillReady, KillRecovery, Load, Recovery, Stop};
 use rig::{Rig, Stats};
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::{binary, folder};
+use ringlog_tests::drive::disk::{Disk, Image, Survivors};
+use ringlog_tests::drive::mount::{EXT4, EXT4_WITHOUT_JOURNAL, FileSystem, Mount, XFS};
 use ringlog_tests::runner::skip;
 use std::env;
 use std::io::Write;
@@ -42,6 +40,7 @@ const SCENARIOS: &[Scenario] =
 const CUTS_DEFAULT: usize = 6;
 const COMPACTED_CUTS_DEFAULT: usize = 4;
 const MOVING_CUTS_DEFAULT: usize = 3;
+const SATURATED_CUTS_DEFAULT: usize = 2;
 /// A run then continues on a new disk with the next seed, so that a failure can be repeated without all cuts before it.
 const CUTS_PER_DISK: usize = 50;
 /// The same if another binary writes each disk first.
@@ -57,6 +56,21 @@ fn acknowledged_records_survive_on_ext4() {
 #[test]
 fn acknowledged_records_survive_on_xfs() {
     survives(XFS, 1, MIXES, CUTS_DEFAULT);
+}
+
+#[test]
+fn gathered_records_survive_on_ext4() {
+    saturated::survives(EXT4, 1, cuts(SATURATED_CUTS_DEFAULT));
+}
+
+#[test]
+fn gathered_records_survive_on_xfs() {
+    saturated::survives(XFS, 1, cuts(SATURATED_CUTS_DEFAULT));
+}
+
+#[test]
+fn gathered_records_of_three_brokers_survive_on_xfs() {
+    saturated::survives(XFS, 3, (cuts(SATURATED_CUTS_DEFAULT) * 3).div_ceil(10));
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! What the broker must have after a restart, and the check against what it serves.
 
 use bytes::Bytes;
+use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use ringlog_tests::client::Client;
-use ringlog_tests::requests::{FETCH, KEPT_FROM, fetch, fetched};
+use ringlog_tests::requests::{FETCH, KEPT_FROM, create_topic, fetch, fetched};
 use std::collections::{BTreeMap, VecDeque};
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -19,6 +20,11 @@ pub struct Topic {
 
 impl Topic {
     pub fn create(&self, client: &mut Client, more_configs: &[(&str, &str)]) {
+        self.create_on(client, &[1], more_configs);
+    }
+
+    /// Creates it with these replicas for every partition.
+    pub fn create_on(&self, client: &mut Client, replicas: &[i32], more_configs: &[(&str, &str)]) {
         let configs = [
             ("segment.bytes", self.segment_bytes.to_string()),
             ("segment.ms", self.segment_ms.to_string()),
@@ -26,7 +32,15 @@ impl Topic {
         ];
         let mut configs: Vec<_> = configs.iter().map(|(name, value)| (*name, value.as_str())).collect();
         configs.extend(more_configs);
-        client.create_topic(self.name, self.partitions as i32, &configs);
+        let assignment = |index| {
+            let brokers = replicas.iter().map(|id| (*id).into()).collect();
+            CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(brokers)
+        };
+        let mut request = create_topic(self.name, -1, &configs);
+        request.topics[0].replication_factor = -1;
+        request.topics[0].assignments = (0..self.partitions as i32).map(assignment).collect();
+        let result = client.call(&request, 6).topics.remove(0);
+        assert_eq!(result.error_code, 0, "creating {}: {:?}", self.name, result.error_message);
     }
 }
 
@@ -60,7 +74,15 @@ pub const MANY: Topic =
 /// Keys and tombstones. It has [a model of its own](crate::compacted), and retention does not apply to it.
 pub const COMPACTED: Topic =
     Topic { name: "compacted", partitions: 2, segment_bytes: MIB, segment_ms: 600_000, retention_bytes: MIB };
-const TOPICS: [&Topic; 4] = [&LARGE, &ROLLING, &REUSING, &MANY];
+/// Partitions that share a saturated drive.
+pub const SPREAD: Topic = Topic {
+    name: "spread",
+    partitions: 16,
+    segment_bytes: 2 * MIB,
+    segment_ms: 600_000,
+    retention_bytes: MIB,
+};
+pub const TOPICS: &[&Topic] = &[&LARGE, &ROLLING, &REUSING, &MANY];
 
 /// A batch that a producer has sent, and its offset if the broker acknowledged it.
 pub struct Sent {
@@ -82,15 +104,20 @@ struct Log {
 
 /// All partitions of one data directory.
 pub struct Model {
+    known: &'static [&'static Topic],
     topics: BTreeMap<&'static str, Vec<Log>>,
     /// A durable log start of [`REUSING`].
     pub expired_below: i64,
 }
 
 impl Model {
-    pub fn new() -> Model {
+    pub fn new(known: &'static [&'static Topic]) -> Model {
         let logs = |topic: &Topic| (0..topic.partitions).map(|_| Log::default()).collect();
-        Model { topics: TOPICS.iter().map(|topic| (topic.name, logs(topic))).collect(), expired_below: 0 }
+        Model {
+            known,
+            topics: known.iter().map(|topic| (topic.name, logs(topic))).collect(),
+            expired_below: 0,
+        }
     }
 
     pub fn create_topics(client: &mut Client) {
@@ -117,7 +144,7 @@ impl Model {
     /// Reads and checks every partition. Returns the number of records that retention has deleted since the last check.
     pub fn check(&mut self, client: &mut Client) -> Result<i64, String> {
         let mut deleted = 0;
-        for topic in TOPICS {
+        for topic in self.known {
             let logs = self.topics.get_mut(topic.name).expect("the topic is known");
             let served = read(client, topic.name, logs.iter().map(|log| Served::at(log.start)).collect())?;
             for (partition, (log, served)) in logs.iter_mut().zip(served).enumerate() {
@@ -126,6 +153,9 @@ impl Model {
                     .and_then(|()| log.check_retry(client, topic.name, partition))
                     .map_err(|error| format!("{}-{partition}: {error}", topic.name))?;
             }
+        }
+        if self.expired_below == 0 {
+            return Ok(deleted);
         }
         match client.log_start(REUSING.name, 0) {
             start if start < self.expired_below => Err(format!(

@@ -1,12 +1,12 @@
 //! Keeps replicas moving between the data directories until the broker is gone.
 
-use crate::disk::Disk;
 use crate::model::Topic;
 use kafka_protocol::protocol::Request;
 use ringlog_tests::client::{Client, decode, frame};
 use ringlog_tests::directories::{
     ALTER_REPLICA_LOG_DIRS, DESCRIBE_LOG_DIRS, LogDir, alter_replica_log_dir, describe_log_dirs, log_dirs,
 };
+use ringlog_tests::drive::disk::Disk;
 use ringlog_tests::rng::Rng;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -2,15 +2,15 @@
 
 use crate::broker::{Binary, Broker};
 use crate::compacted::Compacted;
-use crate::disk::{Disk, Image, Survivors, Trigger};
 use crate::load::{Load, Mix, is_keyed, is_reusing, produce_for_reuse};
-use crate::model::{COMPACTED, Model, REUSING, Sent, record_count};
-use crate::mount::{FileSystem, Mount};
+use crate::model::{COMPACTED, Model, REUSING, Sent, TOPICS, record_count};
 use crate::mover::placement;
 use crate::shard_moves;
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::client::Client;
+use ringlog_tests::drive::disk::{Disk, Image, Survivors, Trigger};
+use ringlog_tests::drive::mount::{FileSystem, Mount};
 use ringlog_tests::rng::Rng;
 use std::fmt;
 use std::thread::sleep;
@@ -154,7 +154,7 @@ impl<'a> Rig<'a> {
             devices,
             mixes,
             image: None,
-            model: Model::new(),
+            model: Model::new(TOPICS),
             compacted: None,
             has_topics: false,
             has_reused: false,
@@ -204,7 +204,7 @@ impl<'a> Rig<'a> {
                     eventually("all requests are answered", || load.running() == 0);
                     sleep(Duration::from_millis(self.choose(&[0, 3, 50])));
                 } else {
-                    self.await_trigger(&disk);
+                    self.history += &format!(", {:?}", await_trigger(&disk, &mut self.rng));
                 }
             }
             ensure(broker.is_running() || !disk.is_on(), "the broker has exited")?;
@@ -251,9 +251,7 @@ impl<'a> Rig<'a> {
     }
 
     fn power_on(&mut self) -> (Disk, Vec<Mount>) {
-        use Survivors::{All, AllButOneSector, Sectors, Writes};
-        let survivors =
-            self.choose(&[Survivors::None, All, Sectors(50), Sectors(95), Writes, Writes, AllButOneSector]);
+        let survivors = choose_survivors(&mut self.rng);
         // Slow flushes let appends queue up and commits overlap.
         let flush_time = Duration::from_micros(self.choose(&[0, 0, 200, 1_000]));
         let prepare = if self.image.is_some() { self.file_system.fsck } else { self.file_system.mkfs };
@@ -369,19 +367,6 @@ impl<'a> Rig<'a> {
         disk.arm(trigger);
     }
 
-    /// Lets the disk cut the power in the middle of its work: at a random moment it would mostly have nothing to lose.
-    fn await_trigger(&mut self, disk: &Disk) {
-        let skip = self.rng.below(32);
-        let trigger = self.choose(&[
-            Trigger::Write { skip },
-            Trigger::Flush { skip, bytes: 1 },
-            Trigger::Flush { skip: skip / 8, bytes: 256 << 10 },
-        ]);
-        self.arm(disk, trigger);
-        let deadline = monotonic_ms() + TRIGGER_MS_MAX;
-        eventually("the power fails", || !disk.is_on() || monotonic_ms() >= deadline);
-    }
-
     fn record(&mut self, load: Load) -> Result<(), String> {
         self.stats.moves += load.completed_moves();
         self.stats.interrupted_moves += usize::from(load.is_moving());
@@ -401,6 +386,27 @@ impl<'a> Rig<'a> {
         }
         Ok(())
     }
+}
+
+pub fn choose_survivors(rng: &mut Rng) -> Survivors {
+    use Survivors::{All, AllButOneSector, Sectors, Writes};
+    let choices = [Survivors::None, All, Sectors(50), Sectors(95), Writes, Writes, AllButOneSector];
+    choices[rng.below(choices.len())]
+}
+
+/// Lets the disk cut the power in the middle of its work: at a random moment it would mostly have nothing to lose.
+pub fn await_trigger(disk: &Disk, rng: &mut Rng) -> Trigger {
+    let skip = rng.below(32);
+    let choices = [
+        Trigger::Write { skip },
+        Trigger::Flush { skip, bytes: 1 },
+        Trigger::Flush { skip: skip / 8, bytes: 256 << 10 },
+    ];
+    let trigger = choices[rng.below(choices.len())];
+    disk.arm(trigger);
+    let deadline = monotonic_ms() + TRIGGER_MS_MAX;
+    eventually("the power fails", || !disk.is_on() || monotonic_ms() >= deadline);
+    trigger
 }
 
 fn ensure(condition: bool, error: &str) -> Result<(), String> {

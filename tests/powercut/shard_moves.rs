@@ -1,12 +1,12 @@
 //! Makes the balancer move a partition between shards, and cuts the power during the move or soon after it.
 
 use crate::broker::Broker;
-use crate::disk::{Disk, Trigger};
 use crate::model::{MANY, Sent};
 use kafka_protocol::messages::ProduceRequest;
 use ringlog::clock::{monotonic_ms, wall_ms};
 use ringlog_tests::broker::PATIENCE;
 use ringlog_tests::client::{Client, decode, frame};
+use ringlog_tests::drive::disk::{Disk, Trigger};
 use ringlog_tests::requests::{PRODUCE, batch, produce, produced};
 use ringlog_tests::rng::Rng;
 

@@ -3,7 +3,7 @@
 //! A write is visible at once and durable after the next flush. A power cut keeps a random subset of the unflushed
 //! sectors, and fails all later I/O. Several devices can share one power supply. Each has its own cache.
 
-use ringlog_tests::rng::Rng;
+use crate::rng::Rng;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -19,10 +19,47 @@ const SECTOR: usize = 512;
 const CHUNK: usize = 64 << 10;
 static ZEROS: [u8; CHUNK] = [0; CHUNK];
 
+/// Chunks that were used before. In a virtual machine, new memory can cost more CPU than a fast disk may use.
+static SPARE_CHUNKS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+fn spare_chunks() -> MutexGuard<'static, Vec<Vec<u8>>> {
+    SPARE_CHUNKS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Touches the memory for this many written bytes in advance.
+pub fn reserve_memory(bytes: usize) {
+    let mut spare = spare_chunks();
+    let count = spare.len().max(bytes / CHUNK);
+    spare.resize_with(count, || vec![1; CHUNK]);
+}
+
+struct Chunk(Vec<u8>);
+
+impl Chunk {
+    fn copy_of(bytes: &[u8]) -> Chunk {
+        let mut chunk = spare_chunks().pop().unwrap_or_default();
+        chunk.clear();
+        chunk.extend_from_slice(bytes);
+        Chunk(chunk)
+    }
+}
+
+impl Clone for Chunk {
+    fn clone(&self) -> Chunk {
+        Chunk::copy_of(&self.0)
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        spare_chunks().push(std::mem::take(&mut self.0));
+    }
+}
+
 /// The contents of all devices, one after the other, by chunk index. A missing chunk is all zeros.
 /// Clones share their chunks until they change.
 #[derive(Clone)]
-pub struct Image(BTreeMap<usize, Arc<Vec<u8>>>);
+pub struct Image(BTreeMap<usize, Arc<Chunk>>);
 
 impl Image {
     pub fn zeroed() -> Image {
@@ -34,13 +71,13 @@ impl Image {
         let file = File::create(path)?;
         file.set_len(DISK_BYTES as u64)?;
         let mut chunks = self.0.iter().filter(|(index, _)| *index * CHUNK / DISK_BYTES == device);
-        chunks.try_for_each(|(index, chunk)| file.write_all_at(chunk, (index * CHUNK % DISK_BYTES) as u64))
+        chunks.try_for_each(|(index, chunk)| file.write_all_at(&chunk.0, (index * CHUNK % DISK_BYTES) as u64))
     }
 
     fn read(&self, offset: usize, length: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(length);
         for (index, range) in pieces(offset, length) {
-            bytes.extend_from_slice(&self.0.get(&index).map_or(&ZEROS[..], |chunk| &chunk[..])[range]);
+            bytes.extend_from_slice(&self.0.get(&index).map_or(&ZEROS[..], |chunk| &chunk.0[..])[range]);
         }
         bytes
     }
@@ -51,8 +88,8 @@ impl Image {
             if piece == ZEROS {
                 self.0.remove(&index);
             } else {
-                let chunk = self.0.entry(index).or_insert_with(|| Arc::new(ZEROS.to_vec()));
-                Arc::make_mut(chunk)[range].copy_from_slice(piece);
+                let chunk = self.0.entry(index).or_insert_with(|| Arc::new(Chunk::copy_of(&ZEROS)));
+                Arc::make_mut(chunk).0[range].copy_from_slice(piece);
             }
             bytes = rest;
         }
@@ -167,6 +204,14 @@ impl Disk {
             _ => {}
         }
         state.power()
+    }
+
+    /// A write that is durable at once, as on a drive without a volatile cache.
+    pub fn write_through(&self, offset: usize, bytes: &[u8]) -> Result<(), PowerOff> {
+        let mut state = self.state();
+        state.power()?;
+        state.durable.write(self.device * DISK_BYTES + offset, bytes);
+        Ok(())
     }
 
     pub fn flush(&self) -> Result<(), PowerOff> {

@@ -5,18 +5,21 @@
 //! waited for them could never exit after a SIGKILL, and would keep the FUSE connection open for ever. As it is, the
 //! death of the test process closes the connection, which fails all pending I/O.
 
-use crate::disk::{DISK_BYTES, Disk, PowerOff};
+use super::disk::{DISK_BYTES, Disk, PowerOff};
+use super::meter::{Limits, Meter};
+use crate::broker::folder;
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite,
-    Request, WriteFlags,
+    INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyWrite, Request, WriteFlags,
 };
-use ringlog_tests::broker::folder;
+use ringlog::clock::{monotonic_ns, sleep_until_ns};
 use std::ffi::OsStr;
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// How to create and mount a file system.
@@ -49,15 +52,34 @@ pub const EXT4_WITHOUT_JOURNAL: FileSystem = FileSystem {
 pub const XFS: FileSystem =
     FileSystem { name: "xfs", mkfs: "mkfs.xfs -q -f -K", fsck: "true", mount: "mount -t xfs -o loop,nouuid" };
 
+/// What a drive does with a write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Cache {
+    /// It is volatile until a flush, which takes at least this long.
+    Volatile(Duration),
+    /// It is durable at once, and the kernel sends no flushes. The kernel also keeps few dirty pages for the drive, so that
+    /// a short run shows what a program that never syncs can keep up.
+    None,
+}
+
 /// Mounts after its first line of input, and cleans up when its input closes, which also happens if the test process is
-/// killed. The last line is the id of a running broker, or empty. The kernel detaches the loop device with the mount.
+/// killed. The last line is the id of a running broker, or empty. The kernel detaches the loop device with the mount,
+/// but keeps its settings. Direct I/O lets the device have several requests in flight.
 const SUPERVISOR: &str = r#"
 trap '' PIPE
-dir=$1 prepare=$2 mount=$3 broker=
-{ read -r line && eval "$prepare"' "$dir/fuse/disk"' && $mount "$dir/fuse/disk" "$dir/mount" && echo mounted; } 2>&1
+dir=$1 prepare=$2 mount=$3 cache=$4 is_direct=$5 broker= sys=
+tune() {
+  device=$(findmnt --noheadings --output SOURCE "$dir/mount") || return
+  [ "$is_direct" = false ] || losetup --direct-io=on "$device" || return
+  [ "$cache" = none ] || return 0
+  sys=/sys/block/${device#/dev/}
+  echo 'write through' > "$sys/queue/write_cache" && echo 134217728 > "$sys/bdi/max_bytes" && echo 1 > "$sys/bdi/strict_limit"
+}
+{ read -r line && eval "$prepare"' "$dir/fuse/disk"' && $mount "$dir/fuse/disk" "$dir/mount" && tune && echo mounted; } 2>&1
 exec > /dev/null 2>&1
 while read -r line; do broker=$line; done
 [ -z "$broker" ] || kill -9 "$broker"
+[ -z "$sys" ] || { echo 'write back' > "$sys/queue/write_cache"; echo 100 > "$sys/bdi/max_ratio"; echo 0 > "$sys/bdi/strict_limit"; }
 umount --lazy --no-canonicalize "$dir/mount"
 umount --lazy --no-canonicalize "$dir/fuse"
 rmdir "$dir/mount" "$dir/fuse" "$dir"
@@ -68,6 +90,7 @@ pub struct Mount {
     dir: PathBuf,
     supervisor: Child,
     session: Option<BackgroundSession>,
+    meter: Arc<Mutex<Option<Meter>>>,
 }
 
 impl Mount {
@@ -78,17 +101,46 @@ impl Mount {
         prepare: &str,
         flush_time: Duration,
     ) -> Result<Mount, String> {
+        Mount::with(disk, file_system, prepare, Cache::Volatile(flush_time), false)
+    }
+
+    /// The same for a drive that can be [given limits](Self::set_limits).
+    pub fn metered(
+        disk: &Disk,
+        file_system: FileSystem,
+        prepare: &str,
+        cache: Cache,
+    ) -> Result<Mount, String> {
+        Mount::with(disk, file_system, prepare, cache, true)
+    }
+
+    fn with(
+        disk: &Disk,
+        file_system: FileSystem,
+        prepare: &str,
+        cache: Cache,
+        is_direct: bool,
+    ) -> Result<Mount, String> {
         let dir = folder().keep();
         for name in ["fuse", "mount"] {
             std::fs::create_dir(dir.join(name)).expect("the directory is writable");
         }
         let mut command = Command::new("sh");
         command.args(["-c", SUPERVISOR, "sh"]).arg(&dir).args([prepare, file_system.mount]);
+        command.args([if cache == Cache::None { "none" } else { "volatile" }, &is_direct.to_string()]);
         // In its own process group, it survives a Ctrl-C or a timeout that ends the test.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut mount = Mount { dir, supervisor: command.spawn().expect("sh runs"), session: None };
+        let supervisor = command.spawn().expect("sh runs");
+        let mut mount = Mount { dir, supervisor, session: None, meter: Arc::default() };
 
-        let server = Server { disk: disk.clone(), flush_time };
+        let (delayed, replies) = mpsc::channel::<(u64, Reply)>();
+        std::thread::spawn(move || {
+            for (done_ns, reply) in replies {
+                sleep_until_ns(done_ns);
+                reply();
+            }
+        });
+        let server = Server { disk: disk.clone(), cache, meter: Arc::clone(&mount.meter), delayed };
         let session = fuser::spawn_mount(server, mount.dir.join("fuse"), &Config::default());
         mount.session = Some(session.map_err(|error| format!("cannot mount a FUSE file system: {error}"))?);
         mount.send("");
@@ -99,6 +151,11 @@ impl Mount {
             return Err(format!("cannot mount {}: {}", file_system.name, output.trim().replace('\n', " ")));
         }
         Ok(mount)
+    }
+
+    /// Limits the drive from now on, or ends that.
+    pub fn set_limits(&self, limits: Option<Limits>) {
+        *self.meter.lock().unwrap_or_else(PoisonError::into_inner) = limits.map(Meter::new);
     }
 
     pub fn data_dir(&self) -> PathBuf {
@@ -119,6 +176,7 @@ impl Mount {
 
 impl Drop for Mount {
     fn drop(&mut self) {
+        self.set_limits(None);
         // `wait` closes the supervisor's input first.
         let _ = self.supervisor.wait();
     }
@@ -127,10 +185,29 @@ impl Drop for Mount {
 /// A directory with the one file `disk`.
 struct Server {
     disk: Disk,
-    flush_time: Duration,
+    cache: Cache,
+    meter: Arc<Mutex<Option<Meter>>>,
+    /// Replies with the time at which they are due, in that order.
+    delayed: mpsc::Sender<(u64, Reply)>,
+}
+
+type Reply = Box<dyn FnOnce() + Send>;
+
+impl Server {
+    /// Replies to a request of `bytes` when the limits allow it.
+    fn complete(&self, bytes: usize, reply: impl FnOnce() + Send + 'static) {
+        match &mut *self.meter.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(meter) => {
+                let done_ns = meter.charge(monotonic_ns(), bytes as u64);
+                self.delayed.send((done_ns, Box::new(reply))).expect("the thread outlives the server");
+            }
+            None => reply(),
+        }
+    }
 }
 
 const FILE: INodeNo = INodeNo(2);
+const REQUESTS_MAX: u16 = 256;
 const CACHE_TIME: Duration = Duration::from_secs(3600);
 
 fn attributes(ino: INodeNo) -> FileAttr {
@@ -154,6 +231,14 @@ fn attributes(ino: INodeNo) -> FileAttr {
 }
 
 impl Filesystem for Server {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // The kernel must not queue requests where the meter does not see them.
+        let is_set = config.add_capabilities(InitFlags::FUSE_ASYNC_DIO).is_ok()
+            && config.set_max_background(REQUESTS_MAX).is_ok()
+            && config.set_congestion_threshold(REQUESTS_MAX).is_ok();
+        if is_set { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
+    }
+
     fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
         if name == "disk" {
             reply.entry(&CACHE_TIME, &attributes(FILE), Generation(0));
@@ -184,7 +269,7 @@ impl Filesystem for Server {
     ) {
         let offset = DISK_BYTES.min(offset as usize);
         match self.disk.read(offset, (size as usize).min(DISK_BYTES - offset)) {
-            Ok(bytes) => reply.data(&bytes),
+            Ok(bytes) => self.complete(bytes.len(), move || reply.data(&bytes)),
             Err(PowerOff) => reply.error(Errno::EIO),
         }
     }
@@ -204,14 +289,18 @@ impl Filesystem for Server {
         if offset as usize + bytes.len() > DISK_BYTES {
             return reply.error(Errno::ENOSPC);
         }
-        match self.disk.write(offset as usize, bytes) {
-            Ok(()) => reply.written(bytes.len() as u32),
+        let (write, len) =
+            (if self.cache == Cache::None { Disk::write_through } else { Disk::write }, bytes.len());
+        match write(&self.disk, offset as usize, bytes) {
+            Ok(()) => self.complete(len, move || reply.written(len as u32)),
             Err(PowerOff) => reply.error(Errno::EIO),
         }
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        std::thread::sleep(self.flush_time);
+        if let Cache::Volatile(flush_time) = self.cache {
+            std::thread::sleep(flush_time);
+        }
         match self.disk.flush() {
             Ok(()) => reply.ok(),
             Err(PowerOff) => reply.error(Errno::EIO),

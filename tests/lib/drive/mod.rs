@@ -1,0 +1,12 @@
+//! A drive in memory under a real file system. It can lose power, and can have limits on bytes and operations.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `disk` | a disk that loses unflushed sectors |
+//! | `meter` | the limits |
+//! | `mount` | a file system on that disk, through FUSE and a loop device |
+#![allow(missing_docs)]
+
+pub mod disk;
+pub mod meter;
+pub mod mount;
