@@ -58,8 +58,19 @@ impl<'a> Topic<'a> {
 
     /// Creates it with broker 1 as the only replica.
     pub fn create_on_first_broker(&self, partitions: i32, settings: &[(&str, &str)]) -> Outcome<()> {
+        self.create_with_replicas(partitions, &[1], settings)
+    }
+
+    /// Creates it with the same replicas for every partition. The first one leads.
+    pub fn create_with_replicas(
+        &self,
+        partitions: i32,
+        replicas: &[i32],
+        settings: &[(&str, &str)],
+    ) -> Outcome<()> {
         let assignment = |index| {
-            CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(vec![1.into()])
+            let brokers = replicas.iter().map(|id| (*id).into()).collect();
+            CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(brokers)
         };
         let mut request = create_topic(&self.name, -1, settings);
         request.topics[0].replication_factor = -1;

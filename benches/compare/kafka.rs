@@ -40,8 +40,8 @@ pub fn start(
     let mut command = script();
     command.args(["start", "--port", &port.to_string(), "--nodes", &nodes.to_string(), "--dir"]).arg(dir);
     command.args(log_dirs.iter().flat_map(|dir| [Path::new("--log-dir"), dir]));
-    // These two suites neither delete topics nor pause a broker.
-    let is_reused = !(args.steady || args.tailing);
+    // These suites neither delete topics nor pause a broker.
+    let is_reused = !(args.steady || args.tailing || args.metered);
     let for_reuse = [PROMPT_DELETION].into_iter().chain((nodes == 1).then_some(LONG_SESSION));
     for setting in SETTINGS.into_iter().chain(for_reuse.filter(|_| is_reused)) {
         command.args(["--set", setting]);

@@ -3,6 +3,7 @@
 //! ```sh
 //! cargo bench --bench compare -- --background     # produce p99 beside each kind of background work
 //! cargo bench --bench compare -- --steady         # throughput, CPU and p99 while retention deletes
+//! cargo bench --bench compare -- --metered        # the share of a drive with limits; --drive local, --file-system ext4
 //! cargo bench --bench compare -- --report         # writes their saved results into the manual
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
@@ -21,7 +22,7 @@
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
 //! | `jvm` | loads of Java clients |
-//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
+//! | `background/`, `steady/`, `metered/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -45,6 +46,7 @@ mod kafka;
 mod labels;
 mod loads;
 mod manual;
+mod metered;
 mod moves;
 mod object_server;
 mod partitions;
@@ -96,16 +98,20 @@ struct Args {
     /// Measure throughput, CPU and latency while retention deletes
     #[arg(long, group = "suite", conflicts_with = "seconds")]
     steady: bool,
+    /// Measure throughput and latency on a drive in memory that has limits on bytes and operations; needs root
+    #[arg(long, group = "suite", conflicts_with = "seconds")]
+    metered: bool,
     /// Measure nothing: write the saved results of --background and --steady into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
-    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (1 with --background, --steady or --metered; 3 with --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
         default_value_t = 5,
         default_value_if("background", "true", "1"),
         default_value_if("steady", "true", "1"),
+        default_value_if("metered", "true", "1"),
         default_value_if("moves", "true", "3"),
         default_value_if("directories", "true", "3"),
         default_value_if("groups", "true", "3"),
@@ -193,7 +199,7 @@ struct Args {
     /// Directory for the brokers' data [default: --out]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Add rounds to the earlier results in --out. Without it, --background and --steady replace the rows that they measure
+    /// Add rounds to the earlier results in --out. Without it, --background, --steady and --metered replace the rows that they measure
     #[arg(long)]
     add: bool,
     /// Run the bare path server at this address, with its data in --out
@@ -202,8 +208,10 @@ struct Args {
     /// Passed by `cargo bench`; without it (`cargo test --benches`) the smoke test runs
     #[arg(long, hide = true)]
     bench: bool,
-    #[command(flatten, next_help_heading = "Options of --background and --steady")]
+    #[command(flatten, next_help_heading = "Options of --background, --steady and --metered")]
     headline: HeadlineArgs,
+    #[command(flatten, next_help_heading = "Options of --metered")]
+    drive: metered::MeteredArgs,
     #[command(flatten, next_help_heading = "Options of --tailing")]
     tail: tailing::TailingArgs,
 }
@@ -236,6 +244,7 @@ impl Args {
         let suites = [
             (self.background, "background"),
             (self.steady, "steady"),
+            (self.metered, "metered"),
             (self.replicated, "replicated"),
             (self.moves, "moves"),
             (self.security, "security"),
@@ -261,7 +270,12 @@ fn main() -> ExitCode {
         return counts::serve(file.into());
     }
     let mut args = Args::parse_from(ringlog_tests::runner::bench_args());
-    args.quick |= !(args.bench || args.background || args.steady || args.tailing || args.report.is_some());
+    args.quick |= !(args.bench
+        || args.background
+        || args.steady
+        || args.metered
+        || args.tailing
+        || args.report.is_some());
     if args.quick && args.bare.is_none() {
         args.out.push("small");
     }
@@ -352,11 +366,13 @@ fn measure(args: Args) -> Outcome<()> {
     let setup = &complete(args)?;
     let args = &setup.args;
     let is_headline = args.background || args.steady;
-    let is_continued = args.add || (is_headline && !args.quick);
+    let is_continued = args.add || ((is_headline || args.metered) && !args.quick);
     let results = if is_continued { Results::load(&args.out)? } else { Results::start_over(&args.out)? };
     let mut runner = Runner::new(setup, results)?;
     if is_headline {
         runner.row_by_row(if args.background { steps::BACKGROUND } else { steps::STEADY })?;
+    } else if args.metered {
+        runner.row_by_row(steps::METERED)?;
     } else if args.moves {
         runner.step_by_step(steps::MOVES)?;
     } else if args.directories {
@@ -384,6 +400,7 @@ fn measure(args: Args) -> Outcome<()> {
     }
     let (results, failures) = runner.finish();
     let tables = match args {
+        Args { metered: true, .. } => metered::page::table(&results),
         Args { moves: true, .. } => moves::page::tables(&results),
         Args { security: true, .. } => security::page::tables(&results),
         Args { compaction: true, .. } => compaction::page::tables(&results),

@@ -44,9 +44,10 @@ impl Setup {
         if path.is_dir() { path.join(name) } else { path }
     }
 
-    /// The row of a step of `--background` or `--steady`.
+    /// The row of a step of `--background`, `--steady` or `--metered`.
     fn row(&self, step: &str) -> String {
-        let row = with_label(step, self.args.headline.label.as_deref());
+        let step = with_label(step, self.args.metered.then(|| self.args.drive.label()).as_deref());
+        let row = with_label(&step, self.args.headline.label.as_deref());
         if self.args.headline.idle { background::page::idle_row(&row) } else { row }
     }
 
@@ -164,7 +165,7 @@ impl<'a> Runner<'a> {
         self.wanted(all)?.into_iter().try_for_each(|step| self.turn(step, Peer::Ringlog, SINGLE_PASS))
     }
 
-    /// Runs the steps of `--background` or `--steady`, and prints each turn's figures. Other saved rows stay.
+    /// Runs the steps of `--background`, `--steady` or `--metered`, and prints each turn's figures. Other saved rows stay.
     pub fn row_by_row(&mut self, all: &'static [Step]) -> Outcome<()> {
         let (setup, args) = (self.setup, &self.setup.args);
         self.results.machine = manual::machine(setup.scale.cores)?;

@@ -44,13 +44,15 @@ pub enum Layout {
     ShortQuotaWindow(usize),
     /// Three brokers that share the machine, with replication factor 3.
     Three,
+    /// Brokers with `/metrics` that each have a drive of their own, and replicas of all partitions. 0 shards is the default.
+    OnDrives { brokers: usize, shards: usize },
 }
 
 impl Layout {
     fn brokers(self) -> usize {
         match self {
             Layout::Three => 3,
-            Layout::Uncached { brokers, .. } => brokers,
+            Layout::Uncached { brokers, .. } | Layout::OnDrives { brokers, .. } => brokers,
             _ => 1,
         }
     }
@@ -99,7 +101,7 @@ pub struct Server {
     pub shards: usize,
     /// Holds all its data.
     pub dir: PathBuf,
-    /// The data directories, if they are outside `dir`. With [`Layout::Three`], one for each broker.
+    /// The data directories, if they are outside `dir`. With [`Layout::Three`] and [`Layout::OnDrives`], one for each broker.
     pub log_dirs: Vec<PathBuf>,
     /// From its latest start until it accepted clients.
     pub start_ms: f64,
@@ -142,6 +144,16 @@ impl Server {
     /// Starts three brokers, each on one of `log_dirs` unless that is empty.
     pub fn start_three_on(setup: &Setup, peer: Peer, log_dirs: Vec<PathBuf>) -> Outcome<Server> {
         Server::start_any(setup, peer, Layout::Three, None, log_dirs)
+    }
+
+    /// Starts a broker on each of `log_dirs`.
+    pub fn start_on_drives(
+        setup: &Setup,
+        peer: Peer,
+        shards: usize,
+        log_dirs: Vec<PathBuf>,
+    ) -> Outcome<Server> {
+        Server::start_any(setup, peer, Layout::OnDrives { brokers: log_dirs.len(), shards }, None, log_dirs)
     }
 
     fn start_any(
@@ -322,7 +334,9 @@ impl Server {
             }
             let options = match self.layout {
                 Layout::Default => "--http off".to_owned(),
-                Layout::Observed => "--http 127.0.0.1:0".to_owned(),
+                Layout::Observed | Layout::OnDrives { brokers: 1, shards: 0 } => {
+                    "--http 127.0.0.1:0".to_owned()
+                }
                 Layout::Uncached { shards, .. } => format!(
                     "--http 127.0.0.1:0 --shards {shards} --set ringlog.cache.backlog.bytes=0 --node-id {} \
                      --peer-listen {} --voters {} --set default.replication.factor=1 \
@@ -331,11 +345,13 @@ impl Server {
                     peer_addresses[index],
                     voters.join(",")
                 ),
-                Layout::Shards(shards) => format!("--http 127.0.0.1:0 --shards {shards}"),
+                Layout::Shards(shards) | Layout::OnDrives { brokers: 1, shards } => {
+                    format!("--http 127.0.0.1:0 --shards {shards}")
+                }
                 Layout::ShortQuotaWindow(shards) => {
                     format!("--http off --shards {shards} --set quota.window.num=1")
                 }
-                Layout::Three => {
+                Layout::Three | Layout::OnDrives { .. } => {
                     format!(
                         "{} --voters {}",
                         cluster_options(setup, index, &peer_addresses[index]),
@@ -359,7 +375,7 @@ impl Server {
         command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
         command.args(options.split(' '));
         let home = self.dir.join(format!("node{index}"));
-        if self.log_dirs.is_empty() || self.layout == Layout::Three {
+        if self.log_dirs.is_empty() || matches!(self.layout, Layout::Three | Layout::OnDrives { .. }) {
             command.arg("--data-dir").arg(self.log_dirs.get(index).unwrap_or(&home));
         } else {
             command.args([
@@ -461,7 +477,7 @@ fn broker(setup: &Setup) -> PathBuf {
 fn cluster_options(setup: &Setup, index: usize, peer_address: &str) -> String {
     format!(
         "--http {} --node-id {} --peer-listen {peer_address} --shards {} --set default.replication.factor=3",
-        if setup.args.moves || setup.args.steady { "127.0.0.1:0" } else { "off" },
+        if setup.args.moves || setup.args.steady || setup.args.metered { "127.0.0.1:0" } else { "off" },
         index + 1,
         setup.args.tail.shards.unwrap_or((setup.scale.cores / 4).max(1)),
     )

@@ -7,8 +7,8 @@ use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, K
 use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
-    Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
-    registry, search, security, shards, steady, tailing, tiered, transactions, transfers,
+    Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, metered, moves,
+    partitions, registry, search, security, shards, steady, tailing, tiered, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -214,3 +214,20 @@ pub const TRANSACTIONS: &[Step] = &[
 
 /// The step of `--tailing`.
 pub const TAILING: &[Step] = &[Step::new("java", Own(tailing::measure))];
+
+/// The steps of `--metered`.
+pub const METERED: &[Step] = &[
+    Step::new("16k", Own(metered::batches_of_16_kib)).every(BROKERS),
+    Step::new("java", Own(metered::java)).every(BROKERS),
+    Step::new("2k", Own(metered::batches_of_2_kib)).every(BROKERS),
+    Step::new("125k", Own(metered::batches_of_125_kib)).every(BROKERS),
+    Step::new("replicated", Own(metered::cluster::saturated)).every(BROKERS),
+    Step::new("at-0.32", Own(|turn| metered::at_share(turn, 0.32))).every(BROKERS),
+    Step::new("at-0.6", Own(|turn| metered::at_share(turn, 0.6))).every(BROKERS),
+    Step::new("1-shard", Own(|turn| metered::small_commits(turn, 1))).every(BUILDS),
+    Step::new("16-shards", Own(|turn| metered::small_commits(turn, 16))).every(BUILDS),
+    Step::new("async", Own(metered::async_topic)).every(BUILDS),
+    Step::new("quiet", Own(metered::quiet_topic)).every(BUILDS),
+    Step::new("overload", Own(metered::overload)).every(BUILDS),
+    Step::new("catch-up", Own(metered::cluster::catch_up)).every(BUILDS),
+];

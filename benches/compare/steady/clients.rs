@@ -28,47 +28,105 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     fill(turn, &topic, "--batch-bytes 256KiB", scale.client_partitions, RETAINED_BYTES, 1)?;
     // The smoke test does not fetch Kafka's jars.
     if scale.is_full {
-        let mut java = kafka::java(None)?;
-        java.args(["-Xmx512M", "org.apache.kafka.tools.ProducerPerformance", "--throughput", "-1"]);
-        java.args(["--num-records", "1000000000", "--record-size", &RECORD_BYTES.to_string()]);
-        java.args(["--bootstrap-server", &server.bootstrap, "--topic", &topic.name]);
-        run(turn, &topic, "java", java, settle_seconds(turn, 1.0))?;
+        run(turn, &topic, "java", java_producer(&topic)?, settle_seconds(turn, 1.0))?;
     }
-    let Some(python) = test_cache().map(|cache| cache.join("venv/bin/python")).filter(|path| path.exists())
-    else {
-        turn.skip(turn.step, "confluent-kafka is not installed; `tests/setup` installs it");
-        return Ok(());
-    };
-    let mut python = Command::new(python);
-    python.args(["-c", include_str!("librdkafka.py"), &server.bootstrap, &topic.name]);
+    let Some(python) = librdkafka_producer(turn, &topic, &[]) else { return Ok(()) };
     run(turn, &topic, "librdkafka", python, scale.timed(LIBRDKAFKA_SETTLE_SECONDS))
 }
 
-/// Measures a client that never ends, by the records that the brokers commit.
-fn run(turn: &mut Turn, topic: &Topic, name: &str, mut command: Command, settle_s: f64) -> Outcome<()> {
-    let (scale, server) = (&turn.setup.scale, topic.server);
-    let committed = || offsets(topic, scale.client_partitions, LATEST).map(|ends| ends.iter().sum::<i64>());
-    let mut records = committed().unwrap_or(0);
-    let mut client = Load::from(command.stdout(Stdio::null()).spawn()?);
-    let mut progress = || -> Outcome<i64> {
-        let before = records;
-        poll_until("the client produces", Duration::from_millis(100), || {
-            records = committed().unwrap_or(before);
-            if client.is_running()? { Ok(records > before) } else { Err(format!("{name} has ended").into()) }
-        })?;
-        Ok(records - before)
+/// Kafka's `ProducerPerformance` at full speed, with its defaults.
+pub fn java_producer(topic: &Topic) -> Outcome<Command> {
+    let mut java = kafka::java(None)?;
+    java.args(["-Xmx512M", "org.apache.kafka.tools.ProducerPerformance", "--throughput", "-1"]);
+    java.args(["--num-records", "1000000000", "--record-size", &RECORD_BYTES.to_string()]);
+    java.args(["--bootstrap-server", &topic.server.bootstrap, "--topic", &topic.name]);
+    Ok(java)
+}
+
+/// librdkafka at full speed, with settings of the form `name=value`. If it is not installed, the step is skipped.
+pub fn librdkafka_producer(turn: &mut Turn, topic: &Topic, settings: &[&str]) -> Option<Command> {
+    let Some(python) = test_cache().map(|cache| cache.join("venv/bin/python")).filter(|path| path.exists())
+    else {
+        turn.skip(turn.step, "confluent-kafka is not installed; `tests/setup` installs it");
+        return None;
     };
-    progress()?;
-    thread::sleep(Duration::from_secs_f64(settle_s));
-    let counters = Counters::read(turn, server);
-    progress()?;
-    let (began_ns, cpu_before) = (monotonic_ns(), cpu_seconds(&server.pids)?);
-    thread::sleep(Duration::from_secs_f64(scale.timed(MEASURED_SECONDS / 2.0)));
-    let gb = progress()? as f64 * RECORD_BYTES / 1e9;
-    turn.record_own(&format!("{name}_cpu_s_per_gb"), (cpu_seconds(&server.pids)? - cpu_before) / gb);
-    turn.record_own(&format!("{name}_mb_per_s"), gb * 1e3 / seconds_since(began_ns));
-    drop(client);
-    counters.map_or(Ok(()), |counters| counters.print_change(server))
+    let mut python = Command::new(python);
+    python.args(["-c", include_str!("librdkafka.py"), &topic.server.bootstrap, &topic.name]).args(settings);
+    Some(python)
+}
+
+/// A client that never ends. It is measured by the records that the brokers commit.
+struct Producer<'a> {
+    topic: &'a Topic<'a>,
+    partitions: i32,
+    client: Load,
+    records: i64,
+}
+
+impl<'a> Producer<'a> {
+    /// Returns once it has produced for `settle_s`.
+    fn start(
+        topic: &'a Topic,
+        partitions: i32,
+        mut command: Command,
+        settle_s: f64,
+    ) -> Outcome<Producer<'a>> {
+        let records = committed(topic, partitions).unwrap_or(0);
+        let client = Load::from(command.stdout(Stdio::null()).spawn()?);
+        let mut producer = Producer { topic, partitions, client, records };
+        producer.progress()?;
+        thread::sleep(Duration::from_secs_f64(settle_s));
+        Ok(producer)
+    }
+
+    /// Waits for more records, and returns their gigabytes since the last call.
+    fn progress(&mut self) -> Outcome<f64> {
+        let before = self.records;
+        poll_until("the client produces", Duration::from_millis(100), || {
+            self.records = committed(self.topic, self.partitions).unwrap_or(before);
+            if self.client.is_running()? {
+                Ok(self.records > before)
+            } else {
+                Err("the client has ended".into())
+            }
+        })?;
+        Ok((self.records - before) as f64 * RECORD_BYTES / 1e9)
+    }
+
+    /// Returns the MB/s of the next seconds, and the brokers' CPU seconds per GB.
+    fn measure(mut self, seconds: f64) -> Outcome<(f64, f64)> {
+        self.progress()?;
+        let pids = &self.topic.server.pids;
+        let (began_ns, cpu_before) = (monotonic_ns(), cpu_seconds(pids)?);
+        thread::sleep(Duration::from_secs_f64(seconds));
+        let gb = self.progress()?;
+        Ok((gb * 1e3 / seconds_since(began_ns), (cpu_seconds(pids)? - cpu_before) / gb))
+    }
+}
+
+fn committed(topic: &Topic, partitions: i32) -> Option<i64> {
+    offsets(topic, partitions, LATEST).map(|ends| ends.iter().sum())
+}
+
+/// The rate of a client that never ends.
+pub fn committed_mb_per_s(
+    topic: &Topic,
+    partitions: i32,
+    client: Command,
+    settle_s: f64,
+    seconds: f64,
+) -> Outcome<f64> {
+    Ok(Producer::start(topic, partitions, client, settle_s)?.measure(seconds)?.0)
+}
+
+fn run(turn: &mut Turn, topic: &Topic, name: &str, command: Command, settle_s: f64) -> Outcome<()> {
+    let scale = &turn.setup.scale;
+    let producer = Producer::start(topic, scale.client_partitions, command, settle_s)?;
+    let counters = Counters::read(turn, topic.server);
+    let (mb_per_s, cpu_s_per_gb) = producer.measure(scale.timed(MEASURED_SECONDS / 2.0))?;
+    turn.record_own(&format!("{name}_cpu_s_per_gb"), cpu_s_per_gb);
+    turn.record_own(&format!("{name}_mb_per_s"), mb_per_s);
+    counters.map_or(Ok(()), |counters| counters.print_change(topic.server))
 }
 
 /// The directory that `tests/setup` installs into.

@@ -1,6 +1,6 @@
-"""Produces records of 1 KiB with librdkafka's default settings, until it is killed.
+"""Produces records of 1 KiB with librdkafka, until it is killed.
 
-Usage: librdkafka.py BOOTSTRAP TOPIC
+Usage: librdkafka.py BOOTSTRAP TOPIC [NAME=VALUE...]
 """
 
 import os
@@ -11,8 +11,8 @@ from confluent_kafka import Producer
 RECORDS_PER_POLL = 1000
 
 
-def main(bootstrap: str, topic: str) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap})
+def main(bootstrap: str, topic: str, settings: list[str]) -> None:
+    producer = Producer({"bootstrap.servers": bootstrap, **dict(setting.split("=", 1) for setting in settings)})
     producer.list_topics(topic, timeout=60)
     value = os.urandom(1024)
     while True:
@@ -25,4 +25,4 @@ def main(bootstrap: str, topic: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2])
+    main(sys.argv[1], sys.argv[2], sys.argv[3:])
