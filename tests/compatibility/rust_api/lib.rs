@@ -27,3 +27,4 @@ macro_rules! release {
 release!(v0_1, "0.1.0");
 release!(v0_2, "0.2.0");
 release!(v0_3, "0.3.0");
+release!(v0_4, "0.4.0");
