@@ -2,7 +2,8 @@
 //! whose checkpoints those are.
 
 use super::direct::DirectSegment;
-use super::{Gathered, PartitionLog, encoded};
+use super::gathered::Gathered;
+use super::{PartitionLog, encoded};
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::disk::{block_ceil, block_floor};
 use crate::mutant::{self, Mutant};
@@ -151,7 +152,7 @@ impl PartitionLog {
         (old.dropped, old.damage) = (take(&mut self.dropped), take(&mut self.damage));
         (old.direct, old.queues.checkpoint) = (take(&mut self.direct), take(&mut self.queues.checkpoint));
         self.queues.flush = false;
-        self.gathered = Gathered { is_exempt: self.gathered.is_exempt, ..Gathered::default() };
+        self.direct.gathered = Gathered { is_exempt: self.direct.gathered.is_exempt, ..Gathered::default() };
         self.coverage.last_lsn = copy.applied;
         self.state.in_memory = copy.in_memory.then_some(0);
         self.state.quorum = copy.has_quorum_durability().then_some(0);

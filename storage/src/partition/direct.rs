@@ -19,6 +19,7 @@
 //!
 //! Direct and background writes of one segment never overlap in time: both may write the same first block.
 
+use super::gathered::Gathered;
 use super::{OpenSegment, PartitionLog};
 use crate::chunk::ChunkSlice;
 use crate::disk::{BLOCK, block_ceil, block_floor};
@@ -54,6 +55,8 @@ pub(crate) struct DirectLog {
     pub has_share: bool,
     /// Batches are logged until a checkpoint covers this frame: after a truncation, or an allocation that found no space.
     pub paused_until: Lsn,
+    /// The batches that wait to become a run.
+    pub gathered: Gathered,
 }
 
 /// An open segment's state for direct writes.
@@ -132,7 +135,7 @@ impl PartitionLog {
             return false;
         }
         let segment = &mut self.active;
-        let end = segment.bytes - self.gathered.bytes + size;
+        let end = segment.bytes - self.direct.gathered.bytes + size;
         let ahead = end.max(RUNS_AHEAD * size.max(self.direct.waiting_bytes));
         let ahead = ahead.min(AHEAD_BYTES_MAX).min(limits.preallocation_max);
         // A reused file ends within a batch of `segment.bytes`. The seal would only free further blocks again.
@@ -144,8 +147,8 @@ impl PartitionLog {
             segment.direct.wanted_allocation = Some(allocation_for(ahead));
         }
         // The image that gathered batches need is logged already. A wanted one belongs behind them.
-        let has_image =
-            (!segment.wants_image || self.gathered.bytes > 0) && segment.direct.image_lsn <= limits.durable;
+        let has_image = (!segment.wants_image || self.direct.gathered.bytes > 0)
+            && segment.direct.image_lsn <= limits.durable;
         segment.direct.is_linked
             && (end <= segment.allocated || mutant::on(Mutant::DirectBeyondAllocation))
             && (has_image || mutant::on(Mutant::DirectBeforeImage))

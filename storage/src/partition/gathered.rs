@@ -53,7 +53,7 @@ pub(crate) struct Run {
 impl Run {
     /// Whole batches, until they have `bytes_wanted`. The log must have gathered batches.
     pub fn of(log: &PartitionLog, bytes_wanted: u64) -> Run {
-        let start = log.active.bytes - log.gathered.bytes;
+        let start = log.active.bytes - log.direct.gathered.bytes;
         let end = captured_end(log, start).unwrap_or(log.active.bytes);
         let pieces = log.tail.pieces(log.active.base, start, end).into_iter();
         let pieces = pieces.map(|piece| (piece.position, piece.slice)).collect();
@@ -124,7 +124,7 @@ impl Run {
 
 /// Whether the checkpoint in progress has captured batches that have no frame yet.
 pub(crate) fn is_captured(log: &PartitionLog) -> bool {
-    captured_end(log, log.active.bytes - log.gathered.bytes).is_some()
+    captured_end(log, log.active.bytes - log.direct.gathered.bytes).is_some()
 }
 
 /// The end that the checkpoint in progress has captured, if it lies behind this position of the active segment.
@@ -141,7 +141,7 @@ fn on_frame<B: CommitBuffer>(
     positions: Range<u64>,
 ) {
     let bytes = positions.end - positions.start;
-    log.gathered.bytes -= bytes;
+    log.direct.gathered.bytes -= bytes;
     wal.set_gathered_bytes(wal.gathered_bytes() - bytes);
     let Some(captured_end) = captured_end(log, positions.start) else { return log.coverage.on_frame(lsn) };
     if mutant::on(Mutant::CaptureBeforeItsFrames) {
@@ -149,7 +149,7 @@ fn on_frame<B: CommitBuffer>(
     } else {
         log.coverage.on_captured_frame(lsn);
     }
-    if positions.end == captured_end && log.gathered.bytes > 0 {
+    if positions.end == captured_end && log.direct.gathered.bytes > 0 {
         log.active.wants_image &= !mutant::on(Mutant::NoImageBehindGathered);
         log.log_block_image(wal);
     }

@@ -33,7 +33,6 @@ use crate::wal::{Frame, Lsn, mutant as wal_mutant};
 use cleaning::Cleaning;
 use coverage::Coverage;
 use direct::DirectLog;
-use gathered::Gathered;
 use std::collections::VecDeque;
 
 pub(crate) use coverage::Capture;
@@ -154,7 +153,6 @@ pub(crate) struct PartitionLog {
     pub active: OpenSegment,
     pub tail: Tail,
     pub direct: DirectLog,
-    pub gathered: Gathered,
     pub cleaning: Cleaning,
     /// For each segment's share of `segment.jitter.ms`.
     random: SplitMix,
@@ -206,7 +204,6 @@ impl PartitionLog {
             active,
             tail: Tail::default(),
             direct: DirectLog::default(),
-            gathered: Gathered::default(),
             cleaning: Cleaning::default(),
             random,
             coverage: Coverage::default(),
@@ -271,7 +268,7 @@ impl PartitionLog {
     ) -> Lsn {
         assert!(!self.rejects_changes(), "a paused log does not change");
         assert!(
-            self.gathered.bytes == 0
+            self.direct.gathered.bytes == 0
                 || matches!(frame, Frame::BlockImage { .. } | Frame::HighWatermark { .. })
                 || wal_mutant::on(wal_mutant::Mutant::FrameOvertakesGathered),
             "gathered batches get their frames first"
@@ -338,7 +335,7 @@ impl PartitionLog {
             "the WAL relies on a batch's own checksum"
         );
         let position = self.active.bytes;
-        if self.active.wants_image && self.gathered.bytes == 0 {
+        if self.active.wants_image && self.direct.gathered.bytes == 0 {
             self.log_block_image(wal);
         }
         let lsn = match route {
@@ -378,7 +375,7 @@ impl PartitionLog {
         if let Err(rule) = self.state.append(self.active.base, self.active.bytes, info) {
             panic!("{}: a new batch breaks the rule that {rule}", self.key);
         }
-        self.gathered.bytes += info.size as u64;
+        self.direct.gathered.bytes += info.size as u64;
         wal.set_gathered_bytes(wal.gathered_bytes() + info.size as u64);
         Appended::GATHERED
     }
@@ -388,7 +385,7 @@ impl PartitionLog {
         if !std::mem::take(&mut self.active.wants_image) || mutant::on(Mutant::NoBlockImage) {
             return;
         }
-        let (segment, end) = (self.active.base, self.active.bytes - self.gathered.bytes);
+        let (segment, end) = (self.active.base, self.active.bytes - self.direct.gathered.bytes);
         let bytes = self.tail.block_before(segment, end);
         let lsn =
             self.log_frame(wal, &Frame::BlockImage { segment, position: block_floor(end), bytes: &bytes });
@@ -492,7 +489,10 @@ impl PartitionLog {
             );
             assert!(segment.durable <= segment.bytes);
         }
-        assert!(active.durable + self.gathered.bytes <= active.bytes, "a gathered batch is not durable");
+        assert!(
+            active.durable + self.direct.gathered.bytes <= active.bytes,
+            "a gathered batch is not durable"
+        );
         assert!(self.coverage.dirty.is_none_or(|lsn| lsn <= self.coverage.last_lsn));
     }
 }

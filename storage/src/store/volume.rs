@@ -219,7 +219,7 @@ impl<B: CommitBuffer> Volume<B> {
         may_gather: bool,
     ) -> Route {
         if may_gather && self.gathers(log, info) {
-            if log.gathered.bytes == 0 {
+            if log.direct.gathered.bytes == 0 {
                 self.gather.queue.push_back(ix);
             }
             return Route::Gathered;
@@ -522,8 +522,8 @@ impl<B: CommitBuffer> Volume<B> {
                 assert!(dirty > self.cycle.covered(), "what is covered is not dirty");
             }
         }
-        let gathering = || logs.of_volume(self.ix).filter(|log| log.gathered.bytes > 0);
-        assert_eq!(gathering().map(|log| log.gathered.bytes).sum::<u64>(), self.wal.gathered_bytes());
+        let gathering = || logs.of_volume(self.ix).filter(|log| log.direct.gathered.bytes > 0);
+        assert_eq!(gathering().map(|log| log.direct.gathered.bytes).sum::<u64>(), self.wal.gathered_bytes());
         for log in gathering() {
             let is_queued = |ix: &PartitionIx| logs.get(*ix).is_some_and(|queued| std::ptr::eq(queued, log));
             assert!(self.gather.queue.iter().any(is_queued), "gathered batches wait for a turn");

@@ -127,14 +127,14 @@ impl<B: CommitBuffer> Store<B> {
     /// The log's batches are never gathered: other work waits for each of them.
     #[doc(hidden)]
     pub fn exempt_from_gathering(&mut self, ix: PartitionIx) {
-        self.log_mut(ix).gathered.is_exempt = true;
+        self.log_mut(ix).direct.gathered.is_exempt = true;
     }
 
     /// The bytes at a log's end that have no frame yet.
     #[doc(hidden)]
     #[must_use]
     pub fn gathered_bytes(&self, ix: PartitionIx) -> u64 {
-        self.log(ix).gathered.bytes
+        self.log(ix).direct.gathered.bytes
     }
 
     /// Whether a log still has records below `offset` that are not durable. A deleted or closed log has none.

@@ -37,10 +37,11 @@ impl<B: CommitBuffer> Volume<B> {
         }
         let (size, totals) = (info.size as u64, &mut self.gather.totals);
         // Its small batches would never make a run, and cost little. Those behind gathered ones must not overtake them.
-        let is_quiet = log.gathered.is_quiet_with(size, totals.appended) && log.gathered.bytes == 0;
+        let is_quiet =
+            log.direct.gathered.is_quiet_with(size, totals.appended) && log.direct.gathered.bytes == 0;
         // Only a frame with the whole marker ends a transaction.
         let is_marker = info.is_control() && !mutant::on(Mutant::MarkerGathered);
-        let passes = is_quiet || is_marker || log.gathered.is_exempt;
+        let passes = is_quiet || is_marker || log.direct.gathered.is_exempt;
         totals.passed += if passes { size } else { 0 };
         !passes
     }
@@ -56,13 +57,13 @@ impl<B: CommitBuffer> Volume<B> {
             {
                 // The first direct write of a partition also carries what was logged before. Doing that for all partitions
                 // in one round would stall the producers, so a turn takes one such write, on top of its size.
-                let carried = log.active.carried_bytes(log.active.bytes - log.gathered.bytes);
+                let carried = log.active.carried_bytes(log.active.bytes - log.direct.gathered.bytes);
                 let carries_much = carried > (size.bytes / 4).max(DIRECT_RUN_BYTES);
                 let written = self.write_run(ix, log, size.bytes, !(carries_much && has_carried));
                 has_carried |= written.is_direct && carries_much;
                 bytes += written.bytes + if written.is_direct && !carries_much { carried } else { 0 };
                 runs += u64::from(written.is_direct);
-                if log.gathered.bytes > 0 {
+                if log.direct.gathered.bytes > 0 {
                     self.gather.queue.push_back(ix);
                 }
             }
@@ -72,7 +73,8 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// Takes the log that has waited longest from the queue.
     fn pop_gathering<'a>(&mut self, logs: &'a mut Logs) -> Option<(PartitionIx, &'a mut PartitionLog)> {
-        let is_waiting = |log: &PartitionLog| log.gathered.bytes > 0 && log.directory.volume == self.ix;
+        let is_waiting =
+            |log: &PartitionLog| log.direct.gathered.bytes > 0 && log.directory.volume == self.ix;
         let ix = std::iter::from_fn(|| self.gather.queue.pop_front())
             .find(|ix| logs.get(*ix).is_some_and(is_waiting))?;
         Some((ix, &mut logs[ix]))
@@ -81,7 +83,7 @@ impl<B: CommitBuffer> Volume<B> {
     /// Gives all gathered batches of a log their frames now.
     #[inline]
     pub fn write_gathered(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        while log.gathered.bytes > 0 {
+        while log.direct.gathered.bytes > 0 {
             self.write_run(ix, log, COMMIT_BYTES as u64, true);
         }
     }
