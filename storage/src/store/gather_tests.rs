@@ -1,9 +1,15 @@
+//! Which batches are gathered, and how turns write them.
+
 use super::{Pace, TurnSize};
 use crate::PartitionKey;
 use crate::disk::faulty::FaultyDisk;
+use crate::layout;
 use crate::store::fixture::{batch, commit_all, open, store};
 use crate::store::life::Life;
 use crate::store::{Appended, LogSettings, PartitionIx, Store, VolumeIx};
+use crate::wal::mutant::{self, Mutant};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use uuid::Uuid;
 
 const GATHERING: Pace =
@@ -87,13 +93,12 @@ fn a_commit_waits_for_its_turn_only_on_a_crowded_drive() {
     assert!(store.next_commit().is_some());
 }
 
-#[test]
-fn small_batches_are_written_once_and_recovered_from_one_frame() {
-    let directory = tempfile::tempdir().unwrap();
-    let (disk, key) =
-        (FaultyDisk::new(directory.path()), PartitionKey { topic: Uuid::from_u128(1), partition: 0 });
-    let mut life = Life::start(&disk);
-    let ix = life.open(key, LogSettings::default());
+const KEY: PartitionKey = PartitionKey { topic: Uuid::from_u128(1), partition: 0 };
+
+/// Writes four turns of 20 small batches. Returns the number of frames of each.
+fn write_four_runs(disk: &FaultyDisk) -> Vec<u64> {
+    let mut life = Life::start(disk);
+    let ix = life.open(KEY, LogSettings::default());
     life.store.allow_overlap();
     gather(&mut life.store);
     let mut turn = || {
@@ -108,10 +113,36 @@ fn small_batches_are_written_once_and_recovered_from_one_frame() {
         }
         life.store.wal().next_lsn() - before
     };
-    let frames: Vec<u64> = (0..4).map(|_| turn()).collect();
-    assert_eq!((frames[0], frames[3]), (20, 1), "the segment is allocated first: {frames:?}");
+    let frames = (0..4).map(|_| turn()).collect();
     assert_eq!(life.store.durable_offset(ix), 80);
-    let mut life = Life::start(&disk);
-    let ix = life.open(key, LogSettings::default());
-    assert_eq!(life.store.end_offset(ix), 80);
+    frames
+}
+
+fn recovered_end(disk: &FaultyDisk) -> i64 {
+    let mut life = Life::start(disk);
+    let ix = life.open(KEY, LogSettings::default());
+    life.store.end_offset(ix)
+}
+
+#[test]
+fn small_batches_are_written_once_and_recovered_from_one_frame() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let frames = write_four_runs(&disk);
+    assert_eq!((frames[0], frames[3]), (20, 1), "the segment is allocated first: {frames:?}");
+    assert_eq!(recovered_end(&disk), 80);
+}
+
+#[test]
+fn a_tear_in_the_middle_of_the_last_run_drops_the_whole_run() {
+    for (bug, end) in [(None, 60), (Some(Mutant::OnlyFirstBatchChecked), 80)] {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(directory.path());
+        write_four_runs(&disk);
+        let path = directory.path().join(layout::segment_file(&KEY, 0));
+        let position = 70 * batch(1, 2_000).info.size as u64;
+        File::options().write(true).open(path).unwrap().write_all_at(&[0xAA; 512], position).unwrap();
+        mutant::set(bug);
+        assert_eq!(recovered_end(&disk), end, "{bug:?}");
+    }
 }

@@ -82,7 +82,6 @@ macro_rules! bugs {
 }
 
 bugs! {
-    catches_a_run_that_is_checked_in_part: OnlyFirstBatchChecked, "reading", from 684;
     catches_a_frame_that_overtakes: FrameOvertakesGathered, "is in memory", from 1;
     catches_a_roll_over_gathered_batches: GatheredAcrossRoll, "a gathered batch is not durable", from 1;
     catches_a_run_within_a_block: RunWithinBlock, "crosses a block boundary", from 1;
