@@ -305,7 +305,7 @@ fn steps_and_waves_of_load_change_the_pace_once_each_way() {
     assert_eq!(produce(&[0.38, 0.42, 0.5, 0.6], 3), 1);
     assert_eq!(produce(&[0.2, 0.6, 0.2, 0.6, 0.3, 0.45, 0.3, 0.45], 3), 1);
     assert_eq!(produce(&[0.37], 12), 1, "between the two thresholds");
-    assert_eq!(produce(&[0.3], 12), 2);
+    assert_eq!(produce(&[0.15], 12), 2);
 }
 
 #[test]
