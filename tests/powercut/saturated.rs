@@ -80,6 +80,8 @@ impl Cluster {
             Mount::metered(&disk.device(device), self.file_system, prepare, Cache::Volatile(Duration::ZERO))
         };
         let mounts = (0..self.peers.len()).map(mount).collect::<Result<Vec<_>, _>>()?;
+        // Before the start: a broker that has seen a faster drive needs long to learn a lower limit.
+        mounts.iter().for_each(|mount| mount.set_limits(Some(LIMITS)));
         let mut brokers = self.start(&mounts)?;
         let mut client = Client::connect(&brokers[0].address);
         if is_new {
@@ -93,7 +95,6 @@ impl Cluster {
             return Ok(());
         }
 
-        mounts.iter().for_each(|mount| mount.set_limits(Some(LIMITS)));
         let load = Load::start(&brokers[0].address, &[SATURATING], &disk, &mut self.rng);
         let is_gathering = |broker: &Broker<'_>| broker.metric("ringlog_drive_gathering") == Some(1.0);
         eventually("all brokers gather", || load.is_broken() || brokers.iter().all(is_gathering));
