@@ -95,6 +95,8 @@ class Uses:
     def alias(self, path: str, alias: Json) -> str:
         parameters, where = self.render.generics([alias["generics"]])
         name, target = self.applied(path, alias["generics"]), self.render.type(alias["type"])
+        if has_unnameable(target):
+            return f"fn @{parameters}(_: *const {name}){where} {{}}"
         return f"fn @{parameters}(v: *const {name}) -> *const {target}{where} {{ v }}"
 
     def value(self, render: Renderer, path: str, value_type: Json, scopes: list[Json]) -> str:
