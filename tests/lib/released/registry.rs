@@ -48,7 +48,7 @@ pub(super) fn write(cluster: &Cluster, round: i32) {
     registry.stop();
 }
 
-/// Checks what [`create`] stored, and the id and text of each version that [`write`] added.
+/// Checks what [`create`] stored, and the id and text of each version that [`write()`] added.
 pub(super) fn verify(cluster: &Cluster) {
     let registry = start(cluster);
     let get = |path: &str| registry.call(&format!("GET {path}"), &Value::Null);
