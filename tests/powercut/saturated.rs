@@ -15,8 +15,8 @@ use ringlog_tests::ports::free_address;
 use ringlog_tests::rng::Rng;
 use std::time::Duration;
 
-/// Slow enough that a debug build saturates it on a busy host.
-const LIMITS: Limits = Limits { bytes_per_s: 16_000_000, operations_per_s: 800, latency_ns: 200_000 };
+/// Slow enough that a debug build saturates it on a busy host. Bytes must run out before operations, also with a journal.
+const LIMITS: Limits = Limits { bytes_per_s: 8_000_000, operations_per_s: 8_000, latency_ns: 200_000 };
 /// Before a cut, each broker writes at least the first and at most the second number of direct bytes while it gathers.
 const DIRECT_BYTES: (usize, usize) = (256 << 10, 6 << 20);
 const SETTINGS: [&str; 6] = [
