@@ -1,7 +1,9 @@
 //! `ringlog migrate` between two brokers. `tests/clients/migration` has Kafka as the source.
 
+use crate::export::call_raw;
 use crate::security_commands::{ALICE, Secured};
 use crate::transactions::producer::Producer;
+use ringlog_machine::import::request::DescribeImports;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, Running, run};
 use ringlog_tests::requests::{batch, record};
@@ -12,6 +14,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 const CUTOVER: &str = "cutover --quiet-period 100ms";
+const DESCRIBE_IMPORTS: i16 = 20_005;
 
 fn start(data: &Path) -> Start {
     let start = Start::new(data).shards(1).set("group.initial.rebalance.delay.ms", 0);
@@ -181,6 +184,34 @@ fn a_source_that_lost_records_stops_the_topic_until_it_is_copied_again() {
     let _mirror = pair.documented("--recopy");
     pair.catch_up();
     assert_eq!(committed(&pair.destination), "a\nother\n");
+}
+
+#[test]
+fn a_source_that_repeats_its_leader_epoch_with_other_records_stops_the_topic() {
+    const DIFFERENCE: &str = "differs from the source at offset 1";
+    let pair = Pair::start().restart_source("cp -a source old");
+    (0..4).for_each(|_| write(&pair.source, "t", 0, "first"));
+    let mirror = pair.spawn("");
+    // A mirror compares the records beyond its checkpoint in any case.
+    let request = DescribeImports { with_checkpoints: true, ..DescribeImports::default() };
+    eventually("the checkpoint is at the end", || {
+        let response = call_raw(
+            &mut pair.destination.client(),
+            DESCRIBE_IMPORTS,
+            &serde_json::to_vec(&request).unwrap(),
+        );
+        String::from_utf8_lossy(&response).contains(r#""offset":5"#)
+    });
+    drop(mirror);
+
+    let pair = pair.restart_source("rm -r source && mv old source");
+    (0..4).for_each(|_| write(&pair.source, "t", 0, "second"));
+    assert_fails(&pair.run(CUTOVER), DIFFERENCE);
+    write(&pair.source, "t", 0, "beyond");
+    let _mirror = pair.spawn("");
+    eventually("the topic stops", || pair.status()[0]["state"] == "stopped");
+    assert_fails(&pair.run("status"), DIFFERENCE);
+    assert_eq!(committed(&pair.destination), format!("a\n{}", "first\n".repeat(4)));
 }
 
 #[test]

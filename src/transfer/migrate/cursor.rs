@@ -3,10 +3,11 @@
 use super::batches::{check_first, end_of};
 use super::markers::Markers;
 use super::mutant::{self, Mutant};
+use super::overlap::Overlap;
 use crate::transfer::kafka::{EpochEnd, Fetched};
 use bytes::Bytes;
 use ringlog_machine::import::request::Checkpoint;
-use ringlog_storage::batch::split;
+use ringlog_storage::batch::{BatchInfo, split};
 use std::ops::Range;
 
 /// The checkpoint of a partition that has not been read. Its first log start does not count as expired.
@@ -20,8 +21,20 @@ pub(super) struct Chunk {
     pub offsets: Range<i64>,
     pub records: Bytes,
     pub log_start: i64,
-    /// The end and the leader epoch of the last batch.
-    last_batch: Option<(i64, i32)>,
+    /// The end, the leader epoch and the checksum of the last batch.
+    last_batch: Option<(i64, i32, u32)>,
+}
+
+impl Chunk {
+    /// The batch at one offset, only for a comparison.
+    pub fn at(offset: i64, batch: &[u8]) -> Chunk {
+        Chunk {
+            offsets: offset..offset + 1,
+            records: Bytes::copy_from_slice(batch),
+            log_start: 0,
+            last_batch: None,
+        }
+    }
 }
 
 /// The copy has passed a hole so late that a tombstone may have expired there. That is harmless if the source still has
@@ -53,6 +66,8 @@ pub(super) struct Cursor {
     /// An earlier high watermark with its time, because a busy partition never reaches the current one.
     target: Option<(i64, i64)>,
     doubt: Option<Box<Doubt>>,
+    /// Of the last chunk with records that this run has passed.
+    last_batch: Option<(i64, i32, u32)>,
     /// Only if the source is tiered.
     pub markers: Option<Box<Markers>>,
 }
@@ -73,6 +88,7 @@ impl Cursor {
             log_start: 0,
             target: None,
             doubt: None,
+            last_batch: None,
             markers: None,
         }
     }
@@ -101,6 +117,18 @@ impl Cursor {
         let has_batch =
             end.leader_epoch == self.checkpoint.source_epoch && end.end_offset >= self.checkpoint.offset;
         if has_batch || mutant::on(Mutant::IgnoresTruncation) { Ok(()) } else { Err(self.truncated()) }
+    }
+
+    /// The check of the records that are not read again.
+    pub fn overlap(&self) -> Overlap {
+        if mutant::on(Mutant::IgnoresTruncation) {
+            return Overlap::default();
+        }
+        Overlap::new(self.log_start..self.checkpoint.offset.min(self.position).min(self.copied_end))
+    }
+
+    pub fn is_last_batch(&self, info: &BatchInfo) -> bool {
+        self.last_batch == Some((end_of(info), info.leader_epoch, info.crc))
     }
 
     /// Checks that a new leader has the records that replace compacted ones, which the copy has skipped.
@@ -217,7 +245,9 @@ impl Cursor {
         self.position = chunk.offsets.end;
         self.checkpoint.relies_on.take_if(|(_, needed)| *needed <= chunk.offsets.end);
         let unchanged = (self.checkpoint.offset.max(0), self.checkpoint.source_epoch);
-        (self.checkpoint.offset, self.checkpoint.source_epoch) = chunk.last_batch.unwrap_or(unchanged);
+        (self.checkpoint.offset, self.checkpoint.source_epoch) =
+            chunk.last_batch.map_or(unchanged, |(end, epoch, _)| (end, epoch));
+        self.last_batch = chunk.last_batch.or(self.last_batch);
     }
 
     fn record_catching_up(&mut self, latest: (i64, i64)) {
@@ -249,7 +279,7 @@ impl Cursor {
             has_holes |= info.base_offset > end || info.record_count <= info.last_offset_delta;
             end = end_of(&info).min(limit);
             bytes += info.size;
-            last_batch = Some((end, info.leader_epoch));
+            last_batch = Some((end, info.leader_epoch, info.crc));
         }
         if has_holes && self.leader_epoch >= 0 {
             let needed =

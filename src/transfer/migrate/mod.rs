@@ -6,6 +6,7 @@
 //! | `survey`, `view` | reads topics, offsets, groups and ACLs from both clusters |
 //! | `reader`, `slot` | schedules the fetches from the source |
 //! | `cursor` | one partition's position, and the rules that stop it |
+//! | `overlap` | detects a source whose records were replaced within a leader epoch |
 //! | `markers` | detects transaction markers that a tiered source has lost |
 //! | `comparer`, `batches` | compare fetched batches with their copies |
 //! | `copier` | connects the reader to the sink, and stores checkpoints |
@@ -23,6 +24,7 @@ mod fanout;
 mod markers;
 mod mirror;
 pub mod mutant;
+mod overlap;
 mod reader;
 mod slot;
 mod status;

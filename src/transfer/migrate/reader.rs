@@ -1,11 +1,12 @@
 //! Reads partitions from the source's leaders.
 //!
-//! A partition is always in one queue or one call. After any error it looks up its leader, and checks the epoch of its last
-//! batch there. Every request names the leader epoch, so no leader change goes unnoticed.
+//! A partition is always in one queue or one call. After any error it looks up its leader, and checks the epoch and the
+//! records of its last batch there. Every request names the leader epoch, so no leader change goes unnoticed.
 
-use super::batches::Compared;
+use super::batches::{Compared, check_first};
 use super::comparer::{Comparer, Job, Outcome};
-use super::cursor::Cursor;
+use super::cursor::{Chunk, Cursor};
+use super::overlap::{Contact, Overlap, difference};
 use super::slot::{Need, Origin, Slot, Stall};
 use super::{Options, is_transient, refused, unexpected_reply};
 use crate::transfer::kafka::{Fetch, Fetched, ListOffsets, Metadata, Position};
@@ -15,6 +16,7 @@ use crate::transfer::{
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::{Append, Checkpoint};
 use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::split;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const PARTITIONS_MAX: usize = 2_000;
@@ -66,6 +68,7 @@ pub(super) struct Reader {
     slots: BTreeMap<PartitionKey, Slot>,
     generation: u64,
     lanes: BTreeMap<LaneId, Lane>,
+    contacts: BTreeMap<i32, Contact>,
     /// The broker of the last backlog fetch. The others get memory first.
     last_served: i32,
     sent: BTreeMap<CallId, Sent>,
@@ -100,6 +103,8 @@ impl Reader {
             origin,
             cursor,
             leader: -1,
+            overlap: Overlap::default(),
+            outages: 0,
             compared: Compared::default(),
             backoff: RetryTimer::default(),
             is_failing: false,
@@ -204,6 +209,10 @@ impl Reader {
             return false;
         }
         lane.in_flight += 1;
+        let outages = self.contacts.entry(node).or_default().on_request(now.ms());
+        for &ticket in tickets.iter().filter(|_| matches!(need, Need::Backlog | Need::Poll)) {
+            self.slot(ticket).expect("the ticket is valid").prepare_fetch(outages);
+        }
         let slots = tickets.iter().map(|ticket| &self.slots[&ticket.0]);
         let fetch = |wait_ms, bytes: usize| {
             let max_wait_ms = slots.clone().map(|slot| slot.stall.wait_ms).fold(wait_ms, i32::max);
@@ -257,6 +266,7 @@ impl Reader {
             }
         } else if let Some(sent) = self.sent.remove(&id) {
             self.lanes.entry(sent.lane).or_default().in_flight -= 1;
+            self.contacts.entry(sent.lane.0).or_default().on_response(now.ms(), result.is_err());
             match result {
                 Ok(Reply::Fetch(results)) if sent.lane.1 == Need::Outcome => {
                     for (&ticket, result) in sent.tickets.iter().zip(results) {
@@ -300,6 +310,7 @@ impl Reader {
             match slot.origin.leader(topics.get(&*slot.origin.at.topic).copied(), slot.cursor.known_epoch()) {
                 Ok(leader) => {
                     (slot.leader, slot.cursor.leader_epoch) = leader;
+                    slot.overlap = slot.cursor.overlap();
                     let need = slot.first_need();
                     self.enqueue(ticket, need);
                 }
@@ -327,6 +338,15 @@ impl Reader {
         let mut unserved = Vec::new();
         for (&ticket, result) in sent.tickets.iter().zip(results) {
             let Some(slot) = self.slot(ticket) else { continue };
+            if let (Some(offset), Ok(fetched)) = (slot.overlap.offset(), &result) {
+                match self.compare_overlap(ticket, offset, fetched) {
+                    Err(reason) => self.halt(ticket, &reason),
+                    Ok(true) => {}
+                    Ok(false) if has_records => unserved.push(ticket),
+                    Ok(false) => self.on_stalled(now, ticket, calls),
+                }
+                continue;
+            }
             let (position, is_first) = (slot.cursor.position, slot.cursor.high_watermark.is_none());
             match result.map(|fetched| self.consume(now, ticket, &fetched, sent.wall_ms, calls)) {
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE) => self.enqueue(ticket, Need::LogStart),
@@ -344,13 +364,30 @@ impl Reader {
         unserved.into_iter().rev().for_each(|ticket| waiting.push_front(ticket));
     }
 
+    /// Returns whether the response has a batch.
+    fn compare_overlap(&mut self, ticket: Ticket, offset: i64, fetched: &Fetched) -> Result<bool, String> {
+        check_first(&fetched.records, offset)?;
+        let Some((info, batch)) = split(&fetched.records).next() else { return Ok(false) };
+        let slot = self.slots.get_mut(&ticket.0).expect("the caller has checked the ticket");
+        slot.stall.since_ms = None;
+        if slot.cursor.is_last_batch(&info) {
+            slot.overlap.on_equal(offset + 1)?;
+            self.enqueue(ticket, Need::Backlog);
+        } else {
+            // Whatever the topic's policy is now, the batch may have been compacted since it was copied.
+            self.comparer.push(ticket, slot.origin.at.clone(), Chunk::at(offset, batch), true);
+        }
+        Ok(true)
+    }
+
     fn on_stalled(&mut self, now: Time, ticket: Ticket, calls: &Calls) {
         let slot = self.slot(ticket).expect("the caller has checked the ticket");
         if slot.stall.extend(now.ms(), calls.retry_timeout_ms()) {
             let message = format!(
                 "the source returns no records of {} from offset {}, although its log continues (check its tiered storage \
                  and its quotas)",
-                slot.origin.at, slot.cursor.position
+                slot.origin.at,
+                slot.overlap.offset().unwrap_or(slot.cursor.position)
             );
             self.events.push_back((ticket.0, Event::Failing(message)));
         }
@@ -415,7 +452,16 @@ impl Reader {
         {
             return self.halt(job.ticket, &error);
         }
+        let is_overlap = slot.overlap.offset().is_some();
         match outcome {
+            Outcome::Equal if is_overlap => {
+                let next = slot.overlap.on_equal(job.chunk.offsets.end).map(|()| Need::Backlog);
+                self.on_checked(now, job.ticket, Ok(next), calls);
+            }
+            Outcome::DiffersAt(offset) if is_overlap => {
+                let next = slot.overlap.on_different(offset).map(|()| Need::Backlog);
+                self.on_checked(now, job.ticket, Ok(next), calls);
+            }
             // The checkpoint predates this hole, so nothing shows that its replacements still exist.
             Outcome::Equal if follows && job.compared.only_in_source > 0 => {
                 self.halt(job.ticket, UNCOMPACTED)
@@ -432,9 +478,7 @@ impl Reader {
                 }
                 self.enqueue(job.ticket, Need::Backlog);
             }
-            Outcome::DiffersAt(offset) => {
-                self.halt(job.ticket, &format!("the copy differs from the source at offset {offset}"));
-            }
+            Outcome::DiffersAt(offset) => self.halt(job.ticket, &difference(offset)),
             // The comparer has used up the retry timeout.
             Outcome::Failed(error) => {
                 self.retry(now, job.ticket, "destination", &CallError::Fatal(error.to_string()), calls);
@@ -448,7 +492,11 @@ impl Reader {
 
     fn enqueue(&mut self, ticket: Ticket, need: Need) {
         let slot = &self.slots[&ticket.0];
-        if self.follows || need <= Need::EpochEnd || slot.cursor.is_comparing() {
+        if self.follows
+            || need <= Need::EpochEnd
+            || slot.cursor.is_comparing()
+            || slot.overlap.offset().is_some()
+        {
             self.lanes.entry((slot.leader, need)).or_default().waiting.push_back(ticket);
         } else {
             self.events.push_back((ticket.0, Event::Matches(slot.cursor.checkpoint, slot.compared)));

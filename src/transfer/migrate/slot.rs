@@ -2,6 +2,7 @@
 
 use super::batches::Compared;
 use super::cursor::Cursor;
+use super::overlap::{self, Overlap};
 use super::refused;
 use super::view::may_be_same;
 use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, Fetched, TopicMetadata, TopicPartition};
@@ -81,6 +82,10 @@ pub(super) struct Slot {
     pub origin: Origin,
     pub cursor: Cursor,
     pub leader: i32,
+    /// The cursor waits until this check has ended.
+    pub overlap: Overlap,
+    /// The leader's count at the last fetch.
+    pub outages: u64,
     pub compared: Compared,
     pub backoff: RetryTimer,
     pub is_failing: bool,
@@ -114,8 +119,19 @@ impl Slot {
         }
     }
 
+    /// Repeats the check of the overlap if the leader has had an outage since the last fetch.
+    pub fn prepare_fetch(&mut self, outages: u64) {
+        if std::mem::replace(&mut self.outages, outages) != outages {
+            self.overlap = self.cursor.overlap();
+        }
+    }
+
     pub fn fetch(&self, max_bytes: i32) -> FetchPartition {
-        let (at, topic_id, offset) = (self.origin.at.clone(), self.origin.topic_id, self.cursor.position);
+        let (at, topic_id) = (self.origin.at.clone(), self.origin.topic_id);
+        let (offset, max_bytes) = match self.overlap.offset() {
+            Some(offset) => (offset, max_bytes.min(overlap::FETCH_BYTES)),
+            None => (self.cursor.position, max_bytes),
+        };
         FetchPartition { at, topic_id, current_leader_epoch: self.cursor.leader_epoch, offset, max_bytes }
     }
 
@@ -143,6 +159,9 @@ impl Slot {
     }
 
     pub fn skip_to(&mut self, log_start: i64, warns: bool, calls: &mut Calls) -> Result<(), String> {
+        if self.overlap.offset().is_some_and(|offset| offset < log_start) {
+            return self.overlap.on_equal(log_start);
+        }
         let expired = self.cursor.skip_to(log_start)?;
         // Only the first time, because Kafka Streams trims its repartition topics constantly.
         if warns && expired > 0 && expired == self.cursor.checkpoint.expired {

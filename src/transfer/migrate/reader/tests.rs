@@ -1,4 +1,4 @@
-//! Sources that are slow, compact during the copy, or have lost a marker.
+//! Sources that are slow, compact during the copy, run from a snapshot, or have lost a marker.
 
 use super::*;
 use crate::migrate::batches::tests::batch;
@@ -84,6 +84,40 @@ fn an_idle_compacted_topic_is_copied_unless_it_loses_a_copied_record() {
     // Offset 3 is the tombstone for offset 0.
     let (copied, message) = copy(|copied, _| if copied.is_empty() { vec![0, 2, 3, 6] } else { vec![2, 6] });
     assert!(message.contains("delete.retention.ms=0") && !copied.contains(&6), "{copied:?}: {message}");
+}
+
+/// Resumes a copy of 20 records. The source has 22, and `source` returns the batch for an offset.
+fn resume(source: impl Fn(i64) -> Vec<u8>) -> (Vec<i64>, Option<String>) {
+    let cursor = Cursor::new(Checkpoint { offset: 20, ..unread(0) }, 20);
+    let (copied, end) = run(false, cursor, |cluster, request, _| {
+        let records = match request.partitions[0].offset {
+            22.. => Vec::new(),
+            offset if cluster == Cluster::Source => source(offset),
+            offset => batch(offset, 0, "x"),
+        };
+        Fetched {
+            log_start: 0,
+            last_stable: 22,
+            high_watermark: 22,
+            aborted: Vec::new(),
+            records: records.into(),
+        }
+    });
+    (copied, end.err())
+}
+
+#[test]
+fn other_records_of_the_same_epoch_stop_the_copy_with_their_first_offset() {
+    for first in 0..20 {
+        let result = resume(|offset| batch(offset, 0, if offset < first { "x" } else { "y" }));
+        assert_eq!(result, (vec![], Some(format!("partition 0: {}", difference(first)))));
+    }
+}
+
+#[test]
+fn a_copy_resumes_if_its_last_batch_is_unchanged_or_compacted() {
+    assert_eq!(resume(|offset| batch(offset, 0, "x")), (vec![20, 21], None));
+    assert_eq!(resume(|offset| batch(offset.max(20), 0, "y")), (vec![20, 21], None));
 }
 
 /// One producer's log: `r` is a record, `a` and `c` are markers, and `|` begins a leader epoch. Consumers skip the
