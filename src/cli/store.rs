@@ -8,9 +8,13 @@ use clap::Args;
 use ringlog_api::describe_archive::StoreInfo;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::warn;
-use ringlog_server::objects::{Access, Addressing, BucketOptions, Checksum, Credentials, Location, Store};
+use ringlog_machine::objects::StoreError;
+use ringlog_server::objects::{
+    Access, Addressing, BucketOptions, Checksum, Credentials, Location, Store, retrying,
+};
 
-/// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
+/// The pauses between the attempts at each request that opens a store. They are short, because a wrong endpoint looks
+/// like an outage.
 const RETRY_PAUSES_MS: [u64; 5] = [100, 900, 2_000, 3_000, 4_000];
 const SILENT_MS_MAX: u64 = 1_000;
 const HEADING: &str = "Object store";
@@ -74,25 +78,13 @@ impl BucketArgs {
 
     pub(crate) fn open(&self, url: &str, access: Access) -> Result<Store, Failure> {
         let (location, options) = (Location::parse(url).map_err(Failure::usage)?, self.options()?);
-        let mut pauses = RETRY_PAUSES_MS.into_iter();
-        loop {
-            let opened = Store::open(&location, &options, access).and_then(|store| {
-                // Before a backup uploads what it could never commit.
-                if access == Access::Create {
-                    store.check_conditional_writes()?;
-                }
-                Ok(store)
-            });
-            match (opened, pauses.next()) {
-                (Err(error), Some(ms)) if error.is_retriable() => {
-                    if ms > SILENT_MS_MAX {
-                        warn(format!("{}; retrying", error.message));
-                    }
-                    std::thread::sleep(Duration::from_millis(ms));
-                }
-                (result, _) => return result.map_err(|error| Failure::failed(error.message)),
-            }
+        let failed = |error: StoreError| Failure::failed(error.message);
+        let store = Store::open_retrying(&location, &options, access, &pause).map_err(failed)?;
+        // Before a backup uploads what it could never commit.
+        if access == Access::Create {
+            retrying(&pause, || store.check_conditional_writes()).map_err(failed)?;
         }
+        Ok(store)
     }
 
     fn options(&self) -> Result<BucketOptions, Failure> {
@@ -111,4 +103,14 @@ impl BucketArgs {
                 .map(|it| if it == "md5" { Checksum::Md5 } else { Checksum::Crc64 }),
         })
     }
+}
+
+/// Waits before a retry. Returns false if none is left.
+fn pause(error: &StoreError, retries: usize) -> bool {
+    let Some(&ms) = RETRY_PAUSES_MS.get(retries) else { return false };
+    if ms > SILENT_MS_MAX {
+        warn(format!("{}; retrying", error.message));
+    }
+    std::thread::sleep(Duration::from_millis(ms));
+    true
 }

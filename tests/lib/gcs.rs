@@ -16,10 +16,18 @@ const PAGE_KEYS_MAX: usize = 2;
 type Objects = BTreeMap<String, Vec<u8>>;
 type Fields = BTreeMap<String, String>;
 
+#[derive(Default)]
+struct Bucket {
+    objects: Objects,
+    is_strict: bool,
+    /// The path of the previous request, if that was a write.
+    last_written: Option<String>,
+}
+
 /// A server with one empty bucket. It stops when the value is dropped.
 pub struct Gcs {
     address: SocketAddr,
-    objects: Arc<Mutex<Objects>>,
+    bucket: Arc<Mutex<Bucket>>,
     directory: TempDir,
 }
 
@@ -29,18 +37,27 @@ impl Gcs {
     pub fn start() -> Gcs {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("it is bound");
-        let server = Gcs { address, objects: Arc::default(), directory: folder() };
+        let server = Gcs { address, bucket: Arc::default(), directory: folder() };
         let pem =
             rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).expect("RSA is supported").serialize_pem();
         let key =
             serde_json::json!({"private_key": pem, "private_key_id": "dummy", "client_email": "a@b.test"});
         std::fs::write(server.key_file(), key.to_string()).expect("the directory is writable");
-        let objects = Arc::downgrade(&server.objects);
+        let bucket = Arc::downgrade(&server.bucket);
         std::thread::spawn(move || {
-            while let (Ok((socket, _)), Some(objects)) = (listener.accept(), objects.upgrade()) {
-                std::thread::spawn(move || serve(&socket, &objects));
+            while let (Ok((socket, _)), Some(bucket)) = (listener.accept(), bucket.upgrade()) {
+                std::thread::spawn(move || serve(&socket, &bucket));
             }
         });
+        server
+    }
+
+    /// Starts a server with a retention policy. It also throttles the second of two consecutive writes to a name, and
+    /// responds with an error after it has created an object in `data/`.
+    #[must_use]
+    pub fn strict() -> Gcs {
+        let server = Gcs::start();
+        server.bucket.lock().expect("no request has panicked").is_strict = true;
         server
     }
 
@@ -65,7 +82,7 @@ impl Gcs {
 
 impl Drop for Gcs {
     fn drop(&mut self) {
-        self.objects = Arc::default();
+        self.bucket = Arc::default();
         let _ = TcpStream::connect(self.address);
     }
 }
@@ -82,9 +99,9 @@ struct Request {
 type Response = (u16, String, Vec<u8>);
 
 /// Serves one request, and closes the connection.
-fn serve(mut socket: &TcpStream, objects: &Mutex<Objects>) -> Option<()> {
+fn serve(mut socket: &TcpStream, bucket: &Mutex<Bucket>) -> Option<()> {
     let request = read_request(&mut BufReader::new(socket))?;
-    let (status, headers, body) = respond(request, &mut *objects.lock().ok()?);
+    let (status, headers, body) = bucket.lock().ok()?.respond(request);
     let head = format!(
         "HTTP/1.1 {status} -\r\nConnection: close\r\nETag: \"0\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT\r\n\
          Content-Length: {}\r\n{headers}\r\n",
@@ -119,6 +136,28 @@ fn decode(text: &str) -> String {
 
 fn error(status: u16, code: &str) -> Response {
     (status, String::new(), format!("<Error><Code>{code}</Code></Error>").into())
+}
+
+impl Bucket {
+    fn respond(&mut self, request: Request) -> Response {
+        let previous = self.last_written.take();
+        if !self.is_strict || request.method == "GET" {
+            return respond(request, &mut self.objects);
+        }
+        let path = request.path.clone();
+        if previous.as_ref() == Some(&path) {
+            return error(429, "SlowDown");
+        }
+        self.last_written = Some(path.clone());
+        let exists = path[1..].split_once('/').is_some_and(|(_, key)| self.objects.contains_key(key));
+        if exists && !request.headers.contains_key("x-goog-if-generation-match") {
+            return error(403, "RetentionPolicyNotMet");
+        }
+        match respond(request, &mut self.objects) {
+            (200, ..) if path.contains("/data/") => error(503, "ServiceUnavailable"),
+            response => response,
+        }
+    }
 }
 
 fn respond(Request { method, path, query, headers, body }: Request, objects: &mut Objects) -> Response {

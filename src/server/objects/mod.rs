@@ -26,6 +26,21 @@ pub(crate) const STEP_BYTES: usize = 256 << 10;
 /// Takes the bytes of a step, and returns how long to wait before it.
 pub(crate) type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
 
+/// Takes a transient error and the number of earlier retries. Waits, and returns whether to repeat the request.
+type Retry<'a> = &'a dyn Fn(&StoreError, usize) -> bool;
+
+/// Repeats one request for as long as `retry` allows.
+#[doc(hidden)]
+pub fn retrying<T>(retry: Retry<'_>, request: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    let mut retries = 0;
+    loop {
+        match request() {
+            Err(error) if error.is_retriable() && retry(&error, retries) => retries += 1,
+            result => return result,
+        }
+    }
+}
+
 /// What the caller will do with a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -67,10 +82,23 @@ pub struct Store {
 impl Store {
     /// Checks that the store exists, accepts the credentials and has the features that `access` needs.
     pub fn open(location: &Location, options: &BucketOptions, access: Access) -> Result<Store, StoreError> {
+        Store::open_retrying(location, options, access, &|_, _| false)
+    }
+
+    /// Like [`Store::open`], but a failed request is repeated, without those before it.
+    #[doc(hidden)]
+    pub fn open_retrying(
+        location: &Location,
+        options: &BucketOptions,
+        access: Access,
+        retry: Retry<'_>,
+    ) -> Result<Store, StoreError> {
         let backend: Arc<dyn Backend> = match location {
-            Location::Directory(path) => Arc::new(directory::Directory::open(path, access)?),
+            Location::Directory(path) => {
+                Arc::new(retrying(retry, || directory::Directory::open(path, access))?)
+            }
             Location::Bucket { cloud, bucket, prefix } => {
-                Arc::new(bucket::Bucket::open(*cloud, bucket, prefix, options, access)?)
+                Arc::new(bucket::Bucket::open(*cloud, bucket, prefix, options, access, retry)?)
             }
         };
         Ok(Store { backend, url: location.to_string().into(), pace: None })
@@ -81,7 +109,7 @@ impl Store {
         Store { pace: Some(pace), ..self }
     }
 
-    /// Runs the check that otherwise precedes the first `PutIfAbsent`.
+    /// Runs the check that otherwise precedes the first `PutIfAbsent`. After it, every write to a bucket is conditional.
     pub fn check_conditional_writes(&self) -> Result<(), StoreError> {
         self.backend.check_conditional_writes()
     }

@@ -5,6 +5,7 @@ use crate::runbooks::{code_block, shell};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::files::{contents, unchanged};
+use ringlog_tests::gcs::Gcs;
 use ringlog_tests::requests::record;
 use ringlog_tests::small_disk::with_small_disk;
 use serde_json::Value;
@@ -101,6 +102,24 @@ fn mistakes_give_clear_errors_and_change_nothing() {
     unchanged(backup.directory.path(), &before);
     broker.stop();
     other.stop();
+}
+
+#[test]
+fn a_bucket_that_forbids_and_throttles_overwrites_takes_backups() {
+    let (data, server) = (folder(), Gcs::strict());
+    let broker = start(data.path());
+    let (url, endpoint) = (server.url("backup"), server.endpoint());
+    let credentials = format!("file:{}", server.key_file().display());
+    let store = [url.as_str(), "--endpoint", &endpoint, "--credentials", &credentials];
+    for _ in 0..2 {
+        append(&broker, 1, 10);
+        let _ = broker.cli(&[&["backup", "create"][..], &store].concat()).done();
+    }
+    let pruned = run(&[&["backup", "prune", "--keep", "1ms"][..], &store].concat());
+    assert!(pruned.status == Some(1) && pruned.err.contains("retention policy"), "{pruned:?}");
+    let _ = broker.cli(&[&["restore", "--topic", "orders", "--as", "copy"][..], &store].concat()).done();
+    assert_eq!(read(&broker, "copy"), read(&broker, "orders"));
+    broker.stop();
 }
 
 #[test]

@@ -12,10 +12,28 @@ use ringlog_machine::objects::StoreErrorKind::{
 
 const CODE_BYTES_MAX: usize = 64;
 
+/// How servers refuse to replace or delete a protected object. S3 and MinIO have no code for it, only a message.
+const PROTECTIONS: [&str; 7] = [
+    "RetentionPolicyNotMet",
+    "ObjectUnderActiveHold",
+    "BlobImmutableDueTo",
+    "ObjectLocked",
+    "blob is immutable",
+    "protected by object lock",
+    "WORM protected",
+];
+const PROTECTED: &str = "a retention policy or a hold protects the object: try again after it has ended";
+
+fn names_protection(text: &str) -> bool {
+    PROTECTIONS.iter().any(|it| text.contains(it))
+}
+
 /// A response with an error status.
 #[derive(Debug)]
 pub(super) struct Refusal {
     pub(super) status: u16,
+    /// Whether the cause is a retention policy or a hold.
+    pub(super) is_protected: bool,
     /// The error code, or empty.
     code: String,
     /// The bucket's region, or empty.
@@ -28,6 +46,7 @@ impl Refusal {
             |text: Option<&str>| text.filter(|it| it.len() <= CODE_BYTES_MAX).unwrap_or("").to_owned();
         Refusal {
             status,
+            is_protected: matches!(status, 400 | 403 | 409) && names_protection(body),
             code: bounded(element(body, "<Code>")),
             region: bounded(region.or(element(body, "<Region>"))),
         }
@@ -40,6 +59,7 @@ impl Refusal {
 
     fn classify(&self) -> (StoreErrorKind, String) {
         let (kind, fix) = match (self.status, self.code.as_str()) {
+            _ if self.is_protected => (Denied, PROTECTED),
             // Any other 404 is about the bucket, or comes from a proxy.
             (404, "NoSuchKey" | "BlobNotFound") => (NotFound, "the object does not exist"),
             (_, "NoSuchBucket") => (Invalid, "the bucket does not exist: create it, or check the URL"),
@@ -103,6 +123,7 @@ pub(super) fn explain(action: &str, error: &object_store::Error) -> StoreError {
             (Invalid, "the server does not use TLS: start --endpoint with http://".into())
         }
         // A bulk delete reports its failures in a successful response.
+        None if names_protection(&cause) => (Denied, PROTECTED.into()),
         None if cause.contains("AccessDenied") || cause.ends_with("(code: 403)") => {
             (Denied, "check the permissions of the credentials".into())
         }

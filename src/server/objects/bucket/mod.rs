@@ -32,7 +32,7 @@ use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
 use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
 use tokio::runtime::{self, Runtime};
 
-use super::{Access, Backend, Cloud, Pace, STEP_BYTES, invalid, read_buffer};
+use super::{Access, Backend, Cloud, Pace, Retry, STEP_BYTES, invalid, read_buffer, retrying};
 pub use credentials::Credentials;
 use errors::{Refusal, explain};
 use http::{ContentMd5, OtherBody};
@@ -46,8 +46,13 @@ const SILENCE_S_MAX: u64 = 30;
 const UPLOAD_BYTES_PER_S_MIN: u64 = 64 << 10;
 /// The most keys that every cloud lists in one request.
 const KEYS_MAX: usize = 1_000;
-/// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
+/// The object with which writers test the server. It is created once, because a bucket may forbid or throttle overwrites
+/// and deletions.
 const PROBE: &str = "probe";
+/// These exist only if the server has accepted an upload with a right CRC-64, or with a wrong one. Each has its own name,
+/// because a server may refuse a taken name without looking at the checksum.
+const CRC_PROBE: &str = "probe-crc64";
+const CORRUPT_PROBE: &str = "probe-corrupt";
 
 /// The library's client for one cloud.
 #[async_trait]
@@ -94,6 +99,7 @@ impl Bucket {
         prefix: &str,
         options: &BucketOptions,
         access: Access,
+        retry: Retry<'_>,
     ) -> Result<Bucket, StoreError> {
         let chosen = if cloud == Cloud::S3 { options.checksum } else { Some(Checksum::Md5) };
         let checksum =
@@ -115,14 +121,13 @@ impl Bucket {
             checksum,
             has_conditional_writes: false.into(),
         };
-        let probe = ObjectName::new(PROBE).expect("the name is valid");
-        store.check_access()?;
+        retrying(retry, || store.check_access())?;
         if matches!(access, Access::Write | Access::Create) {
-            if chosen.is_none() && !store.verifies_checksum(&probe)? {
+            if chosen.is_none() && !store.verifies_checksum(retry)? {
                 store.checksum = Checksum::Md5;
                 store.client = options.client(cloud, bucket, store.checksum).map_err(invalid)?;
             }
-            store.put(&probe, &vec![b'1'].into(), None)?;
+            store.create_probe(PROBE, retry)?;
         }
         Ok(store)
     }
@@ -137,18 +142,33 @@ impl Bucket {
             .map(drop)
     }
 
-    /// Whether the server accepts an intact upload and refuses a corrupted one.
-    fn verifies_checksum(&self, probe: &ObjectName) -> Result<bool, StoreError> {
-        let payload = Payload::from(vec![b'1']);
-        match self.put(probe, &payload, None) {
-            Err(error) if error.kind == StoreErrorKind::Invalid => return Ok(false),
-            result => result?,
+    /// Tests a write, and returns the mode that the server accepts. A server checks permissions before conditions, so an
+    /// existing probe passes too.
+    fn create_probe(&self, name: &str, retry: Retry<'_>) -> Result<PutMode, StoreError> {
+        let name = ObjectName::new(name).expect("the name is valid");
+        let put = |mode: PutMode| match retrying(retry, || {
+            self.upload(&name, &vec![b'1'].into(), mode.clone().into())
+        }) {
+            Err(error) if error.kind != StoreErrorKind::AlreadyExists => Err(error),
+            _ => Ok(mode),
+        };
+        match put(PutMode::Create) {
+            // Tiered storage works without conditional writes.
+            Err(error) if error.kind == StoreErrorKind::Invalid => put(PutMode::Overwrite),
+            result => result,
         }
-        let mut options = PutOptions::default();
+    }
+
+    /// Whether the server accepts an intact upload and refuses a corrupted one.
+    fn verifies_checksum(&self, retry: Retry<'_>) -> Result<bool, StoreError> {
+        let mut options = match self.create_probe(CRC_PROBE, retry) {
+            Err(error) if error.kind == StoreErrorKind::Invalid => return Ok(false),
+            mode => PutOptions::from(mode?),
+        };
         options.extensions.insert(OtherBody(Bytes::from_static(b"0")));
-        let path = self.path(probe);
-        self.wait(&self.action("write", PROBE), 0, async {
-            let result = self.client.put_opts(&path, payload.0.into_iter().collect(), options).await;
+        let path = self.path(&ObjectName::new(CORRUPT_PROBE).expect("the name is valid"));
+        self.wait(&self.action("write", CORRUPT_PROBE), 0, async {
+            let result = self.client.put_opts(&path, Bytes::from_static(b"1").into(), options).await;
             Ok(result.is_err_and(|error| Refusal::of(&error).is_some_and(|it| it.status == 400)))
         })
     }
@@ -201,7 +221,14 @@ impl Bucket {
         }
         let path = self.path(name);
         let put = self.client.put_opts(&path, payload.0.iter().cloned().collect(), options);
-        self.wait(&self.action("write", name.as_str()), payload.bytes(), put).map(drop)
+        let action = self.action("write", name.as_str());
+        let Err(cause) = self.wait(&action, payload.bytes(), async { Ok(put.await) })? else { return Ok(()) };
+        let mut error = explain(&action, &cause);
+        // Some servers check their retention policy before the condition.
+        if Refusal::of(&cause).is_some_and(|it| it.is_protected) {
+            error.kind = StoreErrorKind::AlreadyExists;
+        }
+        Err(error)
     }
 }
 
@@ -223,11 +250,20 @@ async fn with_timeout<T>(
 
 impl Backend for Bucket {
     fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError> {
-        let mut options = PutOptions::from(PutMode::Overwrite);
+        let is_conditional = self.has_conditional_writes.load(Ordering::Relaxed);
+        let mut options = PutOptions::from(if is_conditional { PutMode::Create } else { PutMode::Overwrite });
         if let Some(pace) = pace {
             options.extensions.insert(PacedBody(payload.clone(), Pace::clone(pace)));
         }
-        self.upload(name, payload, options)
+        match self.upload(name, payload, options) {
+            // An earlier attempt may have lost only its response.
+            Err(error) if error.kind == StoreErrorKind::AlreadyExists => match self.get(name, None) {
+                Ok(stored) if stored.iter().eq(payload.0.iter().flatten()) => Ok(()),
+                Err(unread) if unread.is_retriable() => Err(unread),
+                _ => Err(error),
+            },
+            result => result,
+        }
     }
 
     fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {

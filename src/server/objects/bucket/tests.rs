@@ -89,16 +89,38 @@ fn a_server_that_ignores_the_condition_gets_only_unconditional_writes() {
 }
 
 #[test]
+fn a_backup_only_creates_objects_and_accepts_an_existing_one_if_it_is_equal() {
+    for taken in [EXISTS, (409, "ObjectLockedByBucketPolicy")] {
+        let probes = [taken, (400, "BadDigest"), taken, taken];
+        let puts = [taken, (200, "x"), taken, (200, "y"), taken, (404, "NoSuchKey")];
+        let script = open(Access::Create, &[&probes[..], &puts[..]].concat());
+        let store = script.store.unwrap();
+        store.check_conditional_writes().unwrap();
+        assert_eq!([(); 3].map(|()| store.execute(&put("a", b"x")).is_ok()), [true, false, false]);
+        for request in script.server.join().unwrap().iter().filter(|it| it.starts_with("PUT")) {
+            assert!(request.contains("if-none-match: *") && request.contains("crc64nvme"), "{request}");
+        }
+    }
+}
+
+#[test]
+fn a_server_that_refuses_the_condition_can_be_opened() {
+    let refused = (501, "NotImplemented");
+    let store = open(Access::Write, &[refused, OK, (400, "BadDigest"), refused, OK, OK]).store.unwrap();
+    store.execute(&put("a", b"x")).unwrap();
+}
+
+#[test]
 fn uploads_carry_the_checksum_that_the_server_verifies() {
     const CRC: &str = "x-amz-checksum-crc64nvme: rosUhgp5mIg=";
     const MD5: &str = "content-md5: JfnnlDI7RTiF9RgfG2JNCw==";
     for (probe, header) in
-        [(&[OK, (400, "BadDigest")][..], CRC), (&[OK, OK], MD5), (&[(400, "InvalidRequest")], MD5)]
+        [(&[OK, (400, "BadDigest")][..], CRC), (&[OK, OK], MD5), (&[(400, "InvalidRequest"); 2], MD5)]
     {
         let script = open(Access::Write, &[probe, &[OK, OK]].concat());
         script.store.unwrap().execute(&put("a", b"123456789")).unwrap();
         let requests = script.server.join().unwrap();
-        assert_eq!(requests[2].ends_with('0'), probe.len() == 2, "the second probe is corrupted");
+        assert_eq!(requests[2].ends_with('0'), probe[0] == OK, "the second probe is corrupted");
         let upload = requests.last().unwrap();
         assert!(upload.contains(header) && upload.contains(CRC) != upload.contains(MD5), "{upload}");
     }
@@ -117,6 +139,8 @@ fn only_no_such_key_means_absence_and_no_error_quotes_the_response() {
         ((409, "ConditionalRequestConflict"), Unavailable, "409"),
         ((503, "SlowDown"), Unavailable, "SlowDown"),
         (EXISTS, AlreadyExists, "exists"),
+        ((403, "RetentionPolicyNotMet"), Denied, "retention policy"),
+        ((409, "BlobImmutableDueToLegalHold"), Denied, "a hold"),
     ];
     let store = open(Access::Read, &cases.map(|case| case.0)).store.unwrap();
     for (_, kind, text) in cases {
