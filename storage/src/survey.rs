@@ -2,6 +2,7 @@
 //! and cutting the log at such a hole. For tools that look at the files of a stopped broker.
 
 mod partition;
+mod tail;
 
 use crate::PartitionKey;
 use crate::batch::{HEADER_BYTES, peek};
@@ -23,6 +24,9 @@ use std::io;
 
 use partition::Inspected;
 pub use partition::Surveyed;
+use tail::Appends;
+#[doc(hidden)]
+pub use tail::{CorruptBatches, Tail};
 
 /// Acknowledged frames that are missing from a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +141,7 @@ impl Log {
     }
 }
 
-/// Reads a shard's checkpoints and log.
+/// Reads a shard's checkpoints and log, and verifies the batches that no checkpoint covers.
 ///
 /// # Errors
 /// What the disk says, and damage that leaves nothing to look at: a checkpoint, or the head of a log file.
@@ -167,6 +171,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
     let end = log.check_references(disk, &replay, &checkpoints)?;
     survey.torn += replay.iter().filter(|commit| commit.info.last_lsn() > end).count();
     let durable = log.durable(&checkpoints);
+    let mut appends = BTreeMap::<PartitionKey, Appends<'_>>::new();
     for commit in &replay {
         for (lsn, key, frame) in log.frames(commit) {
             if lsn <= checkpoints.applied(&key) || lsn > end {
@@ -178,10 +183,6 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
                 fresh.log_segments.insert(0);
                 fresh
             });
-            // A later direct write may be torn in the logged batches at its start, which recovery writes again.
-            if matches!(frame, Frame::Direct { .. }) && lsn <= durable {
-                partition.note_direct();
-            }
             if !partition.apply(lsn, &frame) {
                 let what = format!("the frame at LSN {lsn} does not continue the log of partition {key}");
                 return Err(Error::damaged(
@@ -190,12 +191,16 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
                     what,
                 ));
             }
+            appends.entry(key).or_default().record(&frame, &partition.log, lsn <= durable);
             if frame == Frame::Delete {
                 partitions.remove(&key);
             }
         }
     }
-    survey.partitions = partitions.iter().map(|(key, partition)| (*key, partition.surveyed())).collect();
+    for (key, partition) in &partitions {
+        let tail = appends.remove(key).unwrap_or_default().verify(disk, key, partition.log.start)?;
+        survey.partitions.insert(*key, partition.surveyed(tail));
+    }
     if let Some(damage) = damage {
         let (path, position) = match damage.after {
             Some(f) => (log.files[f.file].0.clone(), Some(f.info.position + f.info.disk_len())),

@@ -22,7 +22,7 @@ fn produce(leader: &Broker, rng: &mut Rng, sent: &mut Vec<Bytes>) {
     }
 }
 
-/// Checks the directories of the stopped brokers, which verifies every batch that a checkpoint covers.
+/// Checks the directories of the stopped brokers, which verifies every batch.
 fn check_directories(cluster: &mut Cluster) {
     for id in 1..=3 {
         let directory = cluster.change_folder(id, folder());
@@ -84,23 +84,34 @@ fn an_upgraded_broker_keeps_the_released_format_until_its_metadata_level_is_rais
 }
 
 #[test]
-fn check_finds_damage_in_a_direct_batch_that_no_checkpoint_covers() {
+fn check_verifies_every_batch_that_no_checkpoint_covers() {
     let directory = folder();
     let broker = Start::new(directory.path()).ready();
     broker.client().create_topic("large", 1, &[]);
     let topic_id = broker.client().topic_id("large");
     let (mut rng, mut sent) = (Rng::new(3), Vec::new());
     eventually("it writes directly", || {
+        let before = broker.metric(DIRECT_BYTES);
         produce(&broker, &mut rng, &mut sent);
-        broker.metric(DIRECT_BYTES) > 1e6
+        broker.metric(DIRECT_BYTES) > before.max(1e6)
     });
     broker.kill();
 
-    let position = sent[..sent.len() - 4].iter().map(Bytes::len).sum::<usize>() as u64;
+    let position = |batch: usize| sent[..batch].iter().map(Bytes::len).sum::<usize>() as u64;
+    let check = || run(&["check", "--data-dir", directory.path().to_str().unwrap(), "--json"]);
+    let report = check().done().json();
+    let totals = ["segments", "batches", "bytes"].map(|name| report[name].as_u64().unwrap());
+    assert_eq!(totals, [1, sent.len() as u64, position(sent.len())]);
+
+    // The first batch is in the WAL. On a drive with FUA, the later direct writes do not flush its blocks.
     let segment = directory.path().join(format!("topics/{topic_id}/0/{:020}.log", 0));
     let file = File::options().write(true).open(segment).unwrap();
-    file.write_all_at(b"damage", position + 100_000).unwrap();
-    let checked = run(&["check", "--data-dir", directory.path().to_str().unwrap(), "--json"]);
-    assert_eq!(checked.status, Some(1), "{}", checked.out);
-    assert!(checked.out.contains(&position.to_string()), "{}", checked.out);
+    file.write_all_at(&[0; 4096], 0).unwrap();
+    let _ = check().done();
+
+    let last_direct = position(sent.len() - 2);
+    file.write_all_at(b"damage", last_direct + 100_000).unwrap();
+    let checked = check();
+    assert!(checked.failed().starts_with("1 finding"), "{checked:?}");
+    assert_eq!(checked.json()["findings"][0]["position"], last_direct);
 }

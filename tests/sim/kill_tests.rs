@@ -78,12 +78,12 @@ fn lose_power_after_kill(until_kill: impl Fn(&mut Store<Vec<u8>>, &SimDisk, u64)
             let disk = SimDisk::new(Rng::new(variant));
             until_kill(&mut store_with_pending_deletion(&disk), &disk, variant);
             disk.power_on(Survives::Written);
-            let (visible_start, ..) = surveyed(&disk)[&KEY];
+            let (visible_start, ..) = surveyed(&disk, &mut Vec::new())[&KEY];
             disk.crash_in(Some(operations));
             let has_recovered = start(&disk).is_ok();
             disk.power_on(Survives::Percent(0));
             // This also checks that every segment above the log start has its file.
-            let (log_start, end, _) = surveyed(&disk)[&KEY];
+            let (log_start, end, _) = surveyed(&disk, &mut Vec::new())[&KEY];
             assert_eq!(end, 2);
             undone += u32::from(log_start < visible_start);
             if has_recovered {

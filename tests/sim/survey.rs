@@ -3,17 +3,21 @@
 use crate::disk::SimDisk;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::layout::{partition_dir, read_current, segment_file};
-use ringlog_storage::survey::{Surveyed, survey};
+use ringlog_storage::survey::{CorruptBatches, Surveyed, survey};
 use std::collections::BTreeMap;
 
-/// Log start, log end and high watermark of every partition.
-pub fn surveyed(disk: &SimDisk) -> BTreeMap<PartitionKey, (i64, i64, i64)> {
+/// Log start, log end and high watermark of every partition. Adds the reported damage to `corrupt`.
+pub fn surveyed(
+    disk: &SimDisk,
+    corrupt: &mut Vec<CorruptBatches>,
+) -> BTreeMap<PartitionKey, (i64, i64, i64)> {
     let mut all = BTreeMap::new();
     let Some(current) = read_current(disk).expect("a readable folder") else { return all };
     for shard in 0..current.shards {
         let survey = survey(disk, current.generation, shard).unwrap_or_else(|e| panic!("survey: {e}"));
         for (key, partition) in survey.partitions {
             all.insert(key, (partition.log_start, partition.end, partition.high_watermark));
+            corrupt.extend_from_slice(&partition.tail.corrupt);
             check_files(disk, &key, &partition);
         }
     }

@@ -21,6 +21,7 @@ use ringlog_storage::disk::{BLOCK, Disk, File, Open};
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::recovery::{Error, Plan, Recovered, recover_within, reused_wal_files, space};
 use ringlog_storage::store::{LogSettings, Store, StoreSettings, VolumeIx};
+use ringlog_storage::survey::CorruptBatches;
 use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::WalSettings;
 use std::collections::BTreeSet;
@@ -129,6 +130,8 @@ pub struct World {
     was_killed: bool,
     /// A WAL file that the killed process still has open. Its write lands at the end of the next life.
     late_writer: Option<Arc<dyn File>>,
+    /// By the surveys. It is checked last, so that the model reports real damage first.
+    reported_corrupt: Vec<CorruptBatches>,
 }
 
 impl World {
@@ -157,6 +160,7 @@ impl World {
             topics: 0,
             was_killed: false,
             late_writer: None,
+            reported_corrupt: Vec::new(),
             rng,
         };
         for _ in 0..world.style.lives {
@@ -168,6 +172,7 @@ impl World {
             world.start();
             world.read_everything().expect("no crash is set");
         }
+        assert_eq!(world.reported_corrupt, [], "a survey reports damage that no read finds");
         counts.merge(&world.counts);
         world.disk.trace()
     }
@@ -252,7 +257,7 @@ impl World {
             let file = files.get(self.rng.index(files.len().max(1)));
             self.late_writer = file.and_then(|(path, _)| self.disk.open(path, Open::Direct).ok());
         }
-        let surveyed = surveyed(&self.disk);
+        let surveyed = surveyed(&self.disk, &mut self.reported_corrupt);
         let recovered = self.recover().unwrap_or_else(|e| panic!("recovery: {e}"));
         self.disk.take_segment_writes();
         let states = recovered.shards.iter().flat_map(|shard| &shard.partitions);

@@ -10,7 +10,6 @@ use ringlog_storage::compaction::CompactionState;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::{Disk, Open, block_ceil, is_damage, read_file};
 use ringlog_storage::index::{IndexError, Place, SegmentIndex};
-use ringlog_storage::layout;
 use ringlog_storage::salvage::{Part, SegmentWalk};
 use ringlog_storage::survey::Surveyed;
 
@@ -49,7 +48,7 @@ pub fn check_partition(
     let segments = partition.state.segments.iter().enumerate();
     let segments: Vec<_> = segments.filter(|(at, segment)| !is_below(*at, segment)).collect();
     let first = first_there(disk, image, key, &compaction, &segments)?;
-    let mut found = Vec::new();
+    let (mut found, mut uncounted) = (Vec::new(), partition.tail.segments.clone());
     let mut previous: Option<&SegmentState> = None;
     for (at, segment) in segments {
         let id = compaction.segment(segment.base);
@@ -63,28 +62,24 @@ pub fn check_partition(
             wrongs.push(Wrong { position: 0, what, from: before.end, to: segment.base });
         }
         previous = Some(segment);
-        check_segment(disk, &path, segment, at < last, bar, report, &mut wrongs)?;
+        if segment.bytes > 0 || !uncounted.contains(&segment.base) {
+            uncounted.remove(&segment.base);
+            check_segment(disk, &path, segment, at < last, bar, report, &mut wrongs)?;
+        }
         if at < last {
             check_index(disk, &id.index_file(&key), segment, &path, report)?;
         }
         found.extend(wrongs.into_iter().map(|wrong| (segment.base, wrong)));
     }
-    // The WAL has no copy of direct batches, so damage in them is not healed by a replay.
-    for synced in partition.synced.iter().filter(|synced| synced.end > partition.log_start) {
-        let checkpointed = partition.state.segments.iter().find(|segment| segment.base == synced.base);
-        let (path, mut wrongs) = (layout::segment_file(&key, synced.base), Vec::new());
-        // Its checkpointed part is in the totals already.
-        check_segment(
-            disk,
-            &path,
-            synced,
-            false,
-            &ProgressBar::hidden(),
-            &mut Report::default(),
-            &mut wrongs,
-        )?;
-        wrongs.retain(|wrong| wrong.position >= checkpointed.map_or(0, |segment| segment.bytes));
-        found.extend(wrongs.into_iter().map(|wrong| (synced.base, wrong)));
+    report.segments += uncounted.len();
+    report.batches += partition.tail.batches;
+    report.bytes += partition.tail.bytes;
+    for corrupt in partition.tail.corrupt.iter().filter(|it| it.offsets.end > partition.log_start) {
+        let (from, to) = (corrupt.offsets.start, corrupt.offsets.end);
+        found.push((
+            corrupt.segment,
+            Wrong { position: corrupt.position, what: corrupt.what.clone(), from, to },
+        ));
     }
     let mut is_cut = false;
     for (segment, wrong) in found {

@@ -26,7 +26,7 @@ fn a_good_folder_has_no_findings_and_is_left_as_it_is() {
     let before = lab.all_files();
     let (folder, report) = look(&lab.disk).unwrap();
     assert_eq!(report.findings, []);
-    assert!(report.segments >= 4 && report.batches == 57, "{report:?}");
+    assert!(report.segments >= 4 && report.batches == 59, "{report:?}");
     assert_eq!((folder.partitions[&key(0)].end, folder.partitions[&key(1)].end), (102, 16));
     assert!(lab.all_files() == before, "a check changes nothing");
 }

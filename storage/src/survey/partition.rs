@@ -1,10 +1,11 @@
 //! One partition during offline inspection: which segment files may exist after its frames.
 
+use super::Tail;
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::layout::SegmentId;
 use crate::log_state::{LogState, SegmentChange};
 use crate::wal::{Frame, Lsn};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// A partition, as checkpoints and log together say.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,9 +23,9 @@ pub struct Surveyed {
     pub cut_segments: BTreeSet<i64>,
     /// The high watermark.
     pub high_watermark: i64,
-    /// The beginnings of segments that direct writes have synced since the checkpoints: all before the last durable direct batch.
+    /// The batches that follow those of `state`.
     #[doc(hidden)]
-    pub synced: Vec<SegmentState>,
+    pub tail: Tail,
     /// The end of the rewritten segments in the checkpoints. A later full truncation does not lower it.
     replaced_end: i64,
 }
@@ -44,7 +45,6 @@ pub(super) struct Inspected {
     state: PartitionState,
     pub log_segments: BTreeSet<i64>,
     cut_segments: BTreeSet<i64>,
-    synced: BTreeMap<i64, SegmentState>,
 }
 
 impl Inspected {
@@ -54,12 +54,11 @@ impl Inspected {
             state,
             log_segments: BTreeSet::new(),
             cut_segments: BTreeSet::new(),
-            synced: BTreeMap::new(),
         }
     }
 
     /// The partition as of the last applied frame.
-    pub fn surveyed(&self) -> Surveyed {
+    pub fn surveyed(&self, tail: Tail) -> Surveyed {
         let (mut state, checkpointed) = (self.state.clone(), self.state.compaction());
         let LogState { compaction, transactions, .. } = &self.log;
         if *compaction != checkpointed || *transactions != state.transactions() {
@@ -79,14 +78,8 @@ impl Inspected {
             log_segments: self.log_segments.clone(),
             cut_segments: self.cut_segments.clone(),
             high_watermark: self.log.high_watermark,
-            synced: self.synced.values().copied().collect(),
+            tail,
         }
-    }
-
-    /// The next frame is a durable direct batch, so the active segment has everything before it.
-    pub fn note_direct(&mut self) {
-        let LogState { segment, position, end, .. } = self.log;
-        self.synced.insert(segment, SegmentState { bytes: position, end, ..SegmentState::empty(segment) });
     }
 
     /// Applies a frame if it continues the log. Returns whether it does.
@@ -114,7 +107,6 @@ impl Inspected {
         let LogState { segment, position, end, .. } = self.log;
         self.cut_segments
             .extend(self.state.segments.extract_if(.., |s| s.base >= remove_from).map(|s| s.base));
-        self.synced.retain(|base, _| *base < segment.min(remove_from));
         self.cut_segments.append(&mut self.log_segments.split_off(&remove_from));
         if position == 0 {
             self.log_segments.insert(segment);

@@ -27,14 +27,15 @@ fn write_log(disk: &dyn Disk, usage: &FileUse, partitions: &[i32]) -> String {
 fn write_frames(disk: &dyn Disk, usage: &FileUse, frames: &[(i32, Frame<'_>)]) -> String {
     let path = layout::wal_file(usage.generation, 0, 0);
     let file = disk.open(&path, Open::Direct).unwrap();
+    let mut position = BLOCK as u64;
     for (n, (partition, frame)) in (0u64..).zip(frames) {
-        let mut block = AlignedBuffer::zeroed(BLOCK);
+        let mut block = AlignedBuffer::zeroed(2 * BLOCK);
         let len = frame.encode(&key(*partition), &mut block[COMMIT_HEAD..]);
-        let position = BLOCK as u64 * (n + 1);
         let body_len = u32::try_from(len).unwrap();
         let info = CommitInfo { position, first_lsn: n + 1, durable_lsn: n, body_len, frames: 1 };
         seal_commit(&mut block[..COMMIT_HEAD + len], usage, &info);
-        file.write_at(position, &block).unwrap();
+        file.write_at(position, &block[..info.disk_len() as usize]).unwrap();
+        position += info.disk_len();
     }
     path
 }
@@ -61,38 +62,41 @@ fn an_undamaged_log_is_followed_to_its_end() {
 }
 
 #[test]
-fn a_direct_write_that_is_torn_in_a_logged_batch_is_no_damage() {
-    let dir = tempfile::tempdir().unwrap();
-    let disk = RealDisk::new(dir.path());
-    let usage = start(&disk).unwrap();
-    let [logged, direct] = [(0, 1_000), (1, 2 * BLOCK)].map(|(offset, bytes)| {
+fn uncovered_batches_are_corrupt_exactly_if_a_replay_does_not_restore_them() {
+    let [logged, direct] = [(0, BLOCK + 1_000), (1, 2 * BLOCK)].map(|(offset, bytes)| {
         let mut builder = BatchBuilder::new(Codec::None);
         builder.push(0, None, Some(&vec![7; bytes]), &[]);
         builder.build(offset, 0)
     });
     let (whole, position) = ([&logged[..], &direct].concat(), logged.len() as u64);
-    let (written, last_block) = whole.split_at(2 * BLOCK);
-    let segment = layout::segment_file(&key(0), 0);
-    disk.make_dirs(parent(&segment)).unwrap();
-    replace_file(&disk, &segment, &[&[0; 512], &written[512..]].concat()).unwrap();
+    let (written, last_block) = whole.split_at(3 * BLOCK);
+    // Only the last frame shows that the direct write has completed.
     let frames = [
         (0, Frame::Append { segment: 0, position: 0, batch: (&logged, &[]) }),
         (0, Frame::Direct { segment: 0, position, headers: &direct[..HEADER_BYTES], last_block }),
         (1, Frame::LogStart { start: 0 }),
     ];
-    let synced_bytes = || {
-        let partition = &survey(&disk, 1, 0).unwrap().partitions[&key(0)];
-        assert_eq!(partition.end, 2);
-        partition.synced.iter().map(|segment| segment.bytes).sum::<u64>()
-    };
+    for (case, frame_count, flipped, corrupt) in [
+        ("a background write that FUA did not flush", 3, 100, None),
+        ("a direct write that is torn in the logged batch", 2, BLOCK, None),
+        ("the logged bytes of a completed direct write", 3, BLOCK, Some((0, 0..1))),
+        ("the last direct batch", 3, 2 * BLOCK, Some((position, 1..2))),
+        ("its leader epoch", 3, logged.len() + 15, Some((position, 1..2))),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(dir.path());
+        write_frames(&disk, &start(&disk).unwrap(), &frames[..frame_count]);
+        let (segment, mut stored) = (layout::segment_file(&key(0), 0), written.to_vec());
+        stored[flipped] ^= 1;
+        disk.make_dirs(parent(&segment)).unwrap();
+        replace_file(&disk, &segment, &stored).unwrap();
 
-    let wal = write_frames(&disk, &usage, &frames);
-    assert_eq!(synced_bytes(), position);
-    // Without the last commit, nothing shows that the direct write has completed.
-    damage(&disk, &wal, 3, COMMIT_HEAD);
-    assert_eq!(synced_bytes(), 0);
-    start(&disk).unwrap();
-    assert!(read_file(&disk, &segment).unwrap().starts_with(&whole));
+        let tail = survey(&disk, 1, 0).unwrap().partitions[&key(0)].tail.clone();
+        assert_eq!((tail.batches, tail.bytes), (2, whole.len() as u64), "{case}");
+        assert_eq!(tail.corrupt.first().map(|it| (it.position, it.offsets.clone())), corrupt, "{case}");
+        start(&disk).unwrap();
+        assert_eq!(read_file(&disk, &segment).unwrap().starts_with(&whole), corrupt.is_none(), "{case}");
+    }
 }
 
 #[test]
