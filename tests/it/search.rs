@@ -6,6 +6,7 @@ mod index;
 use crate::transactions::producer::Producer;
 use ringlog_tests::broker::{Broker, Start, folder};
 use ringlog_tests::cli::Ran;
+use ringlog_tests::registry::Registry;
 use ringlog_tests::requests::batch;
 use serde_json::{Value, json};
 
@@ -100,6 +101,43 @@ fn times_may_be_unordered_and_records_huge() {
     assert_eq!(found(&broker, "t --contains x -f %S,"), "1,5000000,2,1500000,3,");
     assert_eq!(found(&broker, "t --contains x --newest -f %S,"), "3,1500000,2,5000000,1,");
     assert_eq!(found(&broker, "t stamped --since 1h"), "now\n");
+}
+
+#[test]
+fn a_time_or_an_enum_is_found_by_its_number_and_by_its_text() {
+    let dir = folder();
+    let start = Start::new(dir.path()).shards(1).set("transaction.state.log.num.partitions", 1);
+    let broker = start.set("offsets.topic.num.partitions", 1).ready();
+    let registry = Registry::start(&broker.address, &[]);
+    let url = format!("http://{}", registry.address());
+    let avro = r#"{"type":"record","name":"R","fields":[
+        {"name":"t","type":["null",{"type":"long","logicalType":"timestamp-millis"}]},
+        {"name":"n","type":{"type":"int","logicalType":"date"}}]}"#;
+    let protobuf = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto";
+        message R { google.protobuf.Timestamp t = 1; N n = 2; } enum N { NEW = 0; PAID = 1; }"#;
+    for (kind, schema, [zero, one]) in
+        [("AVRO", avro, ["1970-01-01", "1970-01-02"]), ("PROTOBUF", protobuf, ["NEW", "PAID"])]
+    {
+        broker.client().create_topic(kind, 1, &[]);
+        let request = json!({"schemaType": kind, "schema": schema});
+        assert!(registry.call(&format!("POST /subjects/{kind}-value/versions"), &request)["id"].is_number());
+        let first = json!({"t": "2026-05-01T01:02:03Z", "n": zero});
+        let second = json!({"t": "2026-05-01T01:02:03.004Z", "n": one});
+        let _ = broker
+            .cli_fed(&["produce", kind, "--schema-registry", &url], &format!("{first}\n{second}\n"))
+            .done();
+        for (condition, offsets) in [
+            ("/t=1777597323004", "1,"),
+            ("/t!=1777597323004", "0,"),
+            ("/t<1777597323004", "0,"),
+            ("/t=2026-05-01T03:02:03.000+02:00", "0,"),
+            ("/n=1 --contains 2026-05-01", "1,"),
+            (format!("/n={zero} --field /t>0").as_str(), "0,"),
+        ] {
+            let arguments = format!("{kind} --schema-registry {url} -f %o, --field {condition}");
+            assert_eq!(found(&broker, &arguments), offsets, "{arguments}");
+        }
+    }
 }
 
 #[test]

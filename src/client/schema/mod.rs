@@ -42,6 +42,13 @@ const NAME_BYTES_MAX: usize = 1024;
 /// The longest cause in an error, which may quote a schema.
 const CAUSE_CHARS_MAX: usize = 300;
 
+/// How to print a number that has a name or stands for a time: Avro's dates and times, Protobuf's enums and timestamps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Notation {
+    Text,
+    Number,
+}
+
 /// A decoded key or value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decoded {
@@ -110,14 +117,23 @@ impl Decoder {
 
     /// Returns `None` for a part that is null or has no schema id.
     pub fn decode(&self, record: &Record, part: Part) -> Result<Option<Decoded>, DecodeError> {
+        self.decode_as(record, part, Notation::Text)
+    }
+
+    pub(crate) fn decode_as(
+        &self,
+        record: &Record,
+        part: Part,
+        notation: Notation,
+    ) -> Result<Option<Decoded>, DecodeError> {
         let frame = Frame::read(record, part).map_err(DecodeError::Other)?;
         let Some(Frame { id, body, is_doubtful }) = frame else { return Ok(None) };
         match self.schema(id) {
             Err(DecodeError::UnknownSchema(_)) if is_doubtful => Ok(None),
             Ok(schema) if is_doubtful && matches!(id, SchemaId::Number(_)) => {
-                Ok(schema.decode(id, &body).ok())
+                Ok(schema.decode(id, &body, notation).ok())
             }
-            schema => schema?.decode(id, &body).map(Some),
+            schema => schema?.decode(id, &body, notation).map(Some),
         }
     }
 
@@ -160,10 +176,17 @@ impl Schema {
         }
     }
 
-    fn decode(&self, schema_id: SchemaId, payload: &[u8]) -> Result<Decoded, DecodeError> {
+    fn decode(
+        &self,
+        schema_id: SchemaId,
+        payload: &[u8],
+        notation: Notation,
+    ) -> Result<Decoded, DecodeError> {
         let (format, result) = match self {
-            Schema::Avro(schema) => ("avro", avro::decode(schema, payload).map(|json| (json, None))),
-            Schema::Protobuf(messages) => ("protobuf", protobuf::decode(messages, payload)),
+            Schema::Avro(schema) => {
+                ("avro", avro::decode(schema, payload, notation).map(|json| (json, None)))
+            }
+            Schema::Protobuf(messages) => ("protobuf", protobuf::decode(messages, payload, notation)),
             Schema::Json => ("json", json::compact(payload).map(|json| (json, None))),
         };
         let (json, message) = result.map_err(|cause| DecodeError::other("decode with", schema_id, &cause))?;
@@ -176,7 +199,7 @@ pub fn decode_with_schema(schema_type: &str, text: &str, payload: &[u8]) -> Resu
     let source =
         Source { schema_type: schema_type.to_owned(), text: text.to_owned(), references: Vec::new() };
     Ok(Schema::compile(&source)?
-        .decode(SchemaId::Number(1), payload)
+        .decode(SchemaId::Number(1), payload, Notation::Text)
         .map_err(|error| error.to_string())?
         .json)
 }

@@ -4,6 +4,8 @@ use ringlog_machine::search::{Decimal, FieldCondition, Operator};
 
 /// The digits of a recent time in seconds since 1970.
 const EPOCH_DIGITS_MIN: i64 = 10;
+/// The same in milliseconds. In a test for equality, any other number is probably an id.
+const EPOCH_MS_DIGITS: i64 = 13;
 
 /// Each comes before its prefixes.
 const OPERATORS: [(&str, Operator); 7] = [
@@ -44,8 +46,8 @@ pub fn doubt(FieldCondition { pointer, operator, value }: &FieldCondition) -> Op
         ));
     }
     let is_time = chrono::NaiveDate::parse_and_remainder(value.trim_matches('"'), "%F").is_ok();
-    let is_epoch =
-        is_ordering(*operator) && Decimal::parse(value).is_some_and(|it| it.exponent >= EPOCH_DIGITS_MIN);
+    let digits = Decimal::parse(value).map_or(0, |it| it.exponent);
+    let is_epoch = digits == EPOCH_MS_DIGITS || (is_ordering(*operator) && digits >= EPOCH_DIGITS_MIN);
     match (is_time, is_epoch) {
         (true, _) => {
             Some(format!("{value} was compared only with strings; if {pointer} is a number, give a number"))
@@ -128,6 +130,7 @@ mod tests {
         let doubt = |text| doubt(&parse(text).unwrap());
         assert!(doubt("/at>=2026-01-31T12:00:00Z").unwrap().contains("only with strings"));
         assert!(doubt("/at<1769860800000").unwrap().contains("only with numbers"));
+        assert!(doubt("/at=1769860800000").unwrap().contains("only with numbers"));
         assert_eq!(["/a = 7", "/a>=90", r#"/a="<18""#].map(doubt), [None, None, None]);
     }
 }

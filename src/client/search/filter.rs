@@ -12,10 +12,10 @@ use super::connections::lock;
 use super::field;
 use crate::client::records::Record;
 use crate::failure::Failure;
-use crate::schema::{Decoded, Decoder, Part};
+use crate::schema::{Decoded, Decoder, Notation, Part};
 use crate::units::{self, Position};
 use ringlog_machine::search::{
-    Binary, Conditions, GapCause, HeaderCondition, MATCHER_VERSION, Matcher, Outcome, Request, Response,
+    Binary, Conditions, Decimal, GapCause, HeaderCondition, Matcher, Outcome, Request, Response,
 };
 
 const HEADING: &str = "Conditions";
@@ -105,7 +105,7 @@ pub struct Filter {
     /// Those that brokers apply.
     pub(super) stored: Conditions,
     /// Those on decoded records. Brokers never contact the schema registry.
-    decoded: Option<(Matcher, Arc<Decoder>)>,
+    decoded: Vec<(Matcher, Arc<Decoder>, Notation)>,
     /// The text and field conditions of `stored`, and the brokers that are too old to apply them.
     contents: Option<Matcher>,
     outdated: Mutex<BTreeSet<i32>>,
@@ -132,11 +132,17 @@ impl Filter {
                 .then_some(Conditions { ignore_case: args.ignore_case, ..some });
             some.as_ref().map(Matcher::new).transpose().map_err(Failure::usage)
         };
-        let mut decoded = None;
+        let mut decoded = Vec::new();
         if let Some(decoder) = decoder.filter(|_| !args.raw) {
             let key = stored.key.take_if(|_| args.key.is_some());
-            decoded =
-                compile(Conditions { key, ..take_contents(&mut stored) })?.zip(Some(Arc::clone(decoder)));
+            // A number is compared with a field's number, even if the field is printed as a time or a name.
+            let fields = stored.fields.extract_if(.., |it| Decimal::parse(&it.value).is_some()).collect();
+            for (some, notation) in [
+                (Conditions { key, ..take_contents(&mut stored) }, Notation::Text),
+                (Conditions { fields, ..Conditions::default() }, Notation::Number),
+            ] {
+                decoded.extend(compile(some)?.map(|matcher| (matcher, Arc::clone(decoder), notation)));
+            }
         }
         let contents = compile(take_contents(&mut stored.clone()))?;
         Ok(Filter { stored, decoded, contents, outdated: Mutex::default() })
@@ -152,7 +158,7 @@ impl Filter {
     ) -> Result<Response, E> {
         if !lock(&self.outdated).contains(&node) {
             let response = call(request.clone())?;
-            if self.contents.is_none() || response.matcher_version >= MATCHER_VERSION {
+            if self.contents.as_ref().is_none_or(|it| response.matcher_version >= it.version_min()) {
                 return Ok(response);
             }
             lock(&self.outdated).insert(node);
@@ -167,7 +173,7 @@ impl Filter {
     }
 
     pub(super) fn decodes(&self) -> bool {
-        self.decoded.is_some()
+        !self.decoded.is_empty()
     }
 
     /// Applies the conditions that the broker has not. The error is the cause of a gap.
@@ -178,33 +184,45 @@ impl Filter {
         if let Some(matcher) = self.contents.as_ref().filter(|_| !lock(&self.outdated).is_empty()) {
             return Ok(apply(matcher, record, record.key.as_deref(), record.value.as_deref()));
         }
-        let Some((matcher, decoder)) = &self.decoded else { return Ok(Outcome::Match) };
-        let wanted = matcher.conditions();
-        let has_text = !wanted.contains.is_empty() || !wanted.regexes.is_empty();
-        // A part that no condition examines is not decoded, so it cannot cause a gap.
-        let decode = |part: Part, is_examined: bool| {
-            let decoded = if is_examined { decoder.decode(record, part) } else { Ok(None) };
-            decoded.map_err(|error| format!("cannot decode the {}: {error}", part.name()))
-        };
-        let key = decode(Part::Key, has_text || wanted.key.is_some())?.map(Decoded::into_text);
-        let key = key.as_ref().map(String::as_bytes).or(record.key.as_deref());
-        if wanted.key.as_ref().is_some_and(|wanted| key != Some(&wanted.0[..])) {
-            return Ok(Outcome::NoMatch);
+        let mut outcomes = self
+            .decoded
+            .iter()
+            .map(|(matcher, decoder, notation)| apply_decoded(matcher, decoder, *notation, record));
+        outcomes.find(|outcome| *outcome != Ok(Outcome::Match)).unwrap_or(Ok(Outcome::Match))
+    }
+}
+
+fn apply_decoded(
+    matcher: &Matcher,
+    decoder: &Decoder,
+    notation: Notation,
+    record: &Record,
+) -> Result<Outcome, String> {
+    let wanted = matcher.conditions();
+    let has_text = !wanted.contains.is_empty() || !wanted.regexes.is_empty();
+    // A part that no condition examines is not decoded, so it cannot cause a gap.
+    let decode = |part: Part, is_examined: bool| {
+        let decoded = if is_examined { decoder.decode_as(record, part, notation) } else { Ok(None) };
+        decoded.map_err(|error| format!("cannot decode the {}: {error}", part.name()))
+    };
+    let key = decode(Part::Key, has_text || wanted.key.is_some())?.map(Decoded::into_text);
+    let key = key.as_ref().map(String::as_bytes).or(record.key.as_deref());
+    if wanted.key.as_ref().is_some_and(|wanted| key != Some(&wanted.0[..])) {
+        return Ok(Outcome::NoMatch);
+    }
+    let decoded = decode(Part::Value, has_text || !wanted.fields.is_empty())?.map(Decoded::into_text);
+    let value = decoded.as_ref().map(String::as_bytes).or(record.value.as_deref());
+    match apply(matcher, record, key, value) {
+        // A decoded string has no fields, wherever its schema id was.
+        Outcome::Gap(GapCause::Undecodable, _)
+            if decoded.is_some() && !has_text && !matches!(value, Some([b'{' | b'[', ..])) =>
+        {
+            Ok(Outcome::NotJson)
         }
-        let decoded = decode(Part::Value, has_text || !wanted.fields.is_empty())?.map(Decoded::into_text);
-        let value = decoded.as_ref().map(String::as_bytes).or(record.value.as_deref());
-        match apply(matcher, record, key, value) {
-            // A decoded string has no fields, wherever its schema id was.
-            Outcome::Gap(GapCause::Undecodable, _)
-                if decoded.is_some() && !has_text && !matches!(value, Some([b'{' | b'[', ..])) =>
-            {
-                Ok(Outcome::NotJson)
-            }
-            Outcome::NotJson if decoded.is_none() && is_binary(value.unwrap_or_default()) => {
-                Err("cannot decode the value: it is binary, and has no schema id".to_owned())
-            }
-            outcome => Ok(outcome),
+        Outcome::NotJson if decoded.is_none() && is_binary(value.unwrap_or_default()) => {
+            Err("cannot decode the value: it is binary, and has no schema id".to_owned())
         }
+        outcome => Ok(outcome),
     }
 }
 
@@ -244,7 +262,7 @@ mod tests {
             [filter.stored.clone(), Conditions { key: filter.stored.key.clone(), ..Conditions::default() }];
         assert_eq!(sent(1, 0), both);
         assert_eq!(sent(1, 0), both[1..]);
-        assert_eq!(sent(2, MATCHER_VERSION), both[..1]);
+        assert_eq!(sent(2, 1), both[..1]);
         for (n, outcome) in [(100, Outcome::Match), (9, Outcome::NoMatch)] {
             let value = Some(format!(r#"{{"n":{n},"s":"\u00fc"}}"#).into());
             assert_eq!(filter.test(&Record { value, ..Record::default() }), Ok(outcome));

@@ -1,7 +1,7 @@
 //! Compares a field of a JSON document without building the document, which would use many times its size.
 
 use super::{Decimal, FieldCondition, Operator, Outcome};
-use chrono::{DateTime, FixedOffset};
+use chrono::{DateTime, FixedOffset, NaiveDateTime, NaiveTime};
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -19,7 +19,25 @@ pub(super) struct Field {
     /// What `text` spells, if it is a JSON string.
     string: Option<String>,
     number: Option<Decimal>,
-    time: Option<DateTime<FixedOffset>>,
+    time: Option<Time>,
+}
+
+/// A time in ISO 8601, whose zone and fraction have many spellings.
+#[derive(Clone, Copy, Debug)]
+enum Time {
+    Zoned(DateTime<FixedOffset>),
+    Local(NaiveDateTime),
+    OfDay(NaiveTime),
+}
+
+impl Time {
+    fn parse(text: &str) -> Option<Time> {
+        // The library would also take `1:2` for a time.
+        if matches!(text.as_bytes(), [_, _, b':', _, _, b':', _, _, ..]) {
+            return text.parse().map(Time::OfDay).ok();
+        }
+        DateTime::parse_from_rfc3339(text).map(Time::Zoned).or_else(|_| text.parse().map(Time::Local)).ok()
+    }
 }
 
 impl Field {
@@ -39,8 +57,12 @@ impl Field {
             Operator::Equal | Operator::NotEqual => json.and_then(Decimal::parse),
             _ => Decimal::parse(value),
         };
-        let time = DateTime::parse_from_rfc3339(string.as_ref().unwrap_or(value)).ok();
+        let time = Time::parse(string.as_ref().unwrap_or(value));
         Ok(Field { path, operator: *operator, text: value.clone(), string, number, time })
+    }
+
+    pub fn has_time(&self) -> bool {
+        self.time.is_some()
     }
 
     pub fn test(&self, document: &[u8]) -> Outcome {
@@ -83,13 +105,25 @@ impl Field {
             return Some(Decimal::parse(found.as_deref().unwrap_or(json))?.compare(number));
         }
         let found = &*found?;
-        let by_time = self.time.and_then(|time| Some(DateTime::parse_from_rfc3339(found).ok()?.cmp(&time)));
-        by_time.or_else(|| Some(found.cmp(self.string.as_deref().unwrap_or(&self.text))))
+        self.order_by_time(found).or_else(|| Some(found.cmp(self.string.as_deref().unwrap_or(&self.text))))
+    }
+
+    fn order_by_time(&self, found: &str) -> Option<Ordering> {
+        match (self.time?, Time::parse(found)?) {
+            (Time::Zoned(wanted), Time::Zoned(found)) => Some(found.cmp(&wanted)),
+            (Time::Local(wanted), Time::Local(found)) => Some(found.cmp(&wanted)),
+            (Time::OfDay(wanted), Time::OfDay(found)) => Some(found.cmp(&wanted)),
+            _ => None,
+        }
     }
 
     fn equals(&self, json: &str) -> bool {
         match string(json) {
-            Some(found) => found == self.text || self.string.as_deref() == Some(&*found),
+            Some(found) => {
+                found == self.text
+                    || self.string.as_deref() == Some(&*found)
+                    || self.order_by_time(&found) == Some(Ordering::Equal)
+            }
             None => json == self.text || (self.number.is_some() && self.number == Decimal::parse(json)),
         }
     }
@@ -210,8 +244,13 @@ mod tests {
     fn operators_compare_numbers_times_and_strings() {
         use Operator::*;
         let (below, above) = (&[NotEqual, Less, LessOrEqual][..], &[NotEqual, Greater, GreaterOrEqual][..]);
+        let same = &[Equal, LessOrEqual, GreaterOrEqual][..];
         for (found, value, expected) in [
-            ("9e1", "90", &[Equal, LessOrEqual, GreaterOrEqual][..]),
+            ("9e1", "90", same),
+            (r#""2026-01-02T12:00:00Z""#, "2026-01-02T13:00:00.000+01:00", same),
+            (r#""2026-01-02T12:00:00""#, "2026-01-02T12:00:00.000", same),
+            (r#""12:00:00.500""#, "12:00:00.5", same),
+            (r#""01:02""#, "1:2", below),
             ("100", "90", above),
             (r#""100.50""#, "90", above),
             (r#""100""#, r#""90""#, below),

@@ -12,7 +12,7 @@ use chrono::{DateTime, NaiveTime, SecondsFormat};
 use serde_json::{Value, json};
 
 use super::json::{TYPE, Writer};
-use super::{Source, check_name_length, take, unsigned, zigzag};
+use super::{Notation, Source, check_name_length, take, unsigned, zigzag};
 pub(super) use encode::encode;
 use union::{Shapes, branch_name};
 
@@ -121,9 +121,9 @@ fn extract_named(schema: &mut Schema, named: &mut HashMap<Name, Schema>) -> Resu
     Ok(())
 }
 
-pub(super) fn decode(avro: &Avro, payload: &[u8]) -> Result<String, String> {
+pub(super) fn decode(avro: &Avro, payload: &[u8], notation: Notation) -> Result<String, String> {
     let mut reader =
-        Reader { avro, unions: HashMap::new(), input: payload, out: Writer::for_payload(payload) };
+        Reader { avro, notation, unions: HashMap::new(), input: payload, out: Writer::for_payload(payload) };
     match &avro.root {
         // Confluent's serializers omit the length of top-level bytes.
         Schema::Bytes => reader.out.bytes(std::mem::take(&mut reader.input))?,
@@ -139,6 +139,7 @@ pub(super) fn decode(avro: &Avro, payload: &[u8]) -> Result<String, String> {
 /// Every value writes something and every recursive type opens an object, so the writer bounds time and stack.
 struct Reader<'a> {
     avro: &'a Avro,
+    notation: Notation,
     /// By address. Counting for each value would take quadratic time.
     unions: HashMap<*const UnionSchema, Shapes>,
     input: &'a [u8],
@@ -157,7 +158,7 @@ impl Reader<'_> {
             }
             Schema::Array(array) => self.blocks(&array.items, false),
             Schema::Map(map) => self.blocks(&map.types, true),
-            other => scalar(other, &mut self.input, &mut self.out),
+            other => scalar(other, self.notation, &mut self.input, &mut self.out),
         }
     }
 
@@ -205,7 +206,7 @@ impl Reader<'_> {
     }
 }
 
-fn scalar(schema: &Schema, input: &mut &[u8], out: &mut Writer) -> Result<(), String> {
+fn scalar(schema: &Schema, notation: Notation, input: &mut &[u8], out: &mut Writer) -> Result<(), String> {
     match schema {
         Schema::Null => out.raw("null"),
         Schema::Boolean => match array(input)? {
@@ -236,6 +237,7 @@ fn scalar(schema: &Schema, input: &mut &[u8], out: &mut Writer) -> Result<(), St
             let [months, days, ms] = [array(input)?, array(input)?, array(input)?].map(u32::from_le_bytes);
             out.raw(&format!(r#"{{"months":{months},"days":{days},"milliseconds":{ms}}}"#))
         }
+        _ if notation == Notation::Number => out.value(&zigzag(input)?),
         _ => {
             let number = zigzag(input)?;
             match iso_8601(schema, number) {

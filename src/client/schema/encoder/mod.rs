@@ -6,7 +6,7 @@ mod tests;
 use super::input::{Fit, Json};
 use super::json_schema::JsonSchema;
 use super::registry::{Document, Lookup, Registry};
-use super::{DecodeError, Part, Schema, SchemaId, Source, avro, frame, json, protobuf};
+use super::{DecodeError, Notation, Part, Schema, SchemaId, Source, avro, frame, json, protobuf};
 use crate::client::records::Record;
 
 /// One compiled schema.
@@ -67,8 +67,8 @@ impl Encoder {
     pub(crate) fn has_encoded(&self, record: &Record, part: Part) -> bool {
         let Ok(Some(frame)) = frame::Frame::read(record, part) else { return false };
         match &self.format {
-            Format::Avro(avro) => avro::decode(avro, &frame.body).is_ok(),
-            Format::Protobuf(messages) => protobuf::decode(messages, &frame.body).is_ok(),
+            Format::Avro(avro) => avro::decode(avro, &frame.body, Notation::Text).is_ok(),
+            Format::Protobuf(messages) => protobuf::decode(messages, &frame.body, Notation::Text).is_ok(),
             Format::Json(_) => json::compact(&frame.body).is_ok(),
         }
     }

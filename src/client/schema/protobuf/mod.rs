@@ -14,7 +14,7 @@ use prost_reflect::{
 };
 
 use super::json::{TYPE, Writer, check_depth};
-use super::{take, varint};
+use super::{Notation, take, varint};
 pub use compile::compile;
 pub(super) use encode::encode;
 pub(super) use indexes::Messages;
@@ -27,9 +27,14 @@ const VALUE_BYTES: usize = 64;
 const OPTIONS: SerializeOptions = SerializeOptions::new().stringify_64_bit_integers(false);
 
 /// Returns the JSON, and the message's name unless it is the file's first.
-pub(super) fn decode(messages: &Messages, mut payload: &[u8]) -> Result<(String, Option<String>), String> {
+pub(super) fn decode(
+    messages: &Messages,
+    mut payload: &[u8],
+    notation: Notation,
+) -> Result<(String, Option<String>), String> {
     let types = messages.read(&mut payload)?;
-    let mut printer = Printer { out: Writer::for_payload(payload), budget: Budget(MEMORY_BYTES_MAX) };
+    let mut printer =
+        Printer { out: Writer::for_payload(payload), budget: Budget(MEMORY_BYTES_MAX), notation };
     let mut decode =
         |it: &MessageDescriptor| printer.budget.decode(it.clone(), Bytes::copy_from_slice(payload));
     let message = match &types[..] {
@@ -116,6 +121,7 @@ impl Budget {
 struct Printer {
     out: Writer,
     budget: Budget,
+    notation: Notation,
 }
 
 impl Printer {
@@ -134,6 +140,16 @@ impl Printer {
                 (field("value").as_deref(), field("scale").as_deref())
         {
             return self.out.decimal(unscaled, i64::from(*scale));
+        }
+        if self.notation == Notation::Number
+            && descriptor.full_name() == "google.protobuf.Timestamp"
+            && let (Some(Value::I64(seconds)), Some(Value::I32(nanos))) =
+                (field("seconds").as_deref(), field("nanos").as_deref())
+        {
+            // In milliseconds, like the timestamp of a record.
+            return self
+                .out
+                .raw(&format!("{}e-6", i128::from(*seconds) * 1_000_000_000 + i128::from(*nanos)));
         }
         // A value without a JSON form, such as a timestamp after the year 9999, is printed field by field.
         if has_json_form(&descriptor)
@@ -184,6 +200,7 @@ impl Printer {
             Value::F64(number) => self.out.float(*number),
             Value::String(text) => self.out.string(text),
             Value::Bytes(bytes) => self.out.bytes(bytes),
+            Value::EnumNumber(number) if self.notation == Notation::Number => self.out.value(number),
             Value::EnumNumber(number) => match kind.as_enum().and_then(|values| values.get_value(*number)) {
                 Some(value) => self.out.string(value.name()),
                 None => self.out.value(number),
