@@ -276,8 +276,10 @@ fn start_reactor(node: &NodeState, id: usize) -> Option<reactor::Running> {
     if let Err(error) = locks.and_then(|locks| reactor.hold(&locks)) {
         logging::warn!(shard = id, %error, "cannot lock topics/; direct writes will use more CPU");
     }
-    if dirs.len() > 1
-        && let Err(error) = reactor.scale_workers(dirs.len() as u32)
+    // On ext4 each direct write blocks a thread until the journal has committed. With the default of four per core, the runs
+    // of one turn would need several commits of the journal. As many again are for the commits of the WAL.
+    if let Err(error) =
+        reactor.set_workers_max((2 * ringlog_storage::store::DIRECT_WRITES_MAX * dirs.len()) as u32)
     {
         logging::debug!(shard = id, %error, "cannot raise the limit on io_uring workers");
     }

@@ -104,9 +104,9 @@ impl Running {
         self.0.ring.borrow_mut().hold(locks)
     }
 
-    /// Multiplies the limit on the kernel's threads for file writes that block.
-    pub(crate) fn scale_workers(&self, factor: u32) -> io::Result<()> {
-        self.0.ring.borrow().scale_workers(factor)
+    /// Sets the limit on the kernel's threads for file writes that block. They start on demand.
+    pub(crate) fn set_workers_max(&self, workers: u32) -> io::Result<()> {
+        self.0.ring.borrow().set_workers_max(workers)
     }
 }
 

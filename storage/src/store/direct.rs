@@ -30,7 +30,8 @@ pub const DIRECT_RUN_BYTES: u64 = 128 << 10;
 /// A run this many times as large gains little by growing, and starts beside those in progress.
 const LARGE_RUN_FACTOR: u64 = 8;
 /// Direct writes in progress at once.
-const DIRECT_WRITES_MAX: usize = 32;
+#[doc(hidden)]
+pub const DIRECT_WRITES_MAX: usize = 32;
 /// A checkpoint is due after this many times as many direct bytes as logged bytes.
 const CHECKPOINT_FACTOR: u64 = 4;
 

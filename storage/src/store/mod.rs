@@ -79,7 +79,7 @@ use crate::wal::writer::{CommitBuffer, Submission, WalSettings, WalWriter};
 pub use cache::{BacklogCache, Resize};
 pub use cycle::DELTAS_MAX;
 #[doc(hidden)]
-pub use direct::DIRECT_RUN_BYTES;
+pub use direct::{DIRECT_RUN_BYTES, DIRECT_WRITES_MAX};
 #[doc(hidden)]
 pub use gather::{AppendTotals, Pace, TURN_RUNS_MAX, TurnSize};
 use logs::Logs;

@@ -162,12 +162,10 @@ impl Ring {
         Ok(())
     }
 
-    pub(super) fn scale_workers(&self, factor: u32) -> io::Result<()> {
+    pub(super) fn set_workers_max(&self, workers: u32) -> io::Result<()> {
         let submitter = self.uring.as_ref().expect("the ring is open").submitter();
-        // The limits for files and for sockets. A zero only reads the current one.
-        let mut limits = [0, 0];
-        submitter.register_iowq_max_workers(&mut limits)?;
-        submitter.register_iowq_max_workers(&mut [limits[0] * factor, 0])
+        // The limits for files and for sockets. A zero keeps the current one.
+        submitter.register_iowq_max_workers(&mut [workers, 0])
     }
 
     fn queue(&mut self, entry: squeue::Entry, resources: Option<Resources>) -> OperationId {
