@@ -16,6 +16,9 @@ use std::collections::VecDeque;
 pub const TURN_RUNS_MAX: u64 = 16;
 /// The threshold moves from its middle to either end when bytes or operations get ahead by this many operations.
 const BALANCE_OPERATIONS: i64 = 32;
+/// This part of a log's unwritten bytes lowers its threshold. Under a regular load the same logs would otherwise be logged in
+/// every round, and their large writes would come all at once.
+const CARRIED_PART: u64 = 4;
 
 /// How a volume writes. The default is for a drive with time to spare: everything is committed at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,10 +88,12 @@ impl Gather {
         self.pace.gathering.filter(|_| self.is_enabled)
     }
 
-    /// The smallest run that is written directly now.
-    pub fn direct_bytes_min(&self) -> u64 {
+    /// The smallest run that is written directly now, if it would also carry these logged bytes.
+    pub fn direct_bytes_min(&self, carried_bytes: u64) -> u64 {
         let Some(size) = self.pace.gathering else { return DIRECT_RUN_BYTES };
-        let threshold = size.operation_bytes.cast_signed() - self.balance / BALANCE_OPERATIONS;
+        let threshold = size.operation_bytes.cast_signed()
+            - self.balance / BALANCE_OPERATIONS
+            - (carried_bytes / CARRIED_PART).cast_signed();
         threshold.clamp(DIRECT_BATCH_BYTES_MIN.cast_signed(), DIRECT_RUN_BYTES.cast_signed()).cast_unsigned()
     }
 

@@ -146,3 +146,29 @@ fn a_tear_in_the_middle_of_the_last_run_drops_the_whole_run() {
         assert_eq!(recovered_end(&disk), end, "{bug:?}");
     }
 }
+
+#[test]
+fn runs_below_the_threshold_do_not_pile_up_in_the_wal() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let mut life = Life::start(&disk);
+    let ix = life.open(KEY, LogSettings::default());
+    life.store.allow_overlap();
+    gather(&mut life.store);
+    let mut is_logged = |operation_bytes| {
+        let gathering = Some(TurnSize { bytes: 1 << 20, operation_bytes });
+        life.store.volume_mut(VolumeIx::FIRST).set_pace(Pace { gathering, ..GATHERING });
+        let before = life.store.volume(VolumeIx::FIRST).append_totals().logged;
+        assert!(is_gathered(&mut life.store, ix, 16 << 10));
+        life.store.volume_mut(VolumeIx::FIRST).take_turn();
+        for _ in 0..2 {
+            while let Some((id, job)) = life.store.next_job() {
+                life.run(id, job);
+            }
+            life.commit();
+        }
+        life.store.volume(VolumeIx::FIRST).append_totals().logged > before
+    };
+    assert!((0..40).any(|_| !is_logged(0)), "the segment is allocated");
+    assert_eq!([(); 3].map(|()| is_logged(23 << 10)), [true, true, false]);
+}

@@ -118,7 +118,8 @@ impl<B: CommitBuffer> Volume<B> {
             max_timestamp: last.max_timestamp,
             direct_bytes: 0,
         };
-        let pays = run.bytes() >= self.gather.direct_bytes_min().max(2 * run.direct_frame_bytes())
+        let carried = log.active.carried_bytes(run.positions.start);
+        let pays = run.bytes() >= self.gather.direct_bytes_min(carried).max(2 * run.direct_frame_bytes())
             || (run.bytes() < BLOCK as u64 && mutant::on(Mutant::RunWithinBlock));
         // The commit would have to wait for a background write, which waits for its own turn at the drive.
         let is_direct = pays
