@@ -5,7 +5,7 @@
 //! | State | Begins when | Ends when | Effect |
 //! |---|---|---|---|
 //! | gathering | the load, with its logged bytes counted twice, nears the limit on bytes | the load has for a while been low enough to be written twice | batches wait for their partition's turn, and are written once |
-//! | crowded | the commits of many shards use up the operations | a larger window lengthens no commit | every commit waits for a turn |
+//! | crowded | the commits of many shards use up the operations | operations are left even with the full window | every commit waits for a turn |
 //!
 //! Gathering ends by the load and not by debt: debt disappears as soon as bytes are written once, so that would oscillate.
 //!
@@ -36,8 +36,8 @@ const TURNS_MIN: usize = 2;
 const OPERATION_WEIGHT_MAX: f64 = 1.2;
 /// ... and rises by the first number in a period at the limit on operations, and falls by the second at that on bytes.
 const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.3, 0.15);
-/// A crowded window shrinks while commits take more than this many latencies, and grows below the second number.
-const COMMIT_LATENCIES: (f64, f64) = (3.0, 2.0);
+/// A crowded window grows below the first share of the limit on operations, and shrinks above the second.
+const CROWDED_SHARES: (f64, f64) = (0.85, 0.95);
 /// The bytes that a saturated drive writes per byte of gathered batches: with their frames, and the file system's journal.
 const GATHERED_COST: f64 = 1.1;
 /// The reported rates are averages over about this many periods.
@@ -174,15 +174,14 @@ impl Governor {
             .then(|| ((2.0 * rates.operations * self.latency_ns as f64 / 1e9).ceil() as usize).max(TURNS_MIN))
     }
 
-    /// The next window of a crowded drive, or `None` once it no longer limits anything.
+    /// The next window of a crowded drive, or `None` once it no longer limits anything. It seeks the smallest one that uses up
+    /// the operations. The latency cannot tell: a drive that is crowded from the start has never shown it.
     fn resized(&self, window: usize, rates: &Rates) -> Option<usize> {
-        let latencies =
-            rates.commits_in_flight / rates.commits.max(1.0) * 1e9 / self.latency_ns.max(1) as f64;
-        let has_operations_left = rates.operations < 0.85 * self.limits.operations.per_s;
-        let window = if has_operations_left || latencies < COMMIT_LATENCIES.1 {
-            window + window.div_ceil(8)
-        } else if latencies > COMMIT_LATENCIES.0 {
-            (window - window.div_ceil(4)).max(TURNS_MIN)
+        let (share, step) = (rates.operations / self.limits.operations.per_s, window.div_ceil(8));
+        let window = if share < CROWDED_SHARES.0 {
+            window + step
+        } else if share > CROWDED_SHARES.1 {
+            (window - step).max(TURNS_MIN)
         } else {
             window
         };
