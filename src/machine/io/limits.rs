@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | is saturated | are near their peak; the larger the operations, the less near | they are the limit |
 //! | is saturated | otherwise | operations are the limit |
-//! | is saturated far below both peaks | | it stalls or has slowed down: both peaks fall slowly |
+//! | is saturated far below both peaks | | it stalls or has slowed down: both peaks fall, the faster the longer it lasts |
 //! | is not saturated, well above a confirmed limit | | that limit is forgotten |
 
 use ringlog_storage::store::AppendTotals;
@@ -33,6 +33,8 @@ const NEAR_PEAK: f64 = 0.88;
 const LARGE_BYTES_AND_SHARE: (f64, f64) = (196_608.0, 0.75);
 /// In each saturated period, the peak of the limit falls by this factor unless it is reached again.
 const DECAY: f64 = 1.0 - 1.0 / 64.0;
+/// Far below both peaks, that factor applies once more for each period in a row, up to this many times.
+const DECAYS_MAX: i32 = 16;
 
 /// The number of operations that a read or write counts as.
 #[must_use]
@@ -151,6 +153,8 @@ impl Peak {
 pub(super) struct Limits {
     pub bytes: Peak,
     pub operations: Peak,
+    /// The saturated periods in a row that were far below both peaks.
+    slow_periods: i32,
 }
 
 impl Limits {
@@ -167,13 +171,15 @@ impl Limits {
             peak.per_s = peak.per_s.max(rate);
             peak.confirmed.take_if(|limit| !rates.is_saturated() && rate > REFUTING_FACTOR * *limit);
         }
+        let slow_periods = std::mem::take(&mut self.slow_periods);
         if !rates.is_saturated() || rates.operations == 0.0 {
             return None;
         }
         let (bytes_share, mean_bytes) = (rates.bytes / self.bytes.per_s, rates.bytes / rates.operations);
         if bytes_share.max(rates.operations / self.operations.per_s) < FAR_FROM_PEAK {
-            self.bytes.per_s *= DECAY;
-            self.operations.per_s *= DECAY;
+            self.slow_periods = DECAYS_MAX.min(slow_periods + 1);
+            self.bytes.per_s *= DECAY.powi(self.slow_periods);
+            self.operations.per_s *= DECAY.powi(self.slow_periods);
             return None;
         }
         let (large_bytes, large_share) = LARGE_BYTES_AND_SHARE;
@@ -233,7 +239,9 @@ mod tests {
     fn the_limit_follows_a_drive_that_slows_down() {
         let mut limits = Limits::default();
         limits.observe(&rates(500.0, 2_000.0, 1.0));
-        (0..100).for_each(|_| _ = limits.observe(&rates(125.0, 500.0, 1.0)));
+        (0..15).for_each(|_| _ = limits.observe(&rates(125.0, 500.0, 1.0)));
+        assert!(limits.bytes.limit().is_some_and(|limit| limit < 250e6), "{limits:?}");
+        (0..35).for_each(|_| _ = limits.observe(&rates(125.0, 500.0, 1.0)));
         assert_eq!(limits.bytes.limit(), Some(125e6));
     }
 
