@@ -5,7 +5,9 @@ use crate::disk::SimDisk;
 use crate::meter::{Limits, Meter};
 use crate::rng::Rng;
 use crate::traffic::checked;
-use ringlog_machine::io::{Governor, PERIOD_NS, SMALL_COMMIT_BYTES, Totals, Window, operations, queued_ns};
+use ringlog_machine::io::{
+    Governor, PERIOD_NS, SMALL_COMMIT_BYTES, Totals, Turns, Window, operations, queued_ns,
+};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Checked};
 use ringlog_storage::compression::Codec;
@@ -34,8 +36,7 @@ struct Shard {
     store: Store<Vec<u8>>,
     /// The end offset and the time of each append that is not durable.
     waiting: BTreeMap<PartitionIx, VecDeque<(i64, u64)>>,
-    held_turns: usize,
-    is_queued: bool,
+    turns: Turns,
 }
 
 struct Host {
@@ -85,7 +86,7 @@ impl Host {
             let mut store = Store::new(settings, state, 7);
             store.allow_overlap();
             store.volume_mut(VolumeIx::FIRST).enable_gathering();
-            Shard { store, waiting: BTreeMap::new(), held_turns: 0, is_queued: false }
+            Shard { store, waiting: BTreeMap::new(), turns: Turns::default() }
         };
         let mut all: Vec<Shard> = (0..shards as u32).map(shard).collect();
         let open = |index: usize| {
@@ -210,15 +211,19 @@ impl Host {
         loop {
             for (at, shard) in self.shards.iter_mut().enumerate() {
                 let volume = shard.store.volume(VolumeIx::FIRST);
-                let in_flight = volume.turns_in_flight();
-                self.window.release(std::mem::replace(&mut shard.held_turns, in_flight) - in_flight);
-                if volume.wants_turn() && !std::mem::replace(&mut shard.is_queued, true) {
+                if volume.segments_lag() || volume.wal().is_stalled() {
+                    self.window.release(shard.turns.give_up().released);
+                }
+                let exchange = shard.turns.settle(volume.turns_in_flight(), volume.wants_turn());
+                self.window.release(exchange.released);
+                if exchange.requests {
                     self.window.request(self.now_ns, at);
                 }
             }
             let Some(at) = self.window.next_grant(self.now_ns) else { break };
             let shard = &mut self.shards[at];
-            (shard.is_queued, shard.held_turns) = (false, shard.held_turns + 1);
+            shard.turns.on_grant();
+            assert!(shard.turns.take());
             shard.store.volume_mut(VolumeIx::FIRST).take_turn();
             self.start_writes(at);
         }

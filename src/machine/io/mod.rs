@@ -5,7 +5,7 @@
 //! | `cost` | how long operations take, estimated from their completions |
 //! | `limits` | the drive's limits on bytes and operations, learned from completions |
 //! | `governor` | how producers' records are written, and how much room the drive has left |
-//! | `window` | which shard has the next turn at a drive that is short of time |
+//! | `window`, `turns` | which shard has the next turn at a drive that is short of time; the turns that one volume holds |
 //! | `pressure` | whether a shard's writes are a load or a trickle |
 //! | `scheduler` | which request starts next, and with how many bytes |
 //! | `trash` | the steps that free a removed file, and their debt |
@@ -16,6 +16,7 @@ mod limits;
 mod pressure;
 mod scheduler;
 pub mod trash;
+mod turns;
 mod window;
 
 pub use cost::Operation;
@@ -26,4 +27,5 @@ pub use ringlog_storage::background::{Class, ClassSet, Debt};
 pub use scheduler::{
     DEBT_DOUBLINGS, Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler,
 };
+pub use turns::{Exchange, Turns};
 pub use window::Window;

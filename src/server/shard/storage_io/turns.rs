@@ -2,15 +2,13 @@
 
 use super::Shard;
 use crate::shard::Message;
+use ringlog_machine::io::{self, Exchange};
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 #[derive(Default)]
 pub(in crate::shard) struct Turns {
-    /// The turns that the drive counts as this volume's, including those that are granted and not taken yet.
-    held: Cell<usize>,
-    granted: Cell<usize>,
-    is_requested: Cell<bool>,
+    account: RefCell<io::Turns>,
     /// The end of the period whose pace the volume has.
     period_ns: Cell<u64>,
     reported: Cell<AppendTotals>,
@@ -27,9 +25,9 @@ pub(in crate::shard) fn tick(shard: &Shard) {
             let pace = if shard.clients.is_stopping.get() { Pace::default() } else { meter.pace() };
             shard.input().replicas.store_mut().volume_mut(volume).set_pace(pace);
         }
-        if turns.is_requested.get() {
+        if turns.account.borrow().is_requested() {
             // The window's patience or size may let the request through.
-            exchange(shard, volume, 0, false);
+            exchange(shard, volume, Exchange::default());
         }
     }
 }
@@ -37,39 +35,34 @@ pub(in crate::shard) fn tick(shard: &Shard) {
 /// Returns finished turns to the drive, and requests the next one. Returns whether the volume has taken a turn.
 #[inline]
 pub(in crate::shard) fn take(shard: &Shard, volume: VolumeIx) -> bool {
-    let turns = &shard.storage[volume].turns;
+    let account = &shard.storage[volume].turns.account;
     let wants_turn = shard.store().volume(volume).wants_turn();
-    if turns.held.get() == 0 && !wants_turn {
+    if !account.borrow().holds_any() && !wants_turn {
         return false;
     }
-    // Turns that were given up are still in flight, and are the first to end.
-    let in_use = turns.held.get().min(shard.store().volume(volume).turns_in_flight() + turns.granted.get());
-    let finished = turns.held.replace(in_use) - in_use;
-    let requests = wants_turn && turns.granted.get() == 0 && !turns.is_requested.replace(true);
-    if finished > 0 || requests {
-        exchange(shard, volume, finished, requests);
+    let change = account.borrow_mut().settle(shard.store().volume(volume).turns_in_flight(), wants_turn);
+    if change != Exchange::default() {
+        exchange(shard, volume, change);
     }
-    let is_granted = turns.granted.get() > 0;
+    let is_granted = account.borrow_mut().take();
     if is_granted {
-        turns.granted.update(|count| count - 1);
         shard.input().replicas.store_mut().volume_mut(volume).take_turn();
     }
     is_granted
 }
 
-/// Returns the turns of a volume whose commits cannot be written now, so that other volumes can use the drive.
+/// See [`io::Turns::give_up`].
 pub(in crate::shard) fn give_up(shard: &Shard, volume: VolumeIx) {
-    let turns = &shard.storage[volume].turns;
-    let taken = turns.held.replace(turns.granted.get()) - turns.granted.get();
-    if taken > 0 {
-        exchange(shard, volume, taken, false);
+    let change = shard.storage[volume].turns.account.borrow_mut().give_up();
+    if change != Exchange::default() {
+        exchange(shard, volume, change);
     }
 }
 
-fn exchange(shard: &Shard, volume: VolumeIx, finished: usize, requests: bool) {
+fn exchange(shard: &Shard, volume: VolumeIx, Exchange { released, requests }: Exchange) {
     let meter = &shard.shared.data_dirs[volume].device.meter;
     let request = requests.then_some((shard.id, volume));
-    for (to, volume) in meter.exchange_turns(shard.timing.now_ns(), finished, request) {
+    for (to, volume) in meter.exchange_turns(shard.timing.now_ns(), released, request) {
         if to == shard.id {
             on_grant(shard, volume);
         } else {
@@ -79,9 +72,6 @@ fn exchange(shard: &Shard, volume: VolumeIx, finished: usize, requests: bool) {
 }
 
 fn on_grant(shard: &Shard, volume: VolumeIx) {
-    let turns = &shard.storage[volume].turns;
-    turns.is_requested.set(false);
-    turns.held.update(|count| count + 1);
-    turns.granted.update(|count| count + 1);
+    shard.storage[volume].turns.account.borrow_mut().on_grant();
     shard.driver.wake();
 }
