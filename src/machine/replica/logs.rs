@@ -182,10 +182,13 @@ impl<B: CommitBuffer> Logs<B> {
     }
 
     /// Gives an acknowledgement the frame that made its batch durable, if the batch had none at its append. A batch can be
-    /// acknowledged before it is durable here, and then gets none.
+    /// acknowledged before it is durable here, and then gets none. Nor does one whose log has moved to another WAL.
     #[inline]
     pub fn with_frame(&self, ix: PartitionIx, mut ack: Ack) -> Ack {
-        if ack.timing.appended.lsn == Appended::GATHERED && ack.base_offset < self.store.durable_offset(ix) {
+        if ack.timing.appended.lsn == Appended::GATHERED
+            && ack.timing.volume == self.store.volume_of(ix)
+            && ack.base_offset < self.store.durable_offset(ix)
+        {
             ack.timing.appended.lsn = self.store.last_durable_append(ix);
         }
         ack
