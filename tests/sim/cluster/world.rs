@@ -363,7 +363,7 @@ impl World {
     fn start_clients_and_faults(&mut self) {
         self.is_calm = false;
         self.after(1_000, Event::Client);
-        self.after(500_000, Event::Fault);
+        self.after(500_000 / self.metered.as_ref().map_or(1, |it| it.shortening), Event::Fault);
         if self.shard_moves.is_enabled {
             self.after(100_000, Event::MoveShards);
         }
@@ -381,7 +381,8 @@ impl World {
     /// Runs clients and random faults for some seconds.
     fn inject_faults(&mut self, longest_us: u64) {
         self.start_clients_and_faults();
-        let chaos = self.rng.between(2_000_000, longest_us);
+        let chaos =
+            self.rng.between(2_000_000, longest_us) / self.metered.as_ref().map_or(1, |it| it.shortening);
         if self.acl_admin.is_enabled {
             self.change_acls(chaos);
         } else {

@@ -19,6 +19,8 @@ pub(super) struct Metered {
     limits: Limits,
     /// The turns that a volume may have in flight.
     turns: usize,
+    /// Divides the time with faults. Many short runs cover more combinations of pace, sizes and features.
+    pub shortening: u64,
     /// By node and volume.
     meters: BTreeMap<(usize, VolumeIx), Meter>,
 }
@@ -29,7 +31,12 @@ impl Metered {
             let (bytes_per_s, operations_per_s) = (rng.pick(&[8, 30]) << 20, rng.pick(&[600, 3_000]));
             let limits =
                 Limits { bytes_per_s, operations_per_s, ..rng.pick(&[Limits::CLOUD, Limits::LOCAL]) };
-            Metered { limits, turns: rng.pick(&[1, 2]), meters: BTreeMap::new() }
+            Metered {
+                limits,
+                turns: rng.pick(&[1, 2]),
+                shortening: rng.pick(&[2, 6, 6, 6]),
+                meters: BTreeMap::new(),
+            }
         })
     }
 }
@@ -69,11 +76,19 @@ impl World {
     }
 }
 
+fn briefly(mut world: World, counts: &mut Counts) -> u64 {
+    world.fault_every_us = 150_000;
+    world.set_up();
+    world.inject_faults(4_000_000);
+    world.check_convergence();
+    world.finish(counts)
+}
+
 struct WithMeteredDrives;
 
 impl Simulated for WithMeteredDrives {
-    const SEEDS: u64 = 30;
-    const SHORT: u64 = 18;
+    const SEEDS: u64 = 120;
+    const SHORT: u64 = 60;
     const EXPECTED: &'static [&'static str] =
         &["turns", "waits for a turn", "logs cut", "replicas moved between shards"];
     const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim metered::seeds";
@@ -81,9 +96,9 @@ impl Simulated for WithMeteredDrives {
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         IS_WANTED.set(true);
         let trace = match seed % 6 {
-            0 => World::new(seed).run(counts),
-            1 => World::new(seed).transactional().run(counts),
-            2 => World::new(seed).compacted().run(counts),
+            0 => briefly(World::new(seed), counts),
+            1 => briefly(World::new(seed).transactional(), counts),
+            2 => briefly(World::new(seed).compacted(), counts),
             3 => directories::run(seed, counts),
             4 => stalls::run(seed, counts),
             _ => shard_moves::run(seed, counts),
