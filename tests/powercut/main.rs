@@ -69,6 +69,11 @@ fn gathered_records_survive_on_xfs() {
 }
 
 #[test]
+fn gathered_records_of_two_brokers_survive_on_ext4() {
+    saturated::survives(EXT4, 2, cuts(SATURATED_CUTS_DEFAULT).div_ceil(10));
+}
+
+#[test]
 fn gathered_records_of_three_brokers_survive_on_xfs() {
     saturated::survives(XFS, 3, (cuts(SATURATED_CUTS_DEFAULT) * 3).div_ceil(10));
 }
