@@ -5,6 +5,7 @@ use super::balancer::{self, Balancer};
 use super::context::Context;
 use super::forwarding::Format;
 use super::health::HeartbeatRequest;
+use super::outage::Outage;
 use super::queries::{BalanceResult, Sender, not_controller};
 use super::reads::{Reader, Reads};
 use super::rpc::CommandResponse;
@@ -41,6 +42,7 @@ pub(super) struct ActiveController {
     /// The output queue of `decider`.
     actions: Vec<Action>,
     sessions: Sessions,
+    outage: Outage,
     /// Exists only while the controller is active.
     balancer: Option<Balancer>,
     /// Outputs of the balancer that are not collected yet.
@@ -67,6 +69,7 @@ impl ActiveController {
             decider: Controller::new(cx.config.limits.proposal_bytes),
             actions: Vec::new(),
             sessions: Sessions::new(cx.config.quorum.broker_session_ms),
+            outage: Outage::default(),
             balancer: None,
             balancer_outputs: VecDeque::new(),
             last_anonymous: 0,
@@ -78,6 +81,7 @@ impl ActiveController {
     }
 
     pub(super) fn on_role(&mut self, cx: &mut Context, role: Role) {
+        self.outage.on_leader(cx, role.leader);
         self.decider.on_role(role, &mut self.actions);
         self.activate_or_resign(cx);
     }
@@ -97,6 +101,7 @@ impl ActiveController {
         match self.active_term() {
             Some(term) if self.balancer.is_none() => {
                 self.sessions.lead(cx.now_ms, cx.image());
+                self.outage.on_active(cx);
                 self.balancer = Some(Balancer::new(cx, term));
             }
             Some(_) => {}
@@ -269,6 +274,15 @@ impl ActiveController {
         let Some(balancer) = &mut self.balancer else { return false };
         if !self.decider.can_decide() || balancer.awaits_result() {
             return false;
+        }
+        let Some(failed) = self.outage.take_failed(cx, &self.sessions, &self.decider) else { return false };
+        if failed.len() > 1 {
+            self.last_anonymous += 1;
+            let asked = Asked {
+                origin: Origin::anonymous(self.last_anonymous),
+                command: Command::FenceBrokers(failed),
+            };
+            self.decider.push_first(asked, &mut self.actions);
         }
         let alone = self.decider.next_alone().cloned();
         if alone.as_ref().is_some_and(|asked| balancer.is_obsolete(&asked.command)) {

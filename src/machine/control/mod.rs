@@ -16,7 +16,7 @@
 //! | `rpc` | requests between nodes, and their encoding |
 //! | `proposals` | this node's commands: sent to the active controller, retried, completed |
 //! | `forwarding` | the request that carries a command to the controller at each metadata level |
-//! | `controller` | the active controller: decides commands and keeps broker sessions |
+//! | `controller`, `outage` | the active controller: decides commands and keeps broker sessions; its first decision after an outage |
 //! | `balancer`, `planning`, `preferred` | on the active controller: runs the balancer; when it plans; preferred leader elections |
 //! | `queries`, `load_reports` | on every node: read-only requests to the balancer; the reports of log sizes |
 //! | `health`, `outliers` | the time that this broker loses to pauses and stalls; on the active controller: which brokers are degraded |
@@ -46,6 +46,7 @@ mod loader;
 mod lookahead;
 mod membership;
 mod node;
+mod outage;
 mod outliers;
 mod planning;
 mod preferred;

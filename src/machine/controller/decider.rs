@@ -177,6 +177,18 @@ impl Controller {
         }
     }
 
+    /// Queues a command of the active controller ahead of all others.
+    pub(crate) fn push_first(&mut self, asked: Asked, out: &mut Vec<Action>) {
+        let queued = self.queue.len();
+        let from = asked.origin.node;
+        self.on_request(asked, from, out);
+        self.queue.rotate_right(self.queue.len() - queued);
+    }
+
+    pub(crate) fn queued_commands(&self) -> impl Iterator<Item = &metadata::Command> {
+        self.queue.iter().map(|asked| &asked.command)
+    }
+
     /// Whether [`decide`](Controller::decide) would make a batch now.
     pub(crate) fn can_decide(&self) -> bool {
         let is_turn = self.batches.is_empty() || mutant::on(Mutant::DecidesTwice);

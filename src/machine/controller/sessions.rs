@@ -235,6 +235,12 @@ impl Sessions {
         self.sessions.get(&id).filter(|session| session.ends_ms > now_ms)?.load
     }
 
+    /// Whether a broker's registered process runs. `None` until it has sent a heartbeat or its session has ended.
+    pub(crate) fn is_alive(&self, now_ms: u64, id: i32) -> Option<bool> {
+        let session = self.sessions.get(&id).filter(|session| session.ends_ms > now_ms);
+        session.map_or(Some(false), |session| session.load.map(|_| true))
+    }
+
     /// A broker's heartbeat; none where this node does not lead.
     pub fn heartbeat(
         &mut self,

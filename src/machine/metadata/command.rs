@@ -362,6 +362,9 @@ pub enum Command {
     },
     /// Moves partitions between the shards of their brokers.
     MoveShards(Vec<ShardMove>),
+    /// Fences these brokers, each with its epoch, in one step. It never leaves the active controller.
+    #[serde(skip_deserializing)]
+    FenceBrokers(Vec<(i32, i64)>),
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -423,7 +426,10 @@ impl Command {
     pub fn is_fenced_by_epoch(&self) -> bool {
         matches!(
             self,
-            Command::FenceBroker { .. } | Command::UnfenceBroker { .. } | Command::StopBroker { .. }
+            Command::FenceBroker { .. }
+                | Command::FenceBrokers(_)
+                | Command::UnfenceBroker { .. }
+                | Command::StopBroker { .. }
         )
     }
 }

@@ -1,4 +1,4 @@
-//! Deliberate bugs in the durability `quorum` and in handovers, for the simulator to catch.
+//! Deliberate bugs in the durability `quorum`, in handovers and in elections after an outage, for the simulator to catch.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
@@ -18,6 +18,10 @@ pub enum Mutant {
     UnsyncedUnbounded,
     /// A successor leads without the last records of a working leader.
     HandsOverAtOnce,
+    /// After an outage, brokers leave the ISRs in the order in which they return.
+    FencedInTurn,
+    /// An unclean election ignores the ends of the logs.
+    EndsIgnored,
 }
 
 ringlog_storage::mutant_switch!();

@@ -7,7 +7,7 @@ use crate::metadata::balancing::{BrokerMode, StoredMode, mode_record};
 use crate::metadata::command::ApiError;
 use crate::metadata::degraded::HealthChange;
 use crate::metadata::directories::Directory;
-use crate::metadata::election::{Departure, depart, elect};
+use crate::metadata::election::{Departure, depart, elect, trim_eligible};
 use crate::metadata::image::{CORDONED, Image};
 use crate::metadata::mutant::{self, Mutant};
 use crate::metadata::record::{Broker, BrokerState, Record};
@@ -33,6 +33,39 @@ pub(super) fn fence(
             (held.with_leader(after, usable), false)
         });
     }
+    Ok(())
+}
+
+/// Fences the brokers that have failed in one outage. Where fewer than min ISR remain, nothing was acknowledged without any
+/// of them, so all become eligible. Fenced one by one, only the last ones would.
+pub(super) fn fence_together(
+    image: &Image,
+    context: &Context<'_>,
+    brokers: &[(i32, i64)],
+    records: &mut Vec<Record>,
+) -> Result<(), ApiError> {
+    brokers.iter().try_for_each(|&(id, epoch)| registered(image, id, epoch).map(drop))?;
+    brokers
+        .iter()
+        .try_for_each(|&(id, epoch)| enter(image, id, epoch, BrokerState::Fenced, records).map(drop))?;
+    let has_failed = |id: &i32| brokers.iter().any(|(failed, _)| failed == id);
+    each_where(
+        image,
+        context,
+        |partition| partition.replicas.iter().any(has_failed),
+        records,
+        |held| {
+            let mut after = held.partition.clone();
+            after.elr.extend(after.isr.extract_if(.., |id| has_failed(id)));
+            if let Some(leader) = after.leader.take_if(|id| has_failed(id))
+                && after.isr.is_empty()
+            {
+                after.last_known_leader = Some(leader);
+            }
+            trim_eligible(&mut after, held.min_isr());
+            (held.with_leader(after, |id| !has_failed(&id) && image.is_unfenced(id)), false)
+        },
+    );
     Ok(())
 }
 

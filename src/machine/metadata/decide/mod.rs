@@ -133,6 +133,9 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         Command::FenceBroker { id, epoch } => {
             Reply::Fenced(life::fence(image, context, *id, *epoch, records))
         }
+        Command::FenceBrokers(brokers) => {
+            Reply::Fenced(life::fence_together(image, context, brokers, records))
+        }
         Command::UnfenceBroker { id, epoch } => {
             Reply::Unfenced(life::unfence(image, context, *id, *epoch, records))
         }
@@ -211,7 +214,7 @@ fn looks_through_all(image: &Image, command: &Command, records: &[Record]) -> bo
         Command::AlterConfigs { .. } | Command::IncrementalAlterConfigs { .. } | Command::AlterImports(_) => {
             settings::are_judged_anew(records)
         }
-        Command::SetHealth(_) => true,
+        Command::SetHealth(_) | Command::FenceBrokers(_) => true,
         _ => false,
     }
 }
