@@ -139,7 +139,9 @@ pub fn with_health(
     image: &Image,
     is_visible: impl Fn(&str) -> bool,
 ) -> DescribeQuorumResponse {
-    let mut health = Health { warnings: image.health().comparison_warnings(is_visible), ..Health::default() };
+    let mut health =
+        Health { warnings: image.health().comparison_warnings(&is_visible), ..Health::default() };
+    health.warnings.extend(ringlog_machine::metadata::leaderless::warnings(image, is_visible));
     for (subject, it) in image.health().degraded() {
         health.degraded.entry(subject.node).or_default().push(Degraded {
             path: image.health().subject_path(*subject),

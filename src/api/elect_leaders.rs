@@ -10,7 +10,9 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, Image, PartitionResult as Elected, election_steps};
+use ringlog_machine::metadata::{
+    ApiError, Command, Image, PartitionResult as Elected, election_steps, leaderless,
+};
 use serde_json::{Value, json};
 
 /// The audit log's names of the election types, by wire code.
@@ -81,6 +83,18 @@ pub fn reply(
     ElectLeadersResponse::default()
         .with_error_code(if version == 0 { 0 } else { code.0 })
         .with_replica_election_results(topics)
+}
+
+/// Adds what each replica gives up to the successful results of an unclean election. Kafka's clients ignore such a message.
+#[doc(hidden)]
+pub fn describe_losses(response: &mut ElectLeadersResponse, before: &Image, after: &Image) {
+    for topic in &mut response.replica_election_results {
+        for result in topic.partition_result.iter_mut().filter(|result| result.error_code == 0) {
+            let losses =
+                leaderless::describe_election(before, after, topic.topic.as_str(), result.partition_id);
+            result.error_message = losses.as_deref().map(text);
+        }
+    }
 }
 
 fn elected(results: &[Elected]) -> Vec<ReplicaElectionResult> {

@@ -296,7 +296,8 @@ fn an_unclean_election_needs_consent() {
         json!({ "3": 0, "4": null })
     );
     let elected = document(&cluster, "cluster elect --topic t --partition 0 --unclean --accept-data-loss");
-    assert_eq!(elected, json!({ "elected": ["t-0"], "failed": [] }));
+    let loss = "t-0: broker 3 leads; broker 4 has not reported its end, and gives up what the leader lacks";
+    assert_eq!(elected, json!({ "elected": ["t-0"], "failed": [], "losses": [loss] }));
     eventually("broker 3 leads", || state(&cluster, 1, "t").0 == 3);
 }
 

@@ -7,7 +7,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::metadata::partitions_of;
 use ringlog_client::client::{caps, check, topic_name};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_json, print_line};
+use ringlog_client::output::{counted, print_escaped, print_json, print_line};
 use ringlog_machine::error::ErrorCode;
 use serde_json::json;
 
@@ -19,7 +19,7 @@ pub(super) struct ElectArgs {
     /// Elect only for this partition
     #[arg(long, value_name = "N", requires = "topic", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// Give partitions without a leader any replica that is in service, even one that lacks acknowledged records
+    /// Give partitions without a leader the running replica with the newest log, even if it lacks acknowledged records
     #[arg(long)]
     unclean: bool,
     /// Confirm that --unclean may lose acknowledged records
@@ -49,12 +49,16 @@ pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failu
         let response = client.call_controller(&request, caps::ANY)?;
         check(response.error_code, || "electing leaders".to_owned(), None).map(|()| response)
     })?;
-    let (mut elected, mut failed) = (Vec::new(), Vec::new());
+    let (mut elected, mut failed, mut losses) = (Vec::new(), Vec::new(), Vec::new());
     for topic in &response.replica_election_results {
         for result in &topic.partition_result {
             let name = format!("{}-{}", topic.topic.as_str(), result.partition_id);
             match ErrorCode(result.error_code) {
-                ErrorCode::NONE => elected.push(name),
+                ErrorCode::NONE => {
+                    let message = result.error_message.as_ref().filter(|message| !message.is_empty());
+                    losses.extend(message.map(|message| format!("{name}: {message}")));
+                    elected.push(name);
+                }
                 ErrorCode::ELECTION_NOT_NEEDED => {}
                 code => failed.push((name, code.name())),
             }
@@ -63,8 +67,9 @@ pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failu
     if connect.json {
         let failed: Vec<_> =
             failed.iter().map(|(name, error)| json!({ "partition": name, "error": error })).collect();
-        print_json(&json!({ "elected": elected, "failed": failed }))?;
+        print_json(&json!({ "elected": elected, "failed": failed, "losses": losses }))?;
     } else {
+        losses.iter().try_for_each(|line| print_escaped(line))?;
         print_line(&format!("elected {}", counted(elected.len(), "leader")))?;
     }
     let Some((first, error)) = failed.first() else { return Ok(()) };

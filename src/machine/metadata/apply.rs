@@ -235,6 +235,9 @@ impl Image {
         let key = PartitionKey { topic: id, partition: index };
         let removed = replicas_before.iter().filter(|node| !partition.replicas.contains(node));
         self.health.durability.clear(key, removed.chain(&partition.isr));
+        if partition.leader.is_some() || replicas_before != partition.replicas {
+            self.health.durability.forget_ends(key);
+        }
         if replicas_before != partition.replicas {
             self.shards.count_replicas(&key, replicas_before, -1);
             self.shards.count_replicas(&key, &partition.replicas, 1);
@@ -273,6 +276,7 @@ impl Image {
             let key = PartitionKey { topic: id, partition: index };
             self.shards.count_replicas(&key, &partition.replicas, -1);
             self.health.durability.clear(key, partition.replicas.iter());
+            self.health.durability.forget_ends(key);
         }
         self.shards.keys.remove(&id);
         self.balancing.on_topic_deleted(id);

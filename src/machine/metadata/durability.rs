@@ -19,9 +19,9 @@ use uuid::Uuid;
 
 /// With fewer replicas, all but one are not a majority.
 pub(crate) const QUORUM_REPLICAS_MIN: usize = 3;
-const WARNINGS_MAX: usize = 20;
+pub(super) const WARNINGS_MAX: usize = 20;
 
-/// The end of an unverified log.
+/// The end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEnd {
     pub offset: i64,
@@ -44,6 +44,8 @@ pub enum Finding {
     End(LogEnd),
     /// From a witness: whether its log extends that of the unverified replica `node`.
     Compared { node: i32, extends: bool },
+    /// From any replica, for an [unclean election](super::leaderless). It needs metadata level 14.
+    Candidate(LogEnd),
 }
 
 /// A replica: its partition and its node.
@@ -55,6 +57,8 @@ pub(super) struct DurabilityState {
     /// With the end that each has reported last, and the leader epoch of that report.
     unverified: Arc<BTreeMap<Replica, Option<(i32, LogEnd)>>>,
     emptied: Arc<BTreeSet<Replica>>,
+    /// What the replicas of partitions without a leader have reported.
+    pub ends: Arc<BTreeMap<Replica, LogEnd>>,
 }
 
 impl DurabilityState {
@@ -65,6 +69,9 @@ impl DurabilityState {
                 // An emptied replica is eligible only if its replaced directory has returned.
                 self.clear(key, [node].iter());
                 Arc::make_mut(&mut self.unverified).insert((key, node), end);
+            }
+            DurabilityRecord::LogEnd { key, node, end } => {
+                _ = Arc::make_mut(&mut self.ends).insert((key, node), end)
             }
             DurabilityRecord::Verified { key, node } => {
                 _ = Arc::make_mut(&mut self.unverified).remove(&(key, node))
@@ -87,6 +94,13 @@ impl DurabilityState {
         }
     }
 
+    /// A partition has a leader again, has other replicas, or is gone.
+    pub fn forget_ends(&mut self, key: PartitionKey) {
+        while let Some((&replica, _)) = self.ends.range((key, i32::MIN)..=(key, i32::MAX)).next() {
+            Arc::make_mut(&mut self.ends).remove(&replica);
+        }
+    }
+
     pub fn snapshot(&self, records: &mut Vec<Record>) {
         records.extend(
             self.defaults_to_quorum.then_some(Record::Durability(DurabilityRecord::DefaultsToQuorum)),
@@ -94,12 +108,22 @@ impl DurabilityState {
         for (&(key, node), &end) in self.unverified.iter() {
             records.push(Record::Durability(DurabilityRecord::Unverified { key, node, end }));
         }
+        for (&(key, node), &end) in self.ends.iter() {
+            records.push(Record::Durability(DurabilityRecord::LogEnd { key, node, end }));
+        }
         for &(key, node) in self.emptied.iter() {
             records.push(Record::Durability(DurabilityRecord::Emptied { key, node }));
         }
     }
 
     pub fn check(&self, image: &Image) {
+        for (key, _) in self.ends.keys() {
+            let partition = image.partition(key.topic, key.partition);
+            assert!(
+                partition.is_some_and(|it| it.leader.is_none()),
+                "{key}: ends are kept only without a leader"
+            );
+        }
         for (key, node) in self.unverified.keys().chain(self.emptied.iter()) {
             let partition = image.partition(key.topic, key.partition).expect("marks go with their topic");
             assert!(

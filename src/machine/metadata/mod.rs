@@ -41,6 +41,8 @@ mod ids;
 mod image;
 mod imports;
 #[doc(hidden)]
+pub mod leaderless;
+#[doc(hidden)]
 pub mod mutant;
 mod names;
 mod origin;

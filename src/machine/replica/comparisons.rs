@@ -1,10 +1,13 @@
-//! A shard's side of [comparing logs after a crash](crate::metadata::durability).
+//! A shard's side of [comparing logs after a crash](crate::metadata::durability), and of
+//! [unclean elections](crate::metadata::leaderless).
 
 use super::PartitionTable;
+use super::logs::Logs;
 use super::metadata::Metadata;
-use crate::metadata::Command;
+use super::schedule::Schedule;
 use crate::metadata::durability::{Finding, LogEnd, LogReport};
 use crate::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::metadata::{Command, leaderless};
 use crate::partition::Log;
 use ringlog_storage::store::Store;
 use ringlog_storage::wal::writer::CommitBuffer;
@@ -16,7 +19,8 @@ const REPORTS_MAX: usize = 2_000;
 pub(super) fn next_command<B: CommitBuffer>(
     metadata: &Metadata,
     table: &PartitionTable,
-    store: &Store<B>,
+    Logs { store, .. }: &Logs<B>,
+    schedule: &mut Schedule,
 ) -> Option<Command> {
     let (image, broker) = (&metadata.image, metadata.identity.node_id);
     // A replica that has not given up its role yet can still append.
@@ -42,8 +46,40 @@ pub(super) fn next_command<B: CommitBuffer>(
     });
     let mut reports: Vec<LogReport> = reports.take(REPORTS_MAX).collect();
     reports.dedup_by_key(|report| (report.topic, report.index));
+    if reports.is_empty() && schedule.ends_reported != image.offset() {
+        reports = candidate_reports(metadata, table, store);
+        schedule.ends_reported = image.offset().filter(|_| reports.is_empty());
+    }
     let epoch = metadata.broker_epoch(image)?;
     (!reports.is_empty()).then_some(Command::CompareLogs { broker, epoch, reports })
+}
+
+/// The ends that the image lacks. It visits all partitions.
+fn candidate_reports<B: CommitBuffer>(
+    metadata: &Metadata,
+    table: &PartitionTable,
+    store: &Store<B>,
+) -> Vec<LogReport> {
+    let (image, broker) = (&metadata.image, metadata.identity.node_id);
+    let unled = table
+        .partitions()
+        .filter(|it| !it.is_leader && leaderless::reporters(image, it.key).contains(&broker));
+    let reports = unled.filter_map(|partition| {
+        let (key, log) = (partition.key, Log::of(store, partition.ix));
+        // A log whose records have all expired still knows how far it has come.
+        let last_epoch =
+            log.epochs.epoch_at(log.start.max(log.end - 1)).filter(|_| log.end > 0).unwrap_or(-1);
+        let end = LogEnd { offset: log.end, last_epoch };
+        let leader_epoch = image.partition(key.topic, key.partition)?.leader_epoch;
+        let report = LogReport {
+            topic: key.topic,
+            index: key.partition,
+            leader_epoch,
+            finding: Finding::Candidate(end),
+        };
+        (leaderless::reported_end(image, key, broker) != Some(end)).then_some(report)
+    });
+    reports.take(REPORTS_MAX).collect()
 }
 
 fn end_of(log: Log<'_>) -> LogEnd {

@@ -347,8 +347,8 @@ impl<H: Host> ReplicaManager<H> {
         self.check_followers(now);
         self.pace_copies(now);
         self.retry_isr_changes(now);
-        let comparisons = || comparisons::next_command(&self.metadata, &self.table, &self.logs.store);
-        self.proposals.report(now, Report::Comparison, &mut self.out, comparisons);
+        let ends = || comparisons::next_command(&self.metadata, &self.table, &self.logs, &mut self.schedule);
+        self.proposals.report(now, Report::Comparison, &mut self.out, ends);
         self.with_cleaner(now, Cleaner::tick);
         self.with_archive(now, Archive::tick);
         if self.metadata.has_assignments() {

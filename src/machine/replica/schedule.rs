@@ -14,4 +14,6 @@ pub(super) struct Schedule {
     pub isr_check_ms: u64,
     pub high_watermarks_ms: u64,
     pub retention_ms: u64,
+    /// The offset of an image that lacks no end of a log without a leader.
+    pub ends_reported: Option<i64>,
 }

@@ -16,7 +16,7 @@ use crate::config::Durability;
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{StoredMode, founded_record, mode_record};
 use crate::metadata::command::{ApiError, Registration};
-use crate::metadata::election::{Departure, depart, elect};
+use crate::metadata::election::{Departure, depart};
 use crate::metadata::features::{LEVEL_5, LEVEL_13};
 use crate::metadata::id_text;
 use crate::metadata::image::Image;
@@ -117,13 +117,12 @@ fn restart_replicas(
                 is_in_service && image.is_electable(other, &held.key())
             };
             // Only this registration says what this broker holds now.
-            let unclean = |other| match other == id {
-                true => held.config.unclean_leader_election && !is_still_lost,
-                false => held.may_lead_uncleanly(other),
-            };
-            let last = held.last_resorts();
-            elect(&mut after, &last, usable, unclean);
-            complete((image, held.topic), &mut after, &last, usable);
+            held.elect(
+                &mut after,
+                usable,
+                |other| !if other == id { is_still_lost } else { held.has_lost(other) },
+            );
+            complete((image, held.topic), &mut after, &held.last_resorts(), usable);
         }
         // Without `async`, an unsynced log is one whose end the disk cannot read.
         if lost || (how == Departure::Unsynced && held.config.durability != Durability::Async) {

@@ -7,6 +7,7 @@ use crate::metadata::command::ApiError;
 use crate::metadata::durability::{Finding, LogReport};
 use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::metadata::image::Image;
+use crate::metadata::leaderless;
 use crate::metadata::record::{DurabilityRecord, Partition, Record};
 use crate::rows;
 use ringlog_storage::PartitionKey;
@@ -33,7 +34,7 @@ pub(super) fn compare(
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
     registered(image, broker, epoch)?;
-    let (mut verified, mut complete) = (image.clone(), std::collections::BTreeMap::new());
+    let (mut verified, mut decidable) = (image.clone(), std::collections::BTreeMap::new());
     for &LogReport { topic, index, leader_epoch, finding } in reports {
         let key = PartitionKey { topic, partition: index };
         if !image
@@ -56,22 +57,26 @@ pub(super) fn compare(
                     if extends { "the witness has more" } else { "the unverified log is complete" },
                 ));
                 let node = if extends { broker } else { node };
-                complete.insert(key, node);
+                decidable.insert(key, Some(node));
                 DurabilityRecord::Verified { key, node }
+            }
+            Finding::Candidate(end) if leaderless::reporters(image, key).contains(&broker) => {
+                decidable.entry(key).or_insert(None);
+                DurabilityRecord::LogEnd { key, node: broker, end }
             }
             _ => continue,
         };
         verified.apply_record(&Record::Durability(record));
         records.push(Record::Durability(record));
     }
-    for (key, node) in complete {
+    for (key, complete) in decidable {
         let topic = image.topic(key.topic).expect("the partition was found above");
         let config = context.topic_config(image, topic);
         let held = Held::new(&verified, context, (topic, key.partition), &config);
         let mut after = held.partition.clone();
-        if !after.isr.contains(&node) && !after.elr.contains(&node) {
-            after.elr.push(node);
-        }
+        after.elr.extend(
+            complete.filter(|node| !held.partition.isr.contains(node) && !held.partition.elr.contains(node)),
+        );
         let after = held.with_leader(after, |id| image.is_unfenced(id));
         records.extend(partition_record(image, (topic, key.partition), held.partition, after, false));
     }

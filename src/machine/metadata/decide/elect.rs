@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::Context;
 use super::held::{has_lost, partition_record};
 use super::reassign::complete;
+use super::unclean::UncleanElection;
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, PartitionResult};
-use crate::metadata::election::elect;
 use crate::metadata::image::Image;
 use crate::metadata::record::{Partition, Record, Topic};
 use ringlog_storage::PartitionKey;
@@ -91,7 +91,8 @@ fn elect_one(
         // An unverified replica may lead too.
         let key = PartitionKey { topic: topic.id, partition: index };
         let usable = |id| image.is_unfenced(id) && !image.is_replica_offline(id, &key);
-        elect(&mut after, behind, usable, |id| !has_lost(image, topic, index, id));
+        UncleanElection { image, key, behind, waits: false }
+            .elect(&mut after, usable, |id| !has_lost(image, topic, index, id));
         if after.leader.is_none() {
             return refuse(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE);
         }

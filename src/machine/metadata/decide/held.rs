@@ -2,6 +2,7 @@
 
 use super::Context;
 use super::reassign::complete;
+use super::unclean::UncleanElection;
 use crate::config::{Settings, TopicConfig};
 use crate::metadata::election::{elect, trim_eligible, with_epochs};
 use crate::metadata::image::Image;
@@ -67,15 +68,30 @@ impl<'a> Held<'a> {
         let usable = |id| usable(id) && is_electable(id);
         let last = self.last_resorts();
         if partition.leader.is_none() {
-            elect(&mut partition, &last, usable, |broker| self.may_lead_uncleanly(broker));
+            self.elect(&mut partition, usable, |broker| !self.has_lost(broker));
         }
         complete((self.image, self.topic), &mut partition, &last, usable);
         partition
     }
 
-    /// Whether a broker may lead although it is not known to hold every acknowledged record.
-    pub(super) fn may_lead_uncleanly(&self, broker: i32) -> bool {
-        self.config.unclean_leader_election && !has_lost(self.image, self.topic, self.index, broker)
+    /// Elects a `usable` replica. If the topic allows unclean elections, it may be an incomplete one that `is_intact`.
+    pub(super) fn elect(
+        &self,
+        partition: &mut Partition,
+        usable: impl Fn(i32) -> bool,
+        is_intact: impl Fn(i32) -> bool,
+    ) {
+        let behind = &self.last_resorts();
+        if self.config.unclean_leader_election {
+            UncleanElection { image: self.image, key: self.key(), behind, waits: true }
+                .elect(partition, usable, is_intact);
+        } else {
+            elect(partition, behind, usable, |_| false);
+        }
+    }
+
+    pub(super) fn has_lost(&self, broker: i32) -> bool {
+        has_lost(self.image, self.topic, self.index, broker)
     }
 }
 

@@ -21,6 +21,7 @@ mod partitions;
 mod reassign;
 mod settings;
 mod shard_keys;
+mod unclean;
 
 use std::collections::BTreeSet;
 

@@ -246,7 +246,7 @@ const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
 const HEALTH: u8 = 31;
 const SHARD_KEY_CHANGED: u8 = 32;
-const KIND_MAX: u8 = SHARD_KEY_CHANGED;
+const KIND_MAX: u8 = durability::LOG_END;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -407,7 +407,7 @@ impl Record {
             }
             transfer::IMPORT..=transfer::BACKUP_FINISHED => Record::Transfer(TransferRecord::read(r, kind)?),
             archive::ENABLED..=archive::CLAIM => Record::Archive(ArchiveRecord::read(r, kind)?),
-            durability::DEFAULTS_TO_QUORUM..=durability::EMPTIED => {
+            durability::DEFAULTS_TO_QUORUM..=durability::EMPTIED | durability::LOG_END => {
                 Record::Durability(DurabilityRecord::read(r, kind)?)
             }
             HEALTH => Record::Health(HealthChange::read(r)?),

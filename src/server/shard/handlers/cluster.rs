@@ -14,7 +14,7 @@ use ringlog_api::{
 };
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
+use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply, leaderless};
 use ringlog_machine::security::acl::{Operation, ResourceType};
 use ringlog_net::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
@@ -22,6 +22,7 @@ use ringlog_net::messages::{
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
 const QUORUM_MS: u64 = PROPOSAL_MS / 2;
+const LOG_ENDS_POLL_MS: u64 = 100;
 
 pub(super) async fn describe_quorum(
     call: &Call,
@@ -165,11 +166,28 @@ pub(super) async fn elect_leaders(
 ) -> ElectLeadersResponse {
     let version = call.version;
     let planned = elect_leaders::to_commands(version, &request, &call.shard.image());
+    let is_unclean = matches!(planned.as_deref(), Ok([Command::ElectLeaders { unclean: true, .. }, ..]));
+    if is_unclean {
+        await_log_ends(call).await;
+    }
+    let before = call.shard.image();
     let results = match planned {
         Ok(steps) => elect_in_steps(call, request.timeout_ms, steps).await.map_err(ApiError::bare),
         Err(error) => Err(error),
     };
-    elect_leaders::reply(version, &request, results)
+    let mut response = elect_leaders::reply(version, &request, results);
+    if is_unclean {
+        elect_leaders::describe_losses(&mut response, &before, &call.shard.image());
+    }
+    response
+}
+
+/// Waits until the running replicas of partitions without a leader have reported their ends, for one session at most.
+async fn await_log_ends(call: &Call) {
+    let deadline_ms = monotonic_ms() + call.shard.shared.settings.quorum.broker_session_ms;
+    while leaderless::awaits_ends(&call.shard.image()) && monotonic_ms() < deadline_ms {
+        call.shard.timers.sleep(LOG_ENDS_POLL_MS).await;
+    }
 }
 
 /// Elects leaders, one command after the other. If a command fails, the earlier elections stand.
