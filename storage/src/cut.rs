@@ -36,6 +36,8 @@ pub(crate) struct CutFiles {
 pub(crate) struct Aside {
     pub log: String,
     pub to: String,
+    /// The directory that receives the other segments.
+    pub others: Option<String>,
 }
 
 #[derive(Clone)]
@@ -70,6 +72,8 @@ pub(crate) fn cut(disk: &dyn Disk, files: &Files, cut: &CutFiles) -> io::Result<
             Err(e) if is_full(&e) => {}
             result => result?,
         }
+        // The directory is gone if the topic was deleted.
+        aside.others.iter().try_for_each(|dir| unless_gone(keep_segments(disk, &cut.remove, dir)))?;
     }
     for path in &cut.remove {
         files.forget(path);
@@ -80,7 +84,7 @@ pub(crate) fn cut(disk: &dyn Disk, files: &Files, cut: &CutFiles) -> io::Result<
 }
 
 /// Moves a damaged segment away, unless one of its partition is kept already: a dying disk has many, and room for few.
-fn set_aside(disk: &dyn Disk, Aside { log, to }: &Aside) -> io::Result<()> {
+fn set_aside(disk: &dyn Disk, Aside { log, to, .. }: &Aside) -> io::Result<()> {
     let dir = parent(to);
     make_dirs_durably(disk, dir)?;
     if disk.list(dir)?.is_empty() {
@@ -88,6 +92,16 @@ fn set_aside(disk: &dyn Disk, Aside { log, to }: &Aside) -> io::Result<()> {
         disk.sync_dir(dir).map_err(sync_failed)?;
     }
     Ok(())
+}
+
+/// Moves the segments among `paths` into a directory. Those of an earlier truncation stay: they may hold more.
+fn keep_segments(disk: &dyn Disk, paths: &[String], dir: &str) -> io::Result<()> {
+    make_dirs_durably(disk, dir)?;
+    let earlier = disk.list(dir)?.len();
+    for path in paths.iter().filter(|path| path.ends_with(".log")) {
+        unless_gone(disk.rename(path, &format!("{dir}{}.{earlier}", &path[parent(path).len()..])))?;
+    }
+    disk.sync_dir(dir).map_err(sync_failed)
 }
 
 /// Puts a file with the first `bytes` bytes of a segment in the segment's place: whoever reads or has mapped the old

@@ -10,6 +10,10 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::ops::Range;
+
+use crate::batch::BatchInfo;
+use crate::repair::mutant::{self, Mutant};
 
 use zerocopy::little_endian::{I32, I64, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -101,6 +105,29 @@ impl Epochs {
     pub fn epoch_at(&self, offset: i64) -> Option<i32> {
         let higher = self.entries.partition_point(|entry| entry.start_offset <= offset);
         higher.checked_sub(1).map(|at| self.entries[at].epoch)
+    }
+
+    /// The epochs that wrote these offsets.
+    pub(crate) fn within(&self, offsets: Range<i64>) -> Epochs {
+        let first =
+            self.entries.partition_point(|entry| entry.start_offset <= offsets.start).saturating_sub(1);
+        let entries = self.entries[first..].iter().take_while(|entry| entry.start_offset < offsets.end);
+        Epochs { entries: entries.copied().collect() }
+    }
+
+    /// The epoch that wrote a batch. `None` if the whole batch is below the first epoch.
+    pub(crate) fn of_batch(&self, info: &BatchInfo) -> Option<i32> {
+        self.epoch_at(self.entries.first()?.start_offset.min(info.last_offset()).max(info.base_offset))
+    }
+
+    /// Checks the leader epoch of a stored batch, which its checksum does not cover.
+    pub(crate) fn verify(&self, info: &BatchInfo) -> Result<(), &'static str> {
+        let is_wrong = self.of_batch(info).is_some_and(|epoch| epoch != info.leader_epoch);
+        if is_wrong && !mutant::on(Mutant::EpochUnchecked) {
+            Err("its leader epoch is wrong")
+        } else {
+            Ok(())
+        }
     }
 
     /// The log now ends at `offset`: epochs that start there or later go.

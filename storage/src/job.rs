@@ -71,6 +71,8 @@ pub(crate) enum Work {
     KeepIndex { log: String, idx: String, base: i64, index: SegmentIndex, indexed_from: u64 },
     /// Write a file of aborted ranges, durably.
     WriteAborted { path: String, bytes: Vec<u8> },
+    /// Rename a patched segment over the damaged one, durably.
+    SwapPatch { patched: String, path: String },
     /// Sync segment files, then folders in the order given.
     Sync { files: Vec<String>, dirs: Vec<String> },
     /// Sync all segments and their directories with one call. `segment` is one of them.
@@ -123,7 +125,9 @@ impl Job {
     #[must_use]
     pub fn removes(&self) -> (Vec<String>, Option<String>) {
         match &self.0 {
-            Work::RemoveFile { path } | Work::KeepSpare { log: path, .. } => (vec![path.clone()], None),
+            Work::RemoveFile { path } | Work::KeepSpare { log: path, .. } | Work::SwapPatch { path, .. } => {
+                (vec![path.clone()], None)
+            }
             Work::RemoveFolder { dir } => (Vec::new(), Some(dir.clone())),
             _ => (Vec::new(), None),
         }
@@ -219,6 +223,7 @@ impl Job {
             Work::Seal { .. } => "seal segment",
             Work::KeepIndex { .. } => "write index",
             Work::WriteAborted { .. } => "write aborted ranges",
+            Work::SwapPatch { .. } => "swap patched segment",
             Work::Sync { .. } => "sync segments",
             Work::SyncTopics { .. } => "sync file system",
             Work::Checkpoint { .. } => "write checkpoint",
@@ -321,6 +326,10 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
             indexes::keep(disk, (&log, &idx), base, index, indexed_from)?;
         }
         Work::WriteAborted { path, bytes } => replace_file(disk, &path, &bytes)?,
+        Work::SwapPatch { patched, path } => {
+            files.forget(&path);
+            return crate::repair::swap(disk, &patched, &path);
+        }
         Work::Sync { files: paths, dirs } => {
             for path in &paths {
                 files.get(disk, path)?.sync().map_err(sync_failed)?;

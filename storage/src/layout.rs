@@ -9,6 +9,7 @@
 //! topics/<topic id>/<partition>/<base offset>.log, .idx, .snapshot
 //! topics/<topic id>/<partition>/<base offset>.<revision>.log, .idx      rewritten by compaction
 //! topics/<topic id>/<partition>/<marker offset>.aborted                  aborted transactions
+//! repair/<topic id>/<partition>/       a segment that is being patched, and segments that a repair has truncated
 //! stray/                               data of topics that the metadata do not know
 //! stray/damaged/                       damaged bytes of segments and of the write-ahead log
 //! metadata/                            metadata log and snapshots
@@ -79,6 +80,15 @@ pub fn segment_file(key: &PartitionKey, base: i64) -> String {
 /// An expired segment that waits to be reused. It is one of the [`segment_files`], so every release removes it at a start.
 pub(crate) fn spare_file(key: &PartitionKey, base: i64) -> String {
     beside(&segment_file(key, base))
+}
+
+/// The files of repairs in progress.
+#[doc(hidden)]
+pub const REPAIR: &str = "repair";
+
+/// Those of one partition.
+pub(crate) fn repair_dir(key: &PartitionKey) -> String {
+    format!("{REPAIR}/{}/{}", key.topic, key.partition)
 }
 
 /// Where the damaged bytes of a partition's segments are kept, to be looked at.

@@ -35,6 +35,8 @@ pub mod random;
 pub mod read_plan;
 pub mod reader;
 pub mod recovery;
+#[doc(hidden)]
+pub mod repair;
 pub mod salvage;
 #[doc(hidden)]
 pub mod seed;

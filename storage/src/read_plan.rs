@@ -2,6 +2,7 @@
 
 use crate::buffers::size_for;
 use crate::disk::{BLOCK, parent};
+use crate::epochs::Epochs;
 use crate::index::Place;
 use crate::partition::TailRead;
 use crate::volume_ix::VolumeIx;
@@ -45,6 +46,8 @@ pub struct ColdRead {
     pub start: Option<Place>,
     /// Truncations of the partition before the read was planned. The file may be another one after the next.
     pub cuts: u64,
+    /// The leader epochs that the segment's batches must have.
+    pub epochs: Epochs,
 }
 
 impl ColdRead {

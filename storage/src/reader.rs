@@ -14,6 +14,7 @@ mod window;
 use crate::buffers::{Buffer, Buffers};
 pub use crate::compat::read::find_in_batch;
 use crate::disk::{Disk, Shared, parent};
+use crate::index::Place;
 use crate::mutant::{self, Mutant};
 use crate::read_plan::ColdRead;
 use ahead::ReadAhead;
@@ -377,6 +378,20 @@ impl Segments {
         max_bytes: usize,
     ) -> io::Result<Vec<u8>> {
         self.get(disk, read)?.read_copy(read, offset, limit, max_bytes)
+    }
+
+    /// A batch boundary at or shortly before `offset`.
+    pub(crate) fn floor(&self, disk: &dyn Disk, read: &ColdRead, offset: i64) -> io::Result<Place> {
+        Ok(self.get(disk, read)?.floor(offset))
+    }
+
+    /// Where reading can continue after damage at `offset`: after its batch, at the next index entry, or in the next segment.
+    #[doc(hidden)]
+    pub fn skip_damage(&self, disk: &dyn Disk, read: &ColdRead, offset: i64) -> i64 {
+        let batch = ScanRead { offsets: offset..offset + 1, since_ms: None, bytes: 0, batch_bytes_max: 0 };
+        ScanWindow::default()
+            .read((self, disk), read, &batch, &ScanWindow::default())
+            .map_or(read.end, |(_, next)| next)
     }
 
     /// Continues a search with the records at `offsets` of one segment.

@@ -31,6 +31,7 @@ fn segment(disk: &FaultyDisk, offsets: Range<i64>, bytes: &[u8]) -> ColdRead {
         unindexed: 0,
         start: None,
         cuts: 0,
+        epochs: crate::epochs::Epochs::new(),
     }
 }
 

@@ -131,7 +131,7 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
         }
     }
     let counted = || folder.partitions.values().filter(|it| folder.role(&it.state.key) != Role::Leftover);
-    let total = counted().flat_map(|p| &p.state.segments).map(|s| s.bytes).sum();
+    let total = counted().flat_map(|p| p.state.segments.iter().map(|s| s.bytes).chain([p.tail.bytes])).sum();
     let bar = output::progress(Some(total), "{bar:40} {bytes}/{total_bytes} {binary_bytes_per_sec} {eta}");
     for partition in counted() {
         check_partition(disk, &folder.image, partition, &bar, &mut report)?;
@@ -286,7 +286,7 @@ fn names(disk: &dyn Disk, dir: &str) -> io::Result<Vec<(String, bool)>> {
 /// Reports what nobody knows, and notes what is waiting to be removed or was set aside.
 fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> io::Result<()> {
     // The last one is ext4's own, where the folder is a mount.
-    const KNOWN: [&str; 13] = [
+    const KNOWN: [&str; 14] = [
         "VERSION",
         Membership::PATH,
         "LOCK",
@@ -297,6 +297,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         "topics",
         "stray",
         "scrub",
+        ringlog_storage::layout::REPAIR,
         ringlog_machine::search::index::DIRECTORY,
         ringlog_server::security::audit::DIRECTORY,
         "lost+found",

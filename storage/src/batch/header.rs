@@ -46,7 +46,7 @@ const _: () = assert!(size_of::<Header>() == HEADER_BYTES);
 /// Bytes that the length field does not count: base offset and itself.
 pub(super) const PREFIX_BYTES: usize = std::mem::offset_of!(Header, leader_epoch);
 /// Where the bytes under the CRC begin.
-pub(super) const CRC_START: usize = std::mem::offset_of!(Header, attributes);
+pub(crate) const CRC_START: usize = std::mem::offset_of!(Header, attributes);
 
 /// Base offsets above this have no room for the offsets of a batch; none is ever given out.
 #[doc(hidden)]

@@ -33,6 +33,7 @@ mod validate;
 mod verifier;
 
 pub use build::BatchBuilder;
+pub(crate) use header::CRC_START;
 pub use header::{
     Attributes, BatchInfo, HEADER_BYTES, HeaderError, MAGIC, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
     TimestampType, crc_is_right, peek,

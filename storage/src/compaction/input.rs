@@ -5,6 +5,7 @@ use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use crate::checkpoint::SegmentState;
 use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, File, Open, block_ceil, block_floor, is_damage};
+use crate::epochs::Epochs;
 use std::fmt::Display;
 use std::io;
 use std::ops::Range;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub(crate) struct Input {
     pub path: String,
     pub segment: SegmentState,
+    pub epochs: Epochs,
 }
 
 impl Input {
@@ -128,6 +130,9 @@ impl InputReader {
         let Some(batch) = bytes.get(..info.size) else { return Ok(None) };
         if !crc_is_right(batch) {
             return Err(self.input.corrupt(self.next_offset, "batch checksum mismatch"));
+        }
+        if self.input.epochs.verify(&info).is_err() {
+            return Err(self.input.corrupt(self.next_offset, "a batch has a wrong leader epoch"));
         }
         (self.position, self.next_offset) = (end, end_offset);
         Ok(Some((info, batch)))

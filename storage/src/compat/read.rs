@@ -61,7 +61,18 @@ impl From<ColdRead> for read_plan::ColdRead {
     fn from(read: ColdRead) -> Self {
         let ColdRead { log, idx, base, end, bytes, sealed, unindexed, start, cuts } = read;
         let location = SegmentLocation::local(crate::store::VolumeIx::FIRST, log, idx);
-        Self { location, base, end, bytes, sealed, direct: false, unindexed, start, cuts }
+        Self {
+            location,
+            base,
+            end,
+            bytes,
+            sealed,
+            direct: false,
+            unindexed,
+            start,
+            cuts,
+            epochs: crate::epochs::Epochs::new(),
+        }
     }
 }
 

@@ -114,7 +114,7 @@ pub(crate) struct Directory {
     pub volume: VolumeIx,
     /// A move has paused the log: its records are written out, and then neither its state nor its segments change.
     pub is_paused: bool,
-    /// [`PartitionLog::cuts`] after the last move. Reads with fewer were planned for files in another volume.
+    /// [`PartitionLog::cuts`] after the last move or patch. Reads with fewer were planned for files that were replaced.
     pub cuts_at_arrival: u64,
     pub exists: bool,
     /// Its entries in the parent directories are synced.
@@ -131,6 +131,10 @@ pub(crate) struct Damage {
     pub segment: Option<i64>,
     /// A segment's base offset, and the position whose block could not be read back.
     pub last_block: Option<(i64, u64)>,
+    /// The truncation of the damaged segment keeps the other segments too.
+    pub keeps_truncated: bool,
+    /// A job renames a patched segment into place. It would bring back a file that was removed meanwhile.
+    pub is_swapping: bool,
 }
 
 /// The log of an open partition.
@@ -143,7 +147,7 @@ pub(crate) struct PartitionLog {
     pub durable_end: i64,
     /// A truncation that is under way.
     pub truncation: Option<Truncation>,
-    /// Truncations and moves since the start of the process: what was known of files before one is not true after it.
+    /// Truncations, moves and patches since the start of the process: what was known of files before one is not true after it.
     pub cuts: u64,
     /// Segments below the log start whose files are not removed yet. Checkpoints name them, so that a crash
     /// neither loses them before the frame that moved the log start is durable nor leaves their files behind.

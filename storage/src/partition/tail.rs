@@ -280,6 +280,12 @@ impl Tail {
         self.batches.front().map(|b| b.base_offset)
     }
 
+    /// The base offset of the first batch of a segment that ends beyond `position`.
+    pub fn first_offset_beyond(&self, segment: i64, position: u64) -> Option<i64> {
+        let at = self.batches.partition_point(|b| (b.segment, b.position + b.size) <= (segment, position));
+        self.batches.get(at).filter(|b| b.segment == segment).map(|b| b.base_offset)
+    }
+
     /// Segment of the oldest chunk, if that is full or of a segment no longer appended to, and how far the
     /// segment must be written before the chunk may be forgotten: to the end of the last batch that begins in
     /// it, for a batch is read from memory or from the file, never from both.

@@ -51,6 +51,7 @@ impl Lab {
             unindexed: 0,
             start: None,
             cuts: 0,
+            epochs: crate::epochs::Epochs::new(),
         };
         let mut lab =
             Lab { _directory: directory, disk, segments: Segments::new(4), plan, batches: Vec::new() };

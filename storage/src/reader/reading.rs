@@ -6,6 +6,7 @@ use super::segment::{Segment, behind, in_place};
 use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek, split};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Shared, block_ceil, block_floor};
+use crate::epochs::Epochs;
 use crate::index::Place;
 use crate::read_plan::{ColdRead, OPEN_READ_BYTES_MIN};
 use std::io;
@@ -13,6 +14,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 const BAD_CHECKSUM: &str = "its checksum does not match";
+
+/// Checks a whole batch against its checksum and the log's leader epochs.
+fn verify(info: &BatchInfo, batch: &[u8], epochs: &Epochs) -> Result<(), &'static str> {
+    if crc_is_right(batch) { epochs.verify(info) } else { Err(BAD_CHECKSUM) }
+}
 
 /// A read of whole batches, and how far it has come. [`Segments::read_on`](super::Segments::read_on) goes on with it.
 pub struct Reading {
@@ -53,21 +59,24 @@ struct Sealed {
 
 impl Sealed {
     /// Verifies the batches that a piece has completed. A mapping is read right after it was made resident, so that a bad
-    /// sector gives an error instead of SIGBUS.
-    fn verify(&mut self, shared: &Shared) {
+    /// sector gives an error instead of SIGBUS. Returns what is wrong with the first bad batch, at which the read ends.
+    fn verify(&mut self, shared: &Shared, epochs: &Epochs) -> Option<&'static str> {
         let Sealed { start, at, intact: Place { position, .. }, .. } = *self;
         let bytes = match &self.copy {
             Some(copy) => &copy[(position - start) as usize..(at - start) as usize],
             None => &(**shared).as_ref()[position as usize..at as usize],
         };
         for (info, batch) in split(bytes) {
-            if !(self.intact.position == start || info.continues(self.intact.offset)) || !crc_is_right(batch)
+            let is_next = self.intact.position == start || info.continues(self.intact.offset);
+            if let Err(cause) =
+                if is_next { verify(&info, batch, epochs) } else { Err("its offset is wrong") }
             {
                 self.end = at;
-                return;
+                return Some(cause);
             }
             self.intact = behind(self.intact.position, &info);
         }
+        None
     }
 }
 
@@ -176,12 +185,12 @@ impl Reading {
             None => segment.file.make_resident(shared, at, to),
         };
         sealed.at = to;
-        match result.map(|()| sealed.verify(shared)) {
-            Ok(()) if to < sealed.end => self.sealed = Some(sealed),
-            Ok(()) if start < end && sealed.intact.position == start => {
-                return Err(segment.no_batch(start, &BAD_CHECKSUM));
+        match result.map(|()| sealed.verify(shared, &self.read.epochs)) {
+            Ok(_) if to < sealed.end => self.sealed = Some(sealed),
+            Ok(cause) if start < end && sealed.intact.position == start => {
+                return Err(segment.no_batch(start, &cause.unwrap_or(BAD_CHECKSUM)));
             }
-            Ok(()) => {
+            Ok(_) => {
                 let Place { position: end, offset: end_offset } = sealed.intact;
                 let records = match sealed.copy {
                     Some(copy) => ColdRecords::Read(Arc::new(copy), 0..(end - start) as usize),
@@ -229,7 +238,7 @@ impl Reading {
         }
         let (buffer, part) = window.into_parts();
         let (held, asked) = (from.offset..self.read.end, self.offset..self.limit);
-        let cut = Cut::of(&buffer[part.clone()], held, asked, self.max_bytes)
+        let cut = Cut::of(&buffer[part.clone()], held, asked, self.max_bytes, &self.read.epochs)
             .map_err(|(at, why)| segment.no_batch(from.position + at as u64, &why))?;
         match cut {
             Cut::Batches { start, end, end_offset } => {
@@ -328,6 +337,7 @@ impl Cut {
         held: Range<i64>,
         asked: Range<i64>,
         max_bytes: usize,
+        epochs: &Epochs,
     ) -> Result<Cut, (usize, String)> {
         let header = |at: usize, offset: i64| -> Result<Option<BatchInfo>, (usize, String)> {
             let Some(header) = bytes.get(at..at + HEADER_BYTES) else { return Ok(None) };
@@ -351,16 +361,14 @@ impl Cut {
         if end > bytes.len() {
             return Ok(Cut::Needs { start, offset, bytes: first.size });
         }
-        if !crc_is_right(&bytes[start..end]) {
-            return Err((start, BAD_CHECKSUM.into()));
-        }
+        verify(&first, &bytes[start..end], epochs).map_err(|cause| (start, cause.to_owned()))?;
         // What is no batch is an error for the read that begins there.
         while let Ok(Some(next)) = header(end, end_offset) {
             let past = end + next.size;
             if next.last_offset() >= asked.end
                 || past > bytes.len()
                 || past - start > max_bytes
-                || !crc_is_right(&bytes[end..past])
+                || verify(&next, &bytes[end..past], epochs).is_err()
             {
                 break;
             }
@@ -390,7 +398,7 @@ mod tests {
 
     fn cut(bytes: &[u8], offset: i64, limit: i64, max: usize) -> Cut {
         let first = peek(bytes).unwrap().base_offset;
-        Cut::of(bytes, first..1000, offset..limit, max).unwrap()
+        Cut::of(bytes, first..1000, offset..limit, max, &Epochs::new()).unwrap()
     }
 
     #[test]
@@ -427,7 +435,7 @@ mod tests {
     fn what_is_no_batch_is_named_by_its_place() {
         let (mut all, size) = batches(0, 3);
         all[size + 16] = 9;
-        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20).unwrap_err().0, size);
+        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20, &Epochs::new()).unwrap_err().0, size);
         let before = Cut::Batches { start: 0, end: size, end_offset: 2 };
         assert_eq!(cut(&all, 0, 9, 1 << 20), before, "what lies before it is read");
     }
@@ -437,7 +445,7 @@ mod tests {
         let (mut all, size) = batches(0, 3);
         all[2 * size - 5] ^= 8;
         assert_eq!(cut(&all, 0, 9, 1 << 20), Cut::Batches { start: 0, end: size, end_offset: 2 });
-        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20), Err((size, BAD_CHECKSUM.into())));
+        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20, &Epochs::new()), Err((size, BAD_CHECKSUM.into())));
         assert_eq!(cut(&all, 4, 9, 1 << 20), Cut::Batches { start: 2 * size, end: 3 * size, end_offset: 6 });
     }
 }

@@ -231,12 +231,8 @@ impl Segment {
         limit: i64,
         max_bytes: usize,
     ) -> io::Result<Vec<u8>> {
-        if self.shared.is_none() {
-            let reading = Reading::planned(read.clone(), offset, limit, max_bytes);
-            return Ok(reading.finish(self, &self.buffers)?.0.as_bytes().to_vec());
-        }
-        let (start, end, _) = self.range(read, offset, limit, max_bytes, false)?;
-        self.bytes(start, (end - start) as usize)
+        let reading = Reading::planned(read.clone(), offset, limit, max_bytes).copied(true);
+        Ok(reading.finish(self, &self.buffers)?.0.as_bytes().to_vec())
     }
 
     /// Continues a search with the records at `offsets`.
@@ -245,10 +241,11 @@ impl Segment {
         let mut scan = Scan::new(self);
         let batches = std::iter::from_fn(|| {
             let header = scan.at(at, read).transpose()?;
-            Some(header.map(|info| {
+            Some(header.and_then(|info| {
                 let position = at.position;
+                read.epochs.verify(&info).map_err(|cause| self.no_batch(position, &cause))?;
                 at = behind(position, &info);
-                (position, info)
+                Ok((position, info))
             }))
         });
         searcher.search(batches, offsets, |position, size| self.bytes(position, size).map(Cow::Owned))

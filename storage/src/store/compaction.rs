@@ -73,6 +73,7 @@ impl<B: CommitBuffer> Store<B> {
         let input = |segment: &SegmentState| Input {
             path: state.segment(segment.base).log_file(&log.key),
             segment: *segment,
+            epochs: log.state.epochs.within(segment.base..segment.end),
         };
         let inputs = log.sealed.iter().map(input).collect();
         Pass::new(

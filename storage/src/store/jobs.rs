@@ -36,6 +36,7 @@ pub(super) enum Out {
     },
     KeepIndex(PartitionIx),
     WriteAborted(PartitionIx, AbortedFile),
+    SwapPatch(PartitionIx),
     Cycle,
     Remove(Step),
     ReadBlock {

@@ -28,7 +28,7 @@
 //! | | `last_block` | reads that an append waits for; offline logs |
 //! | | `space`, `format` | the share of the disk; the directory's format |
 //!
-//! This file has the methods that drive a store. Those on one log are in `write`, `read` (with `search`), `compaction` and
+//! This file has the methods that drive a store. Those on one log are in `write`, `read` (with `search`), `compaction`, `repair` and
 //! `transactions`. A store has one *volume* for each data directory, and `view` has the methods on one of them. `open` and the
 //! methods of `Store` that expose a WAL mean the first volume.
 
@@ -52,6 +52,7 @@ mod memory;
 mod moves;
 mod read;
 mod removal;
+mod repair;
 mod reuse;
 mod search;
 mod shard_moves;

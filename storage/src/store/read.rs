@@ -165,10 +165,7 @@ impl<B: CommitBuffer> Store<B> {
     pub fn plan_file_read(&self, ix: PartitionIx, offset: i64) -> Option<(ColdRead, i64)> {
         let log = self.log(ix);
         let read = (log.state.start..log.end()).contains(&offset).then(|| self.segment_at(ix, offset))?;
-        let is_partial =
-            log.rolled.iter().chain([&log.active]).any(|s| s.base == read.base && s.written < s.bytes);
-        let end =
-            log.tail.first_offset().filter(|_| is_partial).map_or(read.end, |first| first.min(read.end));
+        let end = log.tail.first_offset_beyond(read.base, read.bytes).unwrap_or(read.end);
         (offset < end).then_some((read, end))
     }
 
@@ -180,7 +177,7 @@ impl<B: CommitBuffer> Store<B> {
         self.log(ix).cuts == read.cuts && !self.is_replaced(ix, read)
     }
 
-    /// Whether compaction or a move has replaced the segment of a planned read. Its records are in another file then.
+    /// Whether compaction, a move or a patch has replaced the segment of a planned read. Its records are in another file then.
     #[doc(hidden)]
     #[must_use]
     pub fn is_replaced(&self, ix: PartitionIx, read: &ColdRead) -> bool {
@@ -294,6 +291,7 @@ fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {
         unindexed: 0,
         start: None,
         cuts: partition.cuts,
+        epochs: partition.state.epochs.within(segment.base..segment.end),
     }
 }
 
@@ -312,6 +310,7 @@ fn open_read(partition: &PartitionLog, segment: &OpenSegment, start: Option<Plac
         unindexed: segment.indexed_from,
         start,
         cuts: partition.cuts,
+        epochs: partition.state.epochs.within(segment.base..segment.end),
     }
 }
 

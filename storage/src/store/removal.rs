@@ -244,7 +244,9 @@ impl Removals {
                 // They went with their partition. It is seen only here, as the queue may be long.
                 None => drop(self.dropped.remove(at)),
                 Some(log)
-                    if log.truncation.is_some() || conditions.last_blocks.is_loading(dropped.partition) =>
+                    if log.truncation.is_some()
+                        || log.damage.is_swapping
+                        || conditions.last_blocks.is_loading(dropped.partition) =>
                 {
                     at += 1
                 }

@@ -81,6 +81,15 @@ impl<B: CommitBuffer> Volume<B> {
                 }
                 self.flushes.resume(ix, &mut logs[ix]);
             }
+            Out::SwapPatch(ix) => {
+                let log = &mut logs[ix];
+                (log.flushing, log.damage.is_swapping) = (false, false);
+                if output == Output::Done {
+                    log.cuts += 1;
+                    log.directory.cuts_at_arrival = log.cuts;
+                }
+                self.flushes.resume(ix, log);
+            }
             // A move spans two volumes, so the store passes the result on.
             Out::Move => {}
             Out::ShardMove(key) => self.on_shard_move_job(shard, key, done),

@@ -1,0 +1,19 @@
+//! Deliberate bugs in the repair of replicas, for the simulator to catch.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// Reads do not compare a batch's leader epoch with the log's.
+    EpochUnchecked,
+    /// A patch accepts a batch that compaction has changed.
+    AnyBatchFits,
+    /// A patched segment is swapped in before it is synced.
+    PatchNotSynced,
+    /// No segment is patched.
+    NeverPatches,
+    /// A damaged log is truncated before another replica has read its records.
+    TruncatesUnverified,
+    /// The segments that a repair truncates are deleted at once.
+    TruncatedNotKept,
+}
+
+crate::mutant_switch!();
