@@ -5,6 +5,7 @@ use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep
 use super::error::ErrorCode;
 use super::membership::{GroupCoordinator, GroupReply, GroupRequest};
 use super::metadata::ImageChange;
+use super::replica::repair::{self, RepairOutput, Repairer};
 use super::replica::scrub::Scrubber;
 use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time, image_work};
 use super::share::{ShareEffect, ShareManager};
@@ -37,6 +38,7 @@ pub struct ShardMachine<H: Host> {
     pub replicas: ReplicaManager<H>,
     /// The host runs its jobs by its own contract.
     pub scrubber: Scrubber,
+    repairer: Repairer,
     groups: Groups<H>,
     transactions: Transactions<H>,
     shares: ShareManager<H>,
@@ -49,6 +51,7 @@ impl<H: Host> ShardMachine<H> {
             shares: ShareManager::new(replicas.address().shard),
             replicas,
             scrubber: Scrubber::default(),
+            repairer: Repairer::default(),
             groups: CoordinatorRuntime::new(snapshots),
             transactions: CoordinatorRuntime::new(snapshots),
         }
@@ -160,8 +163,9 @@ impl<H: Host> ShardMachine<H> {
     /// An [`Effect::Call`] of any shard has arrived.
     pub fn on_call(&mut self, now: Time, call: Call) {
         self.route_events(now);
-        let ShardMachine { replicas, groups, transactions: runtime, shares, .. } = self;
+        let ShardMachine { replicas, groups, transactions: runtime, shares, repairer, .. } = self;
         match call {
+            Call::Repair(call) => repairer.on_call(&mut repair::Context::new(now, replicas), call),
             Call::Share(call) => match call.to_coordinator().map(|route| route.coordinator) {
                 Some(coordinator) => groups.on_call(now, replicas, coordinator, Call::Share(call)),
                 None => shares.on_call(now, replicas, call),
@@ -175,6 +179,11 @@ impl<H: Host> ShardMachine<H> {
                 runtime.on_call(now, replicas, coordinator, call)
             }
         }
+    }
+
+    /// An [`Effect::Repair`] is done.
+    pub fn on_repair_job(&mut self, now: Time, output: RepairOutput) {
+        self.repairer.on_job(&mut repair::Context::new(now, &mut self.replicas), output);
     }
 
     /// Continues a [`CoordinatorEffect::Load`] of any coordinator.
@@ -201,6 +210,7 @@ impl<H: Host> ShardMachine<H> {
 
     /// Does what is due.
     pub fn tick(&mut self, now: Time) {
+        self.repairer.tick(&mut repair::Context::new(now, &mut self.replicas));
         self.replicas.tick(now);
         self.shares.tick(now);
         self.with_groups(now, |groups, replicas| groups.tick(now, replicas));

@@ -1,12 +1,13 @@
 //! Records that a replica has lost, and copies from the others.
 
+use crate::last_copy::PATCHED;
 use crate::replication::{commit, committed, fill, read_all, replicated, state, whole};
 use ringlog::clock::wall_ms;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{files, flip, partition_folder};
-use ringlog_tests::requests::{PREFERRED, UNCLEAN, create_topic};
+use ringlog_tests::requests::{PREFERRED, create_topic};
 use ringlog_tests::writer::value;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -58,19 +59,14 @@ fn are_copied_again(damage: impl Fn(&Path), mut meet: impl FnMut(&mut Cluster, i
         found.partitions[0].leader_epoch
     };
     let before = epoch(&cluster);
-    eventually("somebody else leads", || {
+    eventually("the segment is patched", || {
         meet(&mut cluster, leader, times.clone());
-        epoch(&cluster) > before
+        cluster.broker(leader).stderr().contains(PATCHED)
     });
-    // It may have to wait until the others have everything.
-    let kept = cluster.broker(leader).data.join(format!("stray/damaged/{topic}/0"));
-    eventually("the damage is cut out", || !files(&kept, "from-0").is_empty());
     whole(&cluster, "t");
-    lead_again(&cluster, "t", leader);
+    assert_eq!(epoch(&cluster), before, "the replica has kept its role");
     let found = read_all(&mut cluster.client(leader), "t", RECORDS);
     assert!((0..RECORDS).map(padded).eq(found), "all of them are as they were");
-    let kept = files(&kept, "from-0");
-    assert_eq!(kept.len(), 1, "what was damaged is kept: {kept:?}");
     let data = cluster.broker(leader).data.clone();
     cluster.take(leader).stop();
     let checked = run(&["check", "--data-dir", data.to_str().unwrap()]);
@@ -179,13 +175,7 @@ fn groups_go_on_where_their_coordinator_finds_a_flipped_bit() {
         cluster.start_again(&[damaged]);
         whole(&cluster, OFFSETS);
         lead_again(&cluster, OFFSETS, damaged);
-        eventually("another one coordinates", || {
-            committed(&cluster).is_some_and(|(by, offset)| by != damaged && offset == 5)
-        });
-        let kept = cluster.broker(damaged).data.join(format!("stray/damaged/{offsets}/0"));
-        eventually("the damage is cut out", || !files(&kept, "from-0").is_empty());
-        whole(&cluster, OFFSETS);
-        lead_again(&cluster, OFFSETS, damaged);
+        cluster.broker(damaged).wait_stderr(PATCHED, 1);
         eventually("it has copied what it lost", || committed(&cluster) == Some((damaged, 5)));
     }
 }
@@ -237,16 +227,12 @@ fn what_a_repair_gave_up_is_copied_from_those_who_have_it() {
     has_copied_all(&cluster, repaired);
 }
 
-/// The others are back first. One replica is enough here, so that the metadata know only the repaired one to have everything.
+/// The others are back first, and one replica is enough.
 #[test]
-fn what_a_repair_gave_up_is_copied_from_who_is_elected_by_hand() {
+fn what_a_repair_gave_up_is_copied_with_min_isr_1() {
     let (mut cluster, repaired) = repaired_at_a_loss(&[("min.insync.replicas", "1")]);
     let others: Vec<i32> = (1..=3).filter(|id| *id != repaired).collect();
     cluster.start_again(&others);
     cluster.start_again(&[repaired]);
-    eventually("somebody leads", || {
-        cluster.client(others[0]).elect("t", 0..1, UNCLEAN);
-        state(&cluster, others[0], "t").0 > 0
-    });
     has_copied_all(&cluster, repaired);
 }

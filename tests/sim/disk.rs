@@ -11,6 +11,10 @@
 //!
 //! A crash may come at the n-th operation: from there on every operation fails until [`SimDisk::power_on`].
 
+mod rot;
+
+pub use rot::Rot;
+
 use crate::inode::{Dir, File, Node, PIECE};
 use crate::rng::Rng;
 use crate::trace::Trace;
@@ -72,6 +76,7 @@ struct State {
     bulk_sync_files_min: Option<usize>,
     /// Blocks that cannot be read: their file, and where in it they begin.
     bad: Vec<(usize, u64)>,
+    rot: Vec<Rot>,
     operations: u64,
     segment_writes: Vec<SegmentWrite>,
     trace: Trace,
@@ -248,6 +253,7 @@ impl SimDisk {
             full: false,
             bulk_sync_files_min: None,
             bad: Vec::new(),
+            rot: Vec::new(),
             operations: 0,
             segment_writes: Vec::new(),
             trace: Trace::default(),

@@ -49,9 +49,9 @@ class Flip:
     def _is_in(self, parent: str, names: str) -> bool:
         return any(self.flipped in it.read_bytes() for it in self.broker.files(f"{parent}/{self.directory}/{names}"))
 
-    def is_set_aside(self) -> bool:
+    def is_repaired(self) -> bool:
         with contextlib.suppress(FileNotFoundError):
-            return self._is_in("stray/damaged", "*") and not self._is_in("topics", "*.log")
+            return not self._is_in("topics", "*.log")
         return False
 
 
@@ -81,7 +81,7 @@ def flip_bits(cluster: Cluster, broker: Broker, chooser: random.Random) -> None:
     tasks.work["flipped bits that a fetch found"] += bool(broker.log.find(start, "cannot read partition", cold.label))
     with contextlib.suppress(CommandFailed):  # it fails if it finds damage
         cluster.client("disk", "scrub", broker.node)
-    tasks.until(lambda: all(is_detected(it) and it.is_set_aside() for it in flips), "the damage is set aside", 1)
+    tasks.until(lambda: all(is_detected(it) and it.is_repaired() for it in flips), "the damage is repaired", 1)
     cluster.await_health()
     broker.log.check()
     broker.log.expected = []

@@ -39,14 +39,18 @@ impl Scrub {
 
     fn print(&self) -> Result<(), Failure> {
         let Scrub { node, report, error } = self;
-        for Finding { topic, partition, offset, error, repairing } in &report.findings {
+        for Finding { topic, partition, offset, end_offset, error, repairing } in &report.findings {
             let next = if *repairing {
                 "it will be copied from another replica"
             } else {
                 "stop the broker and run `ringlog check`"
             };
+            let last = end_offset
+                .filter(|end| end - 1 > *offset)
+                .map(|end| format!(" to {}", end - 1))
+                .unwrap_or_default();
             print_escaped(&format!(
-                "broker {node}: {topic}-{partition} is unreadable at offset {offset} ({error}); {next}"
+                "broker {node}: {topic}-{partition} is unreadable at offset {offset}{last} ({error}); {next}"
             ))?;
         }
         let outcome = match error {
@@ -58,7 +62,11 @@ impl Scrub {
                 counted(report.failed_replicas, "damaged replica")
             ),
         };
-        print_escaped(&format!("broker {node}: {outcome}"))
+        let unwritten = match report.unwritten_bytes {
+            0 => String::new(),
+            bytes => format!("; left out {} that only the WAL and memory hold", DecimalBytes(bytes)),
+        };
+        print_escaped(&format!("broker {node}: {outcome}{unwritten}"))
     }
 }
 

@@ -1,13 +1,17 @@
-//! The messages between coordinators and partition leaders. They go one way from shard to shard, and may be
+//! The messages between coordinators and partition leaders, and those of repairs. They go one way from shard to shard, and may be
 //! lost, repeated, reordered or late. A response repeats its request, so neither side needs a connection's state.
 
+#[doc(hidden)]
+pub mod repair;
 pub mod share;
 
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::metadata::sharding::Sharding;
+use repair::{RepairCall, Response};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::transactions::{Outcome, Producer};
+use serde::{Deserialize, Serialize};
 use share::ShareCall;
 use std::sync::Arc;
 
@@ -15,7 +19,7 @@ use std::sync::Arc;
 pub const HOLD_MS: u64 = 1_000;
 
 /// A shard of a broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Address {
     /// The broker.
     pub node: i32,
@@ -26,8 +30,12 @@ pub struct Address {
 impl Address {
     /// The shard that leads a partition.
     pub(crate) fn of_leader(image: &Image, key: &PartitionKey) -> Option<Address> {
-        let leader = image.broker(image.partition(key.topic, key.partition)?.leader?)?;
-        Some(Address { node: leader.id, shard: Sharding::of(leader).shard_of(image, key) })
+        Address::of_replica(image, key, image.partition(key.topic, key.partition)?.leader?)
+    }
+
+    /// The shard of a broker that holds a partition.
+    pub(crate) fn of_replica(image: &Image, key: &PartitionKey, node: i32) -> Option<Address> {
+        Some(Address { node, shard: Sharding::of(image.broker(node)?).shard_of(image, key) })
     }
 }
 
@@ -96,6 +104,8 @@ pub enum Call {
     MarkerDone(Marker, bool),
     /// A message of a share group.
     Share(ShareCall),
+    /// A message of a repair.
+    Repair(RepairCall),
 }
 
 impl Call {
@@ -109,6 +119,9 @@ impl Call {
                 (marker.from, Call::MarkerDone(marker, false))
             }
             Call::Share(call) => call.refuse(error),
+            Call::Repair(RepairCall::Request(request) | RepairCall::Response(request, _)) => {
+                (request.from, Call::Repair(RepairCall::Response(request, Response::Unavailable)))
+            }
         }
     }
 }

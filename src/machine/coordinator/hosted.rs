@@ -10,6 +10,7 @@ use crate::call::Call;
 use crate::error::ErrorCode;
 use crate::group::StateRecord;
 use crate::metadata::Delta;
+use crate::replica::repair::is_damaged;
 use crate::replica::{
     Acks, AppendOptions, AppendTiming, Host, Origin, Records, ReplicaManager, SegmentRead, Time,
 };
@@ -49,7 +50,9 @@ enum Phase {
     Uncommitted(Loader),
     /// With the load that has built the state.
     Active(Loader),
-    /// The log is corrupt, or the leadership is over.
+    /// As `Resigned`, until the log is repaired. That is checked next at this time.
+    Damaged(u64),
+    /// The log cannot be decoded, or the leadership is over.
     Resigned,
 }
 
@@ -159,6 +162,9 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         }
         if is_damage(error) {
             self.resign(cx, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            if is_damaged(cx.replicas, self.ix) {
+                self.phase = Phase::Damaged(cx.now.ms() + LOAD_RETRY_MS);
+            }
         } else {
             self.machine = M::new(cx.replicas.config());
             self.phase = Phase::Backoff(cx.now.ms() + LOAD_RETRY_MS);
@@ -305,7 +311,9 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     pub fn next_deadline(&self) -> Option<u64> {
         match self.phase {
             // A queued append would land behind the end of the load.
-            Phase::Backoff(until_ms) => (self.appends_in_flight == 0).then_some(until_ms),
+            Phase::Backoff(until_ms) | Phase::Damaged(until_ms) => {
+                (self.appends_in_flight == 0).then_some(until_ms)
+            }
             // Timers pause while requests are held back, because they may be waiting for those requests.
             _ if self.snapshots.is_holding() => None,
             _ => self.machine.next_deadline(),
@@ -315,6 +323,13 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     pub fn tick(&mut self, cx: &mut Context<'_, M, H>) {
         if self.next_deadline().is_none_or(|at_ms| cx.now.ms() < at_ms) {
             return;
+        }
+        if let Phase::Damaged(until_ms) = &mut self.phase {
+            if is_damaged(cx.replicas, self.ix) {
+                *until_ms = cx.now.ms() + LOAD_RETRY_MS;
+                return;
+            }
+            (self.machine, self.phase) = (M::new(cx.replicas.config()), Phase::Backoff(cx.now.ms()));
         }
         if let Phase::Backoff(until_ms) = &mut self.phase {
             // A load would take an offline log for corrupt, and resign for good. `retry_offline` may still bring it back.
@@ -353,7 +368,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
                     cx.effects.push_back(CoordinatorEffect::LimitReached { limit, id })
                 }
                 // The rest builds on a state that is being discarded.
-                (_, Phase::Resigned) => {}
+                (_, Phase::Resigned | Phase::Damaged(_)) => {}
                 (Output::Append(id, records), _) => self.append(cx, Origin::Coordinator(id), &records, None),
                 (Output::AppendApplied(id, records), _) => {
                     self.append(cx, Origin::Applied(id), &records, None)

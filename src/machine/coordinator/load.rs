@@ -110,7 +110,7 @@ impl Loader {
             }
             let replayed = self.replay_batch(cx, machine);
             if replayed.is_err() && !is_whole_at(&self.buffer, offset, None) {
-                // Reading a file checks only the batch headers. Another replica may have this batch intact.
+                // Batches from memory are not verified. Another replica may have this batch intact.
                 cx.replicas.on_corrupt_records(self.id.ix, offset);
             }
             let info = replayed?;

@@ -76,7 +76,7 @@ mod position;
 pub mod purge;
 mod quota;
 pub(crate) mod receipts;
-mod repair;
+pub(crate) mod repair;
 mod replication;
 mod roles;
 mod seed;

@@ -1,6 +1,6 @@
 //! What the metadata mean for one replica, beyond its role.
 
-use crate::levels::LEVEL_13;
+use crate::levels::{LEVEL_13, LEVEL_14};
 use crate::metadata::Image;
 use crate::metadata::durability::QUORUM_REPLICAS_MIN;
 use ringlog_storage::PartitionKey;
@@ -12,6 +12,8 @@ pub(crate) struct Policy {
     pub one_may_lag: bool,
     /// The controller may [compare](crate::metadata::durability) this log, so it must know of a repair first.
     pub is_witness: bool,
+    /// A damaged log is truncated only once the leader has read what that removes.
+    pub verifies_repairs: bool,
     /// The leader proposes only an ISR that has synced all acknowledged records: that can end a reassignment.
     pub needs_synced_isr: bool,
     /// If no such change is to come: when the leader next proposes the current ISR.
@@ -36,6 +38,7 @@ impl Policy {
         Policy {
             one_may_lag: is_quorum && has_spare && is_in_sync(&me) && record.established().all(is_in_sync),
             is_witness: replicas >= QUORUM_REPLICAS_MIN && image.health().is_witness(me, key),
+            verifies_repairs: image.metadata_level() >= LEVEL_14,
             demoted: record
                 .replicas
                 .iter()

@@ -1,25 +1,19 @@
-//! Records that a replica cannot read any more, and where it gets them from.
+//! The known damage of replicated logs, and the truncation that repairs what [no patch](crate::replica::repair) can.
 //!
-//! A replica that has met damage goes on with what can be read, and asks the controller to be taken out of all that counts on
-//! it: a follower again and again, a leader where somebody meets the damage, or once all others are in sync.
+//! A damaged replica goes on with what it can read. Once its [`Remedy`] allows that, it asks the controller to take it out of
+//! the ISR and the ELR (`metadata/decide/lost.rs`). That begins a new leader epoch, in which its earlier offsets do not count.
+//! The replica truncates when an epoch finds it outside both, before it has sent an offset in that epoch.
 //!
-//! What comes of that the controller decides: see `metadata/decide/lost.rs`.
+//! The log is truncated before the damaged segment, and the rest is copied from the leader. If that is the first segment, or
+//! the log cannot be truncated there, the whole log is copied.
 //!
-//! A follower that gets records damaged proves nothing of its leader's: the leader looks at its own first.
-//!
-//! The controller takes it out in a new leader epoch, as nothing that was told of a log in one epoch counts in the next. So it
-//! is the image that says when to cut: where an epoch finds the replica out, before it tells anything of its log in that. Nobody
-//! can come to count on it then.
-//!
-//! The log is cut before the segment with the damage, of which more may be damaged than was met; the rest is copied from the
-//! leader. If that is the first one, or it cannot be cut there, the log begins anew where its leader's does. The damaged segment
-//! is kept to be looked at.
+//! A batch that reaches a follower damaged proves nothing about the leader's copy, so the leader checks that first.
 
 use super::action::{Action, Actions, Leader};
 use super::following::Stage;
 use super::mutant::{self, Mutant};
 use super::parting::Step;
-use super::replication::{Place, Replication};
+use super::replication::{Place, Replica, Replication};
 use super::seed::SeedResponse;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch;
@@ -27,16 +21,115 @@ use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
+use std::collections::BTreeSet;
+
+/// The most damaged offsets that a replica remembers. Reads find the others again.
+const OFFSETS_MAX: usize = 64;
+
+/// What a damaged replica may do. Below metadata level 14 brokers cannot ask each other, so it may always truncate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    /// It keeps its log and its role.
+    #[default]
+    Wait,
+    /// As the leader, it gives way when a reader meets the damage. It keeps its log.
+    HandOver,
+    /// Broker `node` has read its own records from the offset `from` on. They may be truncated here while it leads.
+    Truncate { node: i32, from: i64 },
+}
 
 /// What a replica cannot read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Lost {
-    /// From this offset on.
-    offset: i64,
-    /// Where damage was met that lies furthest on.
-    last: i64,
-    /// It was met since this broker leads, if it does.
+    /// Where reads have failed. Never empty.
+    offsets: BTreeSet<i64>,
+    /// A read has failed since this broker became the leader, if it is.
     pub is_met: bool,
+    remedy: Remedy,
+}
+
+impl Lost {
+    fn first(&self) -> i64 {
+        *self.offsets.first().expect("damage has an offset")
+    }
+
+    /// Returns whether the offset is the new first one.
+    fn insert(&mut self, offset: i64) -> bool {
+        self.is_met = true;
+        let is_first = self.offsets.insert(offset) && offset == self.first();
+        if self.offsets.len() > OFFSETS_MAX {
+            self.offsets.pop_last();
+        }
+        is_first
+    }
+
+    /// Whether the leader has verified the records from `start` on, or need not.
+    fn may_truncate(&self, replica: &Replica, start: i64) -> bool {
+        let Place::Following(following) = &replica.place else { return false };
+        matches!(self.remedy, Remedy::Truncate { node, from } if node == following.leader.node && from <= start)
+            || !replica.policy.verifies_repairs
+    }
+
+    /// Whether the controller should take the replica out of the ISR and the ELR.
+    fn wants_out(&self, replica: &Replica) -> bool {
+        match &replica.place {
+            Place::Idle => false,
+            // Without a reader, two damaged replicas would hand the leadership to each other for ever.
+            Place::Leading(led) if !replica.policy.verifies_repairs => {
+                self.is_met || led.leads.lags().all(|(id, ..)| led.leads.is_in_sync(id))
+            }
+            Place::Leading(_) if self.remedy == Remedy::HandOver => self.is_met,
+            Place::Leading(_) => self.remedy != Remedy::Wait,
+            // One that is out is about to copy the records again.
+            Place::Following(following) => {
+                !replica.is_out() && !following.begins_anew() && self.may_truncate(replica, i64::MAX)
+            }
+        }
+    }
+}
+
+/// The first offset that a truncation for damage at `offset` removes.
+pub(crate) fn truncation_start<B: CommitBuffer>(store: &Store<B>, ix: PartitionIx, offset: i64) -> i64 {
+    let (start, segment) = (store.start_offset(ix), store.segment_start(ix, offset));
+    if segment < store.truncation_floor(ix) { start } else { segment.max(start) }
+}
+
+/// The replicas with known damage.
+pub(crate) fn damaged(replication: &Replication) -> impl Iterator<Item = PartitionIx> {
+    replication.lost.keys().copied()
+}
+
+/// Where reads of a replica have failed, in ascending order.
+pub(crate) fn offsets(replication: &Replication, ix: PartitionIx) -> impl Iterator<Item = i64> {
+    replication.lost.get(&ix).into_iter().flat_map(|lost| lost.offsets.iter().copied())
+}
+
+pub(crate) fn set_remedy<B: CommitBuffer>(
+    replication: &mut Replication,
+    ix: PartitionIx,
+    remedy: Remedy,
+    store: &mut Store<B>,
+) {
+    let Some(lost) = replication.lost.get_mut(&ix) else { return };
+    lost.remedy = remedy;
+    replication.repair(ix, store);
+}
+
+/// Keeps only some of a replica's damaged offsets. A follower that waits after a failed truncation then continues.
+pub(crate) fn retain<B: CommitBuffer>(
+    replication: &mut Replication,
+    ix: PartitionIx,
+    is_damaged: impl Fn(&i64) -> bool,
+    store: &Store<B>,
+) {
+    let Some(lost) = replication.lost.get_mut(&ix) else { return };
+    lost.offsets.retain(is_damaged);
+    if lost.offsets.is_empty() {
+        replication.lost.remove(&ix);
+        if replication.following(ix).is_some_and(|following| matches!(following.stage, Stage::Cuts)) {
+            replication.ask_for(ix, store);
+        }
+    }
 }
 
 /// Whether these bytes begin with the batch that holds an offset, undamaged. Its checksum covers neither where it is nor its
@@ -51,22 +144,19 @@ pub fn is_whole_at(batches: &[u8], offset: i64, epoch: Option<i32>) -> bool {
 impl Replication {
     /// Records of a partition from this offset on cannot be read.
     pub fn note_lost(&mut self, ix: PartitionIx, offset: i64, out: &mut Actions) {
-        if !self.replicas.contains_key(&ix) {
-            return;
-        }
-        if self.lost.get(&ix).is_none_or(|known| offset < known.offset) {
+        if self.replicas.contains_key(&ix) && self.lost.entry(ix).or_default().insert(offset) {
             out.push(Action::Lost(ix, offset));
         }
-        let known = self.lost.entry(ix).or_insert(Lost { offset, last: offset, is_met: true });
-        *known = Lost { offset: offset.min(known.offset), last: offset.max(known.last), is_met: true };
     }
 
     /// Whether a replica has corrupt records that it has not replaced yet.
-    pub(crate) fn is_corrupt(&self, ix: PartitionIx) -> bool {
+    #[doc(hidden)]
+    pub fn is_corrupt(&self, ix: PartitionIx) -> bool {
         self.lost.contains_key(&ix)
     }
 
-    pub(crate) fn corrupt_count(&self) -> usize {
+    #[doc(hidden)]
+    pub fn corrupt_count(&self) -> usize {
         self.lost.len()
     }
 
@@ -100,17 +190,7 @@ impl Replication {
     pub fn lost(&self) -> impl Iterator<Item = (PartitionIx, PartitionKey)> {
         self.lost.iter().filter_map(|(ix, lost)| {
             let replica = self.replicas.get(ix)?;
-            let is_to_go = match &replica.place {
-                Place::Idle => false,
-                // While the others are too few, one of them only gets the lead. It may have lost something, too: without anybody
-                // who wants to read that, the two would hand the lead to one another for ever.
-                Place::Leading(led) => {
-                    lost.is_met || led.leads.lags().all(|(id, ..)| led.leads.is_in_sync(id))
-                }
-                // One that is out is about to copy all that again.
-                Place::Following(following) => !replica.is_out() && !following.begins_anew(),
-            };
-            is_to_go.then_some((*ix, replica.key))
+            lost.wants_out(replica).then_some((*ix, replica.key))
         })
     }
 
@@ -130,13 +210,21 @@ impl Replication {
         if !is_out || store.is_truncating(ix) || store.is_paused(ix) {
             return false;
         }
-        let offset = lost.offset;
+        let offset = lost.first();
+        if !lost.may_truncate(replica, truncation_start(store, ix, offset)) {
+            return false;
+        }
+        if replica.policy.verifies_repairs {
+            store.keep_truncated(ix);
+        }
         let (start, segment) = (store.start_offset(ix), store.segment_start(ix, offset));
         assert!(offset.max(start) < store.end_offset(ix), "a repair removes records that the log has");
         assert!(segment <= offset.max(start), "a repair removes the damaged offset");
+        let is_full =
+            segment <= start || matches!(lost.remedy, Remedy::Truncate { from, .. } if from <= start);
         store.keep_damaged(ix, offset);
         // The leader says where its log starts. What was deleted here may have been another history's.
-        self.part(ix, if segment <= start { Step::Anew(0) } else { Step::Cut(segment) }, store);
+        self.part(ix, if is_full { Step::Anew(0) } else { Step::Cut(segment) }, store);
         let is_given_up = self.following(ix).is_some_and(|following| following.begins_anew());
         assert!(is_given_up || store.is_truncating(ix), "the damaged log is truncated or will be replaced");
         true
@@ -180,7 +268,7 @@ impl Replication {
     pub(super) fn forget_lost<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>) {
         let (start, end) = (store.start_offset(ix), store.end_offset(ix));
         let first = store.segment_start(ix, start);
-        let is_gone = |lost: &Lost| start == end || lost.last < first || lost.offset >= end;
+        let is_gone = |lost: &Lost| start == end || lost.offsets.last() < Some(&first) || lost.first() >= end;
         if self.lost.get(&ix).is_some_and(is_gone) {
             self.lost.remove(&ix);
         }

@@ -40,6 +40,8 @@ pub enum Effect<H: Host> {
     Clean(Box<Pass>, Budget),
     /// Run a job of tiered storage off the shard, and report `on_archive_job` with this id. Jobs may end in any order.
     Archive(u64, Box<ArchiveJob>),
+    /// Run a job of a repair off the shard, and report `ShardMachine::on_repair_job`.
+    Repair(Box<super::repair::RepairJob>),
     /// Propose a command to the controller, and report `on_proposal` once every shard has applied its result.
     Propose {
         /// Identifies the proposal in the report.
@@ -51,7 +53,7 @@ pub enum Effect<H: Host> {
     },
     /// Network or file I/O for replication.
     Peer(PeerEffect),
-    /// Deliver a message about a transaction or a share group to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
+    /// Deliver a message about a transaction, a share group or a repair to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
     Call(Address, Box<Call>),
     /// Deliver a message to another shard of this process, by [`on_message`](super::shard_moves::on_message).
     ShardMove(usize, Box<super::shard_moves::Message>),
@@ -199,6 +201,15 @@ pub enum LogEvent {
         partition: i32,
         /// What has happened.
         event: CompactionEvent,
+    },
+    /// The repair of a replica has advanced, or is blocked.
+    Repair {
+        /// The topic.
+        topic: Rc<str>,
+        /// The partition.
+        partition: i32,
+        /// What has happened.
+        event: super::repair::RepairEvent,
     },
     /// A warning about a partition's archive.
     Archive {

@@ -19,7 +19,7 @@
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
 //! | `archive`, `rate` | tiered storage; the rate limit that it and the cleaner use |
-//! | `scrub` | verifies the stored records periodically |
+//! | `scrub`, `repair` | verifies the stored records periodically; replaces damaged ones |
 //! | `key_index` | what a search may index, and which index files are dropped |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
@@ -53,6 +53,7 @@ mod proposals;
 mod queue;
 mod rate;
 mod record_handle;
+pub mod repair;
 mod resume;
 mod retention;
 mod roles;

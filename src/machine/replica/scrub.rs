@@ -8,12 +8,14 @@ mod job;
 #[cfg(test)]
 mod tests;
 
+pub(super) use job::READ_BYTES;
 pub use job::{ScrubJob, ScrubOutput};
 
 use super::{Host, Partition, ReplicaManager, Time};
 use crate::cold::ColdSort;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
+use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::store::PartitionIx;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -26,12 +28,15 @@ const SCAN_STEP: usize = 2_048;
 /// The most findings that a shard keeps for a report.
 const FINDINGS_MAX: usize = 100;
 
-/// The first problem in a replica. The field names are JSON keys.
+/// A range that a replica cannot read. The field names are JSON keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Finding {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
+    /// The offset at which the scrub has continued. Brokers before 0.5.0 stop instead.
+    #[serde(default)]
+    pub end_offset: Option<i64>,
     pub error: String,
     /// Whether the broker will copy the records from another replica.
     pub repairing: bool,
@@ -44,16 +49,31 @@ pub struct Report {
     pub pending_replicas: u64,
     pub pending_bytes: u64,
     pub verified_bytes: u64,
+    /// Records that are in no segment yet. The broker writes them from memory.
+    pub unwritten_bytes: u64,
     pub failed_replicas: u64,
     pub findings: Vec<Finding>,
 }
 
 impl Report {
+    /// Adjacent ranges are one finding.
+    fn add(&mut self, new: &Finding) {
+        let is_before = |last: &&mut Finding| {
+            (&last.topic, last.partition, last.end_offset) == (&new.topic, new.partition, Some(new.offset))
+        };
+        if let Some(last) = self.findings.last_mut().filter(is_before) {
+            last.end_offset = new.end_offset;
+        } else if self.findings.len() < FINDINGS_MAX {
+            self.findings.push(new.clone());
+        }
+    }
+
     #[must_use]
     pub fn merge(mut self, other: Report) -> Report {
         self.pending_replicas += other.pending_replicas;
         self.pending_bytes += other.pending_bytes;
         self.verified_bytes += other.verified_bytes;
+        self.unwritten_bytes += other.unwritten_bytes;
         self.failed_replicas += other.failed_replicas;
         self.findings.extend(other.findings);
         self
@@ -79,6 +99,8 @@ struct Task {
     /// The log end when the task was created, so that it does not follow a producer for ever.
     end: i64,
     bytes_left: u64,
+    /// The end of its last finding.
+    damage_end: Option<i64>,
 }
 
 /// A search for the replicas that were due when it began.
@@ -171,6 +193,12 @@ impl Scrubber {
                     self.is_running = true;
                     return Some(job);
                 }
+                if let ReadPlan::Tail(unwritten) =
+                    store.plan_read(task.ix, task.offset, task.end.min(store.end_offset(task.ix)), usize::MAX)
+                    && let Some(report) = self.requested()
+                {
+                    report.unwritten_bytes += unwritten.bytes as u64;
+                }
             }
             self.end_task();
         }
@@ -213,10 +241,12 @@ impl Scrubber {
         replicas: &mut ReplicaManager<H>,
         output: ScrubOutput,
     ) -> Option<Finding> {
-        let ScrubOutput { job, end, bytes, error } = output;
+        let ScrubOutput { job, end, result } = output;
         assert!(std::mem::take(&mut self.is_running), "a job has one output");
         let task = self.tasks.front_mut().filter(|task| (task.ix, task.offset) == (job.ix, job.offset))?;
         let partition = replicas.table.get(job.ix).filter(|_| job.is_current(replicas.store()))?;
+        let bytes = result.as_ref().map_or(0, |records| records.len() as u64);
+        let earlier_damage_end = if result.is_err() { task.damage_end.replace(end) } else { None };
         let counted_bytes = bytes.min(task.bytes_left);
         (task.offset, task.bytes_left) = (end, task.bytes_left - counted_bytes);
         self.stats.verified_bytes += bytes;
@@ -225,25 +255,26 @@ impl Scrubber {
             report.verified_bytes += bytes;
         }
 
-        let error = error?;
+        let error = result.err()?;
         let record = replicas.image().partition(partition.key.topic, partition.key.partition);
         let finding = Finding {
             topic: partition.topic.to_string(),
             partition: partition.key.partition,
-            offset: end,
+            offset: job.offset,
+            end_offset: Some(end),
             error: error.to_string(),
             repairing: is_damage(&error) && record.is_some_and(|record| record.replicas.len() > 1),
         };
         if is_damage(&error) {
-            replicas.on_corrupt_records(job.ix, end);
+            replicas.on_corrupt_records(job.ix, job.offset);
         }
-        self.stats.failures += 1;
+        let (is_first, is_adjacent) = (earlier_damage_end.is_none(), earlier_damage_end == Some(job.offset));
+        self.stats.failures += u64::from(is_first);
         if let Some(report) = self.requested() {
-            report.failed_replicas += 1;
-            report.findings.extend((report.findings.len() < FINDINGS_MAX).then(|| finding.clone()));
+            report.failed_replicas += u64::from(is_first);
+            report.add(&finding);
         }
-        self.end_task();
-        Some(finding)
+        (!is_adjacent).then_some(finding)
     }
 }
 
@@ -253,7 +284,7 @@ fn wall_ms(now: Time) -> u64 {
 
 fn task<H: Host>(replicas: &ReplicaManager<H>, partition: &Partition, due_ms: u64) -> Task {
     let (store, ix) = (replicas.store(), partition.ix);
-    Task { due_ms, ix, offset: 0, end: store.end_offset(ix), bytes_left: store.bytes(ix) }
+    Task { due_ms, ix, offset: 0, end: store.end_offset(ix), bytes_left: store.bytes(ix), damage_end: None }
 }
 
 /// The same in every process of a broker, and different for the replicas of a partition.

@@ -172,6 +172,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Job(id, job) => storage_io::start_job(shard, id, job),
         Effect::Clean(pass, budget) => begin_later(cleaner::run_step(Rc::clone(shard), pass, budget)),
         Effect::Archive(id, job) => begin_later(archive::run_job(Rc::clone(shard), id, job)),
+        Effect::Repair(job) => begin_later(super::repair::run_job(Rc::clone(shard), job)),
         Effect::Call(to, call) => transactions::send_call(shard, to, call),
         Effect::ShardMove(to, message) => {
             shard.send(to, |target| shard_moves::on_message(&mut target.input().replicas, *message))
@@ -208,13 +209,12 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
             logging::info!(%topic, partition, source = shard.id, target, "moved the replica to another shard");
         }
         Effect::Log(LogEvent::Move(entry)) => log_move(*entry),
-        Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => logging::error!(
-            %topic,
-            partition,
-            offset,
-            "replica is corrupt and will be replicated again once enough other replicas are in the ISR; \
-             `ringlog check` lists the damage"
-        ),
+        Effect::Log(LogEvent::Repair { topic, partition, event }) => {
+            super::repair::log(&topic, partition, event)
+        }
+        Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => {
+            logging::error!(%topic, partition, offset, "replica is corrupt and will be repaired from the other replicas");
+        }
     }
 }
 

@@ -22,7 +22,7 @@
 //! | `controller` | sends commands and queries to the controller |
 //! | `cleaner` | runs the steps of compaction passes, and logs their results |
 //! | `archive`, `upload_reads` | runs the jobs of tiered storage, and checks its store; reads the logs for them |
-//! | `scrub` | runs the reads of the scrub |
+//! | `scrub`, `repair` | run the reads of the scrub, and the jobs of repairs |
 //! | `search` | runs the scan of a search request |
 //! | `key_index` | deletes, extends and saves the key index of searches |
 //! | `peers` | connections to the shards of other brokers |
@@ -63,6 +63,7 @@ mod peers;
 mod produce;
 mod queries;
 mod quotas;
+mod repair;
 pub(crate) mod sample;
 mod scratch;
 mod scrub;

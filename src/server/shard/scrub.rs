@@ -58,7 +58,7 @@ fn next_job(shard: &Shard) -> Option<ScrubJob> {
 fn on_output(shard: &Shard, output: ScrubOutput) {
     shard.pulse().beat();
     let machine = &mut *shard.input();
-    if let Some(Finding { topic, partition, offset, error, repairing }) =
+    if let Some(Finding { topic, partition, offset, error, repairing, .. }) =
         machine.scrubber.on_job(&mut machine.replicas, output)
     {
         logging::error!(%topic, partition, offset, error, repairing, "the scrub cannot verify a replica");

@@ -10,6 +10,7 @@ use ringlog_machine::control::Token;
 use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
+use ringlog_machine::metadata::features::LEVEL_14;
 use ringlog_machine::metadata::sharding::Holders;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
 use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
@@ -19,6 +20,7 @@ use ringlog_machine::replica::{
 };
 use ringlog_machine::shard::ShardMachine;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::split;
 use ringlog_storage::job::Files;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::Segments;
@@ -246,7 +248,7 @@ impl Shard {
         let Volume { segments, disk, .. } = &self.volumes[job.volume().index()];
         let finding = scrubber.on_job(replicas, job.run(segments, disk));
         assert!(
-            finding.is_none() || !self.corrupt.is_empty(),
+            finding.is_none() || !self.corrupt.is_empty() || disk.has_rotted(),
             "the scrub reports an intact replica: {finding:?}"
         );
         true
@@ -264,13 +266,19 @@ impl Shard {
         findings.len()
     }
 
-    /// Completes a consumer's read from a file.
+    /// Completes a consumer's read from an intact file.
     pub fn read_file(&self, read: &mut PartitionRead, file: &SegmentRead, consumer: &Consumer) {
+        assert!(self.try_read_file(read, file, consumer), "the file is intact");
+    }
+
+    /// Returns false if the read meets damage.
+    pub fn try_read_file(&self, read: &mut PartitionRead, file: &SegmentRead, consumer: &Consumer) -> bool {
         let (mut reading, Volume { segments, disk, .. }) =
             (file.reading(consumer), self.volume_for(&file.segment));
-        let pieces = || segments.read_on(disk, &mut reading, usize::MAX).expect("the disk works");
-        let (records, end) = std::iter::repeat_with(pieces).flatten().next().expect("a read ends");
-        read.fill(file, records, end);
+        let pieces = || segments.read_on(disk, &mut reading, usize::MAX).transpose();
+        let result = std::iter::repeat_with(pieces).flatten().next().expect("a read ends");
+        let result = result.inspect_err(|error| assert!(disk.has_rotted(), "the disk works: {error}"));
+        result.map(|(records, end)| read.fill(file, records, end)).is_ok()
     }
 
     pub fn manager(&self) -> &ReplicaManager<SimHost> {
@@ -364,7 +372,9 @@ impl<'a> Replica<'a> {
 
     /// Whether the broker knows that it cannot read some of the records.
     pub fn is_corrupt(self) -> bool {
-        self.shard.manager().replication().lost().any(|(ix, _)| ix == self.ix)
+        let manager = self.shard.manager();
+        manager.replication().lost().any(|(ix, _)| ix == self.ix)
+            || (manager.replication().is_corrupt(self.ix) && manager.image().metadata_level() >= LEVEL_14)
     }
 
     pub fn observe(self) -> Observed {
@@ -430,6 +440,14 @@ impl<'a> Replica<'a> {
             ),
             ReadPlan::Cold(read) => {
                 let Volume { segments, disk, .. } = self.shard.volume_for(&read);
+                if disk.has_rotted()
+                    && let Some(intact) = disk.without_rot(&read.location.to_string())
+                {
+                    let (info, batch) = split(&intact)
+                        .find(|(info, _)| info.contains(offset))
+                        .expect("the segment has the offset");
+                    return (batch.to_vec(), info.last_offset() + 1);
+                }
                 let read = segments.read_records(disk, &read, offset, self.end(), max_bytes);
                 let (records, end) = read.unwrap_or_else(|error| panic!("a segment is unreadable: {error}"));
                 (records.as_bytes().to_vec(), end)

@@ -19,6 +19,7 @@
 //! | `stalls` | stalls drives with the durability `quorum`; handovers and demotion |
 //! | `shard_moves` | moves partitions between shards, and aims faults at that |
 //! | `metered` | gives the drives limits on bytes and operations, and makes the shards gather batches |
+//! | `copies` | damages several replicas at once and cuts the power of all brokers, with any number of replicas |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -26,6 +27,7 @@ mod balanced;
 mod clients;
 mod compaction;
 mod control;
+mod copies;
 pub mod directed;
 pub mod directories;
 mod elastic;
@@ -202,6 +204,7 @@ pub struct World {
     server: transfers::Server,
     tiering: Tiering,
     shard_moves: shard_moves::ShardMoves,
+    copies: copies::Copies,
     has_stalls: bool,
     metered: Option<metered::Metered>,
     is_traced: bool,
@@ -304,6 +307,7 @@ impl World {
             server: transfers::Server::default(),
             tiering: Tiering::default(),
             shard_moves: shard_moves::ShardMoves::default(),
+            copies: copies::Copies::default(),
             has_stalls: false,
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }

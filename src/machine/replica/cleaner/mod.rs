@@ -363,7 +363,7 @@ impl Cleaner {
                     log(CompactionEvent::Failed(failure.clone()));
                 }
                 if let Failure::Corrupt { offset, .. } = failure {
-                    cx.logs.replication.note_lost(ix, *offset, &mut cx.logs.actions);
+                    cx.logs.on_corrupt(ix, (*offset).max(cx.logs.store.start_offset(ix)));
                 }
                 self.retry_later(cx.now, ix, failure.clone());
             }

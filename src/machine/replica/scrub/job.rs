@@ -1,38 +1,39 @@
-//! One read of the scrub. It runs on a worker thread.
+//! One read of the scrub, or for the repair of another replica. It runs on a worker thread.
 
-use ringlog_storage::batch::split;
 use ringlog_storage::disk::Disk;
-use ringlog_storage::epochs::Epochs;
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::Segments;
+use ringlog_storage::reader::{ColdRecords, Segments};
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 use ringlog_storage::transactions::AbortedLookup;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::io;
 
-const READ_BYTES: usize = 1 << 20;
+pub(in crate::replica) const READ_BYTES: usize = 1 << 20;
 
 pub struct ScrubJob {
-    pub(super) ix: PartitionIx,
-    pub(super) offset: i64,
+    pub(in crate::replica) ix: PartitionIx,
+    pub(in crate::replica) offset: i64,
     read: ColdRead,
     limit: i64,
-    epochs: Epochs,
+    max_bytes: usize,
     /// The first read of a segment also verifies the files with its aborted transactions.
     aborted: Option<AbortedLookup>,
 }
 
 pub struct ScrubOutput {
-    pub(super) job: ScrubJob,
-    /// The end offset and the size of the intact batches.
-    pub(super) end: i64,
-    pub(super) bytes: u64,
-    pub(super) error: Option<io::Error>,
+    pub(in crate::replica) job: ScrubJob,
+    /// The offset after the intact batches, or after the damage.
+    pub(in crate::replica) end: i64,
+    pub(in crate::replica) result: io::Result<ColdRecords>,
 }
 
 impl ScrubJob {
     /// `None` if no file has the offset yet.
-    pub(super) fn plan<B: CommitBuffer>(store: &Store<B>, ix: PartitionIx, offset: i64) -> Option<ScrubJob> {
+    pub(in crate::replica) fn plan<B: CommitBuffer>(
+        store: &Store<B>,
+        ix: PartitionIx,
+        offset: i64,
+    ) -> Option<ScrubJob> {
         let (read, limit) = store.plan_file_read(ix, offset)?;
         let is_first = offset == read.base.max(store.start_offset(ix));
         let aborted = is_first.then(|| store.aborted(ix, offset..limit));
@@ -42,13 +43,18 @@ impl ScrubJob {
             offset,
             read: ColdRead { direct: true, ..read },
             limit,
-            epochs: store.epochs(ix).clone(),
+            max_bytes: READ_BYTES,
             aborted,
         })
     }
 
+    /// Reads only batches: one, and further ones up to this size.
+    pub(in crate::replica) fn only_records(self, max_bytes: usize) -> ScrubJob {
+        ScrubJob { max_bytes, aborted: None, ..self }
+    }
+
     /// Whether the log still has the files that the job reads. Otherwise its output means nothing.
-    pub(super) fn is_current<B: CommitBuffer>(&self, store: &Store<B>) -> bool {
+    pub(in crate::replica) fn is_current<B: CommitBuffer>(&self, store: &Store<B>) -> bool {
         let is_needed =
             |file: &str| store.aborted(self.ix, self.offset..self.limit).files().any(|it| it == file);
         store.is_read_current(self.ix, &self.read)
@@ -61,31 +67,23 @@ impl ScrubJob {
         self.read.location.volume()
     }
 
-    pub fn run(self, segments: &Segments, disk: &dyn Disk) -> ScrubOutput {
-        let mut output = ScrubOutput { end: self.offset, job: self, bytes: 0, error: None };
-        output.error = output.verify(segments, disk).err();
-        output
-    }
-}
-
-impl ScrubOutput {
-    /// The reader verifies checksums and offsets. A checksum does not cover the leader epoch.
-    fn verify(&mut self, segments: &Segments, disk: &dyn Disk) -> io::Result<()> {
-        let ScrubJob { offset, read, limit, epochs, aborted, .. } = &mut self.job;
-        let invalid = |cause: &str| {
-            Err(io::Error::new(io::ErrorKind::InvalidData, format!("{}: {cause}", read.location)))
+    pub fn run(mut self, segments: &Segments, disk: &dyn Disk) -> ScrubOutput {
+        let (result, end) = match self.verify(segments, disk) {
+            Ok((records, end)) => (Ok(records), end),
+            Err(error) => (Err(error), segments.skip_damage(disk, &self.read, self.offset)),
         };
-        aborted.iter_mut().try_for_each(|lookup| lookup.load(disk))?;
-        let (records, _) = segments.read_records(disk, read, *offset, *limit, READ_BYTES)?;
+        ScrubOutput { job: self, end, result }
+    }
+
+    /// The reader verifies checksums, offsets and leader epochs.
+    fn verify(&mut self, segments: &Segments, disk: &dyn Disk) -> io::Result<(ColdRecords, i64)> {
+        self.aborted.iter_mut().try_for_each(|lookup| lookup.load(disk))?;
+        let (records, end) =
+            segments.read_records(disk, &self.read, self.offset, self.limit, self.max_bytes)?;
         if records.is_empty() {
-            return invalid("a batch has a wrong last offset");
+            let message = format!("{}: a batch has a wrong last offset", self.read.location);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
-        for (info, _) in split(records.as_bytes()) {
-            if epochs.epoch_at(self.end).is_some_and(|epoch| epoch != info.leader_epoch) {
-                return invalid("a batch has a wrong leader epoch");
-            }
-            (self.end, self.bytes) = (info.last_offset() + 1, self.bytes + info.size as u64);
-        }
-        Ok(())
+        Ok((records, end))
     }
 }

@@ -89,7 +89,9 @@ impl StateMachine for TransactionCoordinator {
                     self.complete(now, env, &marker.id);
                 }
             }
-            Call::Verified(..) | Call::Marker(_) | Call::Share(_) => unreachable!("they go elsewhere"),
+            Call::Verified(..) | Call::Marker(_) | Call::Share(_) | Call::Repair(_) => {
+                unreachable!("they go elsewhere")
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Sends the calls of transactions and share groups to the shards of other brokers.
+//! Sends the calls of transactions, share groups and repairs to the shards of other brokers.
 //!
 //! The first call to a shard opens a connection, which carries calls in one direction only. Its writer runs after the
 //! sender's turn, so the calls of a turn share one write. A call that cannot be sent is dropped: the machines retry.

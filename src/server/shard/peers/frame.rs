@@ -1,4 +1,4 @@
-//! The frames of a replication connection. Numbers are little-endian, except inside a share call.
+//! The frames of a replication connection. Numbers are little-endian, except inside share and repair calls.
 //!
 //! ```text
 //! frame                                                  entries, by kind
@@ -21,7 +21,8 @@
 //!                                                         15 share    see `ShareCall::encode`; from metadata level 10
 //!                                                         16 seed     slot u64, offset i64, last epoch i32, producers; from level 12
 //!                                                         17 receipts slot u64, end i64; from level 13
-//!                                                         18 forward  shard u32, kind u32 (12 or 15), its body; from level 13
+//!                                                         18 forward  shard u32, kind u32 (12, 15 or 19), its body; from level 13
+//!                                                         19 repair   see `RepairCall::encode`; from level 14
 //! ```
 
 mod call;
@@ -32,6 +33,7 @@ use ringlog_machine::limits::MESSAGE_BYTES_MAX;
 use ringlog_machine::partition::{
     Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Receipt, SeedResponse, Tell,
 };
+use ringlog_machine::replica::repair::RepairCall;
 use ringlog_machine::share::call::ShareCall;
 use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
@@ -121,6 +123,7 @@ enum Kind {
     Seed = 16,
     Receipts = 17,
     Forward = 18,
+    RepairCall = 19,
 }
 
 /// The content of a frame.
@@ -282,6 +285,7 @@ pub(super) fn forward(shard: usize, call: &Call) -> Bytes {
 fn encode_call(call: &Call) -> (Kind, Vec<u8>) {
     match call {
         Call::Share(call) => (Kind::ShareCall, call.encode().into()),
+        Call::Repair(call) => (Kind::RepairCall, call.encode()),
         _ => (Kind::Call, call::encode(call)),
     }
 }
@@ -290,6 +294,7 @@ fn decode_call(kind: u32, body: &[u8]) -> Result<Call, Broken> {
     match kind {
         12 => call::decode(body).ok_or(Broken),
         15 => ShareCall::decode(body).map(Call::Share).map_err(|_| Broken),
+        19 => RepairCall::decode(body).map(Call::Repair).ok_or(Broken),
         _ => Err(Broken),
     }
 }
@@ -415,7 +420,7 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
             let entry = one::<End>(body)?;
             Message::PurgeOffset(PurgeOffset { slot: entry.slot.get(), offset: entry.end.get() })
         }
-        12 | 15 => Message::Call(decode_call(kind, body)?),
+        12 | 15 | 19 => Message::Call(decode_call(kind, body)?),
         13 if body.len() <= size_of::<Key>() * ENTRIES_MAX => {
             Message::OffsetsRequest(all::<Key>(body)?.iter().map(Key::get).collect())
         }

@@ -141,6 +141,10 @@ impl World {
 
     /// Moves a partition to other brokers, and perhaps to more or fewer. Most often it is one that has moved before.
     pub(super) fn reassign(&mut self) {
+        // That could remove the only intact copy.
+        if self.copies.is_enabled {
+            return;
+        }
         let least = if self.promise == Promise::Disks { 1 } else { 2 };
         let most = if self.has_stalls { self.nodes.len() as u64 } else { 3 };
         let factor = self.rng.between(least, most) as usize;

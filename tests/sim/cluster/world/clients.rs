@@ -78,13 +78,13 @@ impl World {
             940..985 => self.long_poll(any, key),
             // Deleted values must stay in the log for long enough to come back.
             985..995 if self.is_compacted() => {}
-            985..996 if self.is_output(&key) => {}
+            985..996 if self.is_output(&key) || self.copies.is_enabled => {}
             985..996 => {
                 let most = if self.rng.percent(30) { i64::MAX } else { 1 + self.rng.below(500) as i64 };
                 self.delete_records(id, key, most);
             }
-            // An elastic cluster has its own operator.
-            _ if self.elastic.is_enabled => {}
+            // These worlds choose their own replicas and settings.
+            _ if self.elastic.is_enabled || self.copies.is_enabled => {}
             _ => self.administer(key),
         }
     }
@@ -120,7 +120,8 @@ impl World {
     pub(super) fn on_completed(&mut self, id: ShardId, token: u64, result: Result<i64, ErrorCode>) {
         match (self.end(id, token), result) {
             (Request::Poll(key, seen), _) => {
-                let is_served = self.fetch(id, key, seen).is_some_and(|next| next > seen);
+                let is_served =
+                    self.fetch(id, key, seen).is_some_and(|next| next > seen) || self.has_rot(&key);
                 self.counts.add("long polls woken by records", u64::from(is_served));
             }
             (Request::ArchivePoll(reader), _) => self.wake_reader(reader, 100),
@@ -211,8 +212,11 @@ impl World {
             if read.is_loading() {
                 shard.machine.replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
             }
-            if let Some(file) = read.from_file.take() {
-                shard.read_file(&mut read, &file, &consumer);
+            if let Some(file) = read.from_file.take()
+                && !shard.try_read_file(&mut read, &file, &consumer)
+            {
+                shard.machine.replicas.on_read_error(&key, file.offset, &file.segment, true);
+                return None;
             }
             if resumed.complete(std::slice::from_mut(&mut read)) {
                 return Some(read);

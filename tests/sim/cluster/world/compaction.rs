@@ -128,6 +128,8 @@ impl World {
                 );
             }
             CompactionEvent::Failed(Failure::NoSpace) => self.counts.note("passes without disk space"),
+            CompactionEvent::Failed(Failure::Corrupt { .. })
+                if self.nodes[id.at].disks().any(|disk| disk.has_rotted()) => {}
             CompactionEvent::Failed(_) | CompactionEvent::Undecodable { .. } => {
                 panic!("{key}: the cleaner of {id:?} meets {event:?}")
             }

@@ -13,6 +13,7 @@ use ringlog_machine::metadata::ImageChange;
 use ringlog_machine::metadata::{Command, Image, IsrChange, Reply};
 use ringlog_machine::partition::Leader;
 use ringlog_machine::replica::archive::{ArchiveJob, ArchiveOutput};
+use ringlog_machine::replica::repair::{RepairJob, RepairOutput};
 use ringlog_machine::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
     shard_moves,
@@ -48,6 +49,8 @@ pub(super) enum ShardEvent {
     Job(JobId, Box<Job>),
     ArchiveJob(u64, Box<ArchiveJob>),
     ArchiveOutput(u64, Box<ArchiveOutput>),
+    Repair(Box<RepairJob>),
+    Repaired(Box<RepairOutput>),
     Validate(Box<Validation>),
     Proposed(u64, Box<Result<Reply, ErrorCode>>),
     ReadFile(Box<FileRead>),
@@ -118,6 +121,11 @@ impl World {
             ShardEvent::Job(job_id, job) => return self.run_job(id, job_id, *job),
             ShardEvent::ArchiveJob(job_id, job) => return self.run_archive_job(id, job_id, *job),
             ShardEvent::ArchiveOutput(job_id, output) => replicas.on_archive_job(now, job_id, *output),
+            ShardEvent::Repair(job) => {
+                let output = self.run_repair_job(id, *job);
+                return self.on_pool(id, ShardEvent::Repaired(Box::new(output)));
+            }
+            ShardEvent::Repaired(output) => shard.machine.on_repair_job(now, *output),
             ShardEvent::Clean(pass, budget) => return self.clean(id, pass, budget),
             ShardEvent::Validate(validation) => {
                 let result = batch::check(&validation.records, &validation.rules, now.wall_ms);
@@ -158,6 +166,7 @@ impl World {
         self.drain_effects(id);
         while self.submit_commits(id) | self.drain_effects(id) {}
         self.observe(id);
+        self.check_last_copies();
         if self.last_id.is_multiple_of(CHECK_EVERY) && !is_repeated() {
             self.shard(id).machine.check();
         }
@@ -289,6 +298,14 @@ impl World {
                 self.on_shard(ShardId { shard, ..id }, delay_us, ShardEvent::ShardMove(message));
             }
             Effect::Log(LogEvent::ShardMove { .. }) => self.counts.note("replicas moved between shards"),
+            Effect::Repair(job) if job.is_housekeeping() => {
+                let (now, output) = (self.time(id.at), self.run_repair_job(id, *job));
+                self.shard_mut(id).machine.on_repair_job(now, output);
+            }
+            Effect::Repair(job) => self.on_pool(id, ShardEvent::Repair(job)),
+            Effect::Log(LogEvent::Repair { topic, partition, event }) => {
+                self.on_repair_event(id, &topic, partition, &event)
+            }
             Effect::Call(to, call) => self.send_call(id, to, &call),
             Effect::Peer(effect) => self.carry_out_peer(id, effect),
             // `pump` always does.
@@ -392,16 +409,21 @@ impl World {
         self.on_shard(id, delay_us, event);
     }
 
+    fn run_repair_job(&self, id: ShardId, job: RepairJob) -> RepairOutput {
+        let Volume { segments, disk, .. } = &self.shard(id).volumes[job.volume().index()];
+        job.run(segments, disk)
+    }
+
     fn run_job(&mut self, id: ShardId, job_id: JobId, job: Job) {
         let (now, is_corrupt, cuts) = (self.time(id.at), self.job_meets_corruption(job.name()), job.cuts());
         self.counts.add("direct writes", u64::from(job.is_direct_write()));
         let volume = VolumeIx::of_job(job_id);
         self.log(|| format!("{id:?} runs a job in {volume:?}: {}", job.name()));
-        let fails_in = self.operations_until_failure(id);
+        let (fails_in, copies) = (self.operations_until_failure(id), self.copies_before(id.at, &job));
         let shard = self.shard_mut(id);
         let Volume { disk, files, segments, commits, .. } = &mut shard.volumes[volume.index()];
         disk.crash_in(fails_in);
-        let (_, removed_directory) = job.removes();
+        let (removed_files, removed_directory) = job.removes();
         let output = match is_corrupt {
             true => Ok(Output::Damaged("a block of the log".to_owned())),
             false => job::run(&*disk, files, job),
@@ -411,10 +433,12 @@ impl World {
         if disk.has_crashed() {
             return self.on_job_failed(id.at, volume);
         }
+        removed_files.iter().for_each(|path| segments.forget(path));
         removed_directory.iter().for_each(|directory| segments.forget_below(directory));
         cuts.iter().for_each(|(dir, cuts)| segments.cut(dir, *cuts));
         shard.machine.replicas.on_job(now, job_id, output.expect("the disk works"));
         commits.end(shard.machine.replicas.store().volume(volume).wal().durable(), now.monotonic_ns);
+        self.check_copies_after(id.at, copies);
         self.pump(id);
     }
 
@@ -471,8 +495,11 @@ impl World {
             Some(_) => {
                 let Volume { segments, disk, .. } = shard.volume_for(read);
                 let found = segments.read_records(disk, read, offset, limit, max_bytes);
-                let (records, end) = found.expect("what was neither truncated nor deleted can be read");
-                Ok((Bytes::copy_from_slice(records.as_bytes()), end))
+                assert!(
+                    found.is_ok() || disk.has_rotted(),
+                    "what was neither truncated nor deleted can be read"
+                );
+                found.map(|(records, end)| (Bytes::copy_from_slice(records.as_bytes()), end))
             }
         };
         shard.machine.replicas.on_file_read(now, file, result);

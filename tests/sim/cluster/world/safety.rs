@@ -23,6 +23,7 @@ impl World {
         self.trace.note("image", "", self.now_us);
         let before = std::mem::replace(&mut self.image, Arc::clone(&image));
         self.check_keys_are_kept(&before);
+        self.check_eligible_after_outage();
         self.on_directories_committed(&before);
         if self.tiering.is_enabled {
             self.on_archives_committed(&before);
@@ -73,8 +74,7 @@ impl World {
             if let Some(Replica { shard, store, ix, .. }) = replica
                 && let Some(segment) = shard.corrupt.get(&key)
             {
-                let first = store.segment_start(ix, store.start_offset(ix));
-                let is_there = store.is_read_current(ix, segment) && segment.base >= first;
+                let is_there = store.is_read_current(ix, segment) && segment.base >= store.start_offset(ix);
                 assert!(!is_there, "{key}: broker {id} is in sync with records that it cannot read");
             }
         }

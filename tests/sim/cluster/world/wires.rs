@@ -204,13 +204,13 @@ impl World {
         }
         let now = self.time(id.at);
         let replicas = &mut self.shard_mut(id).machine.replicas;
-        let corrupt = replicas.replication().lost().count();
+        let corrupt = replicas.replication().corrupt_count();
         assert!(
             replicas.on_follower_message(now, number, message).is_ok(),
             "followers send what leaders take"
         );
         // Records in memory are never corrupt here, and a file is checked before it is given up.
-        let is_kept = replicas.replication().lost().count() == corrupt;
+        let is_kept = replicas.replication().corrupt_count() == corrupt;
         assert!(is_kept, "broker {} gives up records that only a follower got damaged", id.at);
         self.pump(id);
     }

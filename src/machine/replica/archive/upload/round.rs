@@ -203,7 +203,7 @@ impl Round {
         }
         if let Err(failure) = result {
             if matches!(failure, Failure::Corrupt(_)) {
-                cx.logs.replication.note_lost(ix, writer.end_offset(), &mut cx.logs.actions);
+                cx.logs.on_corrupt(ix, writer.end_offset());
                 cx.out.push(Effect::Reschedule);
             }
             self.failure.get_or_insert(failure);

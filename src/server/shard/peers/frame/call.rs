@@ -46,7 +46,7 @@ pub(super) fn encode(call: &Call) -> Vec<u8> {
         Call::Verified(_, Err(error)) => (VERIFIED, error.0, NO_STAMP),
         Call::Marker(marker) => (MARKER, 0, marker.stamp),
         Call::MarkerDone(marker, is_committed) => (MARKER_DONE, i16::from(*is_committed), marker.stamp),
-        Call::Share(_) => unreachable!("it has its own kind of frame"),
+        Call::Share(_) | Call::Repair(_) => unreachable!("it has its own kind of frame"),
     };
     let (from, coordinator, id, producer, key, leader_epoch, flag, ticket) = match call {
         Call::Verify(it) | Call::Verified(it, _) => {
@@ -56,7 +56,7 @@ pub(super) fn encode(call: &Call) -> Vec<u8> {
             let commits = it.outcome == Outcome::Commit;
             (it.from, it.coordinator, &it.id, it.producer, it.key, it.leader_epoch, commits, 0)
         }
-        Call::Share(_) => unreachable!("it has its own kind of frame"),
+        Call::Share(_) | Call::Repair(_) => unreachable!("it has its own kind of frame"),
     };
     let fields = Fields {
         kind,

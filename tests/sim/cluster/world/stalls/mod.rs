@@ -48,7 +48,7 @@ impl World {
     }
 
     /// No commit of a broker completes for so long.
-    fn stall(&mut self, at: usize, us: u64) {
+    pub(super) fn stall(&mut self, at: usize, us: u64) {
         self.log(|| format!("the drives of broker {at} stall for {us} us"));
         self.counts.note("drives stalled");
         let node = &mut self.nodes[at];

@@ -106,7 +106,7 @@ pub(super) fn run_in(world: World, seed: u64, counts: &mut Counts) -> u64 {
 
 impl World {
     /// Gives every broker the store.
-    fn tiered(mut self) -> World {
+    pub(super) fn tiered(mut self) -> World {
         let rng = &mut self.rng;
         self.tiering.is_enabled = true;
         self.sizes.log.segment_bytes = rng.pick(&[4 << 10, 16 << 10]);

@@ -1,0 +1,138 @@
+//! One to five replicas, with every min ISR and durability. An acknowledged record stays readable while one intact copy exists.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `damage` | damages the files of several replicas at once, and checks that no repair removes a readable copy |
+//! | `outage` | cuts the power of all brokers, and checks that the order of their return does not decide who is eligible |
+
+mod damage;
+mod outage;
+
+use super::{Event, Fault, Promise, World};
+use crate::counts::Counts;
+use crate::rng::Rng;
+use crate::seeds::{Simulated, must_be_caught, run_all};
+use ringlog_machine::metadata::features::{LEVEL_13, LEVEL_MAX};
+use ringlog_machine::metadata::{NewTopic, durability_mutant as election};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::repair::mutant as repair;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+thread_local! {
+    static LEVEL: Cell<Option<i16>> = const { Cell::new(None) };
+}
+
+#[derive(Default)]
+pub(super) struct Copies {
+    pub is_enabled: bool,
+    damage: Vec<damage::Damage>,
+    /// The replicas that may truncate for a repair, by broker and run.
+    verified: BTreeSet<(usize, u64, PartitionKey)>,
+    /// The partitions that have had no leader since an outage: their leader epoch and their complete replicas before it.
+    before_outage: BTreeMap<PartitionKey, (i32, Vec<i32>)>,
+}
+
+impl World {
+    fn with_any_replicas(seed: u64) -> World {
+        let mut rng = Rng::new(seed);
+        let replicas = rng.pick(&[1, 2, 2, 2, 3, 3, 4, 5]);
+        let brokers = replicas.max(3);
+        let mut world =
+            World::with_nodes(rng, brokers, 0..if brokers == 5 { 5 } else { 3 }).promising(Promise::Disks);
+        world.copies.is_enabled = true;
+        world.sizes.log.segment_bytes = world.rng.pick(&[4 << 10, 16 << 10]);
+        world = match world.rng.below(4) {
+            0 => world.compacted(),
+            1 => world.tiered(),
+            _ => world,
+        };
+        world.faults = vec![Fault::CutLink, Fault::Freeze, Fault::FullDisk, Fault::Mend];
+        let durability = world.rng.pick(&["commit", "commit", "quorum", "quorum", "async"]);
+        match durability {
+            "async" => world.promise = Promise::Memory,
+            _ => world.faults.extend([Fault::PowerLoss, Fault::PowerLoss, Fault::Crash, Fault::Stop]),
+        }
+        if durability == "quorum" {
+            world = world.with_stalls();
+        }
+        world.form();
+        world.raise_level_to(LEVEL.get().unwrap_or(LEVEL_MAX));
+        let min_isr = world.rng.between(1, replicas as u64).to_string();
+        let settings = [("ringlog.durability", durability), ("min.insync.replicas", &min_isr)];
+        let settings = settings.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into();
+        let replication_factor = replicas as i16;
+        world.create(NewTopic {
+            name: "t".to_owned(),
+            partitions: 2,
+            replication_factor,
+            settings,
+            ..NewTopic::default()
+        });
+        world.await_commands();
+        if world.tiering.is_enabled {
+            world.set_up_tiering();
+        }
+        world.until_well();
+        world
+    }
+
+    /// Runs the clients, and any faults that are scheduled.
+    fn run_clients(&mut self, us: u64) {
+        self.is_calm = false;
+        self.after(0, Event::Client);
+        self.until(us, |_| false);
+        self.is_calm = true;
+    }
+}
+
+struct AnyReplicas;
+
+impl Simulated for AnyReplicas {
+    const SEEDS: u64 = 200;
+    const EXPECTED: &'static [&'static str] = &[
+        "partitions damaged in several replicas",
+        "segments patched",
+        "logs verified before a truncation",
+        "outages with a broker that stays down",
+        "outages with a new disk",
+    ];
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim copies::seeds";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        let mut world = World::with_any_replicas(seed);
+        world.run_clients(200_000);
+        if seed.is_multiple_of(3) {
+            world.survive_outage()
+        } else {
+            world.survive_damage()
+        }
+        world.finish(counts)
+    }
+}
+
+#[test]
+fn seeds() {
+    run_all::<AnyReplicas>();
+}
+
+macro_rules! bugs {
+    ($($name:ident: $bug:expr, $set:expr, $check:literal, from $seed:literal;)*) => {
+        $(
+            #[test]
+            fn $name() {
+                must_be_caught::<AnyReplicas, _>($bug, $set, $check, $seed);
+            }
+        )*
+    };
+}
+
+bugs! {
+    catches_the_repair_of_level_13: LEVEL_13, |level| LEVEL.set(level), "readable cop", from 1;
+    catches_an_unverified_truncation: repair::Mutant::TruncatesUnverified, repair::set, "has no readable copy", from 1;
+    catches_deleted_segments: repair::Mutant::TruncatedNotKept, repair::set, "has removed its readable copy", from 1;
+    catches_a_repair_without_patches: repair::Mutant::NeverPatches, repair::set, "is not repaired", from 1;
+    catches_an_unchecked_epoch: repair::Mutant::EpochUnchecked, repair::set, "is not repaired", from 1;
+    catches_an_unsynced_patch: repair::Mutant::PatchNotSynced, repair::set, "unreadable", from 1;
+    catches_brokers_fenced_in_turn: election::Mutant::FencedInTurn, election::set, "is not eligible", from 1;
+}
