@@ -39,7 +39,7 @@
 //! | `fuzz` | the corpus of the fuzz targets |
 //! | `groups` | consumer and share groups: commands, settings, metrics, limits and their metadata level |
 //! | `half_sent` | clients that begin a request and do not go on: what it costs the others, and its end |
-//! | `healing` | records that a replica has lost, and copies from the others |
+//! | `healing`, `last_copy` | records that a replica has lost, and copies from the others; with two replicas or min ISR 1, also elections |
 //! | `health` | what the broker says of itself and of its disk |
 //! | `hosts` | limits of the host: memory, locked memory, tasks, blocked system calls |
 //! | `kill` | kill -9 under load: what was acknowledged is there |
@@ -130,6 +130,7 @@ mod hosts;
 mod import;
 mod kill;
 mod large_groups;
+mod last_copy;
 mod latency;
 mod latency_background;
 mod limits;
