@@ -33,9 +33,9 @@ const TURN_LATENCIES: u64 = 6;
 /// The window is never smaller: one turn is at the drive while the next one is prepared.
 const TURNS_MIN: usize = 2;
 /// An operation is weighted as this many times the ratio of the two limits at most...
-const OPERATION_WEIGHT_MAX: f64 = 1.2;
+const OPERATION_WEIGHT_MAX: f64 = 1.0;
 /// ... and rises by the first number in a period at the limit on operations, and falls by the second at that on bytes.
-const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.3, 0.15);
+const OPERATION_WEIGHT_STEPS: (f64, f64) = (0.1, 0.05);
 /// A crowded window grows below the first share of the limit on operations, and shrinks above the second.
 const CROWDED_SHARES: (f64, f64) = (0.85, 0.95);
 /// The bytes that a saturated drive writes per byte of gathered batches: with their frames, and the file system's journal.
