@@ -214,7 +214,7 @@ mod groups {
         streams_assign_before_revocation: membership AssignsBeforeRevocation, "has two owners";
         streams_ignore_processes: membership ProcessIgnored, "has two copies";
         streams_accept_stale_commits: membership StaleCommitAccepted, "a former owner commits";
-        streams_do_not_resend_tasks: membership TasksNotResent, "has two copies", from 6;
+        streams_do_not_resend_tasks: membership TasksNotResent, "has two copies", from 75;
     }
 
     bugs! { WithGroups:

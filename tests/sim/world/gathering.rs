@@ -87,5 +87,5 @@ bugs! {
     catches_a_run_within_a_block: RunWithinBlock, "crosses a block boundary", from 1;
     catches_a_checkpoint_without_its_frames: CaptureBeforeItsFrames, "does not continue the log", from 1;
     catches_a_missing_block_image: NoImageBehindGathered, "writing starts on a block", from 2;
-    catches_a_wal_without_room: NoRoomForGathered, "the WAL goes on", from 89;
+    catches_a_wal_without_room: NoRoomForGathered, "the WAL goes on", from 1034;
 }

@@ -128,11 +128,11 @@ macro_rules! bugs {
 }
 
 bugs! {
-    catches_the_repair_of_level_13: LEVEL_13, |level| LEVEL.set(level), "readable cop", from 1;
-    catches_an_unverified_truncation: repair::Mutant::TruncatesUnverified, repair::set, "has no readable copy", from 1;
-    catches_deleted_segments: repair::Mutant::TruncatedNotKept, repair::set, "has removed its readable copy", from 1;
-    catches_a_repair_without_patches: repair::Mutant::NeverPatches, repair::set, "is not repaired", from 1;
-    catches_an_unchecked_epoch: repair::Mutant::EpochUnchecked, repair::set, "is not repaired", from 1;
-    catches_an_unsynced_patch: repair::Mutant::PatchNotSynced, repair::set, "unreadable", from 1;
-    catches_brokers_fenced_in_turn: election::Mutant::FencedInTurn, election::set, "is not eligible", from 1;
+    catches_the_repair_of_level_13: LEVEL_13, |level| LEVEL.set(level), "readable cop", from 14;
+    catches_an_unverified_truncation: repair::Mutant::TruncatesUnverified, repair::set, "has no readable copy", from 29;
+    catches_deleted_segments: repair::Mutant::TruncatedNotKept, repair::set, "has removed its readable copy", from 5;
+    catches_a_repair_without_patches: repair::Mutant::NeverPatches, repair::set, "is not repaired", from 2;
+    catches_an_unchecked_epoch: repair::Mutant::EpochUnchecked, repair::set, "is not repaired", from 7;
+    catches_an_unsynced_patch: repair::Mutant::PatchNotSynced, repair::set, "unreadable", from 5;
+    catches_brokers_fenced_in_turn: election::Mutant::FencedInTurn, election::set, "is not eligible", from 12;
 }
