@@ -6,7 +6,7 @@ use super::batch::Batch;
 use super::degraded::HealthChange;
 use super::image::Image;
 use super::mutant::{self, Mutant};
-use super::record::{Broker, Partition, Record, Topic};
+use super::record::{Broker, BrokerState, Partition, Record, Topic};
 use super::sharding::loads::ShardLoads;
 use crate::config::Settings;
 use ringlog_storage::PartitionKey;
@@ -188,6 +188,9 @@ impl Image {
         self.next.broker_epoch = self.next.broker_epoch.max(broker.epoch + 1);
         let before = self.brokers.insert(broker.id, Arc::new(broker.clone()));
         assert!(before.is_none_or(|before| before.epoch <= broker.epoch), "broker epochs never go back");
+        if broker.state == BrokerState::Fenced {
+            self.health.durability.forget_ends_of(broker.id);
+        }
         if self.shards.needs_recount(broker) {
             self.shards.loads.insert(broker.id, Arc::new(ShardLoads::count(self, broker)));
         }

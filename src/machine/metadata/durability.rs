@@ -101,6 +101,13 @@ impl DurabilityState {
         }
     }
 
+    /// A broker is fenced, and may return with shorter logs.
+    pub fn forget_ends_of(&mut self, node: i32) {
+        if !self.ends.is_empty() {
+            Arc::make_mut(&mut self.ends).retain(|(_, other), _| *other != node);
+        }
+    }
+
     pub fn snapshot(&self, records: &mut Vec<Record>) {
         records.extend(
             self.defaults_to_quorum.then_some(Record::Durability(DurabilityRecord::DefaultsToQuorum)),

@@ -134,6 +134,9 @@ pub(super) fn stop(
         let mut after = depart(partition, id, Departure::Fenced, held.min_isr());
         if partition.leader == Some(id) {
             elect(&mut after, &held.last_resorts(), |other| others(&other), |_| false);
+        } else if partition.leader.is_none() {
+            // An unclean election may have waited for this broker's log end.
+            after = held.with_leader(after, |other| other != id && image.is_unfenced(other));
         }
         (after, false)
     });

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 pub(super) struct UncleanElection<'a> {
     pub image: &'a Image,
     pub key: PartitionKey,
-    /// Among equal replicas these come last, and no election waits for their ends.
+    /// Among equal replicas these come last.
     pub behind: &'a BTreeSet<i32>,
     /// Whether the partition stays without a leader until the candidates have reported their ends.
     pub waits: bool,
@@ -36,7 +36,7 @@ impl UncleanElection<'_> {
         let mut candidates: Vec<i32> = partition.replicas.iter().copied().filter(is_candidate).collect();
         if candidates.len() > 1 && image.metadata_level() >= LEVEL_14 && !mutant::on(Mutant::EndsIgnored) {
             let rank = |id: &i32| reported_end(image, key, *id).map(|end| (end.last_epoch, end.offset));
-            if waits && candidates.iter().any(|id| rank(id).is_none() && !behind.contains(id)) {
+            if waits && candidates.iter().any(|id| rank(id).is_none()) {
                 return;
             }
             let best = candidates.iter().map(rank).max().flatten();
@@ -92,15 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn an_automatic_election_waits_until_each_replica_has_reported_or_is_fenced() {
-        for (reports, leader) in [(true, 4), (false, 3)] {
+    fn an_automatic_election_waits_until_each_replica_has_reported_or_left() {
+        for (event, leader) in [("reports", 4), ("is fenced", 3), ("rests", 3)] {
             let (mut cluster, topic) = without_leader(true);
             ENDS[..2].iter().for_each(|end| report(&mut cluster, topic, *end));
             assert_eq!(cluster.led(topic).0, None);
-            if reports {
-                report(&mut cluster, topic, ENDS[2])
-            } else {
-                cluster.fence(4)
+            match event {
+                "reports" => report(&mut cluster, topic, ENDS[2]),
+                "is fenced" => cluster.fence(4),
+                _ => _ = cluster.rest(4),
             }
             assert_eq!(cluster.led(topic).0, Some(leader));
         }

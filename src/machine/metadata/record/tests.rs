@@ -142,7 +142,7 @@ proptest! {
 #[test]
 fn newer_kinds_and_versions_are_named() {
     let newer = Record::decode(&[KIND_MAX + 1, 0]).unwrap_err();
-    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 33, known: 32 });
+    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 34, known: 33 });
     let mut bytes = encoded(&Record::ProducerIds { next: 5 });
     bytes[1] = 1;
     let newer = Record::decode(&bytes).unwrap_err();
@@ -158,6 +158,16 @@ fn the_bytes_of_a_group_setting() {
         assert_eq!(encoded(&record), bytes);
         assert_eq!(Record::decode(bytes), Ok(record));
     }
+}
+
+#[test]
+fn the_bytes_of_a_log_end() {
+    let key = ringlog_storage::PartitionKey { topic: Uuid::from_bytes([7; 16]), partition: 1 };
+    let end = crate::metadata::durability::LogEnd { offset: 3, last_epoch: 4 };
+    let record = Record::Durability(DurabilityRecord::LogEnd { key, node: 2, end });
+    let bytes = [&[33, 0][..], &[7; 16], &[2, 4, 6, 8]].concat();
+    assert_eq!(encoded(&record), bytes);
+    assert_eq!(Record::decode(&bytes), Ok(record));
 }
 
 /// The bytes are on disks: a change that breaks this breaks them.
