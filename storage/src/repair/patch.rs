@@ -24,6 +24,7 @@ use crate::reader::Segments;
 use crate::wal::writer::FRAME_BYTES_MAX;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The bytes that one step scans or copies, unless a batch is larger.
 const STEP_BYTES: u64 = 1 << 20;
@@ -55,6 +56,8 @@ pub struct Patch {
     donated: Vec<u8>,
     /// The bytes that the copy has, once it exists.
     copied: Option<u64>,
+    /// The copy may have zeros for unreadable blocks up to here, so the scan must come this far.
+    zeros_end: u64,
     replaced_bytes: u64,
     /// A replacement ends here, and its size is not known to be right yet.
     unconfirmed_end: Option<u64>,
@@ -74,6 +77,7 @@ impl Patch {
             next: None,
             donated: Vec::new(),
             copied: None,
+            zeros_end: 0,
             replaced_bytes: 0,
             unconfirmed_end: None,
             is_finishing: false,
@@ -122,8 +126,10 @@ impl Patch {
         let floor = || segments.floor(disk, &self.segment, self.offset);
         let at = *self.next.get_or_insert_with(|| floor().unwrap_or(Place { offset: base, position: 0 }));
         match self.copied {
-            Some(copied) if copied < bytes => self.copy_piece(disk, copied..bytes.min(copied + STEP_BYTES)),
-            _ if at.position == bytes || self.is_finishing => self.end(disk),
+            Some(copied) if copied < bytes => {
+                self.copy_piece(disk, copied..bytes.min(copied + STEP_BYTES), at)
+            }
+            _ if at.position == bytes || self.is_finishing => self.end(disk, at),
             _ => self.scan(disk, at),
         }
     }
@@ -145,7 +151,10 @@ impl Patch {
             next = after;
         }
         if next != at {
-            (self.next, self.donated) = (Some(next), Vec::new());
+            if peek(&self.donated).is_ok_and(|info| info.base_offset < next.offset) {
+                self.donated.clear();
+            }
+            self.next = Some(next);
             return Ok(PatchStatus::Running);
         }
         if self.donated.is_empty() {
@@ -159,10 +168,7 @@ impl Patch {
         if self.copied.is_none() {
             return self.create_copy(disk);
         }
-        blocks.overwrite(
-            &*disk.open(&self.copy_path, Open::Direct)?,
-            &std::mem::take(&mut self.donated)[..len],
-        )?;
+        blocks.overwrite(&*self.open_copy(disk)?, &std::mem::take(&mut self.donated)[..len])?;
         let end = at.position + len as u64;
         self.unconfirmed_end = (!is_confirmed && end < self.segment.bytes).then_some(end);
         self.replaced_bytes += len as u64;
@@ -218,22 +224,40 @@ impl Patch {
         Ok(PatchStatus::Running)
     }
 
-    fn copy_piece(&mut self, disk: &dyn Disk, positions: Range<u64>) -> io::Result<PatchStatus> {
+    /// An open would create the copy again if it was removed since the last step.
+    fn open_copy(&self, disk: &dyn Disk) -> io::Result<Arc<dyn File>> {
+        let file = disk.open(&self.copy_path, Open::Direct)?;
+        if Some(file.size()?) < self.copied {
+            Err(io::Error::other("the copy was removed"))
+        } else {
+            Ok(file)
+        }
+    }
+
+    fn copy_piece(&mut self, disk: &dyn Disk, positions: Range<u64>, at: Place) -> io::Result<PatchStatus> {
+        let blocks = Blocks::read(disk, self.segment.location.log_path(), positions.clone())?;
+        write_verified(&*self.open_copy(disk)?, blocks.start, &blocks.buffer)?;
         self.copied = Some(positions.end);
-        let blocks = Blocks::read(disk, self.segment.location.log_path(), positions)?;
-        write_verified(&*disk.open(&self.copy_path, Open::Direct)?, blocks.start, &blocks.buffer)?;
+        let zeros = blocks.start + blocks.readable as u64;
+        if zeros < positions.end {
+            self.zeros_end = positions.end;
+            if zeros < at.position {
+                self.next = Some(Place { offset: self.segment.base, position: 0 });
+            }
+        }
         Ok(PatchStatus::Running)
     }
 
-    fn end(&self, disk: &dyn Disk) -> io::Result<PatchStatus> {
+    fn end(&self, disk: &dyn Disk, at: Place) -> io::Result<PatchStatus> {
         if self.copied.is_none() {
             return Ok(PatchStatus::Unchanged);
         }
-        if self.unconfirmed_end.is_some() {
+        // A block that was unreadable once may be readable again, so the original stays then.
+        if self.unconfirmed_end.is_some() || at.position < self.zeros_end {
             return Err(io::Error::other("the batches of the other replicas do not fill the damaged range"));
         }
         if !mutant::on(Mutant::PatchNotSynced) {
-            disk.open(&self.copy_path, Open::Direct)?.sync()?;
+            self.open_copy(disk)?.sync()?;
         }
         Ok(PatchStatus::Patched)
     }

@@ -111,3 +111,12 @@ fn a_batch_of_another_history_or_another_compaction_is_refused() {
         assert_eq!(patched(&other, &flipped(&other, &[at]), &[], &compacted), result);
     }
 }
+
+#[test]
+fn a_block_that_cannot_be_read_now_is_not_swapped_for_zeros() {
+    let log = log(4, &[7; 3 * BLOCK]);
+    let (file, sector) =
+        (flipped(&log, &[100]), [Broken::sector("0.log", 10 * BLOCK as u64..11 * BLOCK as u64)]);
+    assert!(patched(&log, &file, &sector, &log[..1]).is_none());
+    assert!(patched(&log, &file, &sector, &log) == Some(log.concat()));
+}

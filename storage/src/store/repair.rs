@@ -35,14 +35,15 @@ impl<B: CommitBuffer> Store<B> {
     /// Starts to swap a patch in. Returns false while other work uses the log's files.
     pub fn swap_patch(&mut self, ix: PartitionIx, patch: &Patch) -> bool {
         assert!(*patch.status() == PatchStatus::Patched && self.is_patch_current(ix, patch));
-        let is_moving = self.move_status(ix).is_some() || self.is_paused(ix);
+        let is_paused = self.is_paused(ix);
         let (volume, log) = self.volume_and_log(ix);
-        if is_moving || log.flushing || log.truncation.is_some() || log.cleaning.pass_cuts.is_some() {
+        if is_paused || log.flushing || log.truncation.is_some() || log.cleaning.pass_cuts.is_some() {
             return false;
         }
         (log.flushing, log.damage.is_swapping) = (true, true);
         let (patched, path) = (patch.copy_path.clone(), patch.segment.location.log_path().to_owned());
         volume.jobs.start(Work::SwapPatch { patched, path }, Out::SwapPatch(ix));
+        self.moves.restart(&mut self.shard, ix);
         true
     }
 
