@@ -161,7 +161,8 @@ fn runs_below_the_threshold_do_not_pile_up_in_the_wal() {
         let before = life.store.volume(VolumeIx::FIRST).append_totals().logged;
         assert!(is_gathered(&mut life.store, ix, 16 << 10));
         life.store.volume_mut(VolumeIx::FIRST).take_turn();
-        for _ in 0..2 {
+        // Background writes would take the logged bytes away.
+        for _ in (0..2).filter(|_| operation_bytes == 0) {
             while let Some((id, job)) = life.store.next_job() {
                 life.run(id, job);
             }
