@@ -16,6 +16,7 @@ use ringlog_storage::repair::mutant::{self, Mutant};
 use ringlog_storage::repair::{Patch, PatchStatus};
 use ringlog_storage::store::PartitionIx;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::ops::Range;
 
 /// A request is sent this many times, at this interval.
 const SENDS_MAX: u32 = 5;
@@ -24,6 +25,8 @@ const RESEND_MS: u64 = 1_000;
 const PAUSE_MS: (u64, u64) = (1_000, 600_000);
 /// A verification stays valid at least this long, so that the controller can take the replica out of the ISR.
 const VERIFIED_MS_MIN: u64 = 10_000;
+/// A leader gives way if a patch takes longer, because its readers wait for it.
+const PATCH_WAIT_MS_MAX: u64 = 10_000;
 
 enum Stage {
     Idle {
@@ -53,9 +56,13 @@ type Transition = ControlFlow<Stage, Stage>;
 struct Attempt {
     /// The partition epoch when it began.
     partition_epoch: i32,
+    /// When a replica first sent a batch.
+    received_ms: Option<u64>,
+    /// The offsets that all running replicas have said they cannot read.
+    without_copy: Vec<Range<i64>>,
     /// The damaged offsets that it has tried to patch.
     tried: Vec<i64>,
-    /// The batch that a patch needs, the replicas that were not asked for it yet, and whether one has sent it.
+    /// The batch that a patch needs, the replicas that were not asked for it yet, and whether an asked one may have it.
     wanted: Option<(i64, Vec<i32>, bool)>,
     /// The first offset of the verification.
     from: i64,
@@ -97,6 +104,9 @@ impl Repair {
     /// Goes as far as it can. Returns false once the repair is over.
     pub fn advance<H: Host>(&mut self, cx: &mut Context<'_, H>, may_begin: bool) -> bool {
         let ix = self.ix;
+        if cx.find(&self.key) == Some(ix) && self.blocks_clients(cx) {
+            cx.set_remedy(ix, Remedy::HandOver);
+        }
         while !matches!(self.stage, Stage::Working) {
             if cx.find(&self.key) != Some(ix) {
                 return false;
@@ -115,7 +125,7 @@ impl Repair {
                 Stage::Next => self.next(cx, untried),
                 Stage::Stepped(Step::Patch(patch)) => self.continue_patch(cx, patch),
                 Stage::Stepped(Step::Measured(offsets)) => {
-                    cx.log(ix, RepairEvent::NoCopy(offsets));
+                    self.attempt.without_copy.push(offsets);
                     Continue(Stage::Next)
                 }
                 Stage::Stepped(Step::FreeSpace(bytes)) => self.begin_verification(cx, first, bytes),
@@ -130,6 +140,12 @@ impl Repair {
             }
         }
         true
+    }
+
+    fn blocks_clients<H: Host>(&self, cx: &mut Context<'_, H>) -> bool {
+        let is_slow = self.attempt.received_ms.is_some_and(|ms| cx.now.ms() >= ms + PATCH_WAIT_MS_MAX);
+        self.attempt.verified_by.is_none()
+            && (cx.store().is_offline(self.ix) || (is_slow && self.is_active()))
     }
 
     fn begin_if_due<H: Host>(
@@ -155,7 +171,7 @@ impl Repair {
 
     fn next<H: Host>(&mut self, cx: &mut Context<'_, H>, untried: Option<i64>) -> Transition {
         let Some(offset) = untried else { return self.work(cx, Work::FreeSpace(self.ix)) };
-        // A log that refuses appends must not keep the leadership for the time of a patch.
+        // Replication resumes an offline log only after a truncation.
         if cx.store().is_offline(self.ix) || mutant::on(Mutant::NeverPatches) {
             self.attempt.tried.push(offset);
             return self.hand_over(cx);
@@ -201,7 +217,7 @@ impl Repair {
                     };
                     self.work(cx, Work::Measure(self.ix, Box::new(read), offset))
                 }
-                // The other replicas' batches differ, or the damage is not in the segment.
+                // A replica is silent, its batches differ, or the damage is not in the segment.
                 _ => self.hand_over(cx),
             },
         }
@@ -243,9 +259,14 @@ impl Repair {
             }
             return Break(Stage::Asking(pending, patch));
         }
+        if pending.response != Some(Response::Unavailable) {
+            self.attempt.wanted.iter_mut().for_each(|(.., may_have)| *may_have = true);
+        } else if patch.is_none() {
+            self.log_missing(cx);
+        }
         match (pending.response, patch) {
             (Some(Response::Batches(batches)), Some(mut patch)) => {
-                self.attempt.wanted.iter_mut().for_each(|(.., is_received)| *is_received = true);
+                self.attempt.received_ms.get_or_insert(cx.now.ms());
                 patch.donate(batches.into());
                 self.continue_patch(cx, patch)
             }
@@ -278,6 +299,7 @@ impl Repair {
         free_bytes: u64,
     ) -> Transition {
         let Some(node) = cx.source(&self.key) else {
+            self.log_missing(cx);
             return self.pause(cx, "no other replica is in sync".to_owned());
         };
         // A compacted log that ends below its leader's purge offset starts over.
@@ -300,6 +322,11 @@ impl Repair {
         cx.log(self.ix, RepairEvent::Verified { offset: self.attempt.from, node });
         cx.set_remedy(self.ix, Remedy::Truncate { node, from: self.attempt.from });
         Break(Stage::Idle { until_ms: cx.now.ms() + self.pause_ms.max(VERIFIED_MS_MIN) })
+    }
+
+    /// The message advises to delete records, so it comes only once a copy has failed too: the archive may have them.
+    fn log_missing<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        self.attempt.without_copy.drain(..).for_each(|offsets| cx.log(self.ix, RepairEvent::NoCopy(offsets)));
     }
 
     fn pause<H: Host>(&self, cx: &mut Context<'_, H>, cause: String) -> Transition {

@@ -107,7 +107,7 @@ mod tests {
             let (shard, looked) = (Rc::clone(shard), look(Rc::clone(shard), ix, read));
             begin_later(async move {
                 looked.await;
-                let is_lost = shard.replicas().replication().lost().any(|(lost, _)| lost == ix);
+                let is_lost = shard.replicas().replication().is_corrupt(ix);
                 let _ = tell.send(is_lost);
             });
         });
@@ -137,11 +137,10 @@ mod tests {
         let lab = lab(data.path());
         let mut client = lab.client();
         for (name, records, _) in TOPICS {
-            // The checksum does not cover the epoch.
-            let error = if name == "epoch" { 0 } else { STORAGE_ERROR };
-            let offsets = [records, 2 * records, 3 * records - 1];
-            let errors = offsets.map(|offset| client.fetch(name, 0, offset).error_code);
-            assert_eq!(errors, [0, error, error], "{name}");
+            let mut error_at = |offset| client.fetch(name, 0, offset).error_code;
+            assert_eq!([error_at(records), error_at(2 * records)], [0, STORAGE_ERROR], "{name}");
+            // The broker corrects a wrong epoch by itself.
+            assert!(name == "epoch" || error_at(3 * records - 1) == STORAGE_ERROR, "{name}");
         }
     }
 
