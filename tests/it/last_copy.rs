@@ -11,10 +11,10 @@ use ringlog_tests::files::{files, flip, partition_folder};
 use ringlog_tests::requests::{batch, batches, create_topic};
 use serde_json::Value;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub(crate) const PATCHED: &str = "patched a damaged segment";
-const SEGMENT_BYTES: u64 = 1 << 20;
 const BATCH_RECORDS: i64 = 50;
 /// Bytes of a batch.
 const EPOCH: usize = 15;
@@ -112,10 +112,8 @@ fn scrub_until_intact(cluster: &Cluster) {
     });
 }
 
-/// What a broker has written to its drive, or sent.
-fn written_bytes(cluster: &Cluster, id: i32) -> u64 {
-    let io = std::fs::read_to_string(format!("/proc/{}/io", cluster.broker(id).pid())).unwrap();
-    io.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
+fn segment_inodes(cluster: &Cluster, id: i32) -> Vec<u64> {
+    segments(cluster, id).iter().map(|segment| segment.metadata().unwrap().ino()).collect()
 }
 
 #[test]
@@ -142,15 +140,13 @@ fn a_scrub_repairs_three_damaged_replicas_with_one_segment_each() {
         damage(&mut cluster, id, offset, VALUE);
         leader(&cluster, "t", 3);
     }
-    let before = [1, 2, 3].map(|id| (id, written_bytes(&cluster, id)));
+    let before = [1, 2, 3].map(|id| (id, segment_inodes(&cluster, id)));
     assert_eq!(cluster.broker(1).cli(&["disk", "scrub"]).status, Some(1));
     for (id, before) in before {
         cluster.broker(id).wait_stderr(PATCHED, 1);
-        let written = written_bytes(&cluster, id) - before;
-        assert!(
-            (SEGMENT_BYTES / 4..2 * SEGMENT_BYTES).contains(&written),
-            "broker {id} has written {written} bytes"
-        );
+        cluster.broker(id).wait_stderr(&format!("bytes={}", batch_at(0).len()), 1);
+        let after = segment_inodes(&cluster, id);
+        assert_eq!(before.iter().zip(&after).filter(|(old, new)| old != new).count(), 1, "broker {id}");
     }
     scrub_until_intact(&cluster);
     consume(&cluster, "t", 0..9_500);
