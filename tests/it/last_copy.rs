@@ -219,7 +219,11 @@ fn after_an_outage() -> Cluster {
     cluster.ids().iter().for_each(|id| cluster.broker(*id).signal("STOP"));
     cluster.ids().iter().for_each(|id| cluster.take(*id).kill());
     // A host without power refuses no connection.
-    let _silent = std::net::TcpListener::bind(cluster.peer_address(3));
+    let mut silent = None;
+    eventually("the killed broker's port is free", || {
+        silent = std::net::TcpListener::bind(cluster.peer_address(3)).ok();
+        silent.is_some()
+    });
     cluster.start_again(&[1, 2]);
     cluster
 }
