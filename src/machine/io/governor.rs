@@ -158,7 +158,10 @@ impl Governor {
             None => 0.0,
         };
         self.operation_weight = (self.operation_weight + step).clamp(0.0, OPERATION_WEIGHT_MAX);
-        self.gathering.observe(now_ns, &sustained, self.limits.bytes.limit());
+        // The peak may stem from a burst. Large operations at a limit show what the drive takes now.
+        let is_shown = limit.is_some() && sustained.has_large_operations();
+        let bytes_per_s = if is_shown { Some(sustained.bytes) } else { self.limits.bytes.limit() };
+        self.gathering.observe(now_ns, &sustained, bytes_per_s);
         self.crowded = match self.crowded {
             Some(window) => self.resized(window, &rates),
             None => self.first_window(limit, &sustained),
@@ -239,6 +242,26 @@ impl Governor {
                 .limit()
                 .map(|limit| (limit / cost).max(appended) as u64),
             is_gathering: self.gathering.needed_ns.is_some(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saturated_drive_gathers_although_a_burst_has_raised_its_peak() {
+        let (mut governor, mut totals) = (Governor::new(1, 4), Totals::default());
+        for period in 0..8 {
+            let (bytes, logged) = if period < 4 { (12_000_000, 0) } else { (8_000_000, 4_000_000) };
+            totals.bytes += bytes;
+            totals.operations += bytes / 150_000;
+            totals.queued_ns += PERIOD_NS;
+            totals.appends.appended += logged;
+            totals.appends.logged += logged;
+            governor.observe(period * PERIOD_NS, totals, None);
+            assert_eq!(governor.headroom().is_gathering, period > 4, "period {period}");
         }
     }
 }

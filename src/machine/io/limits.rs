@@ -119,6 +119,10 @@ impl Rates {
     pub fn is_saturated(&self) -> bool {
         self.queued_share >= SATURATED_SHARE
     }
+
+    pub fn has_large_operations(&self) -> bool {
+        self.bytes > MEDIUM_BYTES * self.operations
+    }
 }
 
 /// What a drive runs out of.
@@ -183,7 +187,7 @@ impl Limits {
             return None;
         }
         let (large_bytes, large_share) = LARGE_BYTES_AND_SHARE;
-        if mean_bytes >= large_bytes || (mean_bytes > MEDIUM_BYTES && bytes_share >= large_share) {
+        if mean_bytes >= large_bytes || (rates.has_large_operations() && bytes_share >= large_share) {
             self.bytes.confirm(rates.bytes);
         } else if mean_bytes > SMALL_BYTES && bytes_share >= NEAR_PEAK {
             self.bytes.confirm(self.bytes.per_s);
