@@ -1,7 +1,7 @@
 //! The shell of [repairs](ringlog_machine::replica::repair): runs their jobs, and logs their events.
 
 use super::Shard;
-use super::file_reads::on_thread;
+use super::storage_io::blocking_on;
 use crate::device::with_class;
 use crate::logging;
 use crate::runtime::blocking::Lane;
@@ -12,10 +12,11 @@ use std::rc::Rc;
 pub(super) async fn run_job(shard: Rc<Shard>, job: Box<RepairJob>) {
     let (lane, class) =
         if job.is_housekeeping() { (Lane::General, Class::Deletion) } else { (Lane::Read, Class::Copy) };
-    let output = on_thread(&shard, job.volume(), lane, move |segments, disk| {
-        with_class(class, || job.run(segments, disk))
-    })
-    .await;
+    let volume = job.volume();
+    let dir = &shard.shared.data_dirs[volume];
+    let (disk, segments) = (dir.disk.clone(), dir.segments.clone());
+    let output =
+        blocking_on(&shard, volume, lane, move || with_class(class, || job.run(&segments, &*disk))).await;
     shard.pulse().beat();
     shard.input().on_repair_job(shard.timing.read_time(), output);
 }
