@@ -2,7 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `mod` | [`Repairer`]: which replicas are repaired now, and when the files of a repair are removed |
+//! | `mod` | `Repairer`: which replicas are repaired now, and when the files of a repair are removed |
 //! | `attempt` | the repair of one replica: patches, and otherwise the verification that precedes a truncation |
 //! | `donor` | reads records for the repairs of other brokers |
 //! | `context`, `job` | what these can reach; their blocking work |
