@@ -47,7 +47,7 @@ pub fn is_repeated() -> bool {
 const REPEATED: u64 = 8;
 
 /// Runs a seed, some of them twice to compare.
-fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
+pub fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         let first = W::run(seed, counts);
         counts.add_rows(&rows::take());

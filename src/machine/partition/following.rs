@@ -351,7 +351,10 @@ impl Replication {
             // An empty log may begin anew, too: a cut leaves one where the log start lay inside a batch that went.
             if following.anew.take().is_some() || batch.info.base_offset < end {
                 assert!(begins, "a fetched batch replaces only a log that is empty or was given up");
-                self.lost.remove(&ix);
+                // A missed tombstone also leads here, and then no repair has asked for the segments.
+                if let Some(lost) = self.lost.remove(&ix).filter(|_| start < end) {
+                    lost.keep_segments(ix, replica.policy.verifies_repairs, store);
+                }
                 // The log starts where it was asked for, also within the batch. Where it did before may be another history's.
                 let log_start = if mutant::on(Mutant::OldStartStays) { start } else { next };
                 following.mark.log_start = following.mark.log_start.max(log_start);

@@ -63,6 +63,14 @@ impl Lost {
         is_first
     }
 
+    /// The next truncation keeps the damaged segment, or all that it removes.
+    pub fn keep_segments<B: CommitBuffer>(&self, ix: PartitionIx, all: bool, store: &mut Store<B>) {
+        if all {
+            store.keep_truncated(ix);
+        }
+        store.keep_damaged(ix, self.first());
+    }
+
     /// Whether the leader has verified the records from `start` on, or need not.
     fn may_truncate(&self, replica: &Replica, start: i64) -> bool {
         let Place::Following(following) = &replica.place else { return false };
@@ -214,15 +222,12 @@ impl Replication {
         if !lost.may_truncate(replica, truncation_start(store, ix, offset)) {
             return false;
         }
-        if replica.policy.verifies_repairs {
-            store.keep_truncated(ix);
-        }
         let (start, segment) = (store.start_offset(ix), store.segment_start(ix, offset));
         assert!(offset.max(start) < store.end_offset(ix), "a repair removes records that the log has");
         assert!(segment <= offset.max(start), "a repair removes the damaged offset");
         let is_full =
             segment <= start || matches!(lost.remedy, Remedy::Truncate { from, .. } if from <= start);
-        store.keep_damaged(ix, offset);
+        lost.keep_segments(ix, replica.policy.verifies_repairs, store);
         // The leader says where its log starts. What was deleted here may have been another history's.
         self.part(ix, if is_full { Step::Anew(0) } else { Step::Cut(segment) }, store);
         let is_given_up = self.following(ix).is_some_and(|following| following.begins_anew());

@@ -11,7 +11,7 @@ mod outage;
 use super::{Event, Fault, Promise, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
-use crate::seeds::{Simulated, must_be_caught, run_all};
+use crate::seeds::{Simulated, must_be_caught, run_all, run_seed};
 use ringlog_machine::metadata::features::{LEVEL_13, LEVEL_MAX};
 use ringlog_machine::metadata::{NewTopic, durability_mutant as election};
 use ringlog_storage::PartitionKey;
@@ -114,6 +114,13 @@ impl Simulated for AnyReplicas {
 #[test]
 fn seeds() {
     run_all::<AnyReplicas>();
+}
+
+#[test]
+fn a_damaged_follower_that_missed_a_tombstone_keeps_its_segments() {
+    for seed in [4_078, 6_608, 15_715] {
+        run_seed::<AnyReplicas>(seed, &mut Counts::new(AnyReplicas::EXPECTED));
+    }
 }
 
 macro_rules! bugs {
