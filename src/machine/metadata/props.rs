@@ -250,12 +250,24 @@ pub(super) fn check_replicas(before: &Image, after: &Image) {
             assert!(!is_smaller || is_new_epoch, "a replica is gone: {old:?} becomes {new:?}");
             let stays = |id: &i32| new.isr.contains(id) && !new.removing.contains(id);
             let has_copies = new.replicas.iter().filter(|id| stays(id)).count() >= after.copies(topic, new);
-            let is_done = new.adding.iter().all(stays)
+            // A partition that leaves `quorum` also waits for an ISR change from its leader.
+            let is_done = !new.is_leaving_quorum()
+                && new.adding.iter().all(stays)
                 && has_copies
                 && new.replicas.iter().any(|id| stays(id) && after.is_unfenced(*id));
             assert!(!(new.is_reassigning() && is_done), "nothing is left to wait for: {new:?}");
         }
     }
+}
+
+#[test]
+fn a_reassignment_that_leaves_quorum_may_wait_with_a_whole_isr() {
+    let mut cluster = Cluster::with_directories(3, &[0]);
+    let (id, before) = (cluster.topic("t", 1, 3), cluster.image.clone());
+    let partitions = vec![Reassign { topic: "t".into(), index: 0, replicas: Some(vec![1]) }];
+    cluster.run(&Command::AlterPartitionReassignments { partitions, allow_factor_change: true });
+    assert!(cluster.image.partition(id, 0).unwrap().is_reassigning());
+    check_replicas(&before, &cluster.image);
 }
 
 /// The delta turns what shards knew before into what they must know after.
