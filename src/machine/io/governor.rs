@@ -205,7 +205,9 @@ impl Governor {
             return Policy { pace, window: self.crowded.unwrap_or(usize::MAX) };
         }
         let bytes_per_s = self.limits.bytes.per_s;
-        let operation_bytes = self.operation_weight * bytes_per_s / self.limits.operations.per_s;
+        // Work with debt, such as the read of a backlog, uses many bytes and few operations.
+        let left_bytes_per_s = (bytes_per_s - self.average.indebted_bytes).max(0.0);
+        let operation_bytes = self.operation_weight * left_bytes_per_s / self.limits.operations.per_s;
         let operation_bytes = (operation_bytes as u64).min(DIRECT_RUN_BYTES);
         let turn_ns = TURN_NS_MIN.max(TURN_LATENCIES * self.latency_ns);
         let wanted_bytes = (bytes_per_s * turn_ns as f64 / 1e9) as u64;

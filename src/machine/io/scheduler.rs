@@ -16,6 +16,7 @@
 //!
 //! Shares protect the cores, so they grow with the number of shards, and do not apply while no shard is loaded. With such
 //! spare CPU, concurrent requests also divide a limit, so that their pieces overlap and use the device's whole bandwidth.
+//! Consumers with debt have no share and always divide their limit, unless a replica that is out of sync has debt too.
 //!
 //! Contract of [`Scheduler`]:
 //! - in: [`observe`](Scheduler::observe) first, then [`request`](Scheduler::request) or [`finish`](Scheduler::finish);
@@ -42,6 +43,11 @@ const SCAN_PART: u64 = 4;
 const COMPACTION_PART: u64 = 2;
 /// Scrubs get this fraction of the time, the smallest of all classes.
 const SCRUB_PART: f64 = 32.0;
+/// Consumers' share is never below this rate. Otherwise it would leave a slow device idle, and the cores too.
+const READ_BYTES_PER_S_MIN: u64 = 128 << 20;
+/// Consumers' reads ahead of a commit have at most this size, or take at most this time. On a drive that they saturate, commits
+/// queue, which lengthens the slice and so their queue again. A lower limit gives producers shorter runs, which cost more bytes.
+const READ_LIMIT_MAX: (u64, u64) = (1_792 << 10, 6_000_000);
 /// The shares of clients and of compaction are for this many shards.
 const SHARDS_PER_SHARE: usize = 2;
 /// With spare CPU, concurrent requests divide a limit into this many pieces.
@@ -70,6 +76,17 @@ pub struct Load {
 impl Load {
     fn shares(&self) -> usize {
         (self.shards / SHARDS_PER_SHARE).max(1)
+    }
+
+    /// A replica that is out of sync comes before the consumers.
+    fn debt(&self, class: Class) -> Debt {
+        let yields = class == Class::Read && self.debts[Class::Copy as usize] > Debt::NONE;
+        if yields { Debt::NONE } else { self.debts[class as usize] }
+    }
+
+    /// Whether a class's limit is divided among overlapping pieces.
+    fn overlaps(&self, class: Class) -> bool {
+        self.has_spare_cpu() || (class == Class::Read && self.debt(class) > Debt::NONE)
     }
 
     /// Whether the cores can afford smaller pieces, which cost more wake-ups.
@@ -184,7 +201,12 @@ impl<T> Scheduler<T> {
         };
         if let Some(part) = self.read_part(&request) {
             let from_ns = self.resume_ns[at].max(self.now_ns.saturating_sub(self.patience_ns()));
-            self.resume_ns[at] = from_ns.min(self.now_ns) + (part * cost_ns as f64) as u64;
+            let mut share_ns = (part * cost_ns as f64) as u64;
+            if request.class == Class::Read {
+                share_ns =
+                    share_ns.min(bytes * 1_000_000_000 / (READ_BYTES_PER_S_MIN * self.load.shares() as u64));
+            }
+            self.resume_ns[at] = from_ns.min(self.now_ns) + share_ns;
         }
         self.last_id += 1;
         let (id, sample) = (self.last_id, sampled_bytes.and_then(|sampled| self.sample(&request, sampled)));
@@ -270,7 +292,7 @@ impl<T> Scheduler<T> {
                 sample.others_ns += piece.cost_ns;
             }
         }
-        let may_overlap = self.load.has_spare_cpu() && !self.is_idle_for(request.class);
+        let may_overlap = self.load.overlaps(request.class) && !self.is_idle_for(request.class);
         (self.in_flight.is_empty() || may_overlap).then_some(sample)
     }
 
@@ -281,11 +303,14 @@ impl<T> Scheduler<T> {
     }
 
     fn limit_ns(&self, class: Class) -> u64 {
-        let limit_ns = self.limit_with(self.load.debts[class as usize]);
-        if matches!(class, Class::Search | Class::Upload | Class::Scrub) && !self.load.is_light {
-            limit_ns / SCAN_PART
-        } else {
-            limit_ns
+        let limit_ns = self.limit_with(self.load.debt(class));
+        match class {
+            Class::Search | Class::Upload | Class::Scrub if !self.load.is_light => limit_ns / SCAN_PART,
+            Class::Read => {
+                let (bytes, ns) = READ_LIMIT_MAX;
+                limit_ns.min(self.costs[Operation::Read as usize].time_ns(bytes).max(ns))
+            }
+            _ => limit_ns,
         }
     }
 
@@ -300,6 +325,7 @@ impl<T> Scheduler<T> {
             (Class::Compaction, Operation::Read) => {
                 (COMPACTION_PART * self.slice_ns()) as f64 / self.limit_ns(Class::Compaction) as f64
             }
+            (Class::Read, _) if self.load.debt(Class::Read) > Debt::NONE => return None,
             (Class::Scrub, _) => return Some(SCRUB_PART),
             (class, _) => client_part(class)? as f64,
         };
@@ -325,7 +351,7 @@ impl<T> Scheduler<T> {
             return max;
         }
         let is_concurrent = !self.in_flight.is_empty() || self.waiting[request.class as usize].len() > 1;
-        let pieces = if is_concurrent && self.load.has_spare_cpu() { OVERLAPPING_PIECES } else { 1 };
+        let pieces = if is_concurrent && self.load.overlaps(request.class) { OVERLAPPING_PIECES } else { 1 };
         self.costs[request.operation as usize].bytes_in(self.limit_ns(request.class) / pieces).clamp(min, max)
     }
 
@@ -404,7 +430,27 @@ mod tests {
             };
             (1..=1_000).filter(has_read).count()
         });
-        assert!((230..280).contains(&pieces[0]) && pieces[1] > pieces[0] * 3 / 2, "{pieces:?}");
+        assert!((280..400).contains(&pieces[0]) && pieces[1] > pieces[0] * 3 / 2, "{pieces:?}");
+    }
+
+    #[test]
+    fn consumers_with_debt_have_no_share_unless_a_replica_has_debt_too() {
+        let request = Request { class: Class::Read, operation: Operation::Read, bytes: 1 << 20 };
+        let has_share = [&[][..], &[Class::Read], &[Class::Read, Class::Copy]].map(|indebted| {
+            let debts = Class::ALL.map(|class| Debt(indebted.contains(&class).into()));
+            with_writes(Load { debts, ..WRITING }, &[], 0).read_part(&request).is_some()
+        });
+        assert_eq!(has_share, [true, false, true]);
+    }
+
+    #[test]
+    fn slow_commits_do_not_enlarge_the_reads_of_consumers_without_bound() {
+        let mut scheduler = with_writes(WRITING, &[], 0);
+        scheduler.foreground_ns = 2 * SLICE_NS_MAX;
+        scheduler
+            .request(Request { class: Class::Read, operation: Operation::Read, bytes: 4 << 20 }, Class::Read);
+        let (_, grant) = scheduler.next_grant().unwrap();
+        assert!(scheduler.costs[Operation::Read as usize].time_ns(grant.bytes) <= READ_LIMIT_MAX.1);
     }
 
     #[test]
