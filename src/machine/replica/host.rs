@@ -60,6 +60,11 @@ pub trait Host {
         0
     }
 
+    /// Whether a volume's drive has left a read or a write unfinished for too long.
+    fn is_hung(&self, _volume: VolumeIx) -> bool {
+        false
+    }
+
     /// How long this shard has waited for a volume without a completion.
     fn stalled_ms(&self, _volume: VolumeIx) -> u64 {
         0

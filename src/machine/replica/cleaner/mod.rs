@@ -118,6 +118,8 @@ pub struct Cleaner {
     queue: VecDeque<PartitionIx>,
     next_turn_ms: u64,
     running: Option<Running>,
+    /// Passes whose step met a hung drive, at most one for each volume. They continue once it has returned.
+    suspended: Vec<Running>,
     unfinished: BTreeMap<PartitionIx, Unfinished>,
     totals: CleanerTotals,
     growth: Growth,
@@ -167,7 +169,7 @@ impl Cleaner {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.running.is_none() && self.queue.is_empty()
+        self.running.is_none() && self.queue.is_empty() && self.suspended.iter().all(Running::is_on_worker)
     }
 
     /// Scans have no deadline: the regular ticks are frequent enough.
@@ -225,8 +227,12 @@ impl Cleaner {
         {
             return None;
         }
-        let leased =
-            self.leases.bounds(cx.now.ms(), partition, cx.host.is_disk_low(cx.logs.store.volume_of(ix)));
+        let volume = cx.logs.store.volume_of(ix);
+        if cx.host.is_hung(volume) || self.suspended.iter().any(|pass| pass.volume == volume || pass.ix == ix)
+        {
+            return None;
+        }
+        let leased = self.leases.bounds(cx.now.ms(), partition, cx.host.is_disk_low(volume));
         let backlog = backlog(cx.logs, partition, cx.now.wall_ms, leased.stable)?;
         let Logs { store, replication, .. } = &mut *cx.logs;
         let state = store.compaction_state(ix);
@@ -262,6 +268,15 @@ impl Cleaner {
 
     /// Continues the pass, or begins the next one. Every change pushes an effect.
     pub(super) fn advance<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        if let Some(hung) = self.running.take_if(|pass| pass.is_on_worker() && cx.host.is_hung(pass.volume)) {
+            // The logs of other drives must not wait for it, on this shard or on another.
+            self.suspended.push(hung);
+            cx.host.with_cleaner_limits(|limits| limits.release(self.shard));
+        }
+        if self.running.is_none() {
+            // It may exceed `log.cleaner.threads` until it ends: it has its key map already.
+            self.running = self.suspended.extract_if(.., |pass| !pass.is_on_worker()).next();
+        }
         if self.running.is_none() && cx.now.ms() >= self.next_turn_ms {
             self.begin_next(cx);
         }
@@ -314,8 +329,9 @@ impl Cleaner {
 
     /// An [`Effect::Clean`] is done.
     pub(super) fn on_step<H: Host>(&mut self, cx: &mut Context<'_, H>, pass: Box<Pass>) {
-        let (read, written) =
-            self.running.as_mut().expect("a step was running").on_step(cx, &self.config, pass);
+        let running =
+            self.running.iter_mut().chain(&mut self.suspended).find(|it| it.volume == pass.volume());
+        let (read, written) = running.expect("a step was running").on_step(cx, &self.config, pass);
         self.totals.read_bytes += read;
         self.totals.written_bytes += written;
     }

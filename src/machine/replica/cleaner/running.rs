@@ -5,7 +5,7 @@ use crate::config::CleanerConfig;
 use crate::io::Debt;
 use crate::replica::{Effect, Host};
 use ringlog_storage::compaction::{Budget, Pass, PassStatus};
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 
 /// The size of a step beside producers. A smaller one would not fill a turn at the device.
 const BUSY_PIECES: usize = 2;
@@ -18,6 +18,7 @@ const RESERVE_BYTES: u64 = 1 << 20;
 
 pub(super) struct Running {
     pub ix: PartitionIx,
+    pub volume: VolumeIx,
     /// `None` while a worker has it.
     pass: Option<Box<Pass>>,
     pub began_ns: u64,
@@ -28,7 +29,18 @@ pub(super) struct Running {
 
 impl Running {
     pub fn new(ix: PartitionIx, pass: Pass, now_ns: u64) -> Running {
-        Running { ix, pass: Some(Box::new(pass)), began_ns: now_ns, resume_ns: now_ns, io_bytes: (0, 0) }
+        Running {
+            ix,
+            volume: pass.volume(),
+            pass: Some(Box::new(pass)),
+            began_ns: now_ns,
+            resume_ns: now_ns,
+            io_bytes: (0, 0),
+        }
+    }
+
+    pub fn is_on_worker(&self) -> bool {
+        self.pass.is_none()
     }
 
     /// An output that waits for a checkpoint needs no timer: the checkpoint's last job is an input.
