@@ -26,8 +26,8 @@ pub struct Backlog {
 /// Gives the backlog cache a chance to grow or shrink.
 pub fn resize_cache(shard: &mut Shard, rng: &mut Rng, counts: &mut Counts) {
     let cache = shard.store.backlog_cache_mut();
-    let (allowed, is_idle) = (rng.pick(&[40 << 10, usize::MAX, usize::MAX, usize::MAX]), rng.percent(80));
-    if let Some(resize) = cache.next_resize(allowed, is_idle) {
+    let allowed = rng.pick(&[40 << 10, usize::MAX, usize::MAX, usize::MAX]);
+    if let Some(resize) = cache.next_resize(allowed) {
         cache.resized(resize.run());
         counts.note("backlog cache resized");
     }

@@ -1,5 +1,5 @@
-//! Resizes the shard's backlog cache. The cache decides; this task tells it whether the broker is idle and how much memory
-//! the host can spare, and has a helper thread allocate and free.
+//! Resizes the shard's backlog cache. The cache decides; this task passes it the memory that the host can spare, and has a
+//! helper thread allocate and free.
 
 use super::{Shard, file_reads};
 use crate::clock::monotonic_ms;
@@ -9,13 +9,8 @@ use std::rc::Rc;
 
 /// How often the host's free memory is checked, once the cache is in use.
 const CHECK_MS: u64 = 1_000;
-/// The broker is idle after this long without records in or out.
-const IDLE_MS: u64 = 100;
-
-/// Changes whenever a shard of this broker sends records.
-fn bytes_sent(shard: &Shard) -> u64 {
-    shard.shared.counters.iter().map(|shard| shard.fetch_bytes.get() + shard.replicated_bytes.get()).sum()
-}
+/// How often the cache grows while records arrive. It drops what the tails evict in the first such period.
+const GROW_MS: u64 = 100;
 
 /// Runs until the shard stops.
 pub(super) async fn run(shard: Rc<Shard>) {
@@ -29,8 +24,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
     let size = || memory() + shard.store().backlog_cache().lent();
     let (mut allowed, mut next_check_ms) = (limit, 0);
     while !shard.clients.is_stopping.get() {
-        let (sent, was_growing) = (bytes_sent(&shard), wants_memory());
-        shard.timers.sleep(if was_growing { IDLE_MS } else { CHECK_MS }).await;
+        let is_busy = wants_memory() || file_reads::is_disk_busy(&shard);
+        shard.timers.sleep(if is_busy { GROW_MS } else { CHECK_MS }).await;
         while !shard.clients.is_stopping.get() && (size() > 0 || wants_memory() || allowed < limit) {
             if monotonic_ms() >= next_check_ms {
                 let bounds = blocking(HostMemory::read).await;
@@ -43,8 +38,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             if memory() <= own_limit && !wants_memory() {
                 break;
             }
-            let is_idle = bytes_sent(&shard) == sent && !file_reads::is_disk_busy(&shard);
-            let resize = shard.input().replicas.store_mut().backlog_cache_mut().next_resize(allowed, is_idle);
+            let resize = shard.input().replicas.store_mut().backlog_cache_mut().next_resize(allowed);
             let Some(resize) = resize else { break };
             let chunks = blocking(move || resize.run()).await;
             shard.input().replicas.store_mut().backlog_cache_mut().resized(chunks);

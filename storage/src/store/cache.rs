@@ -5,9 +5,7 @@
 //! ```
 //!
 //! The cache only exchanges chunks, one for one, so an append never waits for new memory because of it. It gets memory of
-//! its own through [`Resize`], which runs on a helper thread. The first use of a page is expensive: 0.1 CPU s/GB on bare
-//! memory, and 0.9 in a virtual machine that returns free pages to its host, which is as much as producing costs. So the
-//! cache grows only by what it has had to drop: at once while the broker is idle, and by a small share of it under load.
+//! its own through [`Resize`], which runs on a helper thread. It grows as fast as the tails evict, up to its limit.
 //!
 //! Chunks are never invalidated. Their keys hold the partition's handle and its truncation count, so those of a deleted or
 //! truncated log are not found again, and leave by age.
@@ -19,9 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The number of chunk sizes. Each is twice the one before.
 const SIZES: usize = (CHUNK_BYTES_MAX / CHUNK_BYTES_MIN).ilog2() as usize + 1;
-/// Under load, the cache grows by one byte for this many that it drops. That adds under 0.015 CPU s/GB.
-const DROPPED_PER_GROWN: usize = 64;
-/// The most bytes that one [`Resize`] allocates. A request that ends an idle time competes with one at most.
+/// The most bytes that one [`Resize`] allocates.
 const GROW_BYTES_MAX: usize = 2 * CHUNK_BYTES_MAX;
 /// The most bytes that one [`Resize`] frees.
 const SHRINK_BYTES_MAX: usize = 16 << 20;
@@ -75,7 +71,7 @@ struct Class {
     cached: VecDeque<(Key, u64)>,
     /// The clock when a tail last evicted a chunk of this size.
     last_used: u64,
-    /// Bytes that were dropped for lack of memory, less what has been allocated since.
+    /// Bytes that the tails have evicted, less what has been allocated since.
     missing: usize,
 }
 
@@ -122,8 +118,6 @@ pub struct BacklogCache {
     memory: usize,
     /// Bytes that the tails have evicted.
     clock: u64,
-    /// Bytes by which it may grow under load.
-    credit: usize,
 }
 
 // `Store` is released as `UnwindSafe`. The map would ask its chunks to be `RefUnwindSafe`, although it never shares them.
@@ -177,10 +171,7 @@ impl BacklogCache {
         self.clock += capacity as u64;
         let class = &mut self.classes[class_of(capacity)];
         class.last_used = self.clock;
-        if class.unused.is_empty() {
-            class.missing = (class.missing + capacity).min(self.limit);
-            self.credit = (self.credit + capacity / DROPPED_PER_GROWN).min(GROW_BYTES_MAX);
-        }
+        class.missing = (class.missing + capacity).min(self.limit);
         let Some(spare) = self.take_oldest(class_of(capacity)) else { return evicted.chunk };
 
         let Evicted { segment, start, chunk, next_offset, batches, .. } = evicted;
@@ -260,14 +251,14 @@ impl BacklogCache {
     }
 
     /// The next change of size, if one is due. `allowed` is the most memory that the host can spare for this cache now.
-    pub fn next_resize(&mut self, allowed: usize, is_idle: bool) -> Option<Resize> {
+    pub fn next_resize(&mut self, allowed: usize) -> Option<Resize> {
         self.set_allowed(allowed);
         let limit = self.own_limit();
         if self.memory > limit {
             let freed = self.free((self.memory - limit).min(SHRINK_BYTES_MAX), u64::MAX);
             return Some(Resize { freed, ..Resize::default() });
         }
-        let (class, bytes) = self.wanted(is_idle)?;
+        let (class, bytes) = self.wanted()?;
         let capacity = CHUNK_BYTES_MIN << class;
         // At the limit, chunk sizes follow the workload: those that are more than twice as old as this size make room.
         let own = &self.classes[class];
@@ -278,20 +269,19 @@ impl BacklogCache {
         // Without room, the demand lapses. Otherwise it would hide that of the other sizes.
         let class = &mut self.classes[class];
         class.missing = if count == 0 { 0 } else { class.missing - count * capacity };
-        self.credit = self.credit.saturating_sub(bytes);
         (count > 0 || !freed.is_empty()).then_some(Resize { freed, capacity, count })
     }
 
-    /// Whether it would try to grow if the broker were idle.
+    /// Whether the next resize would try to grow it.
     #[must_use]
     pub fn wants_memory(&self) -> bool {
-        self.wanted(true).is_some()
+        self.wanted().is_some()
     }
 
     /// The class that misses the most, and the bytes to allocate for it now.
-    fn wanted(&self, is_idle: bool) -> Option<(usize, usize)> {
+    fn wanted(&self) -> Option<(usize, usize)> {
         let (class, missing) = self.classes.iter().map(|c| c.missing).enumerate().max_by_key(|c| c.1)?;
-        let bytes = missing.min(if is_idle { GROW_BYTES_MAX } else { self.credit });
+        let bytes = missing.min(GROW_BYTES_MAX);
         Some((class, bytes)).filter(|_| bytes >= CHUNK_BYTES_MIN << class)
     }
 

@@ -12,8 +12,8 @@ const MIB: usize = 1 << 20;
 const KEY: PartitionKey = PartitionKey { topic: Uuid::from_u128(1), partition: 0 };
 
 /// Does every resize that is due.
-fn resize(cache: &mut BacklogCache, allowed: usize, is_idle: bool) {
-    while let Some(resize) = cache.next_resize(allowed, is_idle) {
+fn resize(cache: &mut BacklogCache, allowed: usize) {
+    while let Some(resize) = cache.next_resize(allowed) {
         cache.resized(resize.run());
         cache.check();
     }
@@ -42,36 +42,30 @@ fn evict(cache: &mut BacklogCache, capacity: usize, bytes: usize) {
 }
 
 #[test]
-fn it_grows_by_what_it_dropped_when_idle_and_by_a_small_share_under_load() {
+fn it_grows_as_fast_as_the_tails_evict() {
     let mut cache = with_limit(32 * MIB);
-    resize(&mut cache, usize::MAX, true);
-    assert_eq!(cache.memory(), 0, "nothing was dropped");
-    evict(&mut cache, MIB, 10 * MIB);
-    resize(&mut cache, usize::MAX, false);
-    assert_eq!(cache.memory(), 0);
-    resize(&mut cache, usize::MAX, true);
-    assert_eq!(cache.memory(), 10 * MIB);
-
-    let mut cache = with_limit(32 * MIB);
-    for _ in 0..3 * DROPPED_PER_GROWN {
-        evict(&mut cache, MIB, MIB);
-        resize(&mut cache, usize::MAX, false);
+    resize(&mut cache, usize::MAX);
+    assert_eq!(cache.memory(), 0, "nothing was evicted");
+    for (rounds, cached) in [(5, 16), (20, 31)] {
+        for _ in 0..rounds {
+            evict(&mut cache, MIB, 4 * MIB);
+            resize(&mut cache, usize::MAX);
+        }
+        assert_eq!(cache.entries.len(), cached, "only the first round is dropped, until the cache is full");
     }
-    assert_eq!(cache.memory() / MIB, 2, "the third is nearly due");
-    resize(&mut cache, usize::MAX, true);
-    assert!((31 * MIB..=32 * MIB).contains(&cache.memory()) && !cache.wants_memory());
+    assert!(cache.memory() <= 32 * MIB && !cache.wants_memory());
 }
 
 #[test]
 fn it_gives_up_its_oldest_records_when_the_host_is_short_of_memory() {
     let mut cache = with_limit(40 * MIB);
     evict(&mut cache, MIB, 40 * MIB);
-    resize(&mut cache, usize::MAX, true);
+    resize(&mut cache, usize::MAX);
     evict(&mut cache, MIB, 50 * MIB);
-    resize(&mut cache, 4 * MIB, true);
+    resize(&mut cache, 4 * MIB);
     let kept: Vec<usize> = cache.entries.keys().map(|key| key.position as usize / MIB).collect();
     assert_eq!(kept, [87, 88, 89]);
-    resize(&mut cache, 0, true);
+    resize(&mut cache, 0);
     assert_eq!(cache.memory(), 0);
 }
 
@@ -92,7 +86,7 @@ fn chunk_sizes_follow_the_workload() {
     for capacity in [MIB, SMALL] {
         for _ in 0..4 {
             evict(&mut cache, capacity, 8 * MIB);
-            resize(&mut cache, usize::MAX, true);
+            resize(&mut cache, usize::MAX);
             assert!(cache.memory() <= 8 * MIB);
         }
     }
@@ -182,7 +176,7 @@ fn a_loan_is_free_only_once_the_cache_has_shrunk() {
     cache.set_limit(4 << 20);
     cache.resized((0..3).map(|_| Chunk::new(MIB)).collect());
     assert_eq!(cache.lend(3 << 20), 1 << 20);
-    drop(cache.next_resize(usize::MAX, false).expect("it is above its own limit").run());
+    drop(cache.next_resize(usize::MAX).expect("it is above its own limit").run());
     assert_eq!((cache.memory(), cache.lend(3 << 20)), (1 << 20, 3 << 20));
     assert_eq!((cache.lend(0), cache.own_limit()), (0, 4 << 20));
 }
