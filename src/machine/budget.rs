@@ -330,6 +330,18 @@ impl<W: Copy + Eq> Budget<W> {
         self.class(class).used
     }
 
+    /// The most bytes that a new response can reserve without waiting, unless it is the only one.
+    #[must_use]
+    #[inline]
+    pub fn free_for_responses(&self) -> usize {
+        let state = self.class(Class::Responses);
+        if state.waiting.is_empty() {
+            state.limit.saturating_sub(state.used)
+        } else {
+            state.room_to_pass().saturating_sub(1)
+        }
+    }
+
     /// Reservations out of a class.
     #[must_use]
     pub fn held(&self, class: Class) -> usize {

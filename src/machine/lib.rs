@@ -55,6 +55,8 @@ pub mod peer;
 mod call;
 #[doc(hidden)]
 pub mod export;
+#[doc(hidden)]
+pub mod fetch;
 pub mod fetch_session;
 #[doc(hidden)]
 pub mod import;

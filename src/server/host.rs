@@ -108,6 +108,8 @@ pub(crate) fn check_common() -> Result<(), String> {
         ));
     }
     syscalls::check()?;
+    // The check forks, which is cheap only before the broker has its memory.
+    syscalls::may_query_page_cache();
     check_mapped_reads()
 }
 
@@ -127,7 +129,7 @@ fn check_rings(executors: u64) -> Result<(), String> {
     check_io_uring()
 }
 
-/// Tries what closed segments are read with (MADV_POPULATE_READ) on a file that is always there and never changes: this
+/// Finds a kernel before 5.14. It tries MADV_POPULATE_READ on a file that is always there and never changes: this
 /// program's own. Kernels with io_uring may lack it.
 fn check_mapped_reads() -> Result<(), String> {
     let program = RealDisk::new(Path::new("/proc/self")).open("exe", Open::Read);

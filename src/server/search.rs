@@ -45,6 +45,8 @@ pub(crate) struct Slot {
     searches: Arc<Searches>,
     /// `None` once it has been passed on.
     memory: Option<Memory>,
+    /// The next request has started without waiting for this one.
+    is_released: bool,
 }
 
 impl Searches {
@@ -62,7 +64,8 @@ impl Searches {
         Searches {
             capacity,
             workers: Pool::limited("search", capacity.threads),
-            readers: Pool::limited("search-reader", capacity.requests),
+            // A request on a hung drive releases its slot, but not its thread.
+            readers: Pool::limited("search-reader", 2 * capacity.requests),
             slots: Mutex::new(Slots { free, waiting: Turns::default() }),
         }
     }
@@ -77,7 +80,7 @@ impl Searches {
         {
             let mut slots = self.lock();
             if let memory @ Some(_) = slots.free.pop() {
-                return Slot { searches: Arc::clone(self), memory };
+                return Slot { searches: Arc::clone(self), memory, is_released: false };
             }
             slots.waiting.push(principal, sender);
         }
@@ -106,17 +109,30 @@ impl Slot {
     pub fn memory(&mut self) -> &mut Memory {
         self.memory.as_mut().expect("a slot has its memory until it is dropped")
     }
+
+    /// Starts the next request now, with new memory.
+    pub fn release(&mut self) {
+        if !std::mem::replace(&mut self.is_released, true) {
+            drop(Slot {
+                searches: Arc::clone(&self.searches),
+                memory: Some(Memory::default()),
+                is_released: false,
+            });
+        }
+    }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        while let Some(memory) = self.memory.take() {
+        while let Some(memory) = self.memory.take().filter(|_| !self.is_released) {
             let mut slots = self.searches.lock();
             let Some(next) = slots.waiting.pop() else { return slots.free.push(memory) };
             drop(slots);
-            if let Err(mut unwanted) =
-                next.send(Slot { searches: Arc::clone(&self.searches), memory: Some(memory) })
-            {
+            if let Err(mut unwanted) = next.send(Slot {
+                searches: Arc::clone(&self.searches),
+                memory: Some(memory),
+                is_released: false,
+            }) {
                 self.memory = unwanted.memory.take();
             }
         }
@@ -167,6 +183,16 @@ impl Deadline {
 mod tests {
     use super::*;
     use futures_lite::future::{block_on, poll_once};
+
+    #[test]
+    fn a_released_slot_starts_one_more_request_and_no_second() {
+        let searches = Arc::new(Searches::with(Capacity::new(Some(1), 1, 0)));
+        let mut hung = block_on(searches.slot("a"));
+        hung.release();
+        let _next = block_on(poll_once(searches.slot("a"))).unwrap();
+        drop(hung);
+        assert!(block_on(poll_once(searches.slot("a"))).is_none());
+    }
 
     #[test]
     fn a_slot_passes_over_abandoned_requests_and_keeps_its_matcher() {

@@ -22,8 +22,6 @@ struct Free {
     bytes: usize,
     /// Bytes that are kept for the next reads; what comes back beyond is freed.
     bytes_max: usize,
-    /// Bytes that read-ahead holds. They count against `bytes_max`.
-    lent: usize,
     /// Bytes that are kept on top, out of the budget of uploads.
     extra: usize,
 }
@@ -39,7 +37,7 @@ impl Free {
     fn keep(&mut self, buffer: AlignedBuffer) {
         self.bytes += buffer.len();
         self.buffers.push(buffer);
-        while self.bytes > self.bytes_max + self.extra - self.lent {
+        while self.bytes > self.bytes_max + self.extra {
             // Of a size that is asked for no more, or at least not lately.
             let oldest = self.buffers.remove(0);
             self.bytes -= oldest.len();
@@ -65,13 +63,6 @@ impl Buffers {
         let known = self.lock().take(size);
         let memory = known.unwrap_or_else(|| AlignedBuffer::zeroed(size));
         Buffer { memory: Some(memory), used, pool: self.clone() }
-    }
-
-    /// Keeps `bytes` less from now on, because that much is held elsewhere.
-    pub fn set_lent(&self, bytes: usize) {
-        let mut free = self.lock();
-        assert!(bytes <= free.bytes_max);
-        free.lent = bytes;
     }
 
     /// Keeps `bytes` more from now on.
@@ -162,11 +153,8 @@ mod tests {
         assert_eq!(pool.lock().buffers.len(), 32);
         drop(pool.get(2 << 20));
         assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX, "the oldest make room for what is asked for now");
-        pool.set_lent(8 << 20);
-        drop(pool.get(1 << 20));
-        assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX - (8 << 20));
         pool.set_extra(9 << 20);
         drop(pool.get(9 << 20));
-        assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX + (1 << 20));
+        assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX + (9 << 20));
     }
 }

@@ -3,6 +3,7 @@
 mod search;
 
 use crate::chunk::AlignedBuffer;
+use crate::disk::mutant as disk_mutant;
 use crate::disk::{
     BLOCK, Disk, Open, beside, block_ceil, cut_to_blocks, is_damage, is_full, make_dirs_durably, parent,
     sync_failed,
@@ -44,7 +45,7 @@ pub(crate) struct Aside {
 pub(crate) struct Keep {
     pub log: String,
     pub bytes: u64,
-    /// It may be mapped: its file is never changed, a new one takes its place.
+    /// A sealed file is never changed: a new one takes its place.
     pub is_sealed: bool,
 }
 
@@ -62,6 +63,10 @@ pub(crate) fn cut(disk: &dyn Disk, files: &Files, cut: &CutFiles) -> io::Result<
             let file = files.get(disk, log)?;
             cut_to_blocks(&*file, *bytes)?;
             file.sync().map_err(sync_failed)?;
+            if !disk_mutant::on(disk_mutant::Mutant::CacheKeptAfterTruncation) {
+                // The last block still has the removed records.
+                file.drop_cache();
+            }
         }
         files.forget(log);
     }
@@ -104,8 +109,8 @@ fn keep_segments(disk: &dyn Disk, paths: &[String], dir: &str) -> io::Result<()>
     disk.sync_dir(dir).map_err(sync_failed)
 }
 
-/// Puts a file with the first `bytes` bytes of a segment in the segment's place: whoever reads or has mapped the old
-/// one keeps that.
+/// Puts a file with the first `bytes` bytes of a segment in the segment's place: a read in progress keeps the old
+/// one.
 fn copy_beside(disk: &dyn Disk, path: &str, bytes: u64) -> io::Result<Output> {
     let beside = beside(path);
     let copied = copy(disk, path, &beside, bytes);

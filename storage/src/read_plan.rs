@@ -8,9 +8,9 @@ use crate::partition::TailRead;
 use crate::volume_ix::VolumeIx;
 use std::fmt;
 
-/// Bytes of an open segment that are read at least: what is looked for may lie behind the place that an index knows. With
-/// the blocks at both ends it is 64 KiB.
-pub(crate) const OPEN_READ_BYTES_MIN: usize = (64 << 10) - BLOCK;
+/// The smallest read of a segment, because the wanted batch may lie behind the index entry. With the blocks at both ends it
+/// is 64 KiB.
+pub(crate) const READ_BYTES_MIN: usize = (64 << 10) - BLOCK;
 
 /// How a read is served.
 pub enum ReadPlan {
@@ -35,10 +35,9 @@ pub struct ColdRead {
     pub end: i64,
     /// Bytes of the file that may be read: all of a sealed segment, what is written of another one.
     pub bytes: u64,
-    /// Whether the segment is sealed: only then it may be mapped.
+    /// Whether the segment is sealed.
     pub sealed: bool,
-    /// Whether even a sealed segment is read with direct I/O. Under a mapping the kernel allocates page cache and reads
-    /// ahead, which no scheduler can pace.
+    /// Whether the read bypasses the page cache: it is to see what the drive has, or no other reader would want its bytes.
     pub direct: bool,
     /// Bytes of an unsealed segment that its index in memory does not know: an earlier process wrote them.
     pub unindexed: u64,
@@ -51,21 +50,18 @@ pub struct ColdRead {
 }
 
 impl ColdRead {
-    /// Whether the read goes through the page cache.
+    /// The bytes of the file from the start of the read on, or more.
     #[must_use]
-    pub fn is_cached(&self) -> bool {
-        self.sealed && !self.direct
+    pub fn bytes_left(&self) -> usize {
+        let start = self.start.map_or(0, |start| start.position);
+        usize::try_from(self.bytes.saturating_sub(start)).unwrap_or(usize::MAX)
     }
 
     /// Bytes of memory that reading at most `max_bytes` of it takes, unless its first batch is larger.
     #[must_use]
     pub fn memory_for(&self, max_bytes: usize) -> usize {
-        if self.is_cached() {
-            return 0;
-        }
-        let written = usize::try_from(self.bytes).unwrap_or(usize::MAX);
         // The blocks at both ends are read whole.
-        size_for(max_bytes.max(OPEN_READ_BYTES_MIN).min(written) + BLOCK)
+        size_for(max_bytes.max(READ_BYTES_MIN).min(self.bytes_left()) + BLOCK)
     }
 }
 

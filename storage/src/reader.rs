@@ -1,8 +1,10 @@
 //! Reading segments' files, on helper threads: records by offset, offsets by timestamp.
 //!
-//! Sealed segments are shared by mapping and handed out as ranges that were made resident; mapped memory is
-//! never dereferenced here, headers are read with ordinary reads. The written part of a segment that is still
-//! open is read around the page cache, into memory of its own. So is a sealed one if the plan is [`ColdRead::direct`].
+//! Records are copied into pooled buffers and verified there, so a shard never touches a page of a file. They pass through
+//! the page cache, where readers share them, unless the plan is [`ColdRead::direct`].
+//!
+//! Segments are written with direct I/O, and the kernel then drops the pages that it has cached. Nothing here relies on that:
+//! a cached read that meets an invalid batch is repeated on the drive, and only that result counts.
 
 mod ahead;
 mod cache;
@@ -13,11 +15,12 @@ mod window;
 
 use crate::buffers::{Buffer, Buffers};
 pub use crate::compat::read::find_in_batch;
-use crate::disk::{Disk, Shared, parent};
+use crate::disk::{Disk, Shared, is_damage, mutant as disk_mutant};
 use crate::index::Place;
 use crate::mutant::{self, Mutant};
 use crate::read_plan::ColdRead;
-use ahead::ReadAhead;
+#[doc(hidden)]
+pub use ahead::ReadAhead;
 use cache::Cache;
 use hashbrown::HashMap;
 pub use reading::Reading;
@@ -27,14 +30,13 @@ use segment::Segment;
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Poll, Waker};
 #[doc(hidden)]
 pub use window::{ScanRead, ScanWindow, Scanned};
 
 /// Records read from a file.
 #[derive(Clone)]
 pub enum ColdRecords {
-    /// A resident range of a mapping.
+    /// A resident range of a mapping. Legacy: no read returns this.
     Mapped(Shared, Range<usize>),
     /// A range of a buffer, which goes back to its pool.
     Read(Arc<Buffer>, Range<usize>),
@@ -47,7 +49,7 @@ impl AsRef<[u8]> for ColdRecords {
 }
 
 impl ColdRecords {
-    /// The bytes, for handing to the socket. Those of a mapping are not to be looked at.
+    /// The bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         match self {
@@ -63,6 +65,16 @@ impl ColdRecords {
             ColdRecords::Mapped(..) => 0,
             ColdRecords::Read(buffer, _) => buffer.memory(),
         }
+    }
+
+    /// A part of them, without a copy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn part(&self, part: Range<usize>) -> ColdRecords {
+        let mut records = self.clone();
+        let (ColdRecords::Mapped(_, range) | ColdRecords::Read(_, range)) = &mut records;
+        *range = range.start + part.start..range.start + part.end;
+        records
     }
 
     /// Their number.
@@ -91,8 +103,7 @@ pub struct Found {
     pub leader_epoch: i32,
 }
 
-/// The memory that a pool of buffers needs to read ahead for a few consumers. Shards share a pool rather than have smaller
-/// ones.
+/// The memory that a pool of buffers needs for a few consumers. Shards share a pool rather than have smaller ones.
 #[doc(hidden)]
 pub const POOL_BYTES: usize = 32 << 20;
 
@@ -104,20 +115,13 @@ pub struct ReadLimits {
     pub files: usize,
     /// Their indexes.
     pub index_bytes: usize,
-    /// Their mappings, which cost page tables.
-    pub mapped_bytes: usize,
-    /// Unused buffers and read-ahead.
+    /// Unused buffers.
     pub buffer_bytes: usize,
 }
 
 impl Default for ReadLimits {
     fn default() -> ReadLimits {
-        ReadLimits {
-            files: usize::MAX,
-            index_bytes: usize::MAX,
-            mapped_bytes: usize::MAX,
-            buffer_bytes: POOL_BYTES,
-        }
+        ReadLimits { files: usize::MAX, index_bytes: usize::MAX, buffer_bytes: POOL_BYTES }
     }
 }
 
@@ -128,39 +132,18 @@ impl ReadLimits {
         ReadLimits {
             files: (self.files / parts).max(1),
             index_bytes: self.index_bytes / parts,
-            mapped_bytes: self.mapped_bytes / parts,
             buffer_bytes: self.buffer_bytes / parts,
         }
     }
 }
 
-/// Open segments, at most a stated number, and what was read ahead in them. Files are used on helper threads only.
+/// Open segments, at most a stated number. Files are used on helper threads only.
 pub struct Segments {
     open: Mutex<Opened>,
     limits: ReadLimits,
     shards: usize,
-    /// The first one also serves the reads that bypass the read-ahead.
-    pools: Box<[Pool]>,
-}
-
-/// The buffers and the read-ahead of one shard, or of a few neighbours.
-struct Pool {
-    buffers: Buffers,
-    /// Shards take this lock too, so no I/O happens under it.
-    ahead: Mutex<ReadAhead>,
-}
-
-impl Pool {
-    fn new(bytes: usize) -> Pool {
-        Pool { buffers: Buffers::new(bytes), ahead: Mutex::new(ReadAhead::new(bytes / 4 * 3)) }
-    }
-
-    fn with_ahead<T>(&self, change: impl FnOnce(&mut ReadAhead) -> T) -> T {
-        let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = change(&mut ahead);
-        self.buffers.set_lent(ahead.memory());
-        result
-    }
+    /// Each is for one shard, or for a few neighbours. The first also serves the reads without a shard.
+    pools: Box<[Buffers]>,
 }
 
 #[derive(Default)]
@@ -175,8 +158,7 @@ struct Opened {
 }
 
 impl Opened {
-    /// Refuses a read that was planned before its log was cut: the file may be another one now, which is written to
-    /// and must not be mapped.
+    /// Refuses a read that was planned before its log was cut: the file may be another one now.
     fn check(&self, read: &ColdRead) -> io::Result<()> {
         match self.cuts.get(read.location.partition_dir()) {
             Some(cuts) if *cuts > read.cuts && !mutant::on(Mutant::StaleIndex) => {
@@ -201,7 +183,7 @@ impl Segments {
     pub fn within(limits: ReadLimits, shards: usize) -> Segments {
         assert!(limits.files > 0);
         let count = (limits.buffer_bytes / POOL_BYTES).min(shards).max(1);
-        let pools = (0..count).map(|_| Pool::new(limits.buffer_bytes / count)).collect();
+        let pools = (0..count).map(|_| Buffers::new(limits.buffer_bytes / count)).collect();
         Segments { open: Mutex::default(), limits, shards, pools }
     }
 
@@ -214,74 +196,44 @@ impl Segments {
     /// Keeps `bytes` more of unused buffers. An upload returns those of a whole object at once.
     #[doc(hidden)]
     pub fn keep_extra_buffers(&self, bytes: usize) {
-        self.pools[0].buffers.set_extra(bytes);
+        self.pools[0].set_extra(bytes);
     }
 
     /// A pooled buffer of at least `len` bytes, with arbitrary contents.
     #[doc(hidden)]
     #[must_use]
     pub fn buffer(&self, len: usize) -> Buffer {
-        self.pools[0].buffers.get(len)
+        self.pools[0].get(len)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Opened> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn pool(&self, shard: usize) -> &Pool {
+    fn pool(&self, shard: usize) -> &Buffers {
         // `Segments::new` does not know the number of shards.
         &self.pools[shard % self.shards * self.pools.len() / self.shards]
     }
 
-    /// Discards what was read ahead in some files, and closes the segments that `remove` returns.
-    fn purge<T>(&self, is_gone: impl Fn(&str) -> bool, remove: impl FnOnce(&mut Opened) -> T) {
-        self.pools.iter().for_each(|pool| pool.with_ahead(|ahead| ahead.purge(&is_gone)));
+    /// Closes the segments that `remove` returns.
+    fn purge<T>(&self, remove: impl FnOnce(&mut Opened) -> T) {
         let mut opened = self.lock();
         opened.purges += 1;
         let _removed = remove(&mut opened);
         drop(opened);
     }
 
-    /// Returns the result of a new read if it was read ahead, and is pending while that is in progress. With `None` the
-    /// caller reads, and then calls [`finished`](Self::finished). Does not block.
-    #[doc(hidden)]
-    pub fn take_ahead(
-        &self,
-        shard: usize,
-        reading: &mut Reading,
-        waker: &Waker,
-    ) -> Poll<Option<(ColdRecords, i64)>> {
-        reading.shard = shard;
-        self.pool(shard).with_ahead(|ahead| ahead.take(reading, waker))
-    }
-
-    /// A read to make in advance, for a shard that has `in_progress` reads. The caller must run it and call
-    /// [`finished`](Self::finished). Does not block.
-    #[doc(hidden)]
-    pub fn next_ahead(&self, shard: usize, in_progress: usize, is_disk_busy: bool) -> Option<Reading> {
-        let mut reading = self.pool(shard).with_ahead(|ahead| ahead.next(in_progress, is_disk_busy))?;
-        reading.shard = shard;
-        Some(reading)
-    }
-
-    /// Reports the records of a read to the read-ahead, or `None` if it has failed. Does not block.
-    #[doc(hidden)]
-    pub fn finished(&self, reading: &Reading, records: Option<&ColdRecords>) {
-        self.pool(reading.shard).with_ahead(|ahead| ahead.finished(reading, records));
-    }
-
     /// Lets go of a removed segment's file, so that its space is free.
     pub fn forget(&self, path: &str) {
-        let keys = [false, true].map(|is_mapped| (path.to_owned(), is_mapped));
-        self.purge(|log| log == path, |opened| keys.map(|key| opened.cache.remove(&key)));
+        let keys = [false, true].map(|is_direct| (path.to_owned(), is_direct));
+        self.purge(|opened| keys.map(|key| opened.cache.remove(&key)));
     }
 
     /// Lets go of all files of a partition whose log was cut, and refuses what was planned before: it was cut `cuts`
     /// times in all. Said between the cut of the files and [`job_done`](crate::store::Store::job_done), after which they
     /// are written to again.
     pub fn cut(&self, dir: &str, cuts: u64) {
-        let inside = |log: &str| parent(log) == dir;
-        self.purge(inside, |opened| {
+        self.purge(|opened| {
             opened.cuts.insert(dir.to_owned(), cuts);
             (!mutant::on(Mutant::StaleIndex)).then(|| opened.cache.remove_below(dir))
         });
@@ -289,19 +241,19 @@ impl Segments {
 
     /// Lets go of all files of a removed folder.
     pub fn forget_below(&self, dir: &str) {
-        let below = |path: &str| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'));
-        self.purge(below, |opened| {
+        self.purge(|opened| {
             opened.cuts.remove(dir);
             opened.cache.remove_below(dir)
         });
     }
 
+    /// The segment for a scan. A scan trusts headers without a checksum, so it reads what the drive has.
     fn get(&self, disk: &dyn Disk, read: &ColdRead) -> io::Result<Arc<Segment>> {
-        self.get_with(disk, read, &self.pools[0].buffers)
+        self.get_with(disk, &ColdRead { direct: true, ..read.clone() }, &self.pools[0])
     }
 
     fn get_with(&self, disk: &dyn Disk, read: &ColdRead, buffers: &Buffers) -> io::Result<Arc<Segment>> {
-        let key = (read.location.log_path().to_owned(), read.is_cached());
+        let key = (read.location.log_path().to_owned(), read.direct);
         let mut opened = self.lock();
         opened.check(read)?;
         let (known, purges) = (opened.cache.get(&key), opened.purges);
@@ -336,8 +288,12 @@ impl Segments {
         limit: i64,
         max_bytes: usize,
     ) -> io::Result<(ColdRecords, i64)> {
-        let segment = self.get(disk, read)?;
-        Reading::planned(read.clone(), offset, limit, max_bytes).finish(&segment, &self.pools[0].buffers)
+        let mut reading = Reading::planned(read.clone(), offset, limit, max_bytes);
+        loop {
+            if let Some(found) = self.read_on(disk, &mut reading, usize::MAX)? {
+                return Ok(found);
+            }
+        }
     }
 
     /// Goes on with a read by at most `piece_bytes`, which are whole blocks. Gives what [`read`](Self::read) does once all of
@@ -351,7 +307,7 @@ impl Segments {
         reading: &mut Reading,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
-        let buffers = &self.pool(reading.shard).buffers;
+        let buffers = self.pool(reading.shard);
         let segment = match reading.opened.take() {
             Some(segment) => {
                 self.lock().check(reading.segment())?;
@@ -359,12 +315,19 @@ impl Segments {
             }
             None => self.get_with(disk, reading.segment(), buffers)?,
         };
-        let found = reading.go_on(&segment, buffers, piece_bytes)?;
-        reading.opened = found.is_none().then_some(segment);
-        Ok(found)
+        let result = reading.go_on(&segment, buffers, piece_bytes);
+        let may_be_stale =
+            !reading.segment().direct && !disk_mutant::on(disk_mutant::Mutant::StalePageIsDamage);
+        if may_be_stale && result.as_ref().is_err_and(is_damage) {
+            segment.file.drop_cache();
+            reading.bypass_cache();
+            return Ok(None);
+        }
+        reading.opened = Some(segment);
+        result
     }
 
-    /// As [`read_records`](Self::read_records), into memory that may be looked at.
+    /// As [`read_records`](Self::read_records), into memory of the caller.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -377,7 +340,7 @@ impl Segments {
         limit: i64,
         max_bytes: usize,
     ) -> io::Result<Vec<u8>> {
-        self.get(disk, read)?.read_copy(read, offset, limit, max_bytes)
+        Ok(self.read_records(disk, read, offset, limit, max_bytes)?.0.as_bytes().to_vec())
     }
 
     /// A batch boundary at or shortly before `offset`.

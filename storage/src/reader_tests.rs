@@ -79,7 +79,10 @@ fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
     let start = Some(Place { offset: 1, position: batches[0].len() as u64 });
     let sealed = segment(&disk, 0..5, &batches.concat());
     for read in [ColdRead { sealed: false, start, ..sealed.clone() }, sealed] {
-        let (segments, before) = (Segments::new(4), disk.bytes_read());
+        let segments = Segments::new(4);
+        // This rebuilds the index.
+        segments.get_with(&disk, &read, segments.pool(0)).unwrap();
+        let before = disk.bytes_read();
         let (mut reading, mut pieces) = (Reading::planned(read, 1, 5, 1 << 20), 1);
         let (records, next) = loop {
             match segments.read_on(&disk, &mut reading, PIECE).unwrap() {
@@ -104,7 +107,6 @@ fn a_sealed_segment_is_read_both_ways_and_forgotten_both_ways() {
         let read = ColdRead { direct, ..sealed.clone() };
         let (records, next) = segments.read_records(&disk, &read, 1, 3, 1 << 20).unwrap();
         assert!(records.as_bytes() == batches[1..].concat() && next == 3);
-        assert_eq!(matches!(records, ColdRecords::Read(..)), direct);
         assert!(records.memory() <= read.memory_for(1 << 20));
     }
     assert_eq!(disk.files_open(), 2);
@@ -113,13 +115,13 @@ fn a_sealed_segment_is_read_both_ways_and_forgotten_both_ways() {
 }
 
 #[test]
-fn a_copied_read_is_not_mapped_and_ends_before_a_bad_sector() {
+fn a_read_ends_before_a_bad_sector() {
     let folder = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(folder.path());
     let batches: Vec<Vec<u8>> = (0..3).map(|n| batch(n, 1, &[7; 100_000])).collect();
     let (read, segments) = (segment(&disk, 0..3, &batches.concat()), Segments::new(4));
     let copy = |offset: i64| {
-        let mut reading = Reading::planned(read.clone(), offset, 3, 1 << 20).copied(true);
+        let mut reading = Reading::planned(read.clone(), offset, 3, 1 << 20);
         loop {
             if let Some(result) = segments.read_on(&disk, &mut reading, 64 << 10).transpose() {
                 return result.map(|(records, _)| records);
@@ -127,8 +129,7 @@ fn a_copied_read_is_not_mapped_and_ends_before_a_bad_sector() {
         }
     };
     let records = copy(1).unwrap();
-    assert!(matches!(records, ColdRecords::Read(..)) && records.as_bytes() == batches[1..].concat());
-    assert_eq!(records.memory(), Reading::memory_for_copy(records.len()));
+    assert!(records.as_bytes() == batches[1..].concat());
     disk.broken(&[Broken::sector(read.location.log_path(), 250_000..250_512)]);
     assert!(copy(1).unwrap().as_bytes() == batches[1]);
     assert!(copy(2).is_err_and(|error| crate::disk::is_damage(&error)));
@@ -245,7 +246,6 @@ fn each_limit_closes_the_least_recently_used_segment() {
         (unlimited, 3, 3),
         (ReadLimits { files: 2, ..unlimited }, 4, 2),
         (ReadLimits { index_bytes: 2 * index_bytes, ..unlimited }, 4, 2),
-        (ReadLimits { mapped_bytes: 2 * reads[0].bytes as usize, ..unlimited }, 4, 2),
         (ReadLimits { index_bytes: 1, ..unlimited }, 6, 1),
     ] {
         let segments = Segments::within(limits, 1);
@@ -258,4 +258,28 @@ fn each_limit_closes_the_least_recently_used_segment() {
             segments.forget_below("topics");
         }
     }
+}
+
+#[test]
+fn only_a_sequential_reader_reads_ahead_and_only_what_is_not_cached() {
+    const BATCH_BYTES: usize = 300_000;
+    // The system's temporary directory may be in memory.
+    let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+    let batches: Vec<Vec<u8>> = (0..9).map(|n| batch(n, 1, &vec![7; BATCH_BYTES])).collect();
+    let plan = segment(&FaultyDisk::new(directory.path()), 0..9, &batches.concat());
+    let (disk, segments) = (crate::disk::RealDisk::new(directory.path()), Segments::new(4));
+    let file = disk.open(plan.location.log_path(), Open::Read).unwrap();
+    file.sync().unwrap();
+    file.drop_cache();
+    let read = |offset: i64| {
+        let start = Some(Place { offset, position: offset as u64 * batches[0].len() as u64 });
+        let plan = ColdRead { sealed: false, start, ..plan.clone() };
+        let mut reading = Reading::planned(plan, offset, 9, batches[0].len());
+        segments.read_on(&disk, &mut reading, usize::MAX).unwrap().unwrap();
+        reading.read_ahead()
+    };
+    assert!(read(4).is_none());
+    read(5).unwrap().run();
+    assert!(file.cached_bytes(6 * batches[0].len() as u64, u32::MAX.into()) >= batches[0].len() as u64);
+    assert!(read(5).is_none() && read(8).is_none());
 }

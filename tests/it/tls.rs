@@ -79,7 +79,7 @@ fn requests_that_are_already_decrypted_are_handled() {
     }
 }
 
-/// A file that shrinks under its mapping raises SIGBUS, as a bad sector does.
+/// A file that shrank under a mapping would raise SIGBUS, as a bad sector would.
 #[test]
 fn an_unreadable_segment_is_an_error_and_not_sigbus() {
     let (data, ca) = (folder(), Ca::new());

@@ -17,8 +17,6 @@ pub const STORAGE: &[&str] = &[
     "cold reads by the index of a beginning",
     "sealed reads",
     "late cold reads",
-    "reads served by read-ahead",
-    "reads that wait for a read ahead",
     "backlog cache resized",
     "rolls",
     "log start moved",

@@ -18,10 +18,11 @@ pub use rot::Rot;
 use crate::inode::{Dir, File, Node, PIECE};
 use crate::rng::Rng;
 use crate::trace::Trace;
-use ringlog_storage::disk::{self, Entry, Open, Shared};
+use ringlog_storage::disk::{self, Entry, Open};
 use ringlog_storage::layout::TOPICS;
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// What of the unsynced survives a crash.
@@ -299,7 +300,10 @@ impl SimDisk {
             Survives::Percent(percent) => state.lose_power(percent),
             Survives::Written => state.kill(),
         }
-        state.nodes.iter_mut().filter_map(Node::file).for_each(|file| file.is_shared = false);
+        state.nodes.iter_mut().filter_map(Node::file).for_each(|file| {
+            file.is_read_as_sealed = false;
+            file.cache.clear();
+        });
         (state.crashed, state.crash_in, state.full) = (false, None, false);
     }
 
@@ -355,8 +359,17 @@ impl SimDisk {
         let node = state.find(path).expect("the file to damage");
         let file = state.file(node);
         file.now[byte as usize] ^= 1 << bit;
+        file.cache.clear();
         if let Some(durable) = file.durable.get_mut(byte as usize) {
             *durable ^= 1 << bit;
+        }
+    }
+
+    /// From now on a file must not change for as long as it is open.
+    pub fn read_as_sealed(&self, path: &str) {
+        let mut state = self.state();
+        if let Ok(node) = state.find(path) {
+            state.file(node).is_read_as_sealed = true;
         }
     }
 
@@ -421,7 +434,14 @@ impl disk::Disk for SimDisk {
         }
         let direct = matches!(how, Open::Direct | Open::ReadDirect);
         let user = state.nodes[node].file().map(|file| Arc::clone(&file.users)).unwrap_or_default();
-        Ok(Arc::new(Handle { disk: self.clone(), node, path: path.to_owned(), direct, user }))
+        Ok(Arc::new(Handle {
+            disk: self.clone(),
+            node,
+            path: path.to_owned(),
+            direct,
+            is_cached: false.into(),
+            _user: user,
+        }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {
@@ -510,7 +530,7 @@ impl disk::Disk for SimDisk {
         let node = state.find(path)?;
         let file = state.file(node);
         let is_exclusive = Arc::strong_count(&file.users) == 1;
-        file.is_shared &= !is_exclusive;
+        file.is_read_as_sealed &= !is_exclusive;
         Ok(is_exclusive)
     }
 
@@ -543,18 +563,9 @@ struct Handle {
     node: usize,
     path: String,
     direct: bool,
-    user: Arc<()>,
-}
-
-struct Mapping {
-    bytes: Vec<u8>,
+    /// Only the readers of records use the model of the page cache.
+    is_cached: AtomicBool,
     _user: Arc<()>,
-}
-
-impl AsRef<[u8]> for Mapping {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
 }
 
 impl Handle {
@@ -576,11 +587,23 @@ impl disk::File for Handle {
         if state.bad.iter().any(|(node, at)| *node == self.node && range.contains(at)) {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
-        let now = &state.file(self.node).now;
+        let File { now, cache, .. } = state.file(self.node);
         let from = (position as usize).min(now.len());
         let len = buffer.len().min(now.len() - from);
-        buffer[..len].copy_from_slice(&now[from..from + len]);
+        if self.is_cached.load(Ordering::Relaxed) {
+            cache.read(now, from, &mut buffer[..len]);
+        } else {
+            buffer[..len].copy_from_slice(&now[from..from + len]);
+        }
         Ok(len)
+    }
+
+    fn disable_read_ahead(&self) {
+        self.is_cached.store(true, Ordering::Relaxed);
+    }
+
+    fn drop_cache(&self) {
+        self.disk.state().file(self.node).cache.clear();
     }
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
@@ -640,21 +663,6 @@ impl disk::File for Handle {
         let (mut state, len) = (self.disk.state(), parts.iter().map(|part| part.len()).sum::<usize>());
         state.change("sync", &self.path, 0)?;
         state.file(self.node).sync_range(position as usize..position as usize + len);
-        Ok(())
-    }
-
-    fn share(&self, len: u64) -> io::Result<Shared> {
-        let mut state = self.disk.state();
-        state.look()?;
-        let file = state.file(self.node);
-        assert!(len <= file.now.len() as u64, "{}: mapped beyond its end", self.path);
-        file.is_shared = true;
-        Ok(Arc::new(Mapping { bytes: file.now[..len as usize].to_vec(), _user: Arc::clone(&self.user) }))
-    }
-
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
-        self.disk.state().look()?;
-        assert!(from <= to && to <= shared.as_ref().as_ref().len() as u64, "within the mapping");
         Ok(())
     }
 }

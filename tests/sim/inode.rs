@@ -1,5 +1,6 @@
 //! Files and folders of the simulated disk: what is seen now, what is durable, and what lies between.
 
+use crate::page_cache::PageCache;
 use crate::rng::Rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,9 +53,10 @@ pub struct File {
     pub now: Vec<u8>,
     pub durable: Vec<u8>,
     pub allocated: u64,
-    /// Mapped: it must not change any more.
-    pub is_shared: bool,
-    /// Each handle and each mapping holds a clone.
+    /// A reader has opened it as a sealed segment, so it must not change any more.
+    pub is_read_as_sealed: bool,
+    pub cache: PageCache,
+    /// Each handle holds a clone.
     pub users: Arc<()>,
     /// Since the last sync, as the three below it.
     writes: Vec<Unsynced>,
@@ -70,7 +72,7 @@ impl File {
     }
 
     pub fn write(&mut self, position: u64, bytes: &[u8]) {
-        assert!(!self.is_shared, "a mapped file is never written");
+        assert!(!self.is_read_as_sealed, "a sealed file with a reader is never written");
         let at = position as usize;
         if self.now.len() < at {
             set_len(&mut self.now, at);
@@ -84,9 +86,10 @@ impl File {
     }
 
     pub fn set_len(&mut self, len: usize) {
-        assert!(!self.is_shared, "a mapped file is never cut");
+        assert!(!self.is_read_as_sealed, "a sealed file with a reader is never cut");
         self.was_cut |= len < self.now.len();
         set_len(&mut self.now, len);
+        self.cache.truncate(len);
         self.allocated = self.allocated.min((len as u64).next_multiple_of(4096));
         self.note_length();
     }

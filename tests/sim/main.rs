@@ -1,5 +1,5 @@
 //! The deterministic simulators, each from a seed: of storage over a disk that loses what a crash may lose (`world`, with
-//! the files beside it), of moves between its volumes (`volumes`), of searches (`search`),
+//! the files beside it), of moves between its volumes (`volumes`), of searches (`search`), of fetches (`fetch`),
 //! of whole clusters (`cluster`), of the control plane (`consensus`), of the I/O scheduler (`io`), and of
 //! producers on a drive with limits (`governor`).
 //!
@@ -14,6 +14,7 @@ mod counts;
 mod damage;
 mod damage_tests;
 mod disk;
+mod fetch;
 mod governor;
 mod inode;
 mod io;
@@ -25,6 +26,7 @@ mod mutants;
 #[path = "../lib/old_metadata_files.rs"]
 mod old_metadata;
 mod pace;
+mod page_cache;
 mod reference_tests;
 mod rng;
 mod search;

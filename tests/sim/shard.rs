@@ -335,7 +335,7 @@ impl Shard {
         let at = rng.index(self.jobs.len());
         let (id, job) = self.jobs.remove(at);
         let (name, cut) = (job.name(), job.cuts());
-        // Otherwise the mapping stays, as under a slow response.
+        // Otherwise the file stays open, as under a slow read.
         if name == "keep spare file" && rng.percent(70) {
             job.removes().0.iter().for_each(|path| self.segments.forget(path));
         }
@@ -419,6 +419,9 @@ impl Shard {
     pub fn cold(&mut self, late: &LateRead, model: &mut Model, counts: &mut Counts) -> Result<i64, Crashed> {
         let LateRead { key, read, offset, limit, max_bytes } = late;
         let result = self.segments.read_records(&self.disk, read, *offset, *limit, *max_bytes);
+        if read.sealed && result.is_ok() {
+            self.disk.read_as_sealed(&read.location.to_string());
+        }
         let partition = model.get(key);
         if let Some(ix) = self.parts.get(key) {
             let is_current = self.store.is_read_current(*ix, read);

@@ -1,7 +1,7 @@
 //! The simulated disk without reservations.
 
 use crate::disk::SimDisk;
-use ringlog_storage::disk::{Disk, Entry, File, Open, Shared};
+use ringlog_storage::disk::{Disk, Entry, File, Open};
 use std::io;
 use std::sync::Arc;
 
@@ -55,11 +55,5 @@ impl File for UnreservedFile {
     }
     fn sync(&self) -> io::Result<()> {
         self.0.sync()
-    }
-    fn share(&self, len: u64) -> io::Result<Shared> {
-        self.0.share(len)
-    }
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
-        self.0.make_resident(shared, from, to)
     }
 }

@@ -15,7 +15,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     ("Configuration and metadata", "security config placement metadata"),
     ("Consensus and control", "consensus files peer controller balance control"),
-    ("Partitions and replicas", "fetch_session import export call key_index partition replica search"),
+    ("Partitions and replicas", "fetch_session import export call key_index partition replica fetch search"),
     ("Coordinators", "assignor group coordinator transaction share membership"),
     ("Shard", "shard"),
 ];

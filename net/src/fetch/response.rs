@@ -14,7 +14,7 @@ use super::{FLEXIBLE_SINCE, TOPIC_IDS_SINCE, VERSION_MAX, VERSION_MIN};
 use crate::wire::{self, NodeEndpoint, Put, TopicRef};
 use bytes::{Bytes, BytesMut};
 
-/// A handle of record bytes that live elsewhere: in a tail chunk, a mapping, a buffer.
+/// A handle of record bytes that live elsewhere: in a tail chunk or a buffer.
 pub trait RecordSlice {
     /// How many bytes there are.
     fn byte_len(&self) -> usize;

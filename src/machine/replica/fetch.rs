@@ -4,7 +4,7 @@
 mod plan;
 mod subscription;
 
-pub use plan::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead};
+pub use plan::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead, Tier};
 pub use subscription::Subscription;
 
 use super::archive::read::{Outcome, ReadTotals};
@@ -13,23 +13,15 @@ use super::{Effect, Host, Partition, RecordHandle, ReplicaManager, Time, Until, 
 use crate::error::ErrorCode;
 use crate::fetch_session::FetchParams;
 use crate::metadata::BrokerState;
-use plan::Tier;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
-use ringlog_storage::reader::Reading;
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
 
 impl<H: Host> ReplicaManager<H> {
-    /// Plans the read of a partition, up to its high watermark or its last stable offset. `is_disk_busy` says
-    /// whether commits are being written. If the result is loading, call [`read_archive`](Self::read_archive).
-    pub fn read(
-        &self,
-        fetch: &PartitionFetch,
-        consumer: &Consumer,
-        budget: FetchBudget,
-        is_disk_busy: impl FnOnce() -> bool,
-    ) -> PartitionRead {
+    /// Plans the read of a partition, up to its high watermark or its last stable offset. If the result is loading,
+    /// call [`read_archive`](Self::read_archive).
+    pub fn read(&self, fetch: &PartitionFetch, consumer: &Consumer, budget: FetchBudget) -> PartitionRead {
         let PartitionFetch { index, key, params } = *fetch;
         let readable = self.table.find(&key).and_then(|partition| {
             partition.check_epoch(params.current_leader_epoch)?;
@@ -55,7 +47,7 @@ impl<H: Host> ReplicaManager<H> {
             if log.is_diverged || offset < log_start_offset {
                 return empty;
             }
-            return self.read_records(partition, (&params, consumer), budget, is_disk_busy, empty);
+            return self.read_records(partition, (&params, consumer), budget, empty);
         }
         if partition.is_restoring() {
             return PartitionRead::error(index, ErrorCode::REPLICA_NOT_AVAILABLE);
@@ -78,7 +70,7 @@ impl<H: Host> ReplicaManager<H> {
         if !(log_start_offset..=store.end_offset(partition.ix)).contains(&offset) {
             return out_of_range(offset > log_start_offset);
         }
-        self.read_records(partition, (&params, consumer), budget, is_disk_busy, empty)
+        self.read_records(partition, (&params, consumer), budget, empty)
     }
 
     /// Adds the records to a result that has the partition's offsets.
@@ -87,7 +79,6 @@ impl<H: Host> ReplicaManager<H> {
         partition: &Partition,
         (params, consumer): (&FetchParams, &Consumer),
         budget: FetchBudget,
-        is_disk_busy: impl FnOnce() -> bool,
         empty: PartitionRead,
     ) -> PartitionRead {
         let (store, key, offset) = (&self.logs.store, partition.key, params.fetch_offset);
@@ -101,12 +92,9 @@ impl<H: Host> ReplicaManager<H> {
                 .map(Box::new)
         };
         let mut max_bytes = budget.max_bytes(params);
-        let mut plan = store.plan_read(partition.ix, offset, limit, max_bytes);
-        if let ReadPlan::Cold(segment) = &mut plan
-            && is_disk_busy()
-        {
-            segment.direct = true;
-            max_bytes = max_bytes.min(budget.direct_bytes);
+        let plan = store.plan_read(partition.ix, offset, limit, max_bytes);
+        if matches!(plan, ReadPlan::Cold(_)) {
+            max_bytes = max_bytes.min(budget.file_bytes);
         }
         let is_compacted = !consumer.exports
             && (partition.compaction.is_some() || store.compaction_state(partition.ix).is_used());
@@ -133,13 +121,11 @@ impl<H: Host> ReplicaManager<H> {
                 read
             }
             ReadPlan::Cold(segment) if max_bytes > 0 || budget.is_empty => {
-                let bytes = max_bytes.max(1).min(usize::try_from(segment.bytes).unwrap_or(usize::MAX));
+                let (bytes, memory) =
+                    (max_bytes.min(segment.bytes_left()).max(1), segment.memory_for(max_bytes));
                 // A read ends with its segment.
-                let has_more = segment.end < limit || segment.bytes > bytes as u64;
+                let has_more = segment.end < limit || segment.bytes > max_bytes as u64;
                 let aborted = aborted(segment.end.min(limit));
-                let is_copied = segment.is_cached() && (consumer.copies_records || is_compacted);
-                let memory =
-                    if is_copied { Reading::memory_for_copy(bytes) } else { segment.memory_for(max_bytes) };
                 let allows_oversized = budget.is_empty;
                 let file =
                     SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized, is_compacted };

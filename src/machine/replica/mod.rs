@@ -75,7 +75,7 @@ pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, MoveEvent,
     MoveLog, PeerEffect, Validation,
 };
-pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead, Subscription};
+pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead, Subscription, Tier};
 pub use host::Host;
 pub use key_index::{IndexEvent, KeyIndex};
 pub use metadata::ShardIdentity;

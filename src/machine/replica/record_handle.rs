@@ -10,14 +10,14 @@ use std::sync::Arc;
 pub enum RecordHandle {
     /// In a tail chunk.
     Tail(ChunkSlice),
-    /// In a mapping, or in a buffer that was read from a file.
+    /// In a buffer that was read from a file.
     Cold(ColdRecords),
     /// In the cache of tiered storage.
     Archived(Arc<Extent>, Range<usize>),
 }
 
 impl RecordHandle {
-    /// The bytes. Only the kernel may read those of a mapping.
+    /// The bytes.
     #[must_use]
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
@@ -28,24 +28,18 @@ impl RecordHandle {
         }
     }
 
-    /// A handle to some of its bytes. They must not be in a mapping.
+    /// A handle to some of its bytes.
     pub(crate) fn part(&self, part: Range<usize>) -> RecordHandle {
         match self {
             RecordHandle::Tail(slice) => RecordHandle::Tail(slice.part(part.start, part.end)),
-            RecordHandle::Cold(ColdRecords::Read(buffer, all)) => RecordHandle::Cold(ColdRecords::Read(
-                Arc::clone(buffer),
-                all.start + part.start..all.start + part.end,
-            )),
+            RecordHandle::Cold(records) => RecordHandle::Cold(records.part(part)),
             RecordHandle::Archived(extent, all) => {
                 RecordHandle::Archived(Arc::clone(extent), all.start + part.start..all.start + part.end)
-            }
-            RecordHandle::Cold(ColdRecords::Mapped(..)) => {
-                unreachable!("records that are searched are copied")
             }
         }
     }
 
-    /// The bytes of broker memory that it keeps in use. A mapping uses none.
+    /// The bytes of broker memory that it keeps in use.
     #[must_use]
     pub fn memory(&self) -> usize {
         match self {

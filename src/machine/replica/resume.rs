@@ -14,7 +14,6 @@ use ringlog_storage::batch::{HEADER_BYTES, filler, peek};
 use ringlog_storage::chunk::Chunk;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::BLOCK;
-use ringlog_storage::reader::ColdRecords;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -25,7 +24,7 @@ const KAFKA_GO_VERSION: i16 = 10;
 /// The client and the broker each round the wait down to milliseconds.
 const WAIT_ROUNDING_MS: u64 = 2;
 
-/// Leaves out the empty batches that a consumer must not get. `records` are whole batches that are not in a mapping.
+/// Leaves out the empty batches that a consumer must not get. `records` are whole batches.
 pub(super) fn trim(records: &[RecordHandle]) -> Vec<RecordHandle> {
     let pieces: Vec<&[u8]> = records.iter().map(RecordHandle::as_bytes).collect();
     sent_parts(&pieces).into_iter().map(|(index, part)| records[index].part(part)).collect()
@@ -83,7 +82,7 @@ fn sent_parts(pieces: &[&[u8]]) -> Vec<(usize, Range<usize>)> {
 /// kafka-go gets past the removed last records of a compressed batch only if another batch follows in the response. So if
 /// such a batch is alone, this adds an empty batch for its last offset.
 fn close_lone_batch(read: &mut PartitionRead) {
-    if matches!(read.records.first(), None | Some(RecordHandle::Cold(ColdRecords::Mapped(..)))) {
+    if read.records.is_empty() {
         return;
     }
     let mut bytes = read.records.iter().flat_map(RecordHandle::as_bytes).copied();

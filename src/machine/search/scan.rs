@@ -119,7 +119,7 @@ impl Scan {
         let fetch = PartitionFetch { index: 0, key: self.request.key(), params };
         let consumer = Consumer { read_committed: self.request.read_committed, ..Consumer::default() };
         let budget = FetchBudget::new(self.read_bytes());
-        let mut read = replicas.read(&fetch, &consumer, budget, || false);
+        let mut read = replicas.read(&fetch, &consumer, budget);
         if read.is_loading() {
             replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
         }

@@ -88,7 +88,7 @@ pub(super) struct Context<'a, H: Host> {
 }
 
 impl<H: Host> Context<'_, H> {
-    /// Plans a read of at least one batch. Batch headers are needed, so nothing is mapped.
+    /// Plans a read of at least one batch.
     pub fn plan_read(&mut self, offset: i64, max_bytes: usize, read_committed: bool) -> ShareRead {
         let key = self.identity.key;
         let params = FetchParams {
@@ -97,11 +97,10 @@ impl<H: Host> Context<'_, H> {
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
         };
-        let consumer = Consumer { copies_records: true, read_committed, ..Consumer::default() };
-        let is_disk_busy = || self.replicas.host().is_disk_busy(self.now);
+        let consumer = Consumer { read_committed, ..Consumer::default() };
         let fetch = PartitionFetch { index: 0, key, params };
         let budget = FetchBudget::new(max_bytes);
-        let mut read = self.replicas.read(&fetch, &consumer, budget, is_disk_busy);
+        let mut read = self.replicas.read(&fetch, &consumer, budget);
         if read.is_loading() {
             self.replicas.read_archive(self.now, &fetch, &consumer, budget, &mut read);
         }

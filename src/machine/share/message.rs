@@ -96,7 +96,7 @@ pub struct Acquired {
 pub struct Delivery {
     pub key: PartitionKey,
     pub error: ErrorCode,
-    /// The whole batches that contain the acquired offsets. They are never in a mapping.
+    /// The whole batches that contain the acquired offsets.
     pub records: Vec<RecordHandle>,
     /// Ascending.
     pub acquired: Vec<Acquired>,

@@ -10,7 +10,7 @@ use crate::control::start::{begin, open_log};
 use ringlog_machine::consensus::Peer;
 use ringlog_machine::files::directories::{self, Location, Locations};
 use ringlog_machine::metadata::{self, Batch, BrokerState, Capacity, Record};
-use ringlog_storage::disk::{Entry, File, RealDisk, Shared};
+use ringlog_storage::disk::{Entry, File, RealDisk};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,12 +54,6 @@ impl File for InterruptedFile {
     fn sync(&self) -> io::Result<()> {
         change(&self.left)?;
         self.file.sync()
-    }
-    fn share(&self, len: u64) -> io::Result<Shared> {
-        self.file.share(len)
-    }
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
-        self.file.make_resident(shared, from, to)
     }
 }
 

@@ -1,8 +1,10 @@
 //! A [`Disk`] that splits background I/O into the scheduler's pieces, and moves removed files into the [`Trash`].
 //!
 //! The class belongs to the thread, not to the file: foreground and background work share open files.
+//! Bytes that are in the page cache need no turn.
 
-use super::{Device, Trash, Turn};
+use super::{Device, ReadWatch, Trash, Turn};
+use crate::host::syscalls;
 use ringlog_machine::io::trash::LARGE_FILE_BYTES;
 use ringlog_machine::io::{Class, Operation};
 use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, parent, sync_failed};
@@ -10,8 +12,8 @@ use ringlog_storage::layout::TRASH;
 use std::cell::Cell;
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 thread_local! {
     static CLASS: Cell<Option<Class>> = const { Cell::new(None) };
@@ -40,6 +42,7 @@ pub(crate) struct ScheduledDisk {
     pub device: Arc<Device>,
     pub trash: Arc<Trash>,
     pub written_bytes: Arc<AtomicU64>,
+    pub reads: Arc<ReadWatch>,
     /// A file without changes. Its sync flushes the device's cache, but commits no journal and writes no inode.
     clean_file: Option<Arc<dyn File>>,
 }
@@ -49,20 +52,32 @@ struct ScheduledFile {
     device: Arc<Device>,
     trash: Arc<Trash>,
     written_bytes: Arc<AtomicU64>,
+    reads: Arc<ReadWatch>,
     /// The file to sync so that this one's writes leave all caches.
     flushed_by: Arc<dyn File>,
+    /// For a file that is read through the page cache. A reader holds the lock of its class while it loads a piece, so that
+    /// another reader of the same bytes finds them cached, and takes no turn. No class waits for the turns of another.
+    loading: Option<[Mutex<()>; Class::ALL.len()]>,
 }
 
 impl ScheduledDisk {
     pub fn new(inner: Arc<dyn Disk>, device: Arc<Device>, trash: Arc<Trash>) -> ScheduledDisk {
         let clean_file = inner.open("VERSION", Open::Read).ok();
-        ScheduledDisk { inner, device, trash, written_bytes: Arc::default(), clean_file }
+        ScheduledDisk {
+            inner,
+            device,
+            trash,
+            written_bytes: Arc::default(),
+            reads: Arc::default(),
+            clean_file,
+        }
     }
 }
 
 impl Disk for ScheduledDisk {
     fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
-        let inner = self.trash.open(path, how)?;
+        let open = || self.trash.open(path, how);
+        let inner = if matches!(how, Open::Read | Open::ReadDirect) { self.reads.run(open) } else { open() }?;
         let flushed_by =
             Arc::clone(self.clean_file.as_ref().filter(|_| how == Open::Direct).unwrap_or(&inner));
         Ok(Arc::new(ScheduledFile {
@@ -70,7 +85,9 @@ impl Disk for ScheduledDisk {
             device: Arc::clone(&self.device),
             trash: Arc::clone(&self.trash),
             written_bytes: Arc::clone(&self.written_bytes),
+            reads: Arc::clone(&self.reads),
             flushed_by,
+            loading: (how == Open::Read).then(Default::default),
         }))
     }
 
@@ -132,12 +149,17 @@ impl Disk for ScheduledDisk {
 
 impl File for ScheduledFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let Some(class) = CLASS.get() else { return self.inner.read_at(position, buffer) };
+        let read = |position, buffer: &mut [u8]| self.reads.run(|| self.inner.read_at(position, buffer));
+        let Some(class) = CLASS.get() else { return read(position, buffer) };
+        if self.loading.is_some() {
+            self.load(position, buffer.len() as u64)?;
+            return read(position, buffer);
+        }
         let mut done = 0;
         while done < buffer.len() {
             let turn = self.device.turn(class, Operation::Read, (buffer.len() - done) as u64);
             let end = done + turn.bytes() as usize;
-            done += self.inner.read_at(position + done as u64, &mut buffer[done..end])?;
+            done += read(position + done as u64, &mut buffer[done..end])?;
             if done < end {
                 break;
             }
@@ -210,18 +232,38 @@ impl File for ScheduledFile {
         self.inner.drop_cache();
     }
 
+    fn disable_read_ahead(&self) {
+        self.inner.disable_read_ahead();
+    }
+
+    fn cached_bytes(&self, position: u64, len: u64) -> u64 {
+        if syscalls::may_query_page_cache() { self.inner.cached_bytes(position, len) } else { 0 }
+    }
+
+    fn load(&self, mut position: u64, len: u64) -> io::Result<()> {
+        let (Some(class), Some(loading), end) = (CLASS.get(), &self.loading, position + len) else {
+            return Ok(());
+        };
+        // A reader whose bytes are cached does not wait for the lock.
+        position += self.cached_bytes(position, len);
+        while position < end {
+            let _loading = loading[class as usize].lock().unwrap_or_else(PoisonError::into_inner);
+            position += self.cached_bytes(position, end - position);
+            if position < end {
+                let turn = self.device.turn(class, Operation::Read, end - position);
+                self.reads.run(|| self.inner.load(position, turn.bytes()))?;
+                position += turn.bytes();
+            }
+        }
+        Ok(())
+    }
+
     fn share(&self, len: u64) -> io::Result<Shared> {
         self.inner.share(len)
     }
 
-    fn make_resident(&self, shared: &Shared, mut from: u64, to: u64) -> io::Result<()> {
-        let Some(class) = CLASS.get() else { return self.inner.make_resident(shared, from, to) };
-        while from < to {
-            let turn = self.device.turn(class, Operation::Read, to - from);
-            self.inner.make_resident(shared, from, from + turn.bytes())?;
-            from += turn.bytes();
-        }
-        Ok(())
+    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
+        self.inner.make_resident(shared, from, to)
     }
 }
 

@@ -8,14 +8,17 @@
 //! | `disk` | the [`Disk`](ringlog_storage::disk::Disk) that splits a classed thread's I/O into turns |
 //! | `meter` | the drive's limits, the pace of its writers, and their turns |
 //! | `trash` | removed files, and the thread that frees them |
+//! | `watch` | whether the reads of a directory hang |
 
 mod disk;
 mod meter;
 mod trash;
+mod watch;
 
 pub(crate) use disk::{ScheduledDisk, with_class};
 pub(crate) use meter::{Completion, Meter};
 pub(crate) use trash::Trash;
+pub(crate) use watch::ReadWatch;
 
 use crate::clock::monotonic_ns;
 use ringlog_machine::io::{

@@ -3,7 +3,6 @@
 //! On a file system that discards freed blocks, unlinking a segment stalls every write for about 35 ms per 100 MB.
 //! [`TrashQueue`] decides the steps.
 //!
-//! Sockets copy from a mapping during the send, so a file without mappings has no page that the kernel still sends.
 //! With `sendfile` or `MSG_ZEROCOPY`, the sender would have to keep the file open until the kernel is done.
 
 use super::Device;

@@ -20,7 +20,6 @@ const CLIENTS_WANTED: usize = 256;
 /// The fewest open segments for writing, and for reading, and the fewest clients.
 const PART_MIN: usize = 64;
 const WRITTEN_SEGMENTS_MAX: usize = 4096;
-/// Each can have a mapping. This is half of the default `vm.max_map_count`.
 const READ_SEGMENTS_MAX: usize = 32_768;
 
 #[derive(Clone, Copy, Debug)]

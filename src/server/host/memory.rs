@@ -3,7 +3,7 @@
 //! ```text
 //! | a quarter is left free       | PROCESS_BYTES | shard 0                   | shard 1 | ...
 //!   allocator, socket buffers,                     SHARD_BYTES + the PARTS
-//!   page cache of sealed segments                  + the backlog cache
+//!   page cache of segments                         + the backlog cache
 //! ```
 //!
 //! A part that the operator has set keeps its value. The others get their defaults if those fit, and otherwise shrink
@@ -104,8 +104,6 @@ pub(crate) fn read_limits(settings: &Settings, shards: usize) -> ReadLimits {
     ReadLimits {
         buffer_bytes: POOL_BYTES + further_pools_bytes(total_bytes, shards) as usize,
         index_bytes: (total_bytes / 16) as usize,
-        // Page tables use up to 1/512 of this, but only for what has been read.
-        mapped_bytes: total_bytes.saturating_mul(16).max(512 << 30) as usize,
         ..ReadLimits::default()
     }
 }

@@ -3,8 +3,10 @@
 //! Each call is made with arguments that do nothing. The kernel then returns EBADF, EINVAL or success, and a filter returns
 //! its own error or kills the caller. So the calls are made in a child process.
 
+use crate::logging;
 use libc::c_long;
 use std::io;
+use std::sync::OnceLock;
 
 /// How to allow a system call.
 pub(super) const FIX: &str =
@@ -46,6 +48,17 @@ const OTHERS: [Call; 19] = [
 ];
 /// Needed only to pin executors to cores.
 const PIN: Call = ("sched_setaffinity", libc::SYS_sched_setaffinity, [0; 3]);
+/// Needed only to share reads. systemd's `@system-service` does not include it.
+const QUERY_PAGE_CACHE: Call = ("mincore", libc::SYS_mincore, [0; 3]);
+
+/// Whether the broker may find out what is in the page cache. If not, consumers and followers read with direct I/O.
+pub(crate) fn may_query_page_cache() -> bool {
+    static IS_ALLOWED: OnceLock<bool> = OnceLock::new();
+    *IS_ALLOWED.get_or_init(|| {
+        let result = check_calls("a system call", &[QUERY_PAGE_CACHE]);
+        result.inspect_err(|cause| logging::warn!(cause, "consumers do not share their reads")).is_ok()
+    })
+}
 
 /// Checks the system calls of io_uring.
 ///

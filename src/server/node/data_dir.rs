@@ -2,7 +2,7 @@
 
 use super::slot::Slot;
 use super::{IndexList, per_shard};
-use crate::device::{Device, Padded, ScheduledDisk, Trash};
+use crate::device::{Device, Padded, ReadWatch, ScheduledDisk, Trash};
 use crate::host;
 use crate::runtime::stalls::Stalls;
 use crate::telemetry::metrics::DiskRoom;
@@ -43,6 +43,7 @@ pub(crate) struct DataDir {
     /// When the last commit of any shard completed. Only the released `Node` has this.
     pub committed_ms: Option<Slot<AtomicU64>>,
     pub stalls: Stalls,
+    pub reads: Arc<ReadWatch>,
     /// The bytes written through `disk`, and through each shard's ring.
     pub(super) written_bytes: (Arc<AtomicU64>, Vec<Padded>),
     /// Set from a failed write until the process has ended.
@@ -82,6 +83,7 @@ impl DataDir {
                 Arc::clone(&disk.written_bytes),
                 (0..shards).map(|_| Padded::default()).collect(),
             ),
+            reads: Arc::clone(&disk.reads),
             disk: Arc::new(disk),
             files: Arc::new(files),
             segments: Arc::new(segments),
@@ -106,6 +108,11 @@ impl DataDir {
     /// Whether a shard has waited for the disk for longer than a replica may lag.
     pub fn is_stalled(&self) -> bool {
         is_any_set(&self.stores_stalled)
+    }
+
+    /// Whether a commit or a read waits for too long.
+    pub fn is_hung(&self) -> bool {
+        self.is_stalled() || self.reads.is_hung()
     }
 
     /// Counts a write through a shard's ring.

@@ -4,12 +4,12 @@
 //! reference count to zero and then raises it again. If the handle is dropped in between, the task is freed twice.
 
 use super::cancel::Cancelled;
-use super::{oneshot, portable, reactor};
+use super::{oneshot, portable};
 use crate::clock::monotonic_ns;
 
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 thread_local! {
     static POLLS: Cell<u64> = const { Cell::new(0) };
@@ -98,11 +98,6 @@ impl TimeSlice {
             *self = TimeSlice::start();
         }
     }
-}
-
-/// Like [`poll_fn`], for a function that hands the waker to another thread.
-pub(crate) fn poll_remote<T>(mut poll: impl FnMut(&Waker) -> Poll<T>) -> impl Future<Output = T> {
-    poll_fn(move |cx| poll(&reactor::remote_waker(cx.waker())))
 }
 
 #[cfg(test)]

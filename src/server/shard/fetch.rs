@@ -1,10 +1,11 @@
 //! Fetch: reads a request's partitions on their shards, in the order of its session and within one budget of bytes. With
-//! too few bytes, it waits for the next change of a high watermark.
+//! too few bytes, it waits for the next change of a high watermark. [`ringlog_machine::fetch`] decides each step.
 
 mod answer;
 mod export;
 mod poll;
 mod read;
+mod steps;
 mod subscriber;
 
 pub(super) use export::export;
@@ -15,22 +16,20 @@ pub(super) use subscriber::notify;
 use super::connection::Conn;
 use super::memory::Held;
 use super::timing::{self, Traced};
-use super::{ById, Shard, queries, quotas};
-use crate::clock::monotonic_ms;
+use super::{ById, Shard};
 use crate::runtime::task;
-use read::Round;
 use ringlog_api::context::RequestContext;
-use ringlog_machine::budget::Class;
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::connection::RequestId;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch::{CatchUp, Position, Request};
 use ringlog_machine::fetch_session::{
     FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
-    PartitionResult, Plan, owner_shard, session_id_candidate,
+    PartitionResult, owner_shard, session_id_candidate,
 };
+use ringlog_machine::io::Debt;
 use ringlog_machine::latency::Stage;
 use ringlog_machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
-use ringlog_machine::security::throttle::must_read_again;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;
@@ -38,6 +37,7 @@ use ringlog_storage::random::SplitMix;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use steps::{Outcome, Partitions};
 use subscriber::Subscriber;
 use uuid::Uuid;
 
@@ -90,6 +90,10 @@ pub(super) struct Fetches {
     pub polls: ById<Rc<poll::Inbox>>,
     /// By connection, between two of its fetches.
     subscribers: ById<Subscriber>,
+    /// By connection, while it reads files.
+    catch_ups: ById<CatchUp>,
+    /// Until then, a consumer of this shard counts as falling behind.
+    behind_until_ms: Cell<u64>,
     last_number: Cell<u64>,
     /// Draws session ids.
     random: RefCell<SplitMix>,
@@ -101,6 +105,8 @@ impl Fetches {
             sessions: RefCell::new(FetchSessions::new(session_slots)),
             polls: RefCell::default(),
             subscribers: RefCell::default(),
+            catch_ups: RefCell::default(),
+            behind_until_ms: Cell::new(0),
             last_number: Cell::new(0),
             random: RefCell::new(SplitMix::new(Uuid::new_v4().as_u64_pair().0)),
         }
@@ -108,10 +114,41 @@ impl Fetches {
 
     pub fn close_connection(&self, connection: u64) {
         self.subscribers.borrow_mut().remove(&connection);
+        self.catch_ups.borrow_mut().remove(&connection);
     }
 
-    pub fn expire_subscribers(&self, now_ms: u64) {
+    pub fn expire_consumers(&self, now_ms: u64) {
         self.subscribers.borrow_mut().retain(|_, subscriber| !subscriber.is_expired(now_ms));
+        self.catch_ups.borrow_mut().retain(|_, catch_up| !catch_up.is_expired(now_ms));
+    }
+
+    /// The debt of consumers' reads.
+    pub fn debt(&self, now_ms: u64) -> Debt {
+        if now_ms < self.behind_until_ms.get() { CatchUp::DEBT } else { Debt::NONE }
+    }
+
+    /// Records the progress of a connection whose response has read files.
+    fn on_files_read(
+        &self,
+        connection: u64,
+        now_ms: u64,
+        Outcome { parts, reads, reading_ms, .. }: &Outcome,
+    ) {
+        let Some(reading_ms) = *reading_ms else { return };
+        let positions = parts.iter().filter(|part| reads[part.index].has_more).map(|part| Position {
+            key: part.key,
+            offset: part.params.fetch_offset,
+            high_watermark: reads[part.index].high_watermark,
+        });
+        if self
+            .catch_ups
+            .borrow_mut()
+            .entry(connection)
+            .or_default()
+            .on_response(now_ms, reading_ms, positions)
+        {
+            self.behind_until_ms.set(now_ms + CatchUp::LIFETIME_MS);
+        }
     }
 
     fn next_number(&self) -> u64 {
@@ -126,13 +163,10 @@ struct Fetch {
     conn: Rc<Conn>,
     version: i16,
     correlation_id: i32,
-    max_wait_ms: u64,
-    min_bytes: usize,
-    max_bytes: usize,
+    request: Request,
     consumer: Consumer,
     /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
     keeps_order: bool,
-    resumed: RefCell<ResumedReads>,
     subscriber: RefCell<Subscriber>,
     /// `None` once the response is complete, and for an export, whose handler responds.
     pending: Cell<Option<(RequestId, Traced)>>,
@@ -151,8 +185,6 @@ pub(super) fn start(
     shard.counters().fetch_requests.increment();
     let config = shard.config();
     let natural = |n: i32| usize::try_from(n).unwrap_or(0);
-    let max_bytes =
-        natural(request.max_bytes).min(response_bytes_max(&config)).min(quotas::fetch_bytes_max(shard, conn));
     // The rack is empty in versions that cannot read from followers.
     let has_rack = !request.rack_id.is_empty();
     let fetch = Fetch {
@@ -160,19 +192,20 @@ pub(super) fn start(
         conn: Rc::clone(conn),
         version: context.version,
         correlation_id: context.correlation_id,
-        max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
-        min_bytes: natural(request.min_bytes).min(max_bytes),
-        max_bytes,
+        request: Request {
+            max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
+            min_bytes: natural(request.min_bytes),
+            max_bytes: natural(request.max_bytes).min(response_bytes_max(&config)),
+            archive_wait_ms: config.remote.fetch_wait_ms_max,
+        },
         consumer: Consumer {
             request: (shard.id, shard.requests.fetches.next_number()),
             reads_followers: has_rack || request.replica_id == COMPARES_REPLICAS,
             rack: (has_rack && config.reads_from_nearest).then(|| Arc::from(request.rack_id)),
-            copies_records: conn.encrypts(),
             read_committed: request.isolation_level == 1,
             exports: false,
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
-        resumed: RefCell::new(ResumedReads::new(context.version, request.session_epoch >= INITIAL_EPOCH)),
         subscriber: RefCell::default(),
         pending: Cell::new(Some((id, traced))),
     };
@@ -266,7 +299,13 @@ impl Fetch {
         };
         let mut plan = shard.compute(home, begin).await?;
 
-        let (parts, reads, held) = self.read_until_enough(&mut plan).await;
+        let has_partitions = plan.incremental() || !plan.partitions.is_empty();
+        let request =
+            Request { min_bytes: if has_partitions { self.request.min_bytes } else { 0 }, ..self.request };
+        let resumed = ResumedReads::new(self.version, self.keeps_order);
+        let outcome = self.read(request, Some(resumed), Partitions::Session(&mut plan)).await;
+        shard.requests.fetches.on_files_read(self.conn.id, shard.timing.now_ms(), &outcome);
+        let Outcome { parts, reads, held, .. } = outcome;
         let mut subscriber = self.subscriber.take();
         subscriber.finish(shard, &plan, &reads);
 
@@ -309,128 +348,6 @@ impl Fetch {
             if let Some(topic) = self.shard.replicas().table().topic(part.key.topic) {
                 topic.traffic.fetched_bytes.update(|total| total + bytes);
             }
-        }
-    }
-
-    /// The long poll. Returns the partitions that were read, the results of all partitions, and the memory that they hold.
-    async fn read_until_enough(
-        &self,
-        plan: &mut Plan<TopicKey>,
-    ) -> (Vec<PartitionFetch>, Vec<PartitionRead>, Option<Held>) {
-        let (started_ms, wait_ms) = (monotonic_ms(), Cell::new(self.max_wait_ms));
-        let deadline_ms = || started_ms + wait_ms.get() + self.resumed.borrow().extra_wait_ms();
-        let is_over = || {
-            self.conn.is_closed()
-                || monotonic_ms() >= deadline_ms()
-                || self.shard.memory.is_held_up_by(&self.conn)
-                || self.conn.is_session_expired(self.shard.timing.now_ms())
-        };
-        let (mut is_confirmed, mut carried) = (None, None);
-        loop {
-            let may_wait = !is_over();
-            self.subscriber.borrow_mut().refresh(&self.shard, plan, !may_wait, &mut carried);
-            let has_partitions = plan.incremental() || !plan.partitions.is_empty();
-            let plan = &plan.partitions;
-            let round = self.plan_reads(plan, self.max_bytes, carried.take()).await;
-            if is_confirmed.is_none() && round.reads.iter().any(|read| read.needs_confirmation) {
-                drop(round);
-                is_confirmed = Some(queries::confirm_leadership(&self.shard).await.is_ok());
-                continue;
-            }
-            let is_enough = PartitionRead::satisfies(&round.reads, self.min_bytes) || !has_partitions;
-            if !is_enough && may_wait && is_over() {
-                // The last round reads every partition.
-                continue;
-            }
-            if is_enough || !may_wait {
-                if !is_enough && self.archive_wait_ms(&round.reads) > wait_ms.get() {
-                    wait_ms.set(self.archive_wait_ms(&round.reads));
-                    continue;
-                }
-                let Round { parts, shards, reads } = round;
-                let (mut reads, held) = self.read_within_quota(plan, reads).await;
-                if !self.resumed.borrow_mut().complete(&mut reads) {
-                    drop((reads, held));
-                    task::yield_if_needed().await;
-                    continue;
-                }
-                if is_confirmed != Some(true) {
-                    let unconfirmed = reads.iter_mut().filter(|read| read.needs_confirmation);
-                    unconfirmed.for_each(|read| read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                }
-                if !self.load_aborted(&parts, &mut reads).await {
-                    continue;
-                }
-                self.remember_starved_shard(&shards, &reads);
-                return (parts, reads, held);
-            }
-            self.mark(Stage::Read);
-            drop(round);
-            carried = self.wait_for_records(deadline_ms()).await;
-            self.mark(Stage::Wait);
-        }
-    }
-
-    /// How long a response that would be empty waits for archived records, even if the client has requested less.
-    fn archive_wait_ms(&self, reads: &[PartitionRead]) -> u64 {
-        let waits = reads.iter().any(PartitionRead::is_loading) && reads.iter().all(|read| read.bytes == 0);
-        if waits { self.shard.config().remote.fetch_wait_ms_max } else { 0 }
-    }
-
-    /// Reads again with a lower limit if other fetches have used the quota since this one began.
-    async fn read_within_quota(
-        &self,
-        plan: &[FetchPartition<TopicKey>],
-        mut planned: Vec<PartitionRead>,
-    ) -> (Vec<PartitionRead>, Option<Held>) {
-        let mut max_bytes = self.max_bytes;
-        loop {
-            let (reads, held) = self.read_with_memory(plan, planned).await;
-            let left = quotas::fetch_bytes_max(&self.shard, &self.conn);
-            if !must_read_again(max_bytes, left, reads.iter().map(|read| read.bytes)) {
-                return (reads, held);
-            }
-            drop((reads, held));
-            max_bytes = left;
-            planned = self.plan_reads(plan, max_bytes, None).await.reads;
-        }
-    }
-
-    /// Charges planned reads to the budget, and then reads the files. If it has to wait for memory, it plans again.
-    async fn read_with_memory(
-        &self,
-        plan: &[FetchPartition<TopicKey>],
-        mut reads: Vec<PartitionRead>,
-    ) -> (Vec<PartitionRead>, Option<Held>) {
-        let memory = |reads: &[PartitionRead]| reads.iter().map(|read| read.memory).sum::<usize>();
-        let size = |reads: &[PartitionRead]| reads.iter().map(|read| read.bytes).sum::<usize>();
-        let (mut needed, mut bytes) = (memory(&reads), size(&reads));
-        loop {
-            let mut held = match (needed > 0).then(|| self.shard.memory.acquire(Class::Responses, needed)) {
-                None => None,
-                Some(Ok(held)) => Some(held),
-                Some(Err(queued)) => {
-                    reads.clear();
-                    let held = self.shard.memory.granted(queued).await;
-                    reads = self.plan_reads(plan, self.max_bytes.min(bytes), None).await.reads;
-                    Some(held)
-                }
-            };
-            let reserved = held.as_ref().map_or(0, Held::bytes);
-            if memory(&reads) <= reserved {
-                self.read_files(&mut reads).await;
-            }
-            needed = memory(&reads);
-            if needed <= reserved || self.conn.is_closed() {
-                held.iter_mut().for_each(|held| held.shrink(needed));
-                return (reads, held);
-            }
-            // The first batch was larger than planned, or more records have arrived.
-            drop(held);
-            bytes = bytes.max(size(&reads));
-            reads.clear();
-            reads = self.plan_reads(plan, self.max_bytes.min(bytes), None).await.reads;
-            needed = needed.max(memory(&reads));
         }
     }
 }

@@ -4,27 +4,32 @@ use super::Shard;
 use super::archive::UploadLoad;
 use super::storage_io::blocking_on;
 use crate::device::with_class;
+use crate::host::syscalls;
 use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::semaphore::{Permit, Semaphore};
-use crate::runtime::task::{begin_later, poll_remote};
+use crate::runtime::task::begin_later;
+use futures_lite::FutureExt;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::io::Class;
-use ringlog_machine::replica::{Consumer, PartitionRead, SegmentRead};
+use ringlog_machine::replica::{Consumer, PartitionRead};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::reader::{ColdRecords, Reading, Segments};
+use ringlog_storage::reader::{ColdRecords, ReadAhead, Reading, Segments};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
 use std::io;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 
 /// The most reads of segment files that a shard runs at a time in one directory for consumers. Followers have as many,
 /// and so have lookups.
 pub const COLD_READS_MAX: usize = 3;
+/// The most reads ahead that a shard runs at a time in one directory.
+const READS_AHEAD_MAX: usize = 2;
 /// The most searches by timestamp at a time. Each holds memory for decompression, or waits for it.
 pub(super) const SEARCHES_MAX: usize = 3;
 
@@ -57,8 +62,9 @@ struct VolumeReads {
     threads: Semaphore,
     /// By [`Reader`].
     readers: [Semaphore; 2],
-    /// Reads of records that run or wait for their turn, including reads ahead.
+    /// Reads of records that run or wait for a permit.
     in_progress: Cell<usize>,
+    reads_ahead: Cell<usize>,
 }
 
 impl FileReads {
@@ -67,6 +73,7 @@ impl FileReads {
             threads: Semaphore::new(COLD_READS_MAX),
             readers: [COLD_READS_MAX; 2].map(Semaphore::new),
             in_progress: Cell::new(0),
+            reads_ahead: Cell::new(0),
         };
         FileReads {
             volumes: (0..volumes).map(volume).collect(),
@@ -94,7 +101,7 @@ pub(super) fn is_disk_busy(shard: &Shard) -> bool {
 }
 
 /// The same for the device of one directory.
-pub(super) fn is_volume_busy(shard: &Shard, volume: VolumeIx) -> bool {
+fn is_volume_busy(shard: &Shard, volume: VolumeIx) -> bool {
     shard.storage[volume].commits_in_flight.get() > 0 || shard.shared.data_dirs[volume].device.is_busy()
 }
 
@@ -131,42 +138,104 @@ pub(super) async fn read_once<T: Send + 'static>(
     on_thread(shard, volume, Lane::General, read).await
 }
 
-/// Returns the records of a read and their end offset, from the read-ahead or else from the file. `None` if they are no
-/// longer wanted.
+/// Waits for a client's read, unless the drive hangs. The client then gets an error, and holds no memory for that drive.
+async fn unless_hung<T>(shard: &Shard, volume: VolumeIx, read: impl Future<Output = T>) -> Option<T> {
+    let hang = async {
+        shard.timers.until(|| shard.shared.data_dirs[volume].reads.is_hung()).await;
+        None
+    };
+    hang.or(async { Some(read.await) }).await
+}
+
+/// Returns the records of a read and their end offset. `None` if they are no longer wanted.
 pub(super) async fn read(
     shard: &Rc<Shard>,
-    mut reading: Reading,
+    reading: Reading,
     reader: Reader,
     is_wanted: impl Fn() -> bool,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
-    let volume = reading.segment().location.volume();
-    let ahead = poll_remote(|waker| {
-        shard.shared.data_dirs[volume].segments.take_ahead(shard.id, &mut reading, waker)
-    });
-    let result = match ahead.await {
-        Some(found) => Some(Ok(found)),
-        None => read_file(shard, reading, reader, is_wanted, InProgress::new(shard, volume)).await,
-    };
-    start_read_ahead(shard, volume, reader);
-    result
+    let (volume, mut reading) = (reading.segment().location.volume(), reading.on_shard(shard.id));
+    if !syscalls::may_query_page_cache() {
+        reading.bypass_cache();
+    }
+    let reads = shard.file_reads.of(volume);
+    let in_progress = InProgress::new(&reads.in_progress);
+    let _permit = reads.readers[reader as usize].acquire().await;
+    while is_wanted() {
+        let step = move |segments: &Segments, disk: &dyn Disk| match with_class(reader.class(), || {
+            segments.read_on(disk, &mut reading, usize::MAX)
+        })
+        .transpose()
+        {
+            Some(result) => ControlFlow::Break((result, reading.read_ahead())),
+            None => ControlFlow::Continue(reading),
+        };
+        match on_thread(shard, volume, Lane::Read, step).await {
+            ControlFlow::Continue(unfinished) => reading = unfinished,
+            ControlFlow::Break((result, ahead)) => {
+                drop(in_progress);
+                ahead.into_iter().for_each(|ahead| read_ahead(shard, volume, reader, ahead));
+                return Some(result);
+            }
+        }
+    }
+    None
 }
 
-/// Reads the records of a consumer's planned read from their file.
+/// Reads ahead if the drive would otherwise be idle until the reader's next request.
+fn read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader, ahead: ReadAhead) {
+    let reads = shard.file_reads.of(volume);
+    if reads.in_progress.get() > 0 || reads.reads_ahead.get() >= READS_AHEAD_MAX {
+        return;
+    }
+    reads.reads_ahead.update(|count| count + 1);
+    let shard = Rc::clone(shard);
+    begin_later(async move {
+        blocking_on(&shard, volume, Lane::Read, move || with_class(reader.class(), || ahead.run())).await;
+        shard.file_reads.of(volume).reads_ahead.update(|count| count - 1);
+    });
+}
+
+/// Counts a read until it is dropped.
+struct InProgress<'a>(&'a Cell<usize>);
+
+impl InProgress<'_> {
+    fn new(count: &Cell<usize>) -> InProgress<'_> {
+        count.update(|count| count + 1);
+        InProgress(count)
+    }
+}
+
+impl Drop for InProgress<'_> {
+    fn drop(&mut self) {
+        self.0.update(|count| count - 1);
+    }
+}
+
+/// Reads the records of a consumer's planned read from their file, if it has one. If this is cancelled, or the records are no
+/// longer wanted, the read keeps its file.
 pub(super) async fn fill(
     shard: &Rc<Shard>,
-    file: SegmentRead,
     consumer: &Consumer,
     result: &mut PartitionRead,
     is_wanted: impl Fn() -> bool,
 ) {
-    (result.bytes, result.memory) = (0, 0);
-    match read(shard, file.reading(consumer), Reader::Consumer, is_wanted).await {
-        None => {}
-        Some(Ok((records, end_offset))) => result.fill(&file, records, end_offset),
-        Some(Err(error)) => match report_error(shard, file.key, file.offset, file.segment, &error).await {
-            Some(code) => *result = PartitionRead::error(result.index, code),
-            None => result.resume_offset = Some(file.offset),
-        },
+    let Some(file) = &result.from_file else { return };
+    let records = read(shard, file.reading(consumer), Reader::Consumer, is_wanted);
+    let code = match unless_hung(shard, file.segment.location.volume(), records).await {
+        None => Some(ErrorCode::KAFKA_STORAGE_ERROR),
+        Some(None) => return,
+        Some(Some(Ok((records, end_offset)))) => {
+            let file = result.from_file.take().expect("the read has its file");
+            return result.fill(&file, records, end_offset);
+        }
+        Some(Some(Err(error))) => {
+            report_error(shard, file.key, file.offset, file.segment.clone(), &error).await
+        }
+    };
+    match code {
+        Some(code) => *result = PartitionRead::error(result.index, code),
+        None => result.plan_again(),
     }
 }
 
@@ -179,69 +248,17 @@ pub(super) async fn load_aborted(
     read: &mut PartitionRead,
 ) -> bool {
     let Some(mut lookup) = read.aborted.take_if(|lookup| lookup.files().len() > 0) else { return true };
-    match read_once(shard, lookup.volume(), move |_, disk| (lookup.load(disk), lookup)).await {
-        (Ok(()), lookup) => read.aborted = Some(lookup),
-        (Err(error), lookup) => match report_aborted_error(shard, key, offset, *lookup, error).await {
+    let volume = lookup.volume();
+    let load = read_once(shard, volume, move |_, disk| (lookup.load(disk), lookup));
+    match unless_hung(shard, volume, load).await {
+        None => *read = PartitionRead::error(read.index, ErrorCode::KAFKA_STORAGE_ERROR),
+        Some((Ok(()), lookup)) => read.aborted = Some(lookup),
+        Some((Err(error), lookup)) => match report_aborted_error(shard, key, offset, *lookup, error).await {
             Some(code) => *read = PartitionRead::error(read.index, code),
             None => return false,
         },
     }
     true
-}
-
-/// Starts reads ahead for as long as this shard has room for them.
-fn start_read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader) {
-    let (segments, reads) = (&shard.shared.data_dirs[volume].segments, shard.file_reads.of(volume));
-    let next = || segments.next_ahead(shard.id, reads.in_progress.get(), is_volume_busy(shard, volume));
-    while let Some(reading) = next() {
-        let (shard, in_progress) = (Rc::clone(shard), InProgress::new(shard, volume));
-        begin_later(async move {
-            // The stream has the records. An error is left to the demand read that meets it.
-            drop(read_file(&shard, reading, reader, || true, in_progress).await);
-            start_read_ahead(&shard, volume, reader);
-        });
-    }
-}
-
-/// Counts a read in [`VolumeReads::in_progress`] until it is dropped.
-struct InProgress(Rc<Shard>, VolumeIx);
-
-impl InProgress {
-    fn new(shard: &Rc<Shard>, volume: VolumeIx) -> InProgress {
-        shard.file_reads.of(volume).in_progress.update(|count| count + 1);
-        InProgress(Rc::clone(shard), volume)
-    }
-}
-
-impl Drop for InProgress {
-    fn drop(&mut self) {
-        self.0.file_reads.of(self.1).in_progress.update(|count| count - 1);
-    }
-}
-
-/// Runs a read to its end, and reports it to the read-ahead.
-async fn read_file(
-    shard: &Shard,
-    mut reading: Reading,
-    reader: Reader,
-    is_wanted: impl Fn() -> bool,
-    _in_progress: InProgress,
-) -> Option<io::Result<(ColdRecords, i64)>> {
-    let volume = reading.segment().location.volume();
-    let _permit = shard.file_reads.of(volume).readers[reader as usize].acquire().await;
-    while is_wanted() {
-        let step = move |segments: &Segments, disk: &dyn Disk| {
-            (with_class(reader.class(), || segments.read_on(disk, &mut reading, usize::MAX)), reading)
-        };
-        let result;
-        (result, reading) = on_thread(shard, volume, Lane::Read, step).await;
-        if let Some(result) = result.transpose() {
-            let records = result.as_ref().ok().map(|(records, _)| records);
-            shard.shared.data_dirs[volume].segments.finished(&reading, records);
-            return Some(result);
-        }
-    }
-    None
 }
 
 /// Reports a failed read to the partition's shard, and returns the error for the client. `None` if compaction or a move

@@ -118,6 +118,10 @@ impl Host for ShardHost {
         (bytes.saturating_sub(room.free_bytes.get()) * 100).checked_div(bytes).unwrap_or(0)
     }
 
+    fn is_hung(&self, volume: VolumeIx) -> bool {
+        self.stalled_ms.len() > 1 && self.node.data_dirs[volume].is_hung()
+    }
+
     fn stalled_ms(&self, volume: VolumeIx) -> u64 {
         self.stalled_ms.get(volume.index()).map_or(0, Cell::get)
     }

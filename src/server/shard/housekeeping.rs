@@ -47,7 +47,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
         if now_ms >= next_second_ms {
             next_second_ms = now_ms + SECOND_MS;
             clients::check_timeouts(&shard, now_ms);
-            shard.requests.fetches.expire_subscribers(now_ms);
+            shard.requests.fetches.expire_consumers(now_ms);
             cleaner::release_key_map(&shard);
             index_tasks.start_due(&shard, now_ms);
             scrub_due.set();
@@ -83,6 +83,12 @@ fn publish_debts(shard: &Shard) {
     let (compaction, copy) = (replicas.cleaner().debt(), replicas.replication().copy_debt());
     for volume in shard.storage.volumes() {
         storage_io::set_debt(shard, volume, io::Class::Compaction, compaction);
+        storage_io::set_debt(
+            shard,
+            volume,
+            io::Class::Read,
+            shard.requests.fetches.debt(shard.timing.now_ms()),
+        );
         storage_io::set_debt(shard, volume, io::Class::Upload, shard.file_reads.uploads.debt());
         storage_io::set_debt(shard, volume, io::Class::Copy, copy.max(replicas.move_debt(volume)));
     }

@@ -51,10 +51,6 @@ impl Peers {
         self.leaders.borrow().get(&leader).cloned().flatten()
     }
 
-    fn encrypts_to(&self, follower: u64) -> bool {
-        self.followers.borrow().get(&follower).is_some_and(|connection| connection.is_tls())
-    }
-
     fn send_to_follower(&self, to: u64, pieces: impl IntoIterator<Item = Bytes>) {
         if let Some(connection) = self.followers.borrow().get(&to) {
             connection.push(pieces);

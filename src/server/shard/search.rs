@@ -8,11 +8,12 @@ use crate::host::workers::Pool;
 use crate::node::DataDir;
 use crate::runtime::blocking::blocking_in_pool;
 use crate::search::{Deadline, Slot};
-use futures_lite::future::zip;
+use futures_lite::future::{or, zip};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::io::Class;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::search::{
-    Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan, Status,
+    Buffers, Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan, Status,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::VolumeIx;
@@ -38,13 +39,38 @@ pub(super) struct Search {
 
 /// Returns the result, and the bytes read.
 pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Result<Response, ApiError>, u64) {
-    let Search { request, matcher, request_bytes, deadline } = search;
-    let (searches, key) = (&shard.shared.searches, request.key());
-    let ix = shard.replicas().table().find(&key).map(|partition| partition.ix);
+    let ix = shard.replicas().table().find(&search.request.key()).map(|partition| partition.ix);
     let (volume, local_start) = match ix {
         Ok(ix) => (shard.store().volume_of(ix), shard.store().start_offset(ix)),
         Err(code) => return (Err(ApiError::bare(code)), 0),
     };
+    let is_hung = || shard.shared.data_dirs[volume].reads.is_hung();
+    if is_hung() {
+        return (
+            Err(ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, "the partition's drive does not respond")),
+            0,
+        );
+    }
+    let scan = run_scan(shard, search, (volume, local_start), std::mem::take(&mut slot.memory().buffers));
+    // Searches of other drives need the slot.
+    let release = async {
+        shard.timers.until(is_hung).await;
+        slot.release();
+        std::future::pending().await
+    };
+    let (result, bytes_read, buffers) = or(scan, release).await;
+    slot.memory().buffers = buffers;
+    (result, bytes_read)
+}
+
+/// `local_start` is the first offset on the volume. Also returns the bytes read, and the buffers.
+async fn run_scan(
+    shard: &Shard,
+    Search { request, matcher, request_bytes, deadline }: Search,
+    (volume, local_start): (VolumeIx, i64),
+    buffers: Buffers,
+) -> (Result<Response, ApiError>, u64, Buffers) {
+    let (searches, key) = (&shard.shared.searches, request.key());
     let is_remote = request.remote;
     // Index files below the local start would be deleted at once.
     let is_local = !is_remote || request.offsets.start >= local_start;
@@ -53,7 +79,7 @@ pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Resu
     let session = uses_index.then(|| key_index::begin(shard, &key, request.offsets.clone())).flatten();
     let volume = session.as_ref().map_or(volume, |session| session.scope.volume);
     let limits = Limits { request_bytes, ..searches.capacity.limits };
-    let mut scan = Scan::new(request, matcher, session, limits, std::mem::take(&mut slot.memory().buffers));
+    let mut scan = Scan::new(request, matcher, session, limits, buffers);
     loop {
         let status = deadline.status(monotonic_ns() + DRAIN_NS);
         if is_remote && await_archive(shard, &key, &mut scan, status).await {
@@ -67,14 +93,13 @@ pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Resu
         scan.complete(&shard.replicas(), round);
         shard.counters().search_bytes.add(scan.bytes_read() - before);
     }
-    let result = (scan.take_response(&shard.replicas()), scan.bytes_read());
+    let (result, bytes_read) = (scan.take_response(&shard.replicas()), scan.bytes_read());
     let close = move |dir: &DataDir| scan.close(&*dir.disk, &mut deadline.pause(&dir.device));
     let (session, buffers) = run_job(shard, &searches.readers, volume, close).await;
-    slot.memory().buffers = buffers;
     if let Some(session) = session {
         key_index::end(shard, session);
     }
-    result
+    (result, bytes_read, buffers)
 }
 
 /// Returns whether it has waited.

@@ -86,9 +86,7 @@ pub(super) async fn hold_unless_hung<T>(
         return work.await;
     }
     let release = async {
-        while !shard.shared.data_dirs[volume].is_stalled() {
-            shard.timers.sleep(TICK_INTERVAL_MS_MAX).await;
-        }
+        shard.timers.until(|| shard.shared.data_dirs[volume].is_hung()).await;
         drop(shared);
         std::future::pending().await
     };

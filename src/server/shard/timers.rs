@@ -38,6 +38,13 @@ impl Timers {
         signal.wait().await;
     }
 
+    /// Waits until a condition holds that nothing signals. It is checked about once per tick.
+    pub async fn until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            self.sleep(TICK_INTERVAL_MS_MAX).await;
+        }
+    }
+
     /// Waits for `work` for at most `timeout_ms`. What it has started may still take effect afterwards.
     ///
     /// # Errors

@@ -142,7 +142,6 @@ impl Transport {
 
     /// Writes a prefix of `slices`, which must not all be empty. The next write must continue after that prefix.
     ///
-    /// Encryption reads the slices, so with TLS none of them may lie in a mapping.
     pub(crate) fn write_vectored(&self, slices: &[IoSlice<'_>]) -> Result<usize, IoError> {
         transfer(|| Writer(self).write_vectored(slices))
     }

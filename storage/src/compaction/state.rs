@@ -60,7 +60,7 @@ impl CompactionState {
         }
     }
 
-    /// The log now starts at `start`. If that is after its last empty batch, consumers can be served from mappings again.
+    /// The log now starts at `start`. If that is after its last empty batch, fetches no longer search it for empty batches.
     /// Most imported logs begin with fillers.
     pub(crate) fn advance_start(&mut self, start: i64) {
         if matches!(self.history[..], [(0, negated_end @ ..0)] if negated_end.saturating_add(start) >= 0) {

@@ -35,7 +35,7 @@ pub struct ColdRead {
     pub end: i64,
     /// Bytes of the file that may be read: all of a sealed segment, what is written of another one.
     pub bytes: u64,
-    /// Whether the segment is sealed: only then it may be mapped.
+    /// Whether the segment is sealed.
     pub sealed: bool,
     /// Bytes of an unsealed segment that its index in memory does not know: an earlier process wrote them.
     pub unindexed: u64,

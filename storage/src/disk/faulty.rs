@@ -1,6 +1,6 @@
 //! For tests: a disk beneath which some files cannot be read, written or synced, and which counts what is read.
 
-use super::{BLOCK, Disk, Entry, File, Open, RealDisk, Shared, block_ceil, block_floor};
+use super::{BLOCK, Disk, Entry, File, Open, RealDisk, block_ceil, block_floor};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -177,16 +177,6 @@ impl File for FaultyFile {
     fn sync(&self) -> io::Result<()> {
         self.state.check(Fault::Sync, &self.path, 0..u64::MAX)?;
         self.file.sync()
-    }
-
-    fn share(&self, len: u64) -> io::Result<Shared> {
-        self.file.share(len)
-    }
-
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
-        self.state.check(Fault::Read, &self.path, from..to)?;
-        self.state.largest.fetch_max(to - from, Ordering::SeqCst);
-        self.file.make_resident(shared, from, to)
     }
 }
 

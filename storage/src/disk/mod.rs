@@ -121,16 +121,36 @@ pub trait File: Send + Sync {
     /// Drops the file's clean, unmapped pages from the page cache. This is only a hint.
     #[doc(hidden)]
     fn drop_cache(&self) {}
-    /// Shares the first `len` bytes for reading. Only of sealed files: a shared file is never written again.
+    /// Makes reads through the page cache fetch only their own range from the drive.
+    #[doc(hidden)]
+    fn disable_read_ahead(&self) {}
+    /// How many of `len` bytes at `position` are in the page cache, up to the first that is not. Starts no I/O.
+    #[doc(hidden)]
+    fn cached_bytes(&self, _position: u64, _len: u64) -> u64 {
+        0
+    }
+    /// Reads a range into the page cache, and waits for it.
     ///
     /// # Errors
-    /// What the disk says.
-    fn share(&self, len: u64) -> io::Result<Shared>;
-    /// Makes a shared range resident in memory, so that touching it cannot fault to the disk.
+    /// As for [`File::read_at`].
+    #[doc(hidden)]
+    fn load(&self, _position: u64, _len: u64) -> io::Result<()> {
+        Ok(())
+    }
+    /// Maps the first `len` bytes of a sealed file. Legacy: the broker copies records out of the page cache.
     ///
     /// # Errors
-    /// What the disk says, for instance of a bad sector.
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()>;
+    /// Those of the disk, or `Unsupported`.
+    fn share(&self, _len: u64) -> io::Result<Shared> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Makes a mapped range resident in memory. Legacy, like [`File::share`].
+    ///
+    /// # Errors
+    /// Those of the disk, for instance of a bad sector, or `Unsupported`.
+    fn make_resident(&self, _shared: &Shared, _from: u64, _to: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// A file system, rooted at the data folder.

@@ -1,5 +1,5 @@
-//! Deliberate bugs in the use of [`Disk::sync_topics`](super::Disk::sync_topics), in the reuse of segments and in moves,
-//! for the simulator to catch.
+//! Deliberate bugs in the use of [`Disk::sync_topics`](super::Disk::sync_topics), in the reuse of segments, in moves and in
+//! reads through the page cache, for the simulator to catch.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,8 +11,8 @@ pub enum Mutant {
     ReplayWithoutBulkSync,
     /// A spare file takes direct writes before its new name is durable.
     ReuseNotSynced,
-    /// A spare file is overwritten although a reader has mapped it.
-    ReusedWhileMapped,
+    /// A spare file is overwritten although a reader has it open.
+    ReusedWhileRead,
     /// Recovery leaves expired records beyond the end of a reused segment.
     StaleTailKept,
     /// A log accepts appends while its move has paused it.
@@ -23,6 +23,10 @@ pub enum Mutant {
     MovedLogNotSynced,
     /// The shard that a log has left deletes it instead of forgetting it.
     SourceDeletesMovedLog,
+    /// A stale page in the page cache is reported as damage.
+    StalePageIsDamage,
+    /// A truncation leaves the file's last block in the page cache.
+    CacheKeptAfterTruncation,
 }
 
 crate::mutant_switch!();

@@ -14,6 +14,8 @@ use std::sync::{Arc, OnceLock};
 const BULK_SYNC_FILES_MIN: usize = 256;
 /// Small direct writes mostly wait for the device, so more threads than cores pay.
 const RECOVERY_THREADS_MAX: usize = 8;
+/// The kernel limits one advice to the device's read-ahead window, which has at least this size by default.
+const ADVICE_BYTES: usize = 128 << 10;
 /// The `fcntl` command that selects the signal for a broken lease. `libc` does not define it for every target.
 const F_SETSIG: libc::c_int = 10;
 
@@ -83,6 +85,14 @@ struct RealFile {
 }
 
 impl RealFile {
+    /// A `len` of 0 means up to the end of the file. Advice is only a hint, so errors are ignored.
+    fn advise(&self, position: u64, len: u64, advice: libc::c_int) {
+        // SAFETY: a plain system call on a descriptor that this value owns.
+        unsafe {
+            libc::posix_fadvise(self.file.as_raw_fd(), position.cast_signed(), len.cast_signed(), advice)
+        };
+    }
+
     fn check_alignment(&self, position: u64, bytes: &[u8]) {
         if self.direct {
             assert_eq!(position % BLOCK as u64, 0, "direct I/O at an unaligned position");
@@ -186,8 +196,39 @@ impl File for RealFile {
     }
 
     fn drop_cache(&self) {
-        // SAFETY: a plain system call on a descriptor that this value owns.
-        unsafe { libc::posix_fadvise(self.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+        self.advise(0, 0, libc::POSIX_FADV_DONTNEED);
+    }
+
+    fn disable_read_ahead(&self) {
+        self.advise(0, 0, libc::POSIX_FADV_RANDOM);
+    }
+
+    /// A read with `RWF_NOWAIT` would be simpler, but newer kernels start its I/O if it misses.
+    fn cached_bytes(&self, position: u64, len: u64) -> u64 {
+        let (page, start) = (page_bytes(), page_floor(position, page_bytes()));
+        let mapped = (position + len - start) as usize;
+        let Ok(map) = memmap2::MmapOptions::new().offset(start).len(mapped).map_raw_read_only(&self.file)
+        else {
+            return 0;
+        };
+        let mut pages = vec![0_u8; mapped.div_ceil(page as usize)];
+        // SAFETY: the range is that of a live mapping, and `pages` has a byte for each of its pages. The kernel does not
+        // touch the mapped memory.
+        if unsafe { libc::mincore(map.as_ptr().cast_mut().cast(), mapped, pages.as_mut_ptr()) } != 0 {
+            return 0;
+        }
+        let cached = pages.iter().take_while(|state| **state & 1 == 1).count() as u64;
+        (start + cached * page).saturating_sub(position).min(len)
+    }
+
+    fn load(&self, position: u64, len: u64) -> io::Result<()> {
+        let (steps, end) = ((position..position + len).step_by(ADVICE_BYTES), position + len);
+        // Advising all the rest at each step gives the drive the largest requests that it takes.
+        steps.clone().for_each(|from| self.advise(from, end - from, libc::POSIX_FADV_WILLNEED));
+        for from in steps {
+            self.read_at(end.min(from + ADVICE_BYTES as u64) - 1, &mut [0])?;
+        }
+        Ok(())
     }
 
     fn share(&self, len: u64) -> io::Result<Shared> {
@@ -365,6 +406,24 @@ mod tests {
         for from in [0, 1, 4096, page - 1, page, 2 * page] {
             file.make_resident(&shared, from, 2 * page).unwrap();
         }
+    }
+
+    #[test]
+    fn a_load_caches_its_range_and_no_more() {
+        const MIB: u64 = 1 << 20;
+        // The system's temporary directory may be in memory.
+        let directory = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
+        let disk = RealDisk::new(directory.path());
+        let blocks = crate::chunk::AlignedBuffer::zeroed(4 * MIB as usize);
+        disk.open("0.log", Open::Direct).unwrap().write_at(0, &blocks).unwrap();
+        let file = disk.open("0.log", Open::Read).unwrap();
+        file.disable_read_ahead();
+        assert_eq!(file.cached_bytes(0, MIB), 0);
+        file.load(MIB, MIB).unwrap();
+        file.read_at(MIB, &mut vec![0; MIB as usize]).unwrap();
+        let cached = [(0, 3 * MIB), (MIB + 1, 3 * MIB), (MIB + 1, 5), (9 * MIB, 1)];
+        assert_eq!(cached.map(|(position, len)| file.cached_bytes(position, len)), [0, MIB - 1, 5, 0]);
+        file.load(4 * MIB - 1, MIB).unwrap();
     }
 
     #[test]

@@ -41,9 +41,9 @@ pub(super) fn take(
     Ok(Output::Done)
 }
 
-/// A response may still map the file, and a backup may have linked it. A killed process's write also holds the file open
+/// A read may still use the file, and a backup may have linked it. A killed process's write also holds the file open
 /// until it has completed.
 fn is_reusable(disk: &dyn Disk, spare: &str, bytes: u64) -> io::Result<bool> {
-    let is_exclusive = disk.is_exclusive(spare)? || mutant::on(Mutant::ReusedWhileMapped);
+    let is_exclusive = disk.is_exclusive(spare)? || mutant::on(Mutant::ReusedWhileRead);
     Ok(is_exclusive && disk.open(spare, Open::Read)?.size()? == bytes)
 }

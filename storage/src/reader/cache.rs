@@ -1,14 +1,13 @@
 //! The open segments of one directory. The least recently used ones are closed at any of the [`ReadLimits`].
 //!
-//! Methods return the segments that they remove, so that the caller can close and unmap them outside its lock.
+//! Methods return the segments that they remove, so that the caller can close them outside its lock.
 
 use super::ReadLimits;
 use super::segment::Segment;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The path, and whether the segment is mapped. A sealed segment can be open both ways, because a disk alternates between
-/// busy and idle.
+/// The path, and whether the file is open for direct I/O. A segment can be open both ways.
 pub(super) type Key = (String, bool);
 
 struct Entry {
@@ -24,7 +23,6 @@ pub(super) struct Cache {
     by_use: BTreeMap<u64, Key>,
     clock: u64,
     index_bytes: usize,
-    mapped_bytes: usize,
 }
 
 impl Cache {
@@ -44,10 +42,7 @@ impl Cache {
         let mut removed = Vec::from_iter(self.remove(&key));
         let index_bytes = segment.index_bytes();
         self.index_bytes += index_bytes;
-        self.mapped_bytes += segment.mapped_bytes();
-        while (self.entries.len() >= limits.files
-            || self.index_bytes > limits.index_bytes
-            || self.mapped_bytes > limits.mapped_bytes)
+        while (self.entries.len() >= limits.files || self.index_bytes > limits.index_bytes)
             && let Some((_, oldest)) = self.by_use.pop_first()
         {
             removed.extend(self.remove(&oldest));
@@ -62,7 +57,6 @@ impl Cache {
         let entry = self.entries.remove(key)?;
         self.by_use.remove(&entry.last_used);
         self.index_bytes -= entry.index_bytes;
-        self.mapped_bytes -= entry.segment.mapped_bytes();
         Some(entry.segment)
     }
 

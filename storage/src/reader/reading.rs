@@ -1,14 +1,14 @@
-//! A read of whole batches, done a piece at a time: who writes to the same disk waits for one piece at most.
+//! A read of whole batches. It copies a window of the file into a buffer, and verifies the batches there.
 
 use super::ColdRecords;
-use super::ahead::Role;
-use super::segment::{Segment, behind, in_place};
-use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek, split};
+use super::ahead::ReadAhead;
+use super::segment::{Segment, in_place};
+use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
-use crate::disk::{Shared, block_ceil, block_floor};
+use crate::disk::{block_ceil, block_floor};
 use crate::epochs::Epochs;
 use crate::index::Place;
-use crate::read_plan::{ColdRead, OPEN_READ_BYTES_MIN};
+use crate::read_plan::{ColdRead, READ_BYTES_MIN};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,63 +20,35 @@ fn verify(info: &BatchInfo, batch: &[u8], epochs: &Epochs) -> Result<(), &'stati
     if crc_is_right(batch) { epochs.verify(info) } else { Err(BAD_CHECKSUM) }
 }
 
-/// A read of whole batches, and how far it has come. [`Segments::read_on`](super::Segments::read_on) goes on with it.
+/// A read of whole batches, and its progress. [`Segments::read_on`](super::Segments::read_on) continues it.
 pub struct Reading {
-    /// The segment. Of an open one `start` moves on with what is found.
-    pub(super) read: ColdRead,
-    /// Its file, between two pieces: what is removed meanwhile is still read to the end.
+    read: ColdRead,
+    /// The open file, so that the read can finish even if the segment is removed meanwhile.
     pub(super) opened: Option<Arc<Segment>>,
-    pub(super) offset: i64,
-    pub(super) limit: i64,
-    pub(super) max_bytes: usize,
-    pub(super) role: Role,
-    /// Selects the buffers and the read-ahead.
+    wanted: Wanted,
+    /// Selects the buffer pool.
     pub(super) shard: usize,
-    /// Where the records end, once they have been read from an open segment.
-    pub(super) end: Option<Place>,
-    /// Bytes of an open segment that are looked at together.
-    wanted: u64,
-    /// Something could not be read: no more than the first batch is asked for.
+    /// A batch boundary at or before the first batch.
+    place: Option<Place>,
+    /// The size of the next window.
+    window_bytes: u64,
+    /// A window was unreadable, so only the first batch is read.
     is_narrow: bool,
-    /// A sealed segment is copied into a buffer instead of mapped.
-    is_copied: bool,
-    skips_empty: bool,
-    sealed: Option<Sealed>,
     window: Option<Window>,
+    /// The part of the file that the read has returned.
+    returned: Range<u64>,
 }
 
-/// The batches that are read of a sealed segment.
-struct Sealed {
-    /// Receives them, if they are copied.
-    copy: Option<Buffer>,
-    start: u64,
-    end: u64,
-    /// The end of the verified batches.
-    intact: Place,
-    /// They are resident or copied up to here.
-    at: u64,
+/// The batches that a read is for.
+struct Wanted {
+    offsets: Range<i64>,
+    max_bytes: usize,
+    skips_empty: bool,
 }
 
-impl Sealed {
-    /// Verifies the batches that a piece has completed. A mapping is read right after it was made resident, so that a bad
-    /// sector gives an error instead of SIGBUS. Returns what is wrong with the first bad batch, at which the read ends.
-    fn verify(&mut self, shared: &Shared, epochs: &Epochs) -> Option<&'static str> {
-        let Sealed { start, at, intact: Place { position, .. }, .. } = *self;
-        let bytes = match &self.copy {
-            Some(copy) => &copy[(position - start) as usize..(at - start) as usize],
-            None => &(**shared).as_ref()[position as usize..at as usize],
-        };
-        for (info, batch) in split(bytes) {
-            let is_next = self.intact.position == start || info.continues(self.intact.offset);
-            if let Err(cause) =
-                if is_next { verify(&info, batch, epochs) } else { Err("its offset is wrong") }
-            {
-                self.end = at;
-                return Some(cause);
-            }
-            self.intact = behind(self.intact.position, &info);
-        }
-        None
+impl Wanted {
+    fn window_bytes(&self) -> u64 {
+        self.max_bytes.max(READ_BYTES_MIN) as u64
     }
 }
 
@@ -86,45 +58,42 @@ impl Reading {
     #[doc(hidden)]
     #[must_use]
     pub fn planned(read: ColdRead, offset: i64, limit: i64, max_bytes: usize) -> Reading {
-        let wanted = max_bytes.max(OPEN_READ_BYTES_MIN) as u64;
+        let wanted = Wanted { offsets: offset..limit, max_bytes, skips_empty: false };
         Reading {
+            place: read.start,
+            window_bytes: wanted.window_bytes(),
             read,
             opened: None,
-            offset,
-            limit,
-            max_bytes,
-            role: Role::default(),
-            shard: 0,
-            end: None,
             wanted,
+            shard: 0,
             is_narrow: false,
-            is_copied: false,
-            skips_empty: false,
-            sealed: None,
             window: None,
+            returned: 0..0,
         }
     }
 
-    /// If `is_copied`, the records never lie in a mapping, so the caller may read them: a bad sector under a mapping raises SIGBUS.
+    /// Leaves out the leading batches without records, except for the last batch of the window. They do not count against
+    /// the size limit.
     #[doc(hidden)]
     #[must_use]
-    pub fn copied(self, is_copied: bool) -> Reading {
-        Reading { is_copied, ..self }
+    pub fn skipping_empty(mut self) -> Reading {
+        self.wanted.skips_empty = true;
+        self
     }
 
-    /// In a cached read, leaves out the leading batches without records, except for the last batch of the read. They do not
-    /// count against the size limit.
+    /// Uses the buffers of this shard.
     #[doc(hidden)]
     #[must_use]
-    pub fn skipping_empty(self) -> Reading {
-        Reading { skips_empty: true, ..self }
+    pub fn on_shard(self, shard: usize) -> Reading {
+        Reading { shard, ..self }
     }
 
-    /// The memory that a copy of `bytes` of a sealed segment uses.
+    /// Starts over with direct I/O.
     #[doc(hidden)]
-    #[must_use]
-    pub fn memory_for_copy(bytes: usize) -> usize {
-        size_for(bytes)
+    pub fn bypass_cache(&mut self) {
+        (self.read.direct, self.opened, self.window) = (true, None, None);
+        (self.place, self.window_bytes, self.is_narrow) =
+            (self.read.start, self.wanted.window_bytes(), false);
     }
 
     /// The segment that is read.
@@ -134,17 +103,13 @@ impl Reading {
         &self.read
     }
 
-    fn is_ahead(&self) -> bool {
-        matches!(self.role, Role::Ahead { .. })
-    }
-
-    /// Reads all that is left. Returns the records and the offset after them.
-    pub(super) fn finish(mut self, segment: &Segment, buffers: &Buffers) -> io::Result<(ColdRecords, i64)> {
-        loop {
-            if let Some(found) = self.go_on(segment, buffers, usize::MAX)? {
-                return Ok(found);
-            }
-        }
+    /// After the read: what to load for the reader's next one, if anything. Blocks, but reads nothing from the drive.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_ahead(&self) -> Option<ReadAhead> {
+        let segment = self.opened.as_ref().filter(|_| !self.read.direct && !self.returned.is_empty())?;
+        let next_end = self.returned.end.saturating_add(self.wanted.window_bytes()).min(self.read.bytes);
+        ReadAhead::after(segment, &self.returned, next_end)
     }
 
     /// See [`Segments::read_on`](super::Segments::read_on).
@@ -154,69 +119,11 @@ impl Reading {
         buffers: &Buffers,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
-        match &segment.shared {
-            Some(shared) => self.go_on_sealed(segment, buffers, shared, piece_bytes),
-            None => self.go_on_around(segment, buffers, piece_bytes),
-        }
-    }
-
-    /// Makes more of a sealed segment resident, or copies it.
-    fn go_on_sealed(
-        &mut self,
-        segment: &Segment,
-        buffers: &Buffers,
-        shared: &Shared,
-        piece_bytes: usize,
-    ) -> io::Result<Option<(ColdRecords, i64)>> {
-        let mut sealed = match self.sealed.take() {
-            Some(sealed) => sealed,
-            None => {
-                let most = if self.is_narrow { 1 } else { self.max_bytes };
-                let (start, end, end_offset) =
-                    segment.range(&self.read, self.offset, self.limit, most, self.skips_empty)?;
-                let copy = self.is_copied.then(|| buffers.get((end - start) as usize));
-                Sealed { copy, start, end, intact: Place { offset: end_offset, position: start }, at: start }
-            }
-        };
-        let Sealed { start, end, at, .. } = sealed;
-        let to = end.min(at.saturating_add(piece_bytes as u64));
-        let result = match &mut sealed.copy {
-            Some(copy) => read_exact(segment, at, &mut copy[(at - start) as usize..(to - start) as usize]),
-            None => segment.file.make_resident(shared, at, to),
-        };
-        sealed.at = to;
-        match result.map(|()| sealed.verify(shared, &self.read.epochs)) {
-            Ok(_) if to < sealed.end => self.sealed = Some(sealed),
-            Ok(cause) if start < end && sealed.intact.position == start => {
-                return Err(segment.no_batch(start, &cause.unwrap_or(BAD_CHECKSUM)));
-            }
-            Ok(_) => {
-                let Place { position: end, offset: end_offset } = sealed.intact;
-                let records = match sealed.copy {
-                    Some(copy) => ColdRecords::Read(Arc::new(copy), 0..(end - start) as usize),
-                    None => ColdRecords::Mapped(Arc::clone(shared), start as usize..end as usize),
-                };
-                return Ok(Some((records, end_offset)));
-            }
-            // What cannot be read further on is an error for the read that begins there.
-            Err(_) if !self.is_narrow => self.is_narrow = true,
-            Err(e) => return Err(segment.unreadable(start, &e)),
-        }
-        Ok(None)
-    }
-
-    /// Reads more with direct I/O.
-    fn go_on_around(
-        &mut self,
-        segment: &Segment,
-        buffers: &Buffers,
-        piece_bytes: usize,
-    ) -> io::Result<Option<(ColdRecords, i64)>> {
-        let from = *self.read.start.get_or_insert_with(|| segment.floor(self.offset));
+        let from = *self.place.get_or_insert_with(|| segment.floor(self.wanted.offsets.start));
         let mut window = match self.window.take() {
             Some(window) => window,
             None => {
-                let to = (from.position + self.wanted).min(self.read.bytes);
+                let to = from.position.saturating_add(self.window_bytes).min(self.read.bytes);
                 if from.position + HEADER_BYTES as u64 > to {
                     return Err(segment.too_short(from.position));
                 }
@@ -229,33 +136,27 @@ impl Reading {
                 self.window = Some(window);
                 return Ok(None);
             }
-            // Something further on, maybe: then it is an error for the read that begins there.
-            Err(_) if !self.is_narrow && !self.is_ahead() => {
-                (self.wanted, self.is_narrow) = (HEADER_BYTES as u64, true);
+            // The bad block may lie behind the first batch. It is then an error of the read that begins there.
+            Err(_) if !self.is_narrow => {
+                (self.window_bytes, self.is_narrow) = (HEADER_BYTES as u64, true);
                 return Ok(None);
             }
             Err(e) => return Err(e),
         }
         let (buffer, part) = window.into_parts();
-        let (held, asked) = (from.offset..self.read.end, self.offset..self.limit);
-        let cut = Cut::of(&buffer[part.clone()], held, asked, self.max_bytes, &self.read.epochs)
+        let cut = Cut::of(&buffer[part.clone()], from.offset..self.read.end, &self.wanted, &self.read.epochs)
             .map_err(|(at, why)| segment.no_batch(from.position + at as u64, &why))?;
         match cut {
             Cut::Batches { start, end, end_offset } => {
-                let found = part.start + start..part.start + end;
-                self.end = Some(Place { offset: end_offset, position: from.position + end as u64 });
-                Ok(Some((fitted(buffers, buffer, found), end_offset)))
-            }
-            Cut::Needs { .. } if self.is_ahead() => {
-                Err(io::Error::other("the batch is larger than the memory reserved for read-ahead"))
+                self.returned = from.position + start as u64..from.position + end as u64;
+                Ok(Some((fitted(buffers, buffer, part.start + start..part.start + end), end_offset)))
             }
             Cut::Needs { start, offset, bytes } => {
-                // What lies before it is not read again.
                 let from = Place { offset, position: from.position + start as u64 };
                 if from.position + bytes as u64 > self.read.bytes {
                     return Err(segment.too_short(from.position));
                 }
-                (self.read.start, self.wanted) = (Some(from), self.wanted.max(bytes as u64));
+                (self.place, self.window_bytes) = (Some(from), self.window_bytes.max(bytes as u64));
                 Ok(None)
             }
         }
@@ -272,14 +173,7 @@ fn fitted(buffers: &Buffers, buffer: Buffer, found: Range<usize>) -> ColdRecords
     ColdRecords::Read(Arc::new(small), 0..found.len())
 }
 
-fn read_exact(segment: &Segment, at: u64, buffer: &mut [u8]) -> io::Result<()> {
-    if segment.file.read_at(at, buffer)? < buffer.len() {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(())
-}
-
-/// The blocks that hold a part of a file, read around the page cache.
+/// The blocks that hold a part of a file.
 pub(super) struct Window {
     /// Position of the first.
     start: u64,
@@ -329,16 +223,10 @@ enum Cut {
 }
 
 impl Cut {
-    /// Whole batches from the one that holds the first offset `asked` for, below the last, at least one. The bytes, and what of
-    /// the segment follows them, have the offsets `held`. Where something is no batch, or not the one that belongs there, that
-    /// is told with its place.
-    fn of(
-        bytes: &[u8],
-        held: Range<i64>,
-        asked: Range<i64>,
-        max_bytes: usize,
-        epochs: &Epochs,
-    ) -> Result<Cut, (usize, String)> {
+    /// Finds the wanted batches. The bytes and the rest of their segment have the offsets `held`. An error has the position
+    /// of the invalid batch, and the cause.
+    fn of(bytes: &[u8], held: Range<i64>, wanted: &Wanted, epochs: &Epochs) -> Result<Cut, (usize, String)> {
+        let Wanted { offsets: ref asked, max_bytes, skips_empty } = *wanted;
         let header = |at: usize, offset: i64| -> Result<Option<BatchInfo>, (usize, String)> {
             let Some(header) = bytes.get(at..at + HEADER_BYTES) else { return Ok(None) };
             let info = peek(header).map_err(|e| (at, e.to_string()))?;
@@ -349,12 +237,19 @@ impl Cut {
             let Some(info) = header(start, offset)? else {
                 return Ok(Cut::Needs { start, offset, bytes: HEADER_BYTES });
             };
-            if info.last_offset() >= asked.start {
+            let next = (start + info.size, info.last_offset() + 1);
+            let is_skipped = skips_empty
+                && info.size == HEADER_BYTES
+                && crc_is_right(&bytes[start..next.0])
+                && header(next.0, next.1)
+                    .is_ok_and(|next| next.is_some_and(|it| it.last_offset() < asked.end));
+            if info.last_offset() >= asked.start && !is_skipped {
                 break info;
             }
-            (start, offset) = (start + info.size, info.last_offset() + 1);
+            (start, offset) = next;
         };
         if first.last_offset() >= asked.end {
+            epochs.verify(&first).map_err(|cause| (start, cause.to_owned()))?;
             return Ok(Cut::Batches { start, end: start, end_offset: asked.start });
         }
         let (mut end, mut end_offset) = (start + first.size, first.last_offset() + 1);
@@ -396,9 +291,27 @@ mod tests {
         (all.concat(), all[0].len())
     }
 
+    fn wanted(offsets: Range<i64>, max_bytes: usize) -> Wanted {
+        Wanted { offsets, max_bytes, skips_empty: false }
+    }
+
     fn cut(bytes: &[u8], offset: i64, limit: i64, max: usize) -> Cut {
         let first = peek(bytes).unwrap().base_offset;
-        Cut::of(bytes, first..1000, offset..limit, max, &Epochs::new()).unwrap()
+        Cut::of(bytes, first..1000, &wanted(offset..limit, max), &Epochs::new()).unwrap()
+    }
+
+    #[test]
+    fn leading_empty_batches_are_skipped_except_for_the_last_of_a_read() {
+        let empty = |offset| crate::batch::filler(offset..offset + 1, 0);
+        let all = [&empty(0)[..], &empty(1)[..], &batches(2, 1).0].concat();
+        let start = |limit| {
+            let wanted = Wanted { skips_empty: true, ..wanted(0..limit, 1) };
+            match Cut::of(&all, 0..4, &wanted, &Epochs::new()).unwrap() {
+                Cut::Batches { start, .. } => start / HEADER_BYTES,
+                needs => panic!("{needs:?}"),
+            }
+        };
+        assert_eq!([1, 2, 4].map(start), [0, 1, 2]);
     }
 
     #[test]
@@ -435,7 +348,7 @@ mod tests {
     fn what_is_no_batch_is_named_by_its_place() {
         let (mut all, size) = batches(0, 3);
         all[size + 16] = 9;
-        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20, &Epochs::new()).unwrap_err().0, size);
+        assert_eq!(Cut::of(&all, 0..6, &wanted(2..9, 1 << 20), &Epochs::new()).unwrap_err().0, size);
         let before = Cut::Batches { start: 0, end: size, end_offset: 2 };
         assert_eq!(cut(&all, 0, 9, 1 << 20), before, "what lies before it is read");
     }
@@ -445,7 +358,10 @@ mod tests {
         let (mut all, size) = batches(0, 3);
         all[2 * size - 5] ^= 8;
         assert_eq!(cut(&all, 0, 9, 1 << 20), Cut::Batches { start: 0, end: size, end_offset: 2 });
-        assert_eq!(Cut::of(&all, 0..6, 2..9, 1 << 20, &Epochs::new()), Err((size, BAD_CHECKSUM.into())));
+        assert_eq!(
+            Cut::of(&all, 0..6, &wanted(2..9, 1 << 20), &Epochs::new()),
+            Err((size, BAD_CHECKSUM.into()))
+        );
         assert_eq!(cut(&all, 4, 9, 1 << 20), Cut::Batches { start: 2 * size, end: 3 * size, end_offset: 6 });
     }
 }

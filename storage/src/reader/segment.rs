@@ -1,9 +1,9 @@
-//! One open segment file and its index: which of its bytes are the batches that a read is for.
+//! One open segment file and its index.
 
-use super::reading::{Reading, Window};
+use super::reading::Window;
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers};
-use crate::disk::{Disk, File, Open, Shared, is_damage, read_file};
+use crate::disk::{Disk, File, Open, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::read_plan::ColdRead;
 use crate::reader::Searcher;
@@ -12,11 +12,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-/// Bytes of an unsealed segment that are read at once where headers are looked for.
+/// The size of a read that looks for headers.
 const SCAN_BYTES: u64 = 128 << 10;
-/// The same of a sealed one, which is read through the page cache. Between two entries of its index many small
-/// batches may lie: a read for each would cost more.
-const CACHED_SCAN_BYTES: u64 = 16 << 10;
 
 /// An open segment file with its index.
 pub(super) struct Segment {
@@ -29,17 +26,18 @@ pub(super) struct Segment {
     /// The bytes that a complete index covers. It ends early at a corrupt batch.
     indexed: u64,
     is_sealed: bool,
-    /// The mapping, unless the file is open for direct I/O.
-    pub shared: Option<Shared>,
     /// For scans of headers. Records go into the buffers of the shard that reads them.
     buffers: Buffers,
 }
 
 impl Segment {
     pub fn open(disk: &dyn Disk, read: &ColdRead, buffers: &Buffers) -> io::Result<Segment> {
-        let how = if read.is_cached() { Open::Read } else { Open::ReadDirect };
-        let file = disk.open(read.location.log_path(), how)?;
-        let shared = if read.is_cached() { Some(file.share(read.bytes)?) } else { None };
+        let file =
+            disk.open(read.location.log_path(), if read.direct { Open::ReadDirect } else { Open::Read })?;
+        if !read.direct {
+            // No scheduler could pace it.
+            file.disable_read_ahead();
+        }
         let mut segment = Segment {
             path: read.location.log_path().to_owned(),
             file,
@@ -47,7 +45,6 @@ impl Segment {
             completed: OnceLock::new(),
             indexed: Segment::indexed_for(read),
             is_sealed: read.sealed,
-            shared,
             buffers: buffers.clone(),
         };
         let stored = segment.stored(disk, read);
@@ -74,10 +71,6 @@ impl Segment {
 
     pub fn index_bytes(&self) -> usize {
         self.index.encoded_bytes() + self.completed.get().map_or(0, SegmentIndex::encoded_bytes)
-    }
-
-    pub fn mapped_bytes(&self) -> usize {
-        if self.shared.is_some() { self.indexed as usize } else { 0 }
     }
 
     /// Whether this is what a read needs: the segment may have been sealed, or cut, since it was opened.
@@ -143,96 +136,9 @@ impl Segment {
         Ok(window.into_parts())
     }
 
-    /// What lies at `at` of a sealed segment, as far as headers are looked for at once.
-    fn cached(&self, at: u64, bytes: u64) -> io::Result<(Buffer, Range<usize>)> {
-        let wanted = CACHED_SCAN_BYTES.min(bytes - at) as usize;
-        let mut buffer = self.buffers.get(wanted);
-        let read = match self.file.read_at(at, &mut buffer[..wanted]) {
-            Ok(read) => read,
-            // Something further on, maybe.
-            Err(_) => {
-                let header = &mut buffer[..HEADER_BYTES];
-                self.file.read_at(at, header).map_err(|e| self.unreadable(at, &e))?
-            }
-        };
-        if read < HEADER_BYTES {
-            return Err(self.too_short(at));
-        }
-        Ok((buffer, 0..read))
-    }
-
     fn bytes(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
-        if self.shared.is_none() {
-            let (buffer, range) = self.blocks(at, at + len as u64)?;
-            return Ok(buffer[range].to_vec());
-        }
-        let mut bytes = vec![0; len];
-        if self.file.read_at(at, &mut bytes)? < len {
-            return Err(self.too_short(at));
-        }
-        Ok(bytes)
-    }
-
-    /// Where the batches to be read start and end, and the offset after them. See [`Reading::skipping_empty`].
-    pub fn range(
-        &self,
-        read: &ColdRead,
-        offset: i64,
-        limit: i64,
-        max_bytes: usize,
-        skips_empty: bool,
-    ) -> io::Result<(u64, u64, i64)> {
-        let mut scan = Scan::new(self);
-        let (mut start, mut first) = self.find(&mut scan, read, offset)?;
-        while skips_empty && first.record_count == 0 {
-            let Some(next) = scan.at(behind(start, &first), read)?.filter(|next| next.last_offset() < limit)
-            else {
-                break;
-            };
-            (start, first) = (start + first.size as u64, next);
-        }
-        if first.last_offset() >= limit {
-            return Ok((start, start, offset));
-        }
-        let mut end = behind(start, &first);
-        // Jump as far as the index allows, then go batch by batch.
-        let jump = self.index.position_floor((start + max_bytes as u64).min(read.bytes));
-        if jump.position > end.position && jump.offset <= limit {
-            end = jump;
-        }
-        // What is no batch, or cannot be read, is an error for the read that begins there.
-        while let Ok(Some(next)) = scan.at(end, read) {
-            let past = behind(end.position, &next);
-            if next.last_offset() >= limit || past.position - start > max_bytes as u64 {
-                break;
-            }
-            end = past;
-        }
-        Ok((start, end.position, end.offset))
-    }
-
-    /// Position and header of the batch that holds `offset`.
-    fn find(&self, scan: &mut Scan<'_>, read: &ColdRead, offset: i64) -> io::Result<(u64, BatchInfo)> {
-        let mut at = self.index.floor(offset);
-        while let Some(info) = scan.at(at, read)? {
-            if info.last_offset() >= offset {
-                return Ok((at.position, info));
-            }
-            at = behind(at.position, &info);
-        }
-        Err(self.too_short(at.position))
-    }
-
-    /// See [`Segments::copy_records`](crate::reader::Segments::copy_records).
-    pub fn read_copy(
-        &self,
-        read: &ColdRead,
-        offset: i64,
-        limit: i64,
-        max_bytes: usize,
-    ) -> io::Result<Vec<u8>> {
-        let reading = Reading::planned(read.clone(), offset, limit, max_bytes).copied(true);
-        Ok(reading.finish(self, &self.buffers)?.0.as_bytes().to_vec())
+        let (buffer, range) = self.blocks(at, at + len as u64)?;
+        Ok(buffer[range].to_vec())
     }
 
     /// Continues a search with the records at `offsets`.
@@ -305,13 +211,10 @@ impl Scan<'_> {
             *from <= at && at + HEADER_BYTES as u64 <= from + range.len() as u64
         };
         if !self.run.as_ref().is_some_and(held) {
-            let (buffer, range) = match segment.shared {
-                Some(_) => segment.cached(at, bytes)?,
-                None => segment
-                    .blocks(at, (at + SCAN_BYTES).min(bytes))
-                    // Something further on cannot be read, maybe.
-                    .or_else(|_| segment.blocks(at, at + HEADER_BYTES as u64))?,
-            };
+            let (buffer, range) = segment
+                .blocks(at, (at + SCAN_BYTES).min(bytes))
+                // A later block may be unreadable.
+                .or_else(|_| segment.blocks(at, at + HEADER_BYTES as u64))?;
             self.run = Some((at, buffer, range));
         }
         let (from, buffer, range) = self.run.as_ref().expect("it was read just now");

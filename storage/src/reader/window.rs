@@ -100,7 +100,7 @@ impl ScanWindow {
         previous: &ScanWindow,
     ) -> io::Result<(Scanned, i64)> {
         self.clear(usize::MAX);
-        let segment = match segments.get(disk, &ColdRead { direct: true, ..plan.clone() }) {
+        let segment = match segments.get(disk, plan) {
             Err(error) if is_damage(&error) => return Ok((Scanned::Damaged(error), plan.end)),
             opened => opened?,
         };

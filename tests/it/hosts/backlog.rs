@@ -28,21 +28,20 @@ fn consume(broker: &Broker, offsets: Range<u8>) {
     }
 }
 
-/// Bytes that the broker has read from files.
+/// Bytes that the broker has read from the drive.
 fn bytes_read(broker: &Broker) -> u64 {
     let io = std::fs::read_to_string(format!("/proc/{}/io", broker.pid())).unwrap();
-    io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).unwrap()
+    io.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap()
 }
 
 #[test]
-fn the_backlog_cache_grows_to_its_limit_after_load_and_then_replaces_disk_reads() {
+fn the_backlog_cache_grows_to_its_limit_and_then_replaces_disk_reads() {
     let data = folder();
     let broker = Start::new(data.path()).shards(1).set(CACHE, 16 * MIB).set(BACKLOG_CACHE, 18 * MIB).ready();
     broker.client().create_topic("t", 1, &[]);
-    // A cache that grows during a slow load drops, and so grows by, only half of what the tail evicts.
     produce(&broker, 0..140);
     let cached = || broker.metric("ringlog_backlog_cache_bytes") as u64;
-    eventually("the idle broker grows its cache", || cached() >= 16 * MIB);
+    eventually("the cache grows", || cached() >= 16 * MIB);
     produce(&broker, 140..215);
     let before = bytes_read(&broker);
     consume(&broker, 140..215);
@@ -60,9 +59,9 @@ fn a_sequential_consumer_has_the_active_segment_read_ahead() {
     broker.client().create_topic("t", 1, &[]);
     produce(&broker, 0..100);
     let before = bytes_read(&broker);
-    // Six reads of 1 MiB. Only two more follow if the disk still counts as busy.
+    // The last of six reads of 1 MiB begins at 4 MB, and the next one would begin at 4.8 MB.
     consume(&broker, 0..12);
-    eventually("the broker reads ahead", || bytes_read(&broker) - before >= 7 * MIB + MIB / 2);
+    eventually("the broker reads ahead", || bytes_read(&broker) - before >= 4_800_000 + MIB);
     consume(&broker, 12..100);
     broker.stop();
 }

@@ -4,9 +4,9 @@
 
 use ringlog_machine::search::index::{FileInfo, Io, Scope, Session, Step, Tuning, list};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::disk::{BLOCK, Disk, Entry, File, Open, Shared};
+use ringlog_storage::disk::{BLOCK, Disk, Entry, File, Open};
 use ringlog_storage::store::VolumeIx;
-use std::io::{self, ErrorKind::Unsupported, Read};
+use std::io::{self, Read};
 use std::sync::Arc;
 
 const INFO_BYTES: usize = 56;
@@ -128,11 +128,5 @@ impl File for OneFile {
     }
     fn sync(&self) -> io::Result<()> {
         Ok(())
-    }
-    fn share(&self, _: u64) -> io::Result<Shared> {
-        Err(Unsupported.into())
-    }
-    fn make_resident(&self, _: &Shared, _: u64, _: u64) -> io::Result<()> {
-        Err(Unsupported.into())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The real replica manager, scan and index run over simulated disks, with tiny segments, blocks and files.
 
-mod broker;
+pub mod broker;
 mod client;
 mod records;
 

@@ -91,15 +91,20 @@ fn seeds() {
 
 #[test]
 fn catches_a_rename_that_is_not_synced() {
-    must_be_caught::<Reusing, _>(Mutant::ReuseNotSynced, mutant::set, "bytes were synced", 339);
+    must_be_caught::<Reusing, _>(Mutant::ReuseNotSynced, mutant::set, "bytes were synced", 366);
 }
 
 #[test]
-fn catches_the_reuse_of_a_mapped_file() {
-    must_be_caught::<Reusing, _>(Mutant::ReusedWhileMapped, mutant::set, "a mapped file is never ", 3);
+fn catches_the_reuse_of_a_file_with_a_reader() {
+    must_be_caught::<Reusing, _>(
+        Mutant::ReusedWhileRead,
+        mutant::set,
+        "a sealed file with a reader is never ",
+        4,
+    );
 }
 
 #[test]
 fn catches_a_stale_tail_after_a_start() {
-    must_be_caught::<Reusing, _>(Mutant::StaleTailKept, mutant::set, "stale batches linger", 2);
+    must_be_caught::<Reusing, _>(Mutant::StaleTailKept, mutant::set, "stale batches linger", 3);
 }

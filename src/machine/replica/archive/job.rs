@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 /// The local logs, as an upload reads them. It holds the returned buffers until their object is stored.
 pub trait LogReader {
-    /// Reads whole batches, at least one, as `Segments::copy_records` does. The result is not a mapping.
+    /// Reads whole batches, at least one, as `Segments::copy_records` does.
     fn read(&mut self, read: &ColdRead, offsets: Range<i64>, max_bytes: usize) -> io::Result<Bytes>;
 
     /// Copies batches into one buffer, so that the log can reuse their memory.

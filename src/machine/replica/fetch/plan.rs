@@ -13,9 +13,9 @@ use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::transactions::AbortedLookup;
 use std::sync::Arc;
 
-/// The most bytes that a response takes from files while the disk writes commits. The response holds that memory
-/// until its last read is done, and tail consumers need memory too. A client 100 ms away still gets 40 MB/s.
-const DIRECT_BYTES_MAX: usize = 4 << 20;
+/// The most bytes that a response takes from files. The response holds that memory until its last read is done, and tail
+/// consumers need memory too. A client 100 ms away still gets 40 MB/s.
+const FILE_BYTES_MAX: usize = 4 << 20;
 /// The most memory of the archive's cache that a response holds, so that a slow client leaves the rest to others.
 const CACHED_BYTES_MAX: usize = 8 << 20;
 
@@ -28,8 +28,6 @@ pub struct Consumer {
     pub reads_followers: bool,
     /// Its rack, if this broker redirects consumers to nearer replicas (KIP-392).
     pub rack: Option<Arc<str>>,
-    /// Whether sealed segments are copied into memory instead of mapped, because the response is encrypted.
-    pub copies_records: bool,
     /// Whether it reads only up to the last stable offset, and needs the aborted ranges.
     pub read_committed: bool,
     /// Whether it is a backup, which gets the batches as they are stored, and the [state of the log](PartitionRead::exported).
@@ -51,7 +49,7 @@ pub struct PartitionFetch {
 #[derive(Clone, Copy)]
 pub struct FetchBudget {
     bytes: usize,
-    pub(super) direct_bytes: usize,
+    pub(super) file_bytes: usize,
     pub(super) cached_bytes: usize,
     /// The response has no records yet, so the next batch is returned whatever its size.
     pub(super) is_empty: bool,
@@ -63,7 +61,7 @@ impl FetchBudget {
     pub fn new(max_bytes: usize) -> FetchBudget {
         FetchBudget {
             bytes: max_bytes,
-            direct_bytes: DIRECT_BYTES_MAX,
+            file_bytes: FILE_BYTES_MAX,
             cached_bytes: CACHED_BYTES_MAX,
             is_empty: true,
         }
@@ -74,7 +72,7 @@ impl FetchBudget {
         let max_bytes = self.max_bytes(&fetch.params);
         self.is_empty
             || (read.bytes <= max_bytes
-                && read.direct_bytes() <= self.direct_bytes
+                && read.file_bytes() <= self.file_bytes
                 && read.cached_bytes() <= self.cached_bytes)
     }
 
@@ -82,8 +80,7 @@ impl FetchBudget {
     #[must_use]
     pub fn fit(self, fetch: &PartitionFetch, read: &mut PartitionRead) -> FetchBudget {
         if !self.admits(fetch, read) {
-            (read.records, read.from_file, read.resume_offset, read.aborted) = (Vec::new(), None, None, None);
-            (read.bytes, read.memory, read.has_more) = (0, 0, true);
+            read.leave_out();
         }
         if let Some(file) = &mut read.from_file {
             file.max_bytes = file.max_bytes.min(self.bytes);
@@ -105,7 +102,7 @@ impl FetchBudget {
     pub fn after(self, read: &PartitionRead) -> FetchBudget {
         FetchBudget {
             bytes: self.bytes.saturating_sub(read.bytes),
-            direct_bytes: self.direct_bytes.saturating_sub(read.direct_bytes()),
+            file_bytes: self.file_bytes.saturating_sub(read.file_bytes()),
             cached_bytes: self.cached_bytes.saturating_sub(read.cached_bytes()),
             is_empty: self.is_empty && read.bytes == 0,
         }
@@ -126,7 +123,7 @@ pub struct SegmentRead {
     pub max_bytes: usize,
     /// Whether a first batch above `max_bytes` is returned.
     pub allows_oversized: bool,
-    /// Empty batches are left out. The records are copied, because nothing may search a mapping for them.
+    /// Whether empty batches are left out.
     pub(crate) is_compacted: bool,
 }
 
@@ -134,8 +131,7 @@ impl SegmentRead {
     /// The read for a consumer.
     #[must_use]
     pub fn reading(&self, consumer: &Consumer) -> Reading {
-        let reading = Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes)
-            .copied(consumer.copies_records || self.is_compacted);
+        let reading = Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes);
         if consumer.exports { reading } else { reading.skipping_empty() }
     }
 }
@@ -214,9 +210,27 @@ impl PartitionRead {
         }
     }
 
-    /// The bytes that it will read from a busy disk.
-    fn direct_bytes(&self) -> usize {
-        self.from_file.as_ref().filter(|file| file.segment.direct).map_or(0, |_| self.bytes)
+    /// Takes the records out. The consumer gets them with its next fetch.
+    pub(crate) fn leave_out(&mut self) {
+        (self.records, self.from_file, self.resume_offset, self.aborted) = (Vec::new(), None, None, None);
+        (self.bytes, self.memory, self.has_more) = (0, 0, true);
+    }
+
+    /// Its file has been replaced, so the same offset is planned again.
+    pub fn plan_again(&mut self) {
+        (self.bytes, self.memory) = (0, 0);
+        self.resume_offset = self.from_file.take().map(|file| file.offset);
+    }
+
+    /// Whether its aborted ranges must still be read from files.
+    #[inline]
+    pub fn lacks_aborted(&self) -> bool {
+        self.aborted.iter().any(|lookup| lookup.files().len() > 0)
+    }
+
+    /// The bytes that it will read from a file.
+    fn file_bytes(&self) -> usize {
+        if self.from_file.is_some() { self.bytes } else { 0 }
     }
 
     fn cached_bytes(&self) -> usize {

@@ -101,7 +101,7 @@ impl Lab {
             last_fetched_epoch: -1,
         };
         let fetch = PartitionFetch { index: 0, key: self.key, params };
-        self.broker.manager.read(&fetch, &Consumer::default(), FetchBudget::new(1 << 20), || false)
+        self.broker.manager.read(&fetch, &Consumer::default(), FetchBudget::new(1 << 20))
     }
 }
 

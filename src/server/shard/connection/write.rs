@@ -11,7 +11,6 @@ use ringlog_machine::connection::CloseReason;
 use ringlog_machine::latency::Stage;
 use ringlog_machine::replica::RecordHandle;
 use ringlog_net::fetch::Part;
-use ringlog_storage::reader::ColdRecords;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::rc::Rc;
@@ -28,17 +27,6 @@ pub(super) fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
         Part::Bytes(bytes) => bytes,
         Part::Records(records) => records.as_bytes(),
     }
-}
-
-impl Conn {
-    /// Whether responses are encrypted. The cipher reads them, so their records must not lie in a mapping.
-    pub(in crate::shard) fn encrypts(&self) -> bool {
-        self.transport.is_tls()
-    }
-}
-
-fn is_mapped(part: &Part<RecordHandle>) -> bool {
-    matches!(part, Part::Records(RecordHandle::Cold(ColdRecords::Mapped(..))))
 }
 
 /// An unsent piece of a response. The last piece carries the response's memory and trace.
@@ -81,7 +69,7 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                 sent_of_first = remove_sent(&shard, &conn, &mut pieces, sent_of_first + count);
                 conn.machine.borrow_mut().sent(shard.timing.now_ms(), count);
                 conn.wake_reader();
-                if conn.encrypts() && !pieces.is_empty() {
+                if conn.transport.is_tls() && !pieces.is_empty() {
                     // A client that reads as fast as the shard encrypts never blocks the socket.
                     task::yield_if_needed().await;
                 }
@@ -92,7 +80,6 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                     return conn.close(CloseReason::Broken);
                 }
             }
-            // This includes EFAULT for a mapped range that cannot be read: a response cannot turn into an error midway.
             Err(IoError::Closed | IoError::Failed(_)) => return conn.close(CloseReason::Broken),
         }
     }
@@ -128,7 +115,6 @@ fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
                 None
             }
             Response::Parts(parts, held) => {
-                assert!(!conn.encrypts() || !parts.iter().any(is_mapped), "only the kernel reads a mapping");
                 pieces.extend(parts.into_iter().filter(|part| !part_bytes(part).is_empty()).map(Piece::new));
                 held
             }

@@ -1,5 +1,6 @@
 //! A backup's read: a fetch without a session, which waits only for archived records.
 
+use super::steps::{Outcome, Partitions};
 use super::{Fetch, TopicKey, response_bytes_max};
 use crate::clock::monotonic_ms;
 use crate::shard::connection::Conn;
@@ -7,6 +8,7 @@ use crate::shard::handlers::Call;
 use crate::shard::memory::Held;
 use crate::shard::{Shard, file_reads, quotas};
 use ringlog_machine::export::Position;
+use ringlog_machine::fetch::Request;
 use ringlog_machine::fetch_session::FetchPartition;
 use ringlog_machine::replica::{Consumer, PartitionRead};
 use std::cell::{Cell, RefCell};
@@ -21,20 +23,21 @@ pub(in crate::shard) async fn export(
     partition_max_bytes: u32,
 ) -> (Vec<PartitionRead>, Option<Held>) {
     let shard = &call.shard;
-    let max_bytes = (u64::from(max_bytes).min(paced_bytes(shard, positions.len())) as usize)
-        .min(response_bytes_max(&shard.config()))
-        .min(quotas::fetch_bytes_max(shard, &conn));
+    let (config, max_bytes) = (shard.config(), u64::from(max_bytes).min(paced_bytes(shard, positions.len())));
+    let request = Request {
+        max_wait_ms: 0,
+        min_bytes: 0,
+        max_bytes: (max_bytes as usize).min(response_bytes_max(&config)),
+        archive_wait_ms: config.remote.fetch_wait_ms_max,
+    };
     let fetch = Fetch {
         shard: Rc::clone(shard),
-        consumer: Consumer { exports: true, copies_records: conn.encrypts(), ..Consumer::default() },
+        consumer: Consumer { exports: true, ..Consumer::default() },
         conn,
         version: call.version,
         correlation_id: call.correlation_id,
-        max_wait_ms: 0,
-        min_bytes: 0,
-        max_bytes,
+        request,
         keeps_order: false,
-        resumed: RefCell::default(),
         subscriber: RefCell::default(),
         pending: Cell::new(None),
     };
@@ -44,22 +47,8 @@ pub(in crate::shard) async fn export(
         params: position.params(partition_max_bytes),
     };
     let plan: Vec<_> = positions.iter().map(partition).collect();
-    let started_ms = monotonic_ms();
-    let round = loop {
-        fetch.subscriber.borrow_mut().take_changed(&mut None);
-        let round = fetch.plan_reads(&plan, max_bytes, None).await;
-        let deadline_ms = started_ms + fetch.archive_wait_ms(&round.reads);
-        if PartitionRead::satisfies(&round.reads, 0)
-            || monotonic_ms() >= deadline_ms
-            || fetch.conn.is_closed()
-        {
-            break round;
-        }
-        drop(round);
-        fetch.wait_for_records(deadline_ms).await;
-    };
-    let (reads, held) = fetch.read_within_quota(&plan, round.reads).await;
-    fetch.count_bytes(&round.parts, &reads);
+    let Outcome { parts, reads, held, .. } = fetch.read(request, None, Partitions::Export(&plan)).await;
+    fetch.count_bytes(&parts, &reads);
     quotas::charge_fetch(shard, &fetch.conn, reads.iter().map(|read| read.bytes).sum());
     (reads, held)
 }

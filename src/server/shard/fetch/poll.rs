@@ -61,17 +61,13 @@ pub(in crate::shard) fn wake_all(shard: &Shard) {
 impl Fetch {
     /// Waits until a partition changes, a load ends, or the deadline passes. The caller then plans again. No budget is charged for
     /// its earlier reads, so it must have dropped them.
-    pub(super) async fn wait_for_records(&self, deadline_ms: u64) -> Option<Carried> {
+    pub(super) async fn wait_for_records(&self, max_bytes: usize, deadline_ms: u64) -> Option<Carried> {
         let Some(changes) = self.subscriber.borrow().changes.clone() else {
             self.subscriber.borrow_mut().start_watching(&self.shard);
             return None;
         };
         let poll = LongPoll::new(&self.shard);
-        if changes.begin_wait(Waiter {
-            poll: poll.number,
-            consumer: self.consumer.clone(),
-            max_bytes: self.max_bytes,
-        }) {
+        if changes.begin_wait(Waiter { poll: poll.number, consumer: self.consumer.clone(), max_bytes }) {
             self.conn.alarm(poll.signal());
             self.shard.timers.set_at(deadline_ms, poll.signal());
             poll.signal().wait().await;

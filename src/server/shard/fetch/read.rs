@@ -8,12 +8,15 @@ use super::poll::Carried;
 use super::subscriber::Changes;
 use super::{Fetch, TopicKey};
 use crate::runtime::join::all;
+use crate::runtime::signal::Signal;
 use crate::shard::access::{self, TopicGate};
 use crate::shard::file_reads;
 use crate::shard::{Shard, watch};
+use futures_lite::FutureExt;
 use ringlog_api::context::RequestContext;
 use ringlog_api::table::ApiId;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch::Fetch as FetchMachine;
 use ringlog_machine::fetch_session::FetchPartition;
 use ringlog_machine::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, TopicView};
 use ringlog_storage::PartitionKey;
@@ -21,7 +24,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 
 /// A shard and its partitions of a fetch.
-type ShardParts = (usize, Vec<PartitionFetch>);
+pub(super) type ShardParts = (usize, Vec<PartitionFetch>);
 
 /// The planned reads of a fetch.
 pub(super) struct Round {
@@ -52,8 +55,7 @@ impl Planner {
     pub fn plan(&self, shard: &Shard, part: &PartitionFetch, budget: FetchBudget) -> PartitionRead {
         let consumer = &self.consumer;
         shard.counters().fetch_partition_reads.increment();
-        let mut read =
-            shard.replicas().read(part, consumer, budget, || file_reads::is_partition_busy(shard, &part.key));
+        let mut read = shard.replicas().read(part, consumer, budget);
         if read.is_loading() {
             shard.input().replicas.read_archive(shard.timing.read_time(), part, consumer, budget, &mut read);
         }
@@ -98,11 +100,12 @@ impl Fetch {
     /// Plans a response of at most `max_bytes`.
     pub(super) async fn plan_reads(
         &self,
+        machine: &FetchMachine,
         plan: &[FetchPartition<TopicKey>],
         max_bytes: usize,
         carried: Option<Carried>,
     ) -> Round {
-        let mut round = self.locate(plan);
+        let mut round = self.locate(machine, plan);
         let watching = self.subscriber.borrow().changes.as_ref().map(Arc::downgrade);
         let planner = Planner { consumer: self.consumer.clone(), watching };
         match (&round.parts[..], carried) {
@@ -158,7 +161,7 @@ impl Fetch {
     }
 
     /// Groups the plan's partitions by shard. Those that are denied or not on this broker get their errors.
-    fn locate(&self, plan: &[FetchPartition<TopicKey>]) -> Round {
+    fn locate(&self, machine: &FetchMachine, plan: &[FetchPartition<TopicKey>]) -> Round {
         let count = plan.len();
         let (mut parts, mut reads) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let mut shards: Vec<ShardParts> = Vec::new();
@@ -185,7 +188,7 @@ impl Fetch {
             reads.push(PartitionRead::error(index, located.err().unwrap_or(ErrorCode::NONE)));
             let Ok((topic, owner)) = located else { continue };
             let key = PartitionKey { topic, partition: wanted.partition };
-            let part = self.resumed.borrow().adjust(PartitionFetch { index, key, params: wanted.params });
+            let part = machine.adjust(PartitionFetch { index, key, params: wanted.params });
             if let Some(read) = subscriber.subscription.empty_read(&part) {
                 reads[index] = read;
                 continue;
@@ -225,20 +228,20 @@ impl Fetch {
         self.conn.left_out.set(first.filter(|_| self.keeps_order).map(|(_, owner)| owner));
     }
 
-    /// Reads the records that are in files, several files at a time.
-    pub(super) async fn read_files(&self, reads: &mut [PartitionRead]) {
-        let files = reads.iter_mut().filter_map(|read| {
-            let file = read.from_file.take()?;
-            Some(file_reads::fill(&self.shard, file, &self.consumer, read, || !self.conn.is_closed()))
-        });
-        all(files.collect()).await;
+    /// Reads the records that are in files, several files at a time. Reads that miss the deadline keep their files.
+    pub(super) async fn read_files(&self, reads: &mut [PartitionRead], deadline_ms: Option<u64>) {
+        let files = reads.iter_mut().filter(|read| read.from_file.is_some());
+        let files =
+            files.map(|read| file_reads::fill(&self.shard, &self.consumer, read, || !self.conn.is_closed()));
+        let deadline = Rc::new(Signal::default());
+        deadline_ms.into_iter().for_each(|at_ms| self.shard.timers.set_at(at_ms, &deadline));
+        async { drop(all(files.collect()).await) }.or(deadline.wait()).await;
     }
 
     /// Reads the files of aborted ranges that the records need. Records are never returned without their ranges.
     /// Returns false if a log has moved to another directory, so that the reads must be planned again.
     pub(super) async fn load_aborted(&self, parts: &[PartitionFetch], reads: &mut [PartitionRead]) -> bool {
-        for read in reads.iter_mut().filter(|read| read.aborted.iter().any(|lookup| lookup.files().len() > 0))
-        {
+        for read in reads.iter_mut().filter(|read| read.lacks_aborted()) {
             let at = parts
                 .binary_search_by_key(&read.index, |part| part.index)
                 .expect("only local partitions are read");

@@ -97,7 +97,7 @@ impl Subscriber {
     ) -> (Subscriber, Option<Vec<(TopicKey, i32)>>) {
         let (shard, consumer) = (&fetch.shard, &fetch.consumer);
         let kept = shard.requests.fetches.subscribers.borrow_mut().remove(&fetch.conn.id);
-        if fetch.max_wait_ms == 0 || fetch.min_bytes == 0 {
+        if fetch.request.max_wait_ms == 0 || fetch.request.min_bytes == 0 {
             // It would not wait for a watcher that is about to fire.
             return Default::default();
         }

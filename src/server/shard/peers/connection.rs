@@ -33,10 +33,6 @@ impl Connection {
         Some(connection)
     }
 
-    pub fn is_tls(&self) -> bool {
-        self.link.transport().is_tls()
-    }
-
     pub fn queued_bytes(&self) -> usize {
         self.link.queued_bytes()
     }

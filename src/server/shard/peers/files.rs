@@ -7,16 +7,12 @@ use bytes::Bytes;
 use ringlog_machine::partition::is_whole_at;
 use ringlog_machine::replica::{FileCheck, FileRead};
 use ringlog_storage::disk::is_damage;
-use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::Reading;
 use std::rc::Rc;
 
 pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
     // The follower's window bounds the memory of a copy.
-    let direct = file_reads::is_volume_busy(&shard, read.read.location.volume());
-    let segment = ColdRead { direct, ..read.read.clone() };
-    let reading = Reading::planned(segment, read.offset, read.limit, read.max_bytes)
-        .copied(shard.peers.encrypts_to(read.to));
+    let reading = Reading::planned(read.read.clone(), read.offset, read.limit, read.max_bytes);
     let result =
         file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
     if let Some(error) = result.as_ref().err().filter(|error| is_damage(error)) {
@@ -49,7 +45,7 @@ mod tests {
     use crate::shard::tests::lab::Lab;
     use crate::shard::tests::leadership::replicate;
     use ringlog_machine::partition::{Head, Mark};
-    use ringlog_storage::read_plan::ReadPlan;
+    use ringlog_storage::read_plan::{ColdRead, ReadPlan};
     use ringlog_storage::store::PartitionIx;
     use ringlog_tests::broker::{PATIENCE, folder};
     use ringlog_tests::files::{files, flip, partition_folder};

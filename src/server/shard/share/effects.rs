@@ -62,9 +62,7 @@ pub(in crate::shard) fn carry_out(shard: &Rc<Shard>, effect: ShareEffect<Request
 /// Completes a read, and returns its memory.
 async fn complete(shard: &Rc<Shard>, ShareRead { key, offset, consumer, read }: &mut ShareRead) -> Held {
     let mut held = shard.memory.wait_for(Class::Responses, read.memory.max(1)).await;
-    if let Some(file) = read.from_file.take() {
-        file_reads::fill(shard, file, consumer, read, || true).await;
-    }
+    file_reads::fill(shard, consumer, read, || true).await;
     if !file_reads::load_aborted(shard, *key, *offset, read).await {
         read.records.clear();
     }

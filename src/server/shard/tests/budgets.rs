@@ -414,9 +414,8 @@ fn responses_that_fill_their_memory_hold_up_fetches_alone() {
     wait("all of it is back", || lab.used(Class::Responses) == 0);
 }
 
-/// It may wait for as long as others take over their answers.
 #[test]
-fn a_response_for_which_there_is_no_room_holds_up_no_small_ones() {
+fn a_response_shrinks_before_it_waits_and_holds_up_no_small_ones() {
     // With more to read than the class holds.
     const PARTITIONS: i32 = 8;
     let lab = lab();
@@ -424,16 +423,49 @@ fn a_response_for_which_there_is_no_room_holds_up_no_small_ones() {
     let parts = fill_topic(&mut other, PARTITIONS, &record(&[1; 200_000]));
     other.create_topic("small", 1, &[]);
     assert_eq!(other.produce("small", 0, record(b"small")), (0, 0));
-    lab.on(0, |shard| HELD.set(shard.memory.acquire(Class::Responses, 700_000).ok()));
+    let hold = |bytes| {
+        lab.on(0, |_| drop(HELD.take()));
+        wait("all of it is back", || lab.used(Class::Responses) == 0);
+        lab.on(0, move |shard| HELD.set(shard.memory.acquire(Class::Responses, bytes).ok()));
+    };
+    let batches_in = |response| {
+        fetched(&response).filter(|(_, data)| data.records.as_ref().is_some_and(|r| !r.is_empty())).count()
+    };
+    assert_eq!(
+        batches_in(consumer.call(&fetch(0, 1, &parts), FETCH)),
+        2,
+        "as many as half of the class holds"
+    );
+    hold(700_000);
+    assert_eq!(batches_in(consumer.call(&fetch(0, 1, &parts), FETCH)), 1);
+
+    hold(900_000);
     let large = consumer.send(&fetch(0, 1, &parts), FETCH);
-    wait("a response waits for memory", || in_line(&lab, Class::Responses) == 1);
+    wait("one batch waits for memory", || in_line(&lab, Class::Responses) == 1);
     assert!(other.fetch("small", 0, 0).records.is_some_and(|records| !records.is_empty()));
     assert_eq!(in_line(&lab, Class::Responses), 1);
     lab.on(0, |_| drop(HELD.take()));
-    let answer = consumer.receive::<FetchRequest>(FETCH, large);
-    let full = fetched(&answer).filter(|(_, data)| data.records.as_ref().is_some_and(|r| !r.is_empty()));
-    assert_eq!(full.count(), 2, "as many as half of the class holds");
+    assert_eq!(batches_in(consumer.receive::<FetchRequest>(FETCH, large)), 1);
     wait("all of it is back", || lab.used(Class::Responses) == 0);
+}
+
+#[test]
+fn consumers_that_do_not_read_their_responses_leave_memory_to_one_that_does() {
+    const PARTITIONS: i32 = 400;
+    const BUDGET_BYTES: usize = 64 << 20;
+    let settings =
+        [("ringlog.budget.response.bytes", "67108864"), ("ringlog.client.write.timeout.ms", "1000000")];
+    let lab = Lab::start(1, &settings, Perturbation::default());
+    let mut fast = lab.client();
+    let parts = fill_topic(&mut fast, PARTITIONS, &record(&[1; 100_000]));
+    let mut slow: Vec<Client> = (0..30).map(|_| lab.client()).collect();
+    for client in &mut slow {
+        client.send(&fetch(0, 1, &parts), FETCH);
+        client.stream.read_exact(&mut [0; 4]).expect("its response begins");
+    }
+    assert!(lab.used(Class::Responses) > BUDGET_BYTES / 2);
+    assert!(fast.fetch("t", 0, 0).records.is_some_and(|records| !records.is_empty()));
+    assert_eq!(lab.on(0, |shard| shard.counters().budget_waits.get()), 0);
 }
 
 /// Makes a topic `t` with a batch in each partition. Gives what a fetch of all of them asks for.

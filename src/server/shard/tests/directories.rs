@@ -14,8 +14,11 @@ use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
-use ringlog_tests::files::partition_folder;
-use ringlog_tests::requests::{FETCH, KEPT_FROM, PRODUCE, batch, batches, fetch, fetched, produce, record};
+use ringlog_tests::files::{files, partition_folder};
+use ringlog_tests::requests::{
+    FETCH, KEPT_FROM, PRODUCE, Resource, batch, batches, fetch, fetched, produce, record,
+};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use std::sync::mpsc;
 use tempfile::TempDir;
 
@@ -72,6 +75,57 @@ fn compaction_and_searches_on_a_hung_drive_block_no_search_on_another() {
     drop(closed);
     searches.into_iter().for_each(|search| assert_eq!(search.join().unwrap().0, 0));
     wait("all memory is released", || lab.used(Class::Opened) == 0);
+}
+
+/// The drive takes no writes, and its segment is a FIFO, whose open blocks like a read of a hung drive.
+#[test]
+fn a_hung_read_holds_no_memory_and_blocks_no_work_on_another_drive() {
+    const STORAGE_ERROR: i16 = 56;
+    let dirs = [folder(), folder()];
+    let lab = start(&dirs);
+    let mut client = lab.client();
+    let keyed = || {
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.push(7, Some(b"key"), Some(&vec![0; 600_000]), &[]);
+        batch.build(0, -1).into()
+    };
+    for name in ["hung", "healthy"] {
+        client.create_topic(name, 1, &[("retention.ms", "-1"), ("segment.bytes", "1048576")]);
+        (0..3).for_each(|offset| assert_eq!(client.produce(name, 0, keyed()), (0, offset)));
+    }
+    let (hung_dir, topic) = (client.log_dir_of("hung", 0).unwrap(), client.topic_id("hung"));
+    assert_ne!(Some(&hung_dir), client.log_dir_of("healthy", 0).as_ref());
+    drop((client, lab));
+    let lab = start(&dirs);
+    let mut client = lab.client();
+    let segment = files(&partition_folder(&hung_dir, topic, 0), "log").remove(0);
+    std::fs::remove_file(&segment).unwrap();
+    mknodat(CWD, &segment, FileType::Fifo, Mode::RWXU, 0).unwrap();
+
+    let compact = |client: &mut Client, name| {
+        assert_eq!(client.alter(Resource::Topic, name, &[("cleanup.policy", Some("compact"))]), 0)
+    };
+    compact(&mut client, "hung");
+    wait("compaction waits for the drive", || lab.used(Class::Opened) > 0);
+    let response = client.call(&fetch(0, 1, &[("hung", 0, 0), ("healthy", 0, 0)]), FETCH);
+    let results: Vec<_> = fetched(&response)
+        .map(|(_, data)| (data.error_code, data.records.as_ref().is_some_and(|it| !it.is_empty())))
+        .collect();
+    assert_eq!(results, [(STORAGE_ERROR, false), (0, true)]);
+    wait("no memory is held", || lab.used(Class::Responses) == 0);
+    compact(&mut client, "healthy");
+    wait("the other log is compacted", || lab.on(0, |shard| shard.replicas().cleaner().totals().passes) > 0);
+
+    // A writer ends the opens that wait, and later ones find no file.
+    let _writer = std::fs::File::options().read(true).write(true).open(&segment).unwrap();
+    std::fs::remove_file(&segment).unwrap();
+    let key = PartitionKey { topic, partition: 0 };
+    wait("the suspended pass ends", || {
+        lab.on(0, move |shard| {
+            let replicas = shard.replicas();
+            replicas.cleaner().failure(replicas.table().find(&key).unwrap().ix).is_some()
+        })
+    });
 }
 
 #[test]

@@ -127,33 +127,38 @@ fn scheduled_bytes(lab: &Lab, class: io::Class) -> u64 {
     lab.on(0, move |shard| shard.shared.data_dirs.online()[0].device.stats(class).bytes)
 }
 
-/// The kernel's read-ahead under a mapping would escape the scheduler.
+/// A shard that sent from a mapping would block in a page fault, on a drive that may hang.
 #[test]
-fn a_sealed_segment_is_scheduled_and_not_mapped_beside_commits() {
-    let data = folder();
-    let lab = Lab::over(data.path(), 1, &[], Perturbation::default());
-    let (mut client, sent) = (lab.client(), record(&vec![7; 700_000]));
-    client.create_topic("t", 1, &[("segment.bytes", "1048576")]);
-    (0..2).for_each(|offset| assert_eq!(client.produce("t", 0, sent.clone()), (0, offset)));
-    drop((client, lab));
-    let lab = Lab::over(data.path(), 1, &[], Perturbation::default());
-    let read = || {
-        let records = lab.client().fetch("t", 0, 0).records.expect("records");
-        assert!(batches(records)[0].bytes[KEPT_FROM..] == sent[KEPT_FROM..]);
-    };
-    let topics = data.path().join("topics");
-    let is_mapped = || std::fs::read_to_string("/proc/self/maps").unwrap().contains(topics.to_str().unwrap());
-    let _producer = hold_commit(&lab);
-    read();
-    send_to_follower(&lab);
-    wait("the copy is sent", || lab.on(0, |shard| shard.counters().replicated_bytes.get()) > 700_000);
-    assert!([io::Class::Read, io::Class::Copy].iter().all(|class| scheduled_bytes(&lab, *class) > 700_000));
-    assert!(!is_mapped());
-    lab.perturbation.let_go(Step::Commit);
-    wait("an idle broker maps the segment", || {
-        read();
-        is_mapped()
-    });
+fn readers_of_a_segment_share_one_scheduled_read_and_map_nothing() {
+    for segment_bytes in ["1048576", "1073741824"] {
+        let data = folder();
+        let lab = Lab::over(data.path(), 1, &[], Perturbation::default());
+        let (mut client, sent) = (lab.client(), record(&vec![7; 700_000]));
+        client.create_topic("t", 1, &[("segment.bytes", segment_bytes)]);
+        (0..2).for_each(|offset| assert_eq!(client.produce("t", 0, sent.clone()), (0, offset)));
+        drop((client, lab));
+        let lab = Lab::over(data.path(), 1, &[], Perturbation::default());
+        let _producer = hold_commit(&lab);
+        let mut readers: Vec<Client> = (0..8).map(|_| lab.client()).collect();
+        let ids: Vec<i32> =
+            readers.iter_mut().map(|it| it.send(&fetch(0, 1, &[("t", 0, 0)]), FETCH)).collect();
+        for (reader, id) in readers.iter_mut().zip(ids) {
+            let response = reader.receive::<FetchRequest>(FETCH, id);
+            let records =
+                fetched(&response).next().and_then(|(_, data)| data.records.clone()).expect("records");
+            assert!(batches(records)[0].bytes[KEPT_FROM..] == sent[KEPT_FROM..]);
+        }
+        send_to_follower(&lab);
+        wait("the copy is sent", || lab.on(0, |shard| shard.counters().replicated_bytes.get()) > 700_000);
+        let scheduled = scheduled_bytes(&lab, io::Class::Read) + scheduled_bytes(&lab, io::Class::Copy);
+        assert!((700_000..1_500_000).contains(&scheduled), "{scheduled} bytes were read");
+        let topics = data.path().join("topics");
+        // A query of the page cache maps the file for a moment.
+        wait("nothing is mapped", || {
+            !std::fs::read_to_string("/proc/self/maps").unwrap().contains(topics.to_str().unwrap())
+        });
+        lab.perturbation.let_go(Step::Commit);
+    }
 }
 
 /// Has the first old record of the topic read for a follower.
@@ -219,14 +224,17 @@ fn who_reads_much_beside_commits_leaves_memory_to_those_who_read_the_tail() {
     lab.perturbation.hold(Step::Read);
     let all: Vec<_> = (0..PARTITIONS).map(|partition| ("t", partition, 0)).collect();
     let ids = [&mut first, &mut second].map(|client| client.send(&fetch(0, 1, &all), FETCH));
-    wait("both are reading", || lab.used(Class::Responses) > 8 << 20);
+    wait("both are reading", || lab.used(Class::Responses) > 6 << 20);
     assert!(tail.fetch("t", 0, 2).records.is_some_and(|records| !records.is_empty()));
     lab.perturbation.let_go(Step::Read);
-    for (client, id) in [&mut first, &mut second].into_iter().zip(ids) {
+    let count = |(client, id): (&mut Client, i32)| {
         let answer = client.receive::<FetchRequest>(FETCH, id);
         let records = fetched(&answer).filter_map(|(_, data)| data.records.clone());
-        assert_eq!(records.map(|records| batches(records).len()).sum::<usize>(), 4, "4 MiB, one of each");
-    }
+        records.map(|records| batches(records).len()).sum::<usize>()
+    };
+    let mut counts: Vec<usize> = [&mut first, &mut second].into_iter().zip(ids).map(count).collect();
+    counts.sort_unstable();
+    assert_eq!(counts, [3, 4], "4 MiB, and half of the memory that this leaves");
 }
 
 #[test]

@@ -208,7 +208,7 @@ impl World {
         let mut resumed = ResumedReads::default();
         loop {
             let (shard, fetch) = (self.shard_mut(id), resumed.adjust(fetch));
-            let mut read = shard.manager().read(&fetch, &consumer, budget, || from % 2 == 1);
+            let mut read = shard.manager().read(&fetch, &consumer, budget);
             if read.is_loading() {
                 shard.machine.replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
             }

@@ -103,7 +103,7 @@ impl Lab {
             last_fetched_epoch: 0,
         };
         let fetch = PartitionFetch { index, key: self.keys[index], params };
-        let mut read = self.broker.manager.read(&fetch, &self.consumer, budget, || false);
+        let mut read = self.broker.manager.read(&fetch, &self.consumer, budget);
         if read.is_loading() {
             self.broker.manager.read_archive(self.broker.now, &fetch, &self.consumer, budget, &mut read);
         }

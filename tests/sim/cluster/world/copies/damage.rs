@@ -127,7 +127,7 @@ impl World {
             damaged,
         };
         self.disk(at).rot(rot.clone());
-        // A real mapping would show the change.
+        // An index that was built from the file would hide the change.
         replica.volume().segments.forget(&rot.path);
         self.copies.damage.push(Damage { at, key, offsets, rot });
         Some(())

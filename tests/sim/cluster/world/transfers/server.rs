@@ -281,13 +281,14 @@ impl World {
         max_bytes: usize,
         exports: bool,
     ) -> PartitionRead {
-        let (budget, is_busy) =
-            (self.exchange(part).budget.unwrap_or(FetchBudget::new(max_bytes)), self.rng.percent(50));
+        let budget = self.exchange(part).budget.unwrap_or(FetchBudget::new(max_bytes));
+        // Keeps the meaning of the seeds that catch the deliberate bugs.
+        self.rng.next();
         let (shard, consumer) = (self.shard(id), Consumer { exports, ..Consumer::default() });
         let (fetch, mut resumed) =
             (PartitionFetch { index: 0, key: part.key, params }, ResumedReads::default());
         loop {
-            let mut read = shard.manager().read(&resumed.adjust(fetch), &consumer, budget, || is_busy);
+            let mut read = shard.manager().read(&resumed.adjust(fetch), &consumer, budget);
             if let Some(file) = read.from_file.take() {
                 shard.read_file(&mut read, &file, &consumer);
             }
