@@ -29,6 +29,21 @@ test('a lag is steady only if it is constant or swings within one range', async 
   ]) assert.equal(direction(lags), expected, String(lags));
 });
 
+test('only a falling lag has an estimate of its end, from its recent rate', async () => {
+  const source = readFileSync(`${ROOT}/src/cli/console/web/pages/trend.js`, 'base64');
+  const { catchUpMs } = await import(`data:text/javascript;base64,${source}`);
+  for (const [lags, expected] of [
+    [[9000, 8000, 7000, 6000], 18_000],
+    [[9000, 8900, 8800, 6800, 4800], 7200],
+    [[100, null, 400, 300, 200, 100], 3000],
+    [[3000, 2000, 1000, 0], null],
+    [[1000, 2000, 3000, 4000], null],
+  ]) {
+    const found = catchUpMs(lags, lags.map((_, index) => index * 3000));
+    assert.equal(found && Math.round(found), expected, String(lags));
+  }
+});
+
 test('a large lag is a problem, named only to those who may see it, and its growth is not steady', async ({ open, after }) => {
   const group = `backlog${MARKUP}`;
   const produce = (count) => cluster.cli(['produce', 'backlog'], { input: 'x\n'.repeat(count) });

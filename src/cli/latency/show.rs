@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_escaped, print_json, print_line};
+use ringlog_machine::io::Class;
 use ringlog_machine::latency::Stage;
 use ringlog_server::escape;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
@@ -105,7 +106,13 @@ fn print_classes(classes: &[ClassReport]) -> Result<(), Failure> {
         cells.push(row.slow_requests.to_string());
         table.row(cells);
     }
-    table.print()
+    table.print()?;
+    if classes.iter().any(|row| row.class == Class::Read.name() && row.debt > 0.0) {
+        print_line(
+            "Producers are paying for a backlog: a consumer would not catch up without more of the drive.",
+        )?;
+    }
+    Ok(())
 }
 
 fn class_json(row: &ClassReport) -> Value {

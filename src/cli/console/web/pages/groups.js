@@ -6,7 +6,7 @@ import {
 } from '../ui.js';
 import { choice, detail, incomplete, partitionList, rowButton, settingsCard, tag, topicLink } from './common.js';
 import { partitionsField, positionFields, previewDialog } from './preview.js';
-import { direction } from './trend.js';
+import { catchUpMs, direction } from './trend.js';
 
 /** @typedef {import('../ui.js').View} View */
 /** @typedef {import('../ui.js').Column} Column */
@@ -17,11 +17,11 @@ const TREND_GAP_MS = 20_000;
 /** @type {Record<string, import('../ui.js').Tone>} */
 const TREND_TONES = { rising: 'warn', falling: 'ok' };
 
-/** @type {Map<string, { time: number, lags: (number | null)[] }>} */
+/** @type {Map<string, { time: number, lags: (number | null)[], times: number[] }>} */
 const trends = new Map();
 
 /**
- * Records the lag of a group, and adds its recent lags as `trend`.
+ * Records the lag of a group, and adds its recent lags as `trend`, and the time until it has caught up.
  * @param {any} group
  * @param {string} [topic] Set if the lag is that of one topic.
  */
@@ -31,8 +31,9 @@ function withTrend(group, topic) {
   // The sum of only some partitions would look like progress.
   const isKnown = (group.lag ?? null) !== null && !group.partitions_without_lag;
   const lags = [...(trends.get(key)?.lags ?? []), isKnown ? Number(group.lag) : null].slice(-TREND_SAMPLES);
-  trends.set(key, { time, lags });
-  return { ...group, trend: lags };
+  const times = [...(trends.get(key)?.times ?? []), time].slice(-TREND_SAMPLES);
+  trends.set(key, { time, lags, times });
+  return { ...group, trend: lags, catch_up_ms: catchUpMs(lags, times) };
 }
 
 /** @param {{ trend: (number | null)[] }} group */
@@ -183,7 +184,8 @@ function totals(group) {
     stat('State', group.state, { detail: [`${group.type} group`, group.epoch !== null && `, epoch ${group.epoch}`] }),
     stat('Members', format.number(group.members), { detail: group.protocol && `${group.protocol} assignor` }),
     stat('Partitions', format.number(group.partitions), { detail: `in ${format.count(group.topics.length, 'topic')}` }),
-    stat('Lag', lagText(group), { detail: unknown ? `unknown for ${format.count(unknown, 'partition')}` : trendLine(group) }));
+    stat('Lag', lagText(group), { detail: unknown ? `unknown for ${format.count(unknown, 'partition')}` : trendLine(group) }),
+    group.catch_up_ms !== null && stat('Caught up in', format.duration(group.catch_up_ms), { detail: 'at its recent rate' }));
 }
 
 /**

@@ -45,3 +45,17 @@ export function direction(samples) {
   const stays = [Math.min, Math.max].every((edge) => Math.abs(edge(...late) - edge(...early)) <= DRIFT_SHARE * height);
   return swings && stays ? 'steady' : 'varying';
 }
+
+/**
+ * When a falling lag will be gone, at its rate in the later half of the samples.
+ * @param {(number | null)[]} samples The oldest first. Null if the lag was unknown.
+ * @param {number[]} times Of the samples, in ms.
+ * @returns {number | null} The ms from the last sample. Null unless the lag is falling.
+ */
+export function catchUpMs(samples, times) {
+  if (direction(samples) !== 'falling') return null;
+  const last = samples.length - 1;
+  const first = Math.floor((samples.lastIndexOf(null) + 1 + last) / 2);
+  const [lag, gained] = [Number(samples[last]), Number(samples[first]) - Number(samples[last])];
+  return lag > 0 && gained > 0 ? (lag / gained) * (times[last] - times[first]) : null;
+}
