@@ -31,6 +31,7 @@ const READ_BYTES: usize = 4 << 20;
 const READERS: usize = 4;
 
 /// Fields of `/sys/dev/block/*/stat`. A sector has 512 bytes.
+const SECTORS_READ: usize = 2;
 const SECTORS_WRITTEN: usize = 6;
 const REQUESTS_IN_FLIGHT: usize = 8;
 const SECTORS_DISCARDED: usize = 13;
@@ -44,6 +45,11 @@ pub fn device(dir: &Path) -> io::Result<PathBuf> {
 /// Bytes written to the device since boot, by any process, including the file system's metadata and journal.
 pub fn written_bytes(dir: &Path) -> Option<u64> {
     counter(dir, SECTORS_WRITTEN)
+}
+
+/// The same for reads.
+pub fn read_bytes(dir: &Path) -> Option<u64> {
+    counter(dir, SECTORS_READ)
 }
 
 /// The same for discards; 0 without a block device.

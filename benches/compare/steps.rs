@@ -230,4 +230,8 @@ pub const METERED: &[Step] = &[
     Step::new("quiet", Own(metered::quiet_topic)).every(BUILDS),
     Step::new("overload", Own(metered::overload)).every(BUILDS),
     Step::new("catch-up", Own(metered::cluster::catch_up)).every(BUILDS),
+    Step::new("backlog", Own(|turn| metered::backlog::beside_producers(turn, 100))).every(BROKERS),
+    Step::new("backlog-500", Own(|turn| metered::backlog::beside_producers(turn, 500))).every(BUILDS),
+    Step::new("shared", Own(metered::backlog::shared)).every(BROKERS),
+    Step::new("recent", Own(metered::backlog::recent)).every(BROKERS),
 ];

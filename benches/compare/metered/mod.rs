@@ -3,12 +3,15 @@
 //! | file | what it does |
 //! |---|---|
 //! | `mod` | the drives, and the loads on one broker |
+//! | `backlog` | consumers that are behind |
 //! | `cluster` | three brokers: their rate, and a broker that catches up |
 //! | `page` | the table |
 
+pub mod backlog;
 pub mod cluster;
 pub mod page;
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use clap::ValueEnum;
@@ -111,6 +114,14 @@ impl Rig {
         Rig::start(turn, turn.setup.args.drive.limits(), 1, 0)
     }
 
+    /// Kills a single Ringlog broker, and starts it with more arguments.
+    fn restart(&mut self, arguments: &[&str]) -> Outcome<()> {
+        self.mounts[0].set_broker(None);
+        self.server.restart_with(arguments, &BTreeMap::new())?;
+        self.mounts[0].set_broker(Some(self.server.pids[0]));
+        Ok(())
+    }
+
     fn topic(&self, partitions: i32, settings: &[&str]) -> Outcome<Topic<'_>> {
         let topic = Topic::new(&self.server, "metered");
         topic.create(partitions, settings)?;
@@ -123,8 +134,12 @@ impl Rig {
 
     /// Options of `ringlog bench` for 16 KiB batches at this share of the drive.
     fn load_at(&self, share: f64) -> String {
+        self.load_on(PARTITIONS, share)
+    }
+
+    fn load_on(&self, partitions: i32, share: f64) -> String {
         format!(
-            "produce --partitions {PARTITIONS} {BATCHES_OF_16_KIB} --connections 1 --rate {:.0}MB/s",
+            "produce --partitions {partitions} {BATCHES_OF_16_KIB} --connections 1 --rate {:.0}MB/s",
             share * self.mb_per_s()
         )
     }

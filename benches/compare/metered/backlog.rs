@@ -1,0 +1,112 @@
+//! Consumers that are behind: beside producers on a drive with limits, and on recent records on the host's own disk.
+
+use std::path::Path;
+
+use ringlog::clock::monotonic_ns;
+
+use super::{BATCHES_OF_16_KIB, PARTITIONS, Rig, durations};
+use crate::generator::{Topic, number, without_errors};
+use crate::process::seconds_since;
+use crate::run::Turn;
+use crate::server::Server;
+use crate::timeline::{self, Recording, timing};
+use crate::{Outcome, disk};
+
+const CONSUME: &str = "consume --passes 1 --connections 1";
+/// The share of the drive that the producers beside a backlog use: 45 MB/s of the cloud profile.
+const PRODUCER_SHARE: f64 = 0.36;
+const TRICKLE: &str = "produce --partitions 1 --connections 1 --batch-bytes 16KiB --rate 5MB/s";
+/// A load that is stopped runs at most this long.
+const LOAD_SECONDS_MAX: f64 = 600.0;
+const READERS: usize = 4;
+const RECENT_PARTITIONS: i32 = 16;
+const RECENT_BYTES: f64 = 2e9;
+
+/// Saturates the drive for the time of a warm-up, and returns the topic's name.
+fn fill(turn: &Turn, rig: &Rig, partitions: i32) -> Outcome<String> {
+    let topic = rig.topic(partitions, &[])?;
+    let shape = format!("--partitions {partitions} --connections 1 {BATCHES_OF_16_KIB} --in-flight 20");
+    topic.run(&format!("produce {shape} {}", timing(0.0, durations(turn).0)))?;
+    evict(rig)?;
+    Ok(topic.name)
+}
+
+fn evict(rig: &Rig) -> Outcome<()> {
+    let dir = rig.mounts[0].data_dir();
+    disk::settle(&dir)?;
+    disk::evict(&disk::segments(&dir));
+    Ok(())
+}
+
+/// Reads a topic with several consumers at once. Returns the size of the topic, and the MB/s of all together.
+fn consume(topic: &Topic, readers: usize) -> Outcome<(f64, f64)> {
+    let loads = (0..readers).map(|_| topic.spawn(CONSUME)).collect::<Outcome<Vec<_>>>()?;
+    let (mut bytes, mut seconds) = (0.0, 0.0_f64);
+    for load in loads {
+        let report = without_errors(load.finish()?)?;
+        bytes = number(&report, "bytes")?;
+        seconds = seconds.max(bytes / 1e6 / number(&report, "mb_per_s")?);
+    }
+    Ok((bytes, readers as f64 * bytes / 1e6 / seconds))
+}
+
+fn read_bytes(dir: &Path) -> Outcome<f64> {
+    Ok(disk::read_bytes(dir).ok_or("the drive has no counters")? as f64)
+}
+
+/// One consumer reads the backlog of the topic that producers keep writing. Only bytes from the drive count.
+pub fn beside_producers(turn: &mut Turn, partitions: i32) -> Outcome<()> {
+    let mut rig = Rig::single(turn)?;
+    if !turn.peer.is_kafka() {
+        rig.restart(&["--set", "ringlog.cache.backlog.bytes=0"])?;
+    }
+    let (topic, dir) =
+        (Topic::existing(&rig.server, &fill(turn, &rig, partitions)?), rig.mounts[0].data_dir());
+    let load = rig.load_on(partitions, PRODUCER_SHARE);
+    let producers = Recording::start(&topic, &load, durations(turn).0 / 2.0, LOAD_SECONDS_MAX)?;
+    let (before, began_ns) = (read_bytes(&dir)?, monotonic_ns());
+    consume(&topic, 1)?;
+    turn.record_own("backlog_mb_per_s", (read_bytes(&dir)? - before) / 1e6 / seconds_since(began_ns));
+    let intervals = producers.stop()?;
+    turn.record_own("p99_ms", timeline::quantile_ms(&timeline::merge(&intervals)?, 0.99));
+    if turn.setup.args.headline.verbose {
+        timeline::print_p99(turn.step, &intervals, |_| true);
+        rig.print_state(turn)?;
+    }
+    Ok(())
+}
+
+/// Several consumers read one uncached backlog beside a small producer.
+pub fn shared(turn: &mut Turn) -> Outcome<()> {
+    let mut rig = Rig::single(turn)?;
+    let name = fill(turn, &rig, PARTITIONS)?;
+    if !turn.peer.is_kafka() {
+        rig.restart(&[])?;
+        evict(&rig)?;
+    }
+    let (other, dir) = (rig.topic(1, &[])?, rig.mounts[0].data_dir());
+    let producer = Recording::start(&other, TRICKLE, 0.5, LOAD_SECONDS_MAX)?;
+    let before = read_bytes(&dir)?;
+    let (bytes, mb_per_s) = consume(&Topic::existing(&rig.server, &name), READERS)?;
+    turn.record_own("device_bytes_per_byte", (read_bytes(&dir)? - before) / bytes);
+    turn.record_own("all_readers_mb_per_s", mb_per_s);
+    producer.stop().map(drop)
+}
+
+/// Consumers read what was just written to one shard, on the host's own disk.
+pub fn recent(turn: &mut Turn) -> Outcome<()> {
+    let dir = tempfile::tempdir_in(turn.setup.data_dir())?;
+    let server = Server::start_on_drives(turn.setup, turn.peer, 1, vec![dir.path().to_owned()])?;
+    let (topic, other) = (Topic::new(&server, "recent"), Topic::new(&server, "trickle"));
+    topic.create(RECENT_PARTITIONS, &[])?;
+    let producer = Recording::start(&other, TRICKLE, 0.5, LOAD_SECONDS_MAX)?;
+    topic.fill(RECENT_PARTITIONS, RECENT_BYTES * turn.setup.scale.timed(1.0).min(1.0))?;
+    for (metric, readers) in
+        [("1_reader_mb_per_s", 1), ("1_reader_again_mb_per_s", 1), ("4_readers_mb_per_s", READERS)]
+    {
+        turn.record_own(metric, consume(&topic, readers)?.1);
+    }
+    producer.stop()?;
+    turn.record_own("4_readers_without_producer_mb_per_s", consume(&topic, READERS)?.1);
+    Ok(())
+}
