@@ -82,9 +82,9 @@ macro_rules! bugs {
 }
 
 bugs! {
-    catches_a_frame_that_overtakes: FrameOvertakesGathered, "is in memory";
-    catches_a_roll_over_gathered_batches: GatheredAcrossRoll, "a gathered batch is not durable";
-    catches_a_run_within_a_block: RunWithinBlock, "crosses a block boundary";
+    catches_a_frame_that_overtakes: FrameOvertakesGathered, "is in memory", from 1;
+    catches_a_roll_over_gathered_batches: GatheredAcrossRoll, "a gathered batch is not durable", from 1;
+    catches_a_run_within_a_block: RunWithinBlock, "crosses a block boundary", from 1;
     catches_a_checkpoint_without_its_frames: CaptureBeforeItsFrames, "does not continue the log", from 2;
     catches_a_missing_block_image: NoImageBehindGathered, "writing starts on a block", from 2;
     catches_a_wal_without_room: NoRoomForGathered, "the WAL goes on", from 1092;
