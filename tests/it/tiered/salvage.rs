@@ -1,7 +1,7 @@
 //! `ringlog remote verify` and `ringlog restore --from-archive`.
 
 use super::features::{cli, fill, run, start};
-use super::{Remote, VALUE_BYTES, append, check, create, wait_archived};
+use super::{Remote, VALUE_BYTES, append, check, create, wait_archived, wait_local_start};
 use ringlog_tests::broker::folder;
 use std::fs;
 
@@ -14,7 +14,8 @@ fn verify_names_the_offsets_of_a_corrupt_or_missing_object() {
     assert!(cli(&broker, "remote verify plain").failed().contains("is not tiered"));
     create(&mut client, "t", 2, 1, &[("retention.ms", "-1")]);
     append(&mut client, "t", 1, 0..1);
-    wait_archived(&mut client, "t", 1, 1);
+    // Until then the broker would repair the archive from its own copy.
+    wait_local_start(&mut client, "t", 1, 1);
     assert_eq!(cli(&broker, "remote verify t --deep --json").done().json()["partitions"][0]["objects"], 1);
 
     let mut objects = remote.objects();
