@@ -98,8 +98,8 @@ impl Cluster {
         let load = Load::start(&brokers[0].address, &[SATURATING], &disk, &mut self.rng);
         let is_gathering = |broker: &Broker<'_>| broker.metric("ringlog_drive_gathering") == Some(1.0);
         eventually("all brokers gather", || load.is_broken() || brokers.iter().all(is_gathering));
-        let estimate = brokers[0].metric("ringlog_drive_produce_bytes_per_second_max");
-        assert!(load.is_broken() || estimate.is_some(), "a saturated drive has an estimate");
+        let shows_headroom = || brokers[0].metric("ringlog_drive_used_ratio").is_some();
+        eventually("a saturated drive shows its headroom", || load.is_broken() || shows_headroom());
         let direct_bytes =
             |broker: &Broker<'_>| broker.metric("ringlog_direct_write_bytes_total").unwrap_or(0.0) as usize;
         let more = DIRECT_BYTES.0 + self.rng.below(DIRECT_BYTES.1 - DIRECT_BYTES.0);
