@@ -1,8 +1,8 @@
 // The load of `--tailing`: one producer at a fixed rate, and one consumer at the end of all partitions.
 //
-// Each line of standard input is `BOOTSTRAP TOPIC HAS_KEYS RECORDS_PER_S WARMUP_MS MEASURED_MS`. The program prints
-// `measuring` after the warm-up, and a line of JSON when the last record has arrived. One JVM serves all clusters, so
-// it is equally warm for each. Any failure ends the process.
+// Each line of standard input is `BOOTSTRAP TOPIC HAS_KEYS IS_LOCKSTEP RECORDS_PER_S WARMUP_MS MEASURED_MS`. The program
+// prints `measuring` after the warm-up, and a line of JSON when the last record has arrived. One JVM serves all clusters,
+// so it is equally warm for each. Any failure ends the process.
 
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -11,6 +11,7 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.Random;
 import java.util.Scanner;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -29,6 +30,8 @@ public final class Tail {
     private final KafkaConsumer<ByteBuffer, ByteBuffer> consumer;
     private final String topic;
     private boolean hasKeys;
+    /** A record is sent only when the last one has arrived, so that a busy machine cannot batch them. */
+    private boolean isLockstep;
     private long rate;
 
     public static void main(String[] args) throws Exception {
@@ -39,6 +42,7 @@ public final class Tail {
             String bootstrap = input.next(), topic = input.next();
             Tail tail = clients.computeIfAbsent(bootstrap, it -> new Tail(it, topic));
             tail.hasKeys = input.nextBoolean();
+            tail.isLockstep = input.nextBoolean();
             tail.rate = input.nextLong();
             tail.run(input.nextLong());
             tail.measure(input.nextLong());
@@ -74,25 +78,31 @@ public final class Tail {
     /** Returns the nanoseconds from each record's scheduled send time until its arrival, so stalls are not omitted. */
     private long[] run(long durationMs) throws InterruptedException {
         long[] latencies = new long[Math.toIntExact(Math.max(1, rate * durationMs / 1000))];
-        Thread sender = new Thread(() -> send(latencies.length));
+        Semaphore arrived = new Semaphore(1);
+        Thread sender = new Thread(() -> send(latencies.length, arrived));
         sender.start();
         for (int received = 0; received < latencies.length; ) {
             var records = consumer.poll(TIMEOUT);
             long nowNs = System.nanoTime();
             if (records.isEmpty()) throw new IllegalStateException((latencies.length - received) + " records have not arrived");
             for (var record : records) latencies[received++] = nowNs - record.value().getLong();
+            arrived.release(records.count());
         }
         sender.join();
         return latencies;
     }
 
-    private void send(int count) {
+    private void send(int count, Semaphore arrived) {
         Random random = new Random(1);
         byte[] value = new byte[RECORD_BYTES];
         random.nextBytes(value);
         long beganNs = System.nanoTime();
         for (long n = 0; n < count; n++) {
             long dueNs = beganNs + n * 1_000_000_000 / rate;
+            if (isLockstep) {
+                arrived.acquireUninterruptibly();
+                dueNs = Math.max(dueNs, System.nanoTime());
+            }
             for (long waitNs; (waitNs = dueNs - System.nanoTime()) > 0; ) LockSupport.parkNanos(waitNs);
             // The producer copies the value before `send` returns.
             ByteBuffer.wrap(value).putLong(dueNs);

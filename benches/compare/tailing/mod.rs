@@ -3,8 +3,10 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `counts` | what a record costs besides time |
 //! | `page` | the tables |
 
+mod counts;
 pub mod page;
 
 use std::path::PathBuf;
@@ -12,6 +14,7 @@ use std::path::PathBuf;
 use clap::{ValueEnum, value_parser};
 use tempfile::TempDir;
 
+use self::counts::Counter;
 use crate::directories::drive::Drive;
 use crate::generator::Topic;
 use crate::jvm::{Figures, Jvm};
@@ -42,6 +45,9 @@ pub struct TailingArgs {
     /// Records per second
     #[arg(long, value_name = "N", default_value_t = 5000, value_parser = value_parser!(u32).range(1..))]
     rate: u32,
+    /// Send a record only when the last one is delivered, and count what it costs; needs root and perf
+    #[arg(long)]
+    lockstep: bool,
     /// Seconds of load before each measurement
     #[arg(long, value_name = "N", default_value_t = 2)]
     warmup: u64,
@@ -123,8 +129,14 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
         for round in 1..=setup.args.rounds {
             for &keys in &options.keys {
                 for (subject, cluster) in &clusters {
-                    let figures =
+                    let mut figures =
                         cluster.run(setup, &mut clients, keys, options.warmup, setup.scale.load_ms())?;
+                    if options.lockstep && !subject.peer.is_kafka() {
+                        // In a run of its own, because probes cost time.
+                        let counter = Counter::start(&cluster.server.pids)?;
+                        let counted = cluster.run(setup, &mut clients, keys, 0, setup.scale.load_ms())?;
+                        figures.extend(counter.finish(counted["records"])?);
+                    }
                     let row = subject.row(partitions, keys);
                     let [cpu, p50, p99] = [CPU, "p50_us", "p99_us"].map(|metric| shown(figures[metric]));
                     eprintln!("round {round}, {row}: CPU {cpu} µs per record, p50 {p50} µs, p99 {p99} µs");
@@ -173,9 +185,10 @@ impl Cluster {
             return Err("interrupted".into());
         }
         let Server { bootstrap, pids, .. } = &self.server;
-        let (has_keys, rate) = (keys == Keys::Random, setup.args.tail.rate);
+        let (has_keys, TailingArgs { rate, lockstep, .. }) = (keys == Keys::Random, &setup.args.tail);
         let warmup_ms = if setup.scale.is_full { warmup_s * 1000 } else { 0 };
-        clients.send(&format!("{bootstrap} {TOPIC} {has_keys} {rate} {warmup_ms} {measured_ms}"))?;
+        clients
+            .send(&format!("{bootstrap} {TOPIC} {has_keys} {lockstep} {rate} {warmup_ms} {measured_ms}"))?;
         clients.await_line("measuring")?;
         let before = cpu_seconds(pids)?;
         let mut figures = clients.await_figures()?;

@@ -1,5 +1,6 @@
 //! The tables of `--tailing`.
 
+use super::counts::COUNTS;
 use super::{CPU, Keys, Subject, load_name};
 use crate::Args;
 use crate::report::{cell, markdown};
@@ -46,7 +47,8 @@ fn table(args: &Args, results: &Results, partitions: i32, keys: Keys) -> String 
         let (row, other_row) = (subject.row(partitions, keys), other.row(other_partitions, keys));
         results.ratio((&row, metric, subject.peer), (&other_row, metric, other.peer))
     };
-    for (metric, label) in METRICS {
+    let counts = COUNTS.iter().filter(|_| args.tail.lockstep).map(|count| (count.metric, count.label));
+    for (metric, label) in METRICS.into_iter().chain(counts) {
         add(label.to_owned(), &|subject| {
             results.spread((&subject.row(partitions, keys), metric, subject.peer))
         });
