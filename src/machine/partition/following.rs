@@ -2,7 +2,7 @@
 
 use super::action::{Action, Actions, Lane, Leader};
 use super::intake::Space;
-use super::message::{Ask, FetchFrom, Head, Mark, Tell};
+use super::message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log, Step};
 use super::position::{AppendPosition, WalPosition};
@@ -380,7 +380,7 @@ impl Replication {
                 self.pacing.received.charge(if is_copy { bytes } else { 0 });
             }
             if early {
-                link.ends.insert(slot, store.async_end_offset(ix));
+                link.ends.push(DurableEnd { slot, end: store.async_end_offset(ix) });
             }
         }
         self.intake.receipts.on_unsynced(ix, replica, store);
@@ -399,10 +399,10 @@ impl Replication {
         let at = |slot: &u64| link.slots.get(slot).copied();
         match tell {
             Tell::Marks(marks) => {
-                let marks: Vec<_> =
-                    marks.iter().filter_map(|(slot, mark)| Some((at(slot)?, *mark))).collect();
-                for (ix, mark) in marks {
-                    self.take_mark(ix, mark, store, out);
+                for (slot, mark) in marks {
+                    if let Some(ix) = self.links.get(&leader).and_then(|link| link.slots.get(slot)) {
+                        self.take_mark(*ix, *mark, store, out);
+                    }
                 }
             }
             Tell::Refused { slot } => {
@@ -617,7 +617,7 @@ impl Replication {
             && following.anew.is_none()
             && let Some(link) = self.links.get_mut(&following.leader)
         {
-            link.ends.insert(slot, end);
+            link.ends.push(DurableEnd { slot, end });
             self.talkative.insert(following.leader);
         }
     }

@@ -5,12 +5,13 @@
 
 use super::action::{Action, Actions, Lane, Leader};
 use super::link::Link;
+use super::pending::Pending;
 use super::position::AppendPosition;
 use super::receipts::Receipts;
 use super::replication::{Replication, Settings};
 use ringlog_storage::store::{Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Of the window, the part after which a follower says what it took although nothing became durable.
 const TOLD_PART: u64 = 16;
@@ -51,7 +52,9 @@ pub(crate) struct Intake {
     allowed: u64,
     looked_ms: u64,
     /// Leaders that have yet to hear of something that was taken.
-    pub held_back: BTreeSet<Leader>,
+    pub(super) held_back: Pending<Leader>,
+    /// Empty between two reports: their leaders, with the bytes that are not acknowledged yet.
+    reported: Vec<(u64, Leader)>,
     pub receipts: Receipts,
 }
 
@@ -62,7 +65,8 @@ impl Intake {
             volumes: Vec::new(),
             allowed: bytes_per_s,
             looked_ms: 0,
-            held_back: BTreeSet::new(),
+            held_back: Pending::default(),
+            reported: Vec::new(),
             receipts: Receipts::default(),
         }
     }
@@ -157,25 +161,26 @@ impl Intake {
     /// Sends the pending messages to these leaders. `paced_bytes` wait in memory for their turn as copies.
     pub(super) fn report(
         &mut self,
-        leaders: BTreeSet<Leader>,
+        leaders: impl Iterator<Item = Leader>,
         links: &mut BTreeMap<Leader, Link>,
         settings: &Settings,
         paced_bytes: u64,
         out: &mut Actions,
     ) {
         let untold = |leader: Leader| links.get(&leader).map(|link| (link.untold(), leader));
-        let mut leaders: Vec<_> = leaders.into_iter().filter_map(untold).collect();
+        self.reported.extend(leaders.filter_map(untold));
         // Those of whom least was taken come first: what they leave of their shares goes to the others.
-        leaders.sort_unstable();
-        let mut sharing = leaders.iter().filter(|(_, leader)| leader.lane == Lane::CatchUp).count() as u64;
+        self.reported.sort_unstable();
+        let mut sharing =
+            self.reported.iter().filter(|(_, leader)| leader.lane == Lane::CatchUp).count() as u64;
         let (most, mut room) = self.room(settings);
         if paced_bytes > settings.all_windows_bytes {
             room = 0;
         }
-        for (untold, leader) in leaders {
+        for (untold, leader) in self.reported.drain(..) {
             let link = links.get_mut(&leader).expect("looked at above");
             let allowed = if leader.lane == Lane::Tail { most } else { room / sharing };
-            let asks = link.say(settings.window_bytes / TOLD_PART, allowed);
+            link.say(settings.window_bytes / TOLD_PART, allowed, |ask| out.push(Action::Ask(leader, ask)));
             if leader.lane == Lane::CatchUp {
                 let told = untold - link.untold();
                 sharing -= 1;
@@ -185,7 +190,6 @@ impl Intake {
             if allowed < untold {
                 self.held_back.insert(leader);
             }
-            out.extend(asks.into_iter().map(|ask| Action::Ask(leader, ask)));
         }
     }
 }
@@ -209,7 +213,7 @@ impl Replication {
 
     pub(super) fn note_durable<B: CommitBuffer>(&mut self, store: &Store<B>) {
         if self.intake.note_durable(store) {
-            self.talkative.append(&mut self.intake.held_back);
+            self.talkative.extend(self.intake.held_back.drain());
         }
     }
 }

@@ -449,9 +449,10 @@ impl Leadership {
     /// Who is in sync and stays so.
     fn staying(&self, now_ms: u64, lag_ms: u64) -> Vec<i32> {
         let mut isr = self.isr.clone();
-        let mut late: Vec<(i32, &Follower)> =
-            isr.iter().filter_map(|id| Some((*id, self.followers.get(id)?))).collect();
-        late.retain(|(_, follower)| follower.is_late(now_ms, lag_ms) || follower.is_cut_off(now_ms, lag_ms));
+        let followers = isr.iter().filter_map(|id| Some((*id, self.followers.get(id)?)));
+        let mut late: Vec<(i32, &Follower)> = followers
+            .filter(|(_, follower)| follower.is_late(now_ms, lag_ms) || follower.is_cut_off(now_ms, lag_ms))
+            .collect();
         late.sort_by_key(|(_, follower)| follower.end);
         for (id, follower) in late {
             let is_stuck = now_ms >= follower.moved_ms + lag_ms;

@@ -302,12 +302,6 @@ impl Replication {
         }
     }
 
-    fn mark<B: CommitBuffer>(&self, ix: PartitionIx, store: &Store<B>) -> Mark {
-        let leads = self.leadership(ix).expect("a slot belongs to a led partition");
-        let high_watermark = leads.high_watermark().clamp(store.start_offset(ix), store.end_offset(ix));
-        Mark { high_watermark, log_start: leads.log_start() }
-    }
-
     /// Sends what there is on a connection, as far as its window goes.
     pub(super) fn send<B: CommitBuffer>(&mut self, number: u64, store: &Store<B>, out: &mut Actions) {
         let (window, actions) = (self.window(), out.len());
@@ -320,16 +314,7 @@ impl Replication {
         if !(is_heard_anyway || self.are_marks_due || self.settings.marks_at_once) {
             return;
         }
-        let news: Vec<(u64, Mark)> = source
-            .take_marks()
-            .into_iter()
-            .map(|(slot, known)| (slot, known.told, self.mark(known.ix, store)))
-            .filter_map(|(slot, told, mark)| (told != mark).then_some((slot, mark)))
-            .collect();
-        let Some(source) = self.sources.get_mut(&number) else { return };
-        for (slot, mark) in &news {
-            source.slots.get_mut(slot).expect("looked at above").told = *mark;
-        }
+        let news = source.take_marks(|ix| self.replicas[&ix].mark(ix, store));
         if !news.is_empty() {
             out.push(Action::Tell(number, Tell::Marks(news)));
         }
@@ -349,7 +334,7 @@ impl Replication {
         if is_copy && !has_turn {
             return self.queue_copy(number, slot);
         }
-        let (end, mark) = (store.end_offset(ix), self.mark(ix, store));
+        let (end, mark) = (store.end_offset(ix), self.replicas[&ix].mark(ix, store));
         let traffic = self.leader_traffic(ix, source.node);
         let mut max_bytes = self.settings.read_bytes;
         if is_copy {

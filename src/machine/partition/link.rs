@@ -17,7 +17,8 @@ pub(super) struct Link {
     leaves: Vec<u64>,
     /// Said of records that came damaged.
     pub damaged: Vec<Ask>,
-    pub ends: BTreeMap<u64, i64>,
+    /// The ends to report with the next flush. Of several for one slot, the last counts.
+    pub ends: Vec<DurableEnd>,
     pub starts: BTreeMap<u64, i64>,
     pub taken: u64,
     told_taken: u64,
@@ -33,7 +34,7 @@ impl Link {
     /// A partition is not followed under this slot any more.
     pub fn leave(&mut self, slot: u64) {
         self.slots.remove(&slot);
-        self.ends.remove(&slot);
+        self.ends.retain(|end| end.slot != slot);
         self.starts.remove(&slot);
         self.stop(slot);
     }
@@ -51,33 +52,32 @@ impl Link {
         self.taken.saturating_sub(self.told_taken)
     }
 
-    /// What is to be said now, in order. `quantum` is how many bytes are taken before that is worth a word of its own; of no more
-    /// than `allowed` it is said.
+    /// Passes the pending messages to `send`, in order. Taken bytes get a message of their own from `quantum` on, and at
+    /// most `allowed` of them are acknowledged.
     #[inline]
-    pub fn say(&mut self, quantum: u64, allowed: u64) -> Vec<Ask> {
-        let mut all = Vec::new();
+    pub fn say(&mut self, quantum: u64, allowed: u64, mut send: impl FnMut(Ask)) {
         if !self.is_up {
-            return all;
+            return;
         }
-        // A leader knows by the slot which partition it is: before that is left.
-        all.append(&mut self.damaged);
+        // The leader finds the partition by its slot, so these precede the messages that leave slots.
+        self.damaged.drain(..).for_each(&mut send);
         if !self.leaves.is_empty() {
-            all.push(Ask::Leave(std::mem::take(&mut self.leaves)));
+            send(Ask::Leave(std::mem::take(&mut self.leaves)));
         }
         if !self.fetches.is_empty() {
-            all.push(Ask::Fetch(std::mem::take(&mut self.fetches).into_values().collect()));
+            send(Ask::Fetch(std::mem::take(&mut self.fetches).into_values().collect()));
         }
         if !self.starts.is_empty() {
-            all.push(Ask::Starts(std::mem::take(&mut self.starts).into_iter().collect()));
+            send(Ask::Starts(std::mem::take(&mut self.starts).into_iter().collect()));
         }
         let untold = self.untold();
         let told = untold.min(allowed);
         if !self.ends.is_empty() || told >= quantum || (0 < told && told < untold) {
-            let ends = std::mem::take(&mut self.ends).into_iter();
-            let ends = ends.map(|(slot, end)| DurableEnd { slot, end }).collect();
+            let mut ends: Vec<DurableEnd> = self.ends.drain(..).rev().collect();
+            ends.sort_by_key(|end| end.slot);
+            ends.dedup_by_key(|end| end.slot);
             self.told_taken += told;
-            all.push(Ask::Ends { taken: self.told_taken, ends });
+            send(Ask::Ends { taken: self.told_taken, ends });
         }
-        all
     }
 }

@@ -70,6 +70,7 @@ pub mod mutant;
 mod pacing;
 mod parting;
 mod path;
+mod pending;
 mod policy;
 mod position;
 #[doc(hidden)]

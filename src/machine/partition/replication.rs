@@ -7,8 +7,10 @@ use super::intake::{Intake, Space};
 use super::lag::Delays;
 use super::leadership::Leadership;
 use super::link::Link;
+use super::message::Mark;
 use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
+use super::pending::Pending;
 use super::policy::Policy;
 use super::position::WalPosition;
 use super::repair::Lost;
@@ -98,6 +100,13 @@ impl Replica {
         if self.counts_in_memory(ix, store) { store.async_end_offset(ix) } else { store.durable_offset(ix) }
     }
 
+    /// What the followers of a led partition are told with its records.
+    pub(super) fn mark<B: CommitBuffer>(&self, ix: PartitionIx, store: &Store<B>) -> Mark {
+        let Place::Leading(led) = &self.place else { panic!("a slot belongs to a led partition") };
+        let high_watermark = led.leads.high_watermark().clamp(store.start_offset(ix), store.end_offset(ix));
+        Mark { high_watermark, log_start: led.leads.log_start() }
+    }
+
     /// Whether nobody counts on a followed log, nor can come to in this epoch: its leader was told nothing of it.
     pub(super) fn is_out(&self) -> bool {
         let Place::Following(following) = &self.place else { return false };
@@ -125,8 +134,8 @@ pub struct Replication {
     pub(super) next_slot: u64,
     pub(super) sources: BTreeMap<u64, Source>,
     /// Links and sources that may have something to say.
-    pub(super) talkative: BTreeSet<Leader>,
-    pub(super) ready: BTreeSet<u64>,
+    pub(super) talkative: Pending<Leader>,
+    pub(super) ready: Pending<u64>,
     /// Led partitions with somebody behind or out of sync.
     pub(super) restless: BTreeSet<PartitionIx>,
     /// Partitions whose watermark has moved since it was noted in their log.
@@ -159,8 +168,8 @@ impl Replication {
             links: BTreeMap::new(),
             next_slot: 0,
             sources: BTreeMap::new(),
-            talkative: BTreeSet::new(),
-            ready: BTreeSet::new(),
+            talkative: Pending::default(),
+            ready: Pending::default(),
             restless: BTreeSet::new(),
             moved: Vec::new(),
             steps: Steps::default(),
@@ -386,11 +395,16 @@ impl Replication {
     pub fn flush<B: CommitBuffer>(&mut self, store: &Store<B>, out: &mut Actions) {
         self.tell_starts(store);
         self.note_durable(store);
-        let leaders = std::mem::take(&mut self.talkative);
-        self.intake.report(leaders, &mut self.links, &self.settings, self.pacing.held_bytes, out);
+        if !self.talkative.is_empty() {
+            let (leaders, paced_bytes) = (self.talkative.drain(), self.pacing.held_bytes);
+            self.intake.report(leaders, &mut self.links, &self.settings, paced_bytes, out);
+        }
         self.intake.receipts.flush(&self.replicas, &self.links, &self.settings, store, out);
-        for number in std::mem::take(&mut self.ready) {
-            self.send(number, store, out);
+        if !self.ready.is_empty() {
+            let mut ready = std::mem::take(&mut self.ready);
+            ready.drain().for_each(|number| self.send(number, store, out));
+            ready.extend(self.ready.drain());
+            self.ready = ready;
         }
         self.send_copies(store, out);
         self.are_marks_due = false;
@@ -408,7 +422,7 @@ impl Replication {
         self.give_up(store);
         self.review_copies();
         self.intake.look(now_ms, self.settings.catch_up_bytes_per_s);
-        self.talkative.append(&mut self.intake.held_back);
+        self.talkative.extend(self.intake.held_back.drain());
         self.steps.begin_check();
         steps::step(self, now_ms, serving, store, out);
     }

@@ -164,16 +164,15 @@ impl Source {
         }
     }
 
-    /// The slots whose marks have moved since this was asked last.
-    pub fn take_marks(&mut self) -> Vec<(u64, Slot)> {
-        let marks = std::mem::take(&mut self.marks).into_iter();
-        let slots = &mut self.slots;
-        let taken = marks.filter_map(|number| {
-            let slot = slots.get_mut(&number)?;
+    /// Empties the list of marked slots. Returns the marks that differ from those last sent, and records them as sent.
+    pub fn take_marks(&mut self, mark_of: impl Fn(PartitionIx) -> Mark) -> Vec<(u64, Mark)> {
+        let changed = |number| {
+            let slot = self.slots.get_mut(&number)?;
+            let mark = mark_of(slot.ix);
             slot.is_marked = false;
-            Some((number, *slot))
-        });
-        taken.collect()
+            (std::mem::replace(&mut slot.told, mark) != mark).then_some((number, mark))
+        };
+        self.marks.drain(..).filter_map(changed).collect()
     }
 
     /// Twice the rate times the round trip, so that the rate can grow.

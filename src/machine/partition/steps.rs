@@ -96,7 +96,7 @@ pub(crate) fn step<B: CommitBuffer>(
     }
     replication.are_marks_due = true;
     replication.ready.extend(
-        replication.sources.iter().filter(|(_, source)| !source.marks.is_empty()).map(|(number, _)| number),
+        replication.sources.iter().filter(|(_, source)| !source.marks.is_empty()).map(|(number, _)| *number),
     );
     for _ in 0..STEP_PARTITIONS {
         let Some(ix) = replication.steps.due.pop_front() else { break };
