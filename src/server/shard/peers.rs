@@ -82,12 +82,12 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
         }
         PeerEffect::DisconnectAll => peers.disconnect_leaders(),
         PeerEffect::SendToLeader(leader, message) => {
-            peers.leader(leader).iter().for_each(|connection| connection.push(frame::ask(&message)));
+            peers.leader(leader).iter().for_each(|connection| connection.push([frame::ask(&message)]));
         }
         PeerEffect::SendReceipts(leader, message) => {
-            peers.leader(leader).iter().for_each(|connection| connection.push(frame::receipts(&message)));
+            peers.leader(leader).iter().for_each(|connection| connection.push([frame::receipts(&message)]));
         }
-        PeerEffect::SendToFollower(to, message) => peers.send_to_follower(to, frame::tell(&message)),
+        PeerEffect::SendToFollower(to, message) => peers.send_to_follower(to, [frame::tell(&message)]),
         PeerEffect::SendPurgeOffset(to, message) => {
             peers.send_to_follower(to, [frame::purge_offset(message)])
         }

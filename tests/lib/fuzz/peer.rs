@@ -94,8 +94,7 @@ fn replication(bytes: &[u8]) -> bool {
     put_u32(&mut sealed, 8, crc);
 
     let Some(again) = reencode_replication_frame(&sealed) else { return false };
-    // A message without entries is not sent.
-    assert!(again == sealed || (again.is_empty() && body.is_empty()));
+    assert_eq!(again, sealed);
     assert_eq!(reencode_replication_frame(&sealed[..sealed.len() - 1]), None);
     true
 }

@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn messages_are_the_same_however_the_stream_is_split() {
         let sent: Vec<Ask> = (1..40).map(|n| Ask::Leave((0..n * 7).collect())).collect();
-        let bytes: Vec<u8> = sent.iter().flat_map(ask).flatten().collect();
+        let bytes: Vec<u8> = sent.iter().flat_map(ask).collect();
         run(async move {
             for (piece, scratch) in [(1, 64), (11, 5), (100, 64), (4_000, 300), (bytes.len(), 1 << 20)] {
                 let (transport, mut sender) = pair();

@@ -158,19 +158,46 @@ fn crc(length_and_kind: &[u8], entries: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// A frame of these entries, before `more` bytes of records.
-fn frame(kind: Kind, entries: &[u8], more: usize) -> Bytes {
-    let length = u32::try_from(entries.len() + more).expect("frames are bounded");
-    let mut all = Vec::with_capacity(HEAD_BYTES + entries.len());
-    all.extend_from_slice(&length.to_le_bytes());
-    all.extend_from_slice(&(kind as u32).to_le_bytes());
-    all.extend_from_slice(&crc(&all, entries).to_le_bytes());
-    all.extend_from_slice(entries);
-    all.into()
+/// Appends a frame whose body `write` appends, before `more` bytes of records.
+fn put_frame(out: &mut Vec<u8>, kind: Kind, more: usize, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend_from_slice(&[0; HEAD_BYTES]);
+    write(out);
+    let (head, body) = out[start..].split_at_mut(HEAD_BYTES);
+    let length = u32::try_from(body.len() + more).expect("frames are bounded");
+    head[..4].copy_from_slice(&length.to_le_bytes());
+    head[4..8].copy_from_slice(&(kind as u32).to_le_bytes());
+    let sum = crc(&head[..8], body);
+    head[8..].copy_from_slice(&sum.to_le_bytes());
+}
+
+/// A frame with this body, before `more` bytes of records.
+fn frame(kind: Kind, body: &[u8], more: usize) -> Bytes {
+    let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
+    put_frame(&mut out, kind, more, |out| out.extend_from_slice(body));
+    out.into()
+}
+
+/// As many frames as the entries need, in one buffer. Each begins with `prefix`.
+fn frames<T: IntoBytes + Immutable>(
+    kind: Kind,
+    prefix: &[u8],
+    mut entries: impl ExactSizeIterator<Item = T>,
+) -> Bytes {
+    let count = entries.len().div_ceil(ENTRIES_MAX).max(1);
+    // `Bytes` allocates again for a vector with spare capacity.
+    let mut out = Vec::with_capacity(count * (HEAD_BYTES + prefix.len()) + entries.len() * size_of::<T>());
+    for _ in 0..count {
+        put_frame(&mut out, kind, 0, |out| {
+            out.extend_from_slice(prefix);
+            entries.by_ref().take(ENTRIES_MAX).for_each(|entry| out.extend_from_slice(entry.as_bytes()));
+        });
+    }
+    out.into()
 }
 
 /// Encodes a follower's message.
-pub(super) fn ask(ask: &Ask) -> Vec<Bytes> {
+pub(super) fn ask(ask: &Ask) -> Bytes {
     match ask {
         Ask::Fetch(fetches) => {
             let entry = |fetch: &FetchFrom| Fetch {
@@ -182,40 +209,24 @@ pub(super) fn ask(ask: &Ask) -> Vec<Bytes> {
                 offset: fetch.offset.into(),
                 durable_end: fetch.durable_end.into(),
             };
-            let entries: Vec<Fetch> = fetches.iter().map(entry).collect();
-            entries.chunks(ENTRIES_MAX).map(|part| frame(Kind::Fetch, part.as_bytes(), 0)).collect()
+            frames(Kind::Fetch, &[], fetches.iter().map(entry))
         }
-        Ask::Leave(slots) => {
-            let slots: Vec<U64> = slots.iter().map(|slot| U64::from(*slot)).collect();
-            slots.chunks(ENTRIES_MAX).map(|part| frame(Kind::Leave, part.as_bytes(), 0)).collect()
-        }
-        Ask::Damaged { slot, offset } => {
-            let entry = End { slot: (*slot).into(), end: (*offset).into() };
-            vec![frame(Kind::Damaged, entry.as_bytes(), 0)]
-        }
+        Ask::Leave(slots) => frames(Kind::Leave, &[], slots.iter().map(|slot| U64::from(*slot))),
+        Ask::Damaged { slot, offset } => slot_offsets(Kind::Damaged, &[(*slot, *offset)]),
         Ask::Starts(starts) => slot_offsets(Kind::Starts, starts),
         Ask::Ends { taken, ends } => {
             let entry = |end: &DurableEnd| End { slot: end.slot.into(), end: end.end.into() };
-            let ends: Vec<End> = ends.iter().map(entry).collect();
-            let parts = ends.chunks(ENTRIES_MAX).chain(ends.is_empty().then_some(&[][..]));
-            parts
-                .map(|part| {
-                    let entries = [U64::from(*taken).as_bytes(), part.as_bytes()].concat();
-                    frame(Kind::Ends, &entries, 0)
-                })
-                .collect()
+            frames(Kind::Ends, U64::from(*taken).as_bytes(), ends.iter().map(entry))
         }
     }
 }
 
-pub(super) fn receipts(receipts: &[Receipt]) -> Vec<Bytes> {
+pub(super) fn receipts(receipts: &[Receipt]) -> Bytes {
     slot_offsets(Kind::Receipts, receipts)
 }
 
-fn slot_offsets(kind: Kind, offsets: &[(u64, i64)]) -> Vec<Bytes> {
-    let entries: Vec<End> =
-        offsets.iter().map(|&(slot, end)| End { slot: slot.into(), end: end.into() }).collect();
-    entries.chunks(ENTRIES_MAX).map(|part| frame(kind, part.as_bytes(), 0)).collect()
+fn slot_offsets(kind: Kind, offsets: &[(u64, i64)]) -> Bytes {
+    frames(kind, &[], offsets.iter().map(|&(slot, end)| End { slot: slot.into(), end: end.into() }))
 }
 
 fn decode_slot_offsets(body: &[u8]) -> Result<Vec<(u64, i64)>, Broken> {
@@ -227,12 +238,9 @@ fn marked(slot: u64, mark: Mark) -> Marked {
 }
 
 /// Encodes a leader's message.
-pub(super) fn tell(tell: &Tell) -> Vec<Bytes> {
+pub(super) fn tell(tell: &Tell) -> Bytes {
     match tell {
-        Tell::Marks(marks) => {
-            let marks: Vec<Marked> = marks.iter().map(|(slot, mark)| marked(*slot, *mark)).collect();
-            marks.chunks(ENTRIES_MAX).map(|part| frame(Kind::Marks, part.as_bytes(), 0)).collect()
-        }
+        Tell::Marks(marks) => frames(Kind::Marks, &[], marks.iter().map(|(slot, mark)| marked(*slot, *mark))),
         Tell::Parted { slot, epoch, end, log: (start, log_end) } => {
             let entry = Parted {
                 slot: (*slot).into(),
@@ -241,13 +249,13 @@ pub(super) fn tell(tell: &Tell) -> Vec<Bytes> {
                 log_start: (*start).into(),
                 log_end: (*log_end).into(),
             };
-            vec![frame(Kind::Parted, entry.as_bytes(), 0)]
+            frame(Kind::Parted, entry.as_bytes(), 0)
         }
         Tell::OutOfRange { slot, start, end } => {
             let entry = Range { slot: (*slot).into(), start: (*start).into(), end: (*end).into() };
-            vec![frame(Kind::Range, entry.as_bytes(), 0)]
+            frame(Kind::Range, entry.as_bytes(), 0)
         }
-        Tell::Refused { slot } => vec![frame(Kind::Refused, U64::from(*slot).as_bytes(), 0)],
+        Tell::Refused { slot } => frame(Kind::Refused, U64::from(*slot).as_bytes(), 0),
     }
 }
 
@@ -332,21 +340,19 @@ pub(super) fn next(bytes: &[u8]) -> Result<Result<(Message<'_>, usize), usize>, 
 /// Decodes the first frame and encodes it again, for the fuzz target. `None` if it is incomplete or malformed.
 #[must_use]
 pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
-    let frames = match next(bytes).ok()?.ok()?.0 {
+    let frame = match next(bytes).ok()?.ok()?.0 {
         Message::Ask(message) => ask(&message),
         Message::Receipts(message) => receipts(&message),
         Message::Tell(message) => tell(&message),
-        Message::PurgeOffset(message) => vec![purge_offset(message)],
-        Message::Seed(response) => vec![seed(&response)],
-        Message::Call(message) => vec![call(&message)],
-        Message::Forward(shard, message) => vec![forward(shard, &message)],
-        Message::OffsetsRequest(keys) => vec![offsets_request(&keys)],
-        Message::OffsetsResponse(ranges) => vec![offsets_response(&ranges)],
-        Message::Records(head, batches) => {
-            vec![records(head, batches.len()), Bytes::copy_from_slice(batches)]
-        }
+        Message::PurgeOffset(message) => purge_offset(message),
+        Message::Seed(response) => seed(&response),
+        Message::Call(message) => call(&message),
+        Message::Forward(shard, message) => forward(shard, &message),
+        Message::OffsetsRequest(keys) => offsets_request(&keys),
+        Message::OffsetsResponse(ranges) => offsets_response(&ranges),
+        Message::Records(head, batches) => return Some([&records(head, batches.len()), batches].concat()),
     };
-    Some(frames.concat())
+    Some(frame.into())
 }
 
 fn all<T: FromBytes + Immutable + Unaligned>(bytes: &[u8]) -> Result<&[T], Broken>
@@ -466,8 +472,8 @@ mod tests {
         ];
         let head = Head { slot: 6, mark };
         let sent = vec![records(head, BATCHES.len()), Bytes::from_static(BATCHES)];
-        let asks = asks.into_iter().map(|word| (ask(&word), Message::Ask(word)));
-        let tells = tells.into_iter().map(|word| (tell(&word), Message::Tell(word)));
+        let asks = asks.into_iter().map(|word| (vec![ask(&word)], Message::Ask(word)));
+        let tells = tells.into_iter().map(|word| (vec![tell(&word)], Message::Tell(word)));
         let ranges = vec![(key, OffsetRange { log_start: 2, high_watermark: 1 << 40 })];
         let route = Route { from: Address { node: 1, shard: 2 }, coordinator: 3, group: "g".into() };
         let load = Call::Share(ShareCall::Load(route, vec![Load { key, leader_epoch: 4, ticket: 5 }]));
@@ -477,7 +483,7 @@ mod tests {
             (vec![seed(&response)], Message::Seed(response)),
             (vec![forward(3, &load)], Message::Forward(3, load.clone())),
             (vec![call(&load)], Message::Call(load)),
-            (receipts(&[(1, 2)]), Message::Receipts(vec![(1, 2)])),
+            (vec![receipts(&[(1, 2)])], Message::Receipts(vec![(1, 2)])),
             (vec![offsets_request(&[key])], Message::OffsetsRequest(vec![key])),
             (vec![offsets_response(&ranges)], Message::OffsetsResponse(ranges)),
         ];
@@ -499,9 +505,8 @@ mod tests {
     #[test]
     fn much_is_said_in_several_frames() {
         let slots: Vec<u64> = (0..25_000).collect();
-        let frames = ask(&Ask::Leave(slots.clone()));
-        assert_eq!(frames.len(), 3);
-        let (bytes, mut at, mut heard) = (frames.concat(), 0, Vec::new());
+        let (bytes, mut at, mut heard) = (ask(&Ask::Leave(slots.clone())), 0, Vec::new());
+        assert_eq!(bytes.len(), 3 * HEAD_BYTES + size_of_val(&slots[..]));
         while let Ok((Message::Ask(Ask::Leave(some)), size)) = next(&bytes[at..]).unwrap() {
             heard.extend(some);
             at += size;
