@@ -12,7 +12,7 @@
 //! [`LONGEST`] an executor is interrupted whatever its thread did, and every [`LONGEST_QUIET`] once it counts as quiet.
 //!
 //! An executor with a reactor runs glommio's only once per preemption period, so it hardly ever loses a wake-up. It is checked
-//! only every [`LONGEST`], and never interrupted while it sleeps in its own ring.
+//! only every 10 ms, and never interrupted while it sleeps in its own ring.
 //!
 //! This file can go when glommio holds the fix (glommio/glommio pull request 53) in a release.
 
@@ -33,6 +33,8 @@ pub const LONGEST: u32 = 5;
 /// ... and a quiet one. While all are quiet, it is also the time between two checks.
 pub const LONGEST_QUIET: u32 = 100;
 
+/// The periods between two checks of a busy executor that sleeps in its own ring.
+const OWN_RING_PERIODS: u32 = 10;
 /// If the watchdog itself wakes this late, the process was paused.
 const PAUSE_MS_MIN: u64 = 20;
 /// Thread number of an executor that has left.
@@ -265,7 +267,8 @@ impl Watched {
 impl Watched {
     /// `None` if the executor is quiet.
     fn periods_until_check(&self) -> Option<u32> {
-        let periods = if self.pulse.sleeps_in_own_ring.load(Ordering::Relaxed) { LONGEST } else { 1 };
+        let periods =
+            if self.pulse.sleeps_in_own_ring.load(Ordering::Relaxed) { OWN_RING_PERIODS } else { 1 };
         (self.still <= QUIET_PERIODS).then_some(periods)
     }
 
@@ -393,7 +396,7 @@ mod tests {
         let mut watched = Watched::new(Arc::clone(&pulse), || false);
         assert_eq!(watched.periods_until_check(), Some(1));
         pulse.set_sleeps_in_own_ring(true);
-        assert_eq!(watched.periods_until_check(), Some(LONGEST));
+        assert_eq!(watched.periods_until_check(), Some(OWN_RING_PERIODS));
         watched.look(QUIET_PERIODS + 1);
         assert_eq!(watched.periods_until_check(), None);
     }
