@@ -13,6 +13,9 @@ use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
 use std::io;
 use std::sync::Arc;
 
+/// The longest time between two whole ticks of a busy shard.
+const WHOLE_TICK_MS: u64 = 20;
+
 /// The runtime of the group coordinators.
 pub type Groups<H> = CoordinatorRuntime<GroupCoordinator, H>;
 
@@ -42,6 +45,7 @@ pub struct ShardMachine<H: Host> {
     groups: Groups<H>,
     transactions: Transactions<H>,
     shares: ShareManager<H>,
+    next_whole_tick_ms: u64,
 }
 
 impl<H: Host> ShardMachine<H> {
@@ -54,6 +58,7 @@ impl<H: Host> ShardMachine<H> {
             repairer: Repairer::default(),
             groups: CoordinatorRuntime::new(snapshots),
             transactions: CoordinatorRuntime::new(snapshots),
+            next_whole_tick_ms: 0,
         }
     }
 
@@ -208,8 +213,25 @@ impl<H: Host> ShardMachine<H> {
         }
     }
 
+    /// A cheaper [`tick`](Self::tick), for a host that calls it every few ms. It does only what requests wait for, unless other
+    /// work is due. Returns whether it was a whole tick.
+    #[doc(hidden)]
+    pub fn tick_due(&mut self, now: Time) -> bool {
+        let is_due = |deadline_ms: Option<u64>| deadline_ms.is_some_and(|at_ms| at_ms <= now.ms());
+        let is_whole = now.ms() >= self.next_whole_tick_ms
+            || is_due(self.replicas.next_housekeeping_ms())
+            || is_due(self.next_coordinator_deadline());
+        if is_whole {
+            self.tick(now)
+        } else {
+            self.replicas.tick_requests(now)
+        }
+        is_whole
+    }
+
     /// Does what is due.
     pub fn tick(&mut self, now: Time) {
+        self.next_whole_tick_ms = now.ms() + WHOLE_TICK_MS;
         self.repairer.tick(&mut repair::Context::new(now, &mut self.replicas));
         self.replicas.tick(now);
         self.shares.tick(now);
@@ -219,13 +241,13 @@ impl<H: Host> ShardMachine<H> {
 
     /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
     pub fn next_deadline(&self) -> Option<u64> {
-        self.replicas
-            .next_deadline()
-            .into_iter()
-            .chain(self.groups.next_deadline())
-            .chain(self.transactions.next_deadline())
-            .chain(self.shares.next_deadline())
-            .min()
+        self.replicas.next_deadline().into_iter().chain(self.next_coordinator_deadline()).min()
+    }
+
+    fn next_coordinator_deadline(&self) -> Option<u64> {
+        let deadlines =
+            [self.groups.next_deadline(), self.transactions.next_deadline(), self.shares.next_deadline()];
+        deadlines.into_iter().flatten().min()
     }
 
     /// The group coordinators.

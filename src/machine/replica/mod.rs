@@ -336,13 +336,18 @@ impl<H: Host> ReplicaManager<H> {
         any
     }
 
+    /// The part of a [`tick`](Self::tick) that requests wait for: empty commits, late commits and timeouts.
+    pub(crate) fn tick_requests(&mut self, now: Time) {
+        self.schedule.last_tick_ms = now.ms();
+        self.logs.store.tick(now.ms());
+        self.logs.replication.intake.receipts.tick(now.ms(), &self.logs.store);
+        self.expire_waits(now);
+    }
+
     /// Does what is due.
     pub fn tick(&mut self, now: Time) {
         let now_ms = now.ms();
-        self.schedule.last_tick_ms = now_ms;
-        self.logs.store.tick(now_ms);
-        self.logs.replication.intake.receipts.tick(now_ms, &self.logs.store);
-        self.expire_waits(now);
+        self.tick_requests(now);
         self.resume_postponed_deletions(now);
         self.expire_verifications(now);
         self.check_followers(now);
@@ -375,11 +380,20 @@ impl<H: Host> ReplicaManager<H> {
         let earliest_timeout_ms = self.schedule.last_tick_ms + TIMEOUT_RESOLUTION_MS;
         let deadlines = [
             self.logs.store.next_deadline(),
+            self.logs.needs_ticks().then_some(earliest_timeout_ms),
+            self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
+            self.next_housekeeping_ms(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// When the work of a tick beyond [`tick_requests`](Self::tick_requests) is due.
+    #[inline]
+    pub(crate) fn next_housekeeping_ms(&self) -> Option<u64> {
+        let deadlines = [
             self.replication().is_restless().then_some(self.schedule.isr_check_ms),
             self.replication().has_steps().then_some(self.schedule.last_tick_ms),
             self.replication().next_refill_ms(),
-            self.logs.needs_ticks().then_some(earliest_timeout_ms),
-            self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
             self.proposals.next_deadline(),
             self.cleaner.next_deadline(),
             self.moves.next_deadline(),

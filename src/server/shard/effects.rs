@@ -15,18 +15,20 @@ use ringlog_machine::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Valid
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::writer::WalWriter;
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 
 /// Owns the machine, and wakes [`run`] whenever it gets an input.
 pub(super) struct Driver {
     machine: RefCell<ShardMachine<ShardHost>>,
     has_input: Signal,
+    /// The machine has no effects: it has had no input since the last drain.
+    is_drained: Cell<bool>,
 }
 
 impl Driver {
     pub fn new(machine: ShardMachine<ShardHost>) -> Driver {
-        Driver { machine: RefCell::new(machine), has_input: Signal::default() }
+        Driver { machine: RefCell::new(machine), has_input: Signal::default(), is_drained: Cell::new(false) }
     }
 
     pub fn machine(&self) -> Ref<'_, ShardMachine<ShardHost>> {
@@ -34,12 +36,13 @@ impl Driver {
     }
 
     pub fn input(&self) -> RefMut<'_, ShardMachine<ShardHost>> {
-        self.has_input.set();
+        self.wake();
         self.machine.borrow_mut()
     }
 
     /// Makes [`run`] look at the machine again.
     pub fn wake(&self) {
+        self.is_drained.set(false);
         self.has_input.set();
     }
 
@@ -57,7 +60,10 @@ impl Driver {
 pub(super) async fn run(shard: Rc<Shard>) {
     loop {
         shard.driver.has_input.wait().await;
-        drain(&shard, shard.timing.read_time());
+        // Runs were left to grow until the end of the turn.
+        if !shard.driver.is_drained.get() || shard.store().has_waiting_runs() {
+            drain(&shard, shard.timing.read_time());
+        }
         for volume in shard.storage.volumes() {
             while storage_io::turns::take(&shard, volume) {
                 // A commit follows the start of its direct writes.
@@ -98,12 +104,12 @@ pub(super) fn flush(shard: &Rc<Shard>) {
     }
 }
 
-/// Ticks the machine, and carries out its effects.
-pub(super) fn tick(shard: &Rc<Shard>) {
+/// Ticks the machine, and carries out its effects. Returns whether it was a whole tick.
+pub(super) fn tick(shard: &Rc<Shard>) -> bool {
     storage_io::turns::tick(shard);
-    shard.input().tick(shard.timing.time());
+    let is_whole = shard.input().tick_due(shard.timing.time());
     flush(shard);
-    shard.storage.volumes().for_each(|volume| storage_io::format::raise_when_wanted(shard, volume));
+    is_whole
 }
 
 #[inline]
@@ -127,6 +133,7 @@ fn drain(shard: &Rc<Shard>, now: Time) {
             ShardEffect::Share(effect) => share::carry_out(shard, effect),
         }
     }
+    shard.driver.is_drained.set(true);
     outbox::flush(shard);
     let (bytes, records) = shard.driver.machine.borrow_mut().replicas.take_produced();
     if bytes > 0 {

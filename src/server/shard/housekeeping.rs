@@ -30,6 +30,7 @@ const DRAIN_MS: u64 = 2_000;
 pub(super) async fn run(shard: Rc<Shard>) {
     let (mut next_second_ms, mut last_tick_ms) = (0, monotonic_ms());
 
+    disk_share::exchange(&shard);
     let mut index_tasks = key_index::Tasks::default();
     let scrub_due = Rc::new(Signal::default());
     task::spawn(scrub::run(Rc::clone(&shard), Rc::clone(&scrub_due)));
@@ -37,12 +38,10 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let began_ns = shard.timing.read_clock();
         let now_ms = shard.timing.now_ms();
         shard.pulse().turn();
-        disk_share::exchange(&shard);
-        effects::tick(&shard);
+        if effects::tick(&shard) {
+            exchange_state(&shard);
+        }
         storage_io::check_disk(&shard, now_ms, now_ms - std::mem::replace(&mut last_tick_ms, now_ms));
-        shard.shared.replicas.shards_copying[shard.id]
-            .store(shard.replicas().replication().is_copying(), Ordering::Relaxed);
-        publish_debts(&shard);
         shard.timers.fire(now_ms);
         if now_ms >= next_second_ms {
             next_second_ms = now_ms + SECOND_MS;
@@ -75,6 +74,16 @@ pub(super) async fn run(shard: Rc<Shard>) {
         // Readers that were woken together with this task must still see whether the tick is late.
         task::yield_to_io().await;
     }
+}
+
+/// What the shard shares with the broker's other threads after a whole tick.
+#[inline(never)] // `compare --lockstep` counts its calls
+fn exchange_state(shard: &Rc<Shard>) {
+    disk_share::exchange(shard);
+    shard.storage.volumes().for_each(|volume| storage_io::format::raise_when_wanted(shard, volume));
+    let is_copying = shard.replicas().replication().is_copying();
+    shard.shared.replicas.shards_copying[shard.id].store(is_copying, Ordering::Relaxed);
+    publish_debts(shard);
 }
 
 #[inline]

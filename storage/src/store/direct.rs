@@ -208,6 +208,11 @@ impl DirectWrites {
         self.waits_for_flush = at > 0;
     }
 
+    #[inline]
+    pub fn has_waiting_runs(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub fn waits_for_flush(&self) -> bool {
         self.waits_for_flush
     }

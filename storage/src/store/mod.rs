@@ -418,6 +418,14 @@ impl<B: CommitBuffer> Store<B> {
         self.volumes.iter_mut().for_each(|volume| volume.direct.runs_may_grow = may_grow);
     }
 
+    /// Whether a run waits for its direct write.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn has_waiting_runs(&self) -> bool {
+        self.volumes.iter().any(|volume| volume.direct.has_waiting_runs())
+    }
+
     /// Bytes of all direct writes so far.
     #[doc(hidden)]
     #[must_use]

@@ -87,7 +87,7 @@ impl World {
                         replicas.store_mut().volume_mut(volume).enable_format_8();
                     }
                 }
-                shard.machine.tick(now);
+                shard.machine.tick_due(now);
                 if shard.scrub(now) {
                     self.counts.note("reads of the scrub");
                 }
