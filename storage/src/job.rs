@@ -18,6 +18,7 @@ use crate::checkpoint::Checkpoint;
 use crate::chunk::{AlignedBuffer, Chunk, ChunkSlice};
 pub use crate::cut::CutPoint;
 use crate::cut::{self, CutFiles, Search};
+use crate::disk::mutant as disk_mutant;
 use crate::disk::{
     BLOCK, Disk, File, Open, cut_to_blocks, is_damage, is_full, parent, remove_tree, replace_file,
     sync_failed,
@@ -125,6 +126,9 @@ impl Job {
     #[must_use]
     pub fn removes(&self) -> (Vec<String>, Option<String>) {
         match &self.0 {
+            Work::SwapPatch { .. } if disk_mutant::on(disk_mutant::Mutant::FileKeptAfterPatch) => {
+                (Vec::new(), None)
+            }
             Work::RemoveFile { path } | Work::KeepSpare { log: path, .. } | Work::SwapPatch { path, .. } => {
                 (vec![path.clone()], None)
             }

@@ -27,6 +27,10 @@ pub enum Mutant {
     StalePageIsDamage,
     /// A truncation leaves the file's last block in the page cache.
     CacheKeptAfterTruncation,
+    /// The backlog cache serves segments that compaction has replaced.
+    CacheKeptAfterCompaction,
+    /// Readers keep the damaged file that a patch has replaced.
+    FileKeptAfterPatch,
 }
 
 crate::mutant_switch!();

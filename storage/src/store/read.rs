@@ -4,6 +4,7 @@ use super::cache::LogId;
 use super::{MoveStatus, PartitionIx, Store, TimeSearch, VolumeIx, search};
 use crate::batch::BatchInfo;
 use crate::checkpoint::SegmentState;
+use crate::disk::mutant::{self, Mutant};
 use crate::index::Place;
 use crate::layout;
 use crate::partition::{OpenSegment, PartitionLog, Truncation};
@@ -149,7 +150,9 @@ impl<B: CommitBuffer> Store<B> {
             return ReadPlan::Empty;
         }
         // The cache may still hold the segments that compaction has replaced.
-        let cache = (offset >= log.state.compaction.rewritten_end).then_some(&self.shard.memory.cache);
+        let is_current =
+            offset >= log.state.compaction.rewritten_end || mutant::on(Mutant::CacheKeptAfterCompaction);
+        let cache = is_current.then_some(&self.shard.memory.cache);
         let cached = || cache?.read(LogId { ix, truncations: log.cuts }, offset, limit, max_bytes);
         match log.tail.read(offset, limit, max_bytes).or_else(cached) {
             Some(read) if read.bytes == 0 => ReadPlan::Empty,

@@ -1,21 +1,30 @@
-//! Fetches on one shard: the real fetch machine, memory budget and replica manager, over a disk with a page cache.
+//! Fetches on one shard: the real fetch machine, sessions, quota, memory budget and replica manager, over a disk with a
+//! page cache.
 //!
-//! Each consumer reads the one log at several offsets, as if those were partitions. Links, the quota, the archive and the
-//! time of a read are modelled.
+//! Each consumer reads the one log at several offsets, as if those were partitions. Links and the time of a read are
+//! modelled, also of one from the archive. The cluster simulator runs the same machine with the real archive.
 
+mod changes;
+mod session;
+
+use self::changes::Change;
+use self::session::{Session, Wanted};
 use crate::counts::Counts;
 use crate::rng::Rng;
 use crate::search::broker::{Broker, KEY};
 use crate::seeds::{self, Simulated, must_be_caught};
 use crate::trace::Trace;
 use ringlog_machine::budget::{Budget, Class, Grant, Limits, Reservation};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::fetch::mutant::{self, Mutant};
 use ringlog_machine::fetch::{Fetch, READ_DEADLINE_MS, RESPONSE_BYTES_MIN, Request, Status, Step};
-use ringlog_machine::fetch_session::FetchParams;
+use ringlog_machine::fetch_session::{FetchParams, FetchSessions, NO_SESSION, Plan};
 use ringlog_machine::replica::{
     Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, ResumedReads, Tier,
 };
 use ringlog_machine::search::index::Tuning;
+use ringlog_machine::security::quota::QuotaKey;
+use ringlog_machine::security::throttle::{Bucket, Rate, Window, Windows};
 use ringlog_storage::batch::{BatchBuilder, split};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::mutant as disk_mutant;
@@ -28,6 +37,7 @@ const ARCHIVE_WAIT_MS: u64 = 2_000;
 /// Faults end at this time.
 const CALM_FROM_MS: u64 = 15_000;
 const REQUESTS_MAX: usize = 6;
+const QUOTA_BYTES_PER_S: f64 = 75_000.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
@@ -44,6 +54,7 @@ enum Event {
 struct Lane {
     offset: i64,
     is_on_hung_drive: bool,
+    is_paused: bool,
     /// Until then its records are being loaded from the archive.
     loaded_ms: u64,
 }
@@ -54,21 +65,33 @@ struct Client {
     partition_max_bytes: i32,
     link_bytes_per_ms: usize,
     requests: usize,
+    session: Session,
+    /// The lanes of its request, as partitions.
+    plan: Option<Plan<()>>,
     /// Its request, and the step that it waits in.
     fetch: Option<(Fetch, Step)>,
     held: Option<Reservation>,
+}
+
+impl Client {
+    fn planned(&self) -> &[Wanted] {
+        &self.plan.as_ref().expect("it has a request").partitions
+    }
 }
 
 struct World<'a> {
     rng: Rng,
     counts: &'a mut Counts,
     broker: Broker,
-    /// The value at each offset.
-    values: Vec<Vec<u8>>,
+    /// The value at each offset, unless compaction has removed it.
+    values: Vec<Option<Vec<u8>>>,
+    /// A segment has a flipped bit.
+    is_damaged: bool,
+    sessions: FetchSessions<()>,
     budget: Budget<usize>,
     grants: Vec<Grant<usize>>,
-    /// What is left of the quota that all clients share. It is refilled whenever it runs out.
-    quota_bytes: Option<usize>,
+    /// All clients share it.
+    quota: Option<(Rate, Bucket)>,
     clients: Vec<Client>,
     events: BinaryHeap<Reverse<(u64, Event)>>,
     now_ms: u64,
@@ -85,31 +108,41 @@ impl Simulated for World<'_> {
         "waits for the archive",
         "reads that missed the deadline",
         "files that were replaced",
+        "incremental fetches",
+        "sessions that were lost",
+        "throttled responses",
         "truncations",
+        "records that compaction removed",
+        "reads of damage",
+        "repairs",
     ];
     const REPEAT: &'static str = "cargo test --workspace --test sim fetch::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
-        let mut world = World::new(Rng::new(seed), counts);
+        let mut rng = Rng::new(seed);
+        let change = rng.pick(&[Change::None, Change::Truncation, Change::Compaction, Change::Repair]);
+        let mut world = World::new(rng, counts, change == Change::Compaction);
         world.run_clients();
-        if world.rng.percent(30) {
-            world.replace_cached_records();
-        }
+        world.change_log(change);
         world.trace.value()
     }
 }
 
 impl World<'_> {
-    fn new(mut rng: Rng, counts: &mut Counts) -> World<'_> {
+    fn new(mut rng: Rng, counts: &mut Counts, has_backlog_cache: bool) -> World<'_> {
         let tuning =
             Tuning { block_bytes: 1_500, entries_max: 1_000, hash_mask: u32::MAX, extension_bytes: 1_000 };
         let responses = rng.pick(&[128 << 10, 512 << 10, 4 << 20]);
+        let windows = Windows { clients: Window::new(2, 1), mutations: Window::new(2, 1) };
+        let rate = Rate::new(QuotaKey::ConsumerByteRate, QUOTA_BYTES_PER_S, windows);
         let mut world = World {
             broker: Broker::new(&mut rng, tuning),
             values: Vec::new(),
+            is_damaged: false,
+            sessions: FetchSessions::new(rng.pick(&[0, 2, 100])),
             budget: Budget::new(Limits { produce: 0, responses, requests: 0, opened: 0 }),
             grants: Vec::new(),
-            quota_bytes: rng.percent(30).then_some(0),
+            quota: rng.percent(30).then_some((rate, Bucket::default())),
             clients: Vec::new(),
             events: BinaryHeap::new(),
             now_ms: 0,
@@ -117,6 +150,9 @@ impl World<'_> {
             rng,
             counts,
         };
+        if has_backlog_cache {
+            world.broker.replicas.store_mut().backlog_cache_mut().set_limit(1 << 20);
+        }
         (0..100).for_each(|_| world.append());
         world.broker.wait(2_000);
         let has_hung_drive = world.rng.percent(30);
@@ -139,33 +175,15 @@ impl World<'_> {
                 self.resume(waiter, Fetch::on_reserved);
             }
             self.budget.check();
+            self.sessions.check();
         }
         assert!(self.clients.iter().all(|client| client.requests == REQUESTS_MAX), "a fetch never ends");
         assert_eq!(self.budget.held(Class::Responses), 0, "all memory is released");
     }
 
-    /// The last record is read from its file, as after an eviction. Another one then takes its offset, in the same epoch.
-    fn replace_cached_records(&mut self) {
-        let last = self.values.len() - 1;
-        (0..4).for_each(|_| self.broker.wait(500));
-        let (ix, directory) = (self.broker.ix(), self.broker.directory());
-        let (file, end) =
-            self.broker.replicas.store().plan_file_read(ix, last as i64).expect("it is written");
-        directory.segments.read_records(&directory.disk, &file, last as i64, end, 1).expect("it is readable");
-        if !self.broker.replicas.store_mut().truncate(ix, last as i64) {
-            return;
-        }
-        self.broker.run_until(|replicas| !replicas.store().is_truncating(ix));
-        self.values.truncate(last);
-        // More than the tail holds.
-        (0..80).for_each(|_| self.append());
-        self.broker.wait(2_000);
-        self.read_from(last);
-        self.counts.note("truncations");
-    }
-
     fn read_from(&mut self, offset: usize) {
-        let lanes = vec![Lane { offset: offset as i64, is_on_hung_drive: false, loaded_ms: 0 }];
+        let lanes =
+            vec![Lane { offset: offset as i64, is_on_hung_drive: false, is_paused: false, loaded_ms: 0 }];
         self.clients = vec![Client { lanes, ..self.client(false) }];
         self.after(0, Event::Request(0));
         self.run_clients();
@@ -177,6 +195,7 @@ impl World<'_> {
         let lane = |_| Lane {
             offset: rng.between(first, end) as i64,
             is_on_hung_drive: has_hung_drive && rng.percent(10),
+            is_paused: false,
             loaded_ms: if rng.percent(10) { rng.below(3_000) } else { 0 },
         };
         Client {
@@ -190,6 +209,8 @@ impl World<'_> {
             partition_max_bytes: rng.pick(&[1_000, 1 << 20]),
             link_bytes_per_ms: rng.pick(&[100, 1 << 20]),
             requests: 0,
+            session: Session::new(rng.percent(70)),
+            plan: None,
             fetch: None,
             held: None,
         }
@@ -198,9 +219,14 @@ impl World<'_> {
     fn append(&mut self) {
         let value = vec![self.rng.next() as u8; self.rng.between(1, VALUE_BYTES_MAX) as usize];
         let mut batch = BatchBuilder::new(Codec::None);
-        batch.push(self.broker.now.wall_ms, None, Some(&value), &[]);
+        batch.push(self.broker.now.wall_ms, Some(&[value[0] % 64]), Some(&value), &[]);
         self.broker.append(&batch.build(0, 0));
-        self.values.push(value);
+        self.values.push(Some(value));
+        self.broker.settle();
+        let cache = self.broker.replicas.store_mut().backlog_cache_mut();
+        if let Some(resize) = cache.next_resize(usize::MAX) {
+            cache.resized(resize.run());
+        }
     }
 
     fn after(&mut self, ms_max: u64, event: Event) {
@@ -212,7 +238,9 @@ impl World<'_> {
             now_ms: self.now_ms,
             is_closed: false,
             must_respond: false,
-            quota_bytes: self.quota_bytes.unwrap_or(usize::MAX),
+            quota_bytes: self.quota.as_ref().map_or(usize::MAX, |(rate, bucket)| {
+                rate.fetch_bytes_max(bucket, self.now_ms * 1_000_000) as usize
+            }),
             free_bytes: self.budget.free_for_responses(),
         }
     }
@@ -221,7 +249,9 @@ impl World<'_> {
         let step_of = |client: &Client| client.fetch.as_ref().map(|(_, step)| *step);
         match event {
             Event::Request(id) => {
-                self.quota_bytes = self.quota_bytes.map(|left| if left < 10_000 { 150_000 } else { left });
+                if !self.begin_request(id) {
+                    return self.after(0, Event::Request(id));
+                }
                 let (fetch, step) =
                     Fetch::start(self.clients[id].request, Some(ResumedReads::default()), self.status());
                 self.run_steps(id, fetch, step);
@@ -241,7 +271,12 @@ impl World<'_> {
                 self.keep_memory(id, 0);
                 self.clients[id].requests += 1;
                 if self.clients[id].requests < REQUESTS_MAX {
-                    self.after(20, Event::Request(id));
+                    let debt_ns =
+                        |(rate, bucket): &(Rate, Bucket)| rate.debt_ns(bucket, self.now_ms * 1_000_000);
+                    let throttle_ms = self.quota.as_ref().map_or(0, debt_ns) / 1_000_000;
+                    self.counts.add("throttled responses", (throttle_ms > 0).into());
+                    self.events
+                        .push(Reverse((self.now_ms + throttle_ms + self.rng.below(20), Event::Request(id))));
                 }
             }
             Event::Append => {
@@ -254,6 +289,39 @@ impl World<'_> {
                 (0..4).for_each(|_| self.broker.wait(500));
             }
         }
+    }
+
+    /// Passes a client's next request to the sessions. Returns false if they have lost its session.
+    fn begin_request(&mut self, id: usize) -> bool {
+        let client = &mut self.clients[id];
+        client.lanes.iter_mut().skip(1).for_each(|lane| lane.is_paused = self.rng.percent(10));
+        if self.rng.percent(5) {
+            self.sessions.close(client.session.id());
+        }
+        let wanted = |(partition, lane): (i32, &Lane)| {
+            let params = FetchParams {
+                fetch_offset: lane.offset,
+                max_bytes: client.partition_max_bytes,
+                current_leader_epoch: -1,
+                last_fetched_epoch: -1,
+            };
+            (!lane.is_paused).then_some(Wanted { topic: (), partition, params })
+        };
+        let mut wanted: Vec<Wanted> = (0..).zip(&client.lanes).filter_map(wanted).collect();
+        let first = client.requests % wanted.len();
+        wanted.rotate_left(first);
+        client.plan = self.sessions.begin(self.now_ms, client.session.request(wanted.clone())).ok();
+        let Some(plan) = &client.plan else {
+            client.session.on_response(NO_SESSION);
+            self.counts.note("sessions that were lost");
+            return false;
+        };
+        assert!(
+            plan.partitions.len() == wanted.len() && wanted.iter().all(|it| plan.partitions.contains(it)),
+            "a session reads what its client wants"
+        );
+        self.counts.add("incremental fetches", plan.incremental().into());
+        true
     }
 
     fn resume(&mut self, id: usize, input: fn(&mut Fetch, Status) -> Step) {
@@ -320,29 +388,25 @@ impl World<'_> {
     }
 
     fn hangs(&self, id: usize, read: &PartitionRead) -> bool {
-        self.clients[id].lanes[read.index].is_on_hung_drive && self.now_ms < CALM_FROM_MS
+        let client = &self.clients[id];
+        client.lanes[client.planned()[read.index].partition as usize].is_on_hung_drive
+            && self.now_ms < CALM_FROM_MS
     }
 
     fn plan(&mut self, id: usize, fetch: &Fetch, max_bytes: usize) -> Vec<PartitionRead> {
         let (client, mut budget) = (&self.clients[id], FetchBudget::new(max_bytes));
-        let is_shrunk = max_bytes < client.request.max_bytes && self.quota_bytes.is_none();
+        let is_shrunk = max_bytes < client.request.max_bytes && self.quota.is_none();
         self.counts.add("responses that shrank", is_shrunk.into());
-        let plan = |(index, lane): (usize, &Lane)| {
-            let params = FetchParams {
-                fetch_offset: lane.offset,
-                max_bytes: client.partition_max_bytes,
-                current_leader_epoch: -1,
-                last_fetched_epoch: -1,
-            };
-            let part = fetch.adjust(PartitionFetch { index, key: KEY, params });
+        let plan = |(index, wanted): (usize, &Wanted)| {
+            let part = fetch.adjust(PartitionFetch { index, key: KEY, params: wanted.params });
             let mut read = self.broker.replicas.read(&part, &Consumer::default(), budget);
-            if self.now_ms < lane.loaded_ms {
+            if self.now_ms < client.lanes[wanted.partition as usize].loaded_ms {
                 read = PartitionRead { tier: Tier::Loading, ..PartitionRead::error(index, read.error) };
             }
             budget = budget.after(&read);
             read
         };
-        client.lanes.iter().enumerate().map(plan).collect()
+        client.planned().iter().enumerate().map(plan).collect()
     }
 
     fn read_files(&mut self, id: usize, reads: &mut [PartitionRead]) {
@@ -361,6 +425,10 @@ impl World<'_> {
                     read.fill(&file, records, end_offset);
                     self.counts.note("records from files");
                 }
+                Err(_) if self.is_damaged => {
+                    self.counts.note("reads of damage");
+                    *read = PartitionRead::error(read.index, ErrorCode::KAFKA_STORAGE_ERROR);
+                }
                 Err(error) => {
                     assert!(self.broker.replicas.is_replaced(&KEY, &file.segment), "a read fails: {error}");
                     self.counts.note("files that were replaced");
@@ -371,27 +439,44 @@ impl World<'_> {
     }
 
     fn respond(&mut self, id: usize, reads: Vec<PartitionRead>) {
+        let quota_bytes = self.status().quota_bytes;
         let (client, mut size) = (&mut self.clients[id], 0);
-        for (lane, read) in client.lanes.iter_mut().zip(reads) {
-            assert!(!read.error.is_error(), "{:?}", read.error);
-            let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
-            assert_eq!(split(&bytes).map(|(info, _)| info.size).sum::<usize>(), read.bytes, "whole batches");
-            for (info, batch) in split(&bytes) {
-                assert_eq!(info.base_offset, lane.offset, "a consumer gets every record once");
-                let value = &self.values[lane.offset as usize];
-                assert!(batch[..batch.len() - 1].ends_with(value), "other bytes at offset {}", lane.offset);
-                lane.offset += 1;
-            }
+        let lanes: Vec<usize> = client.planned().iter().map(|wanted| wanted.partition as usize).collect();
+        let results: Vec<_> = reads.iter().map(PartitionRead::for_session).collect();
+        let (plan, session_id) =
+            (client.plan.take().expect("it has a request"), self.rng.between(1, 1 << 30) as i32);
+        let finish = self.sessions.finish(self.now_ms, plan, &results, &[session_id]);
+        client.session.on_response(finish.session_id);
+        for ((lane, read), is_included) in lanes.into_iter().zip(reads).zip(finish.include) {
+            assert!(self.is_damaged || !read.error.is_error(), "{:?}", read.error);
+            assert!(is_included || (read.bytes == 0 && !read.error.is_error()), "a session hides a result");
+            consume(&mut client.lanes[lane], &read, &self.values);
             size += read.bytes;
         }
         assert!(size <= client.request.max_bytes.max(BATCH_BYTES_MAX), "a response exceeds its limit");
-        if let Some(left) = &mut self.quota_bytes {
-            assert!(size <= (*left * 8 / 7 + 8).max(BATCH_BYTES_MAX), "a response exceeds its quota");
-            *left = left.saturating_sub(size);
+        if let Some((rate, bucket)) = &mut self.quota {
+            assert!(size <= (quota_bytes * 8 / 7 + 8).max(BATCH_BYTES_MAX), "a response exceeds its quota");
+            rate.charge(bucket, self.now_ms * 1_000_000, size as u64);
         }
-        client.lanes.rotate_left(1);
         self.trace.note("", "", self.now_ms ^ (size as u64) << 32);
         self.events.push(Reverse((self.now_ms + (size / client.link_bytes_per_ms) as u64, Event::Sent(id))));
+    }
+}
+
+/// Compares the records of a response with the log's values, and advances the lane.
+fn consume(lane: &mut Lane, read: &PartitionRead, values: &[Option<Vec<u8>>]) {
+    let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
+    assert_eq!(split(&bytes).map(|(info, _)| info.size).sum::<usize>(), read.bytes, "whole batches");
+    for (info, batch) in split(&bytes) {
+        let (last, has_record) = (info.last_offset() as usize, info.record_count > 0);
+        assert!(info.last_offset() >= lane.offset, "a consumer gets every record once");
+        let skipped = &values[lane.offset as usize..last + usize::from(!has_record)];
+        assert!(skipped.iter().all(Option::is_none), "a consumer gets every record once");
+        if has_record {
+            let value = values[last].as_ref().expect("a consumer gets a record that compaction has removed");
+            assert!(batch[..batch.len() - 1].ends_with(value), "other bytes at offset {last}");
+        }
+        lane.offset = info.last_offset() + 1;
     }
 }
 
@@ -412,7 +497,12 @@ fn each_check_catches_its_bug() {
 }
 
 #[test]
-fn catches_a_stale_page_after_a_truncation() {
-    let bug = disk_mutant::Mutant::CacheKeptAfterTruncation;
-    must_be_caught::<World<'_>, _>(bug, disk_mutant::set, "other bytes at offset", 1);
+fn catches_each_stale_cache() {
+    for (bug, check) in [
+        (disk_mutant::Mutant::CacheKeptAfterTruncation, "other bytes at offset"),
+        (disk_mutant::Mutant::CacheKeptAfterCompaction, "a record that compaction has removed"),
+        (disk_mutant::Mutant::FileKeptAfterPatch, "a read fails"),
+    ] {
+        must_be_caught::<World<'_>, _>(bug, disk_mutant::set, check, 1);
+    }
 }

@@ -8,6 +8,7 @@ use super::transfers::Part;
 use super::{Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::records;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch::{self, Fetch, Status, Step};
 use ringlog_machine::fetch_session::FetchParams;
 use ringlog_machine::replica::{
     Consumer, FetchBudget, OffsetLookup, PartitionFetch, PartitionRead, RecordHandle, ResumedReads,
@@ -201,27 +202,51 @@ impl World {
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
         };
-        let (now, request, budget) =
-            (self.time(id.at), (id.shard, self.last_id), FetchBudget::new(FETCH_BYTES));
+        let (now, request) = (self.time(id.at), (id.shard, self.last_id));
         let consumer = Consumer { request, reads_followers: true, read_committed, ..Consumer::default() };
         let fetch = PartitionFetch { index: 0, key, params };
-        let mut resumed = ResumedReads::default();
+        let request =
+            fetch::Request { max_wait_ms: 0, min_bytes: 0, max_bytes: FETCH_BYTES, archive_wait_ms: 0 };
+        let status = Status {
+            now_ms: now.ms(),
+            is_closed: false,
+            must_respond: false,
+            quota_bytes: usize::MAX,
+            free_bytes: usize::MAX,
+        };
+        let ((mut machine, mut step), mut has_read) =
+            (Fetch::start(request, Some(ResumedReads::default()), status), false);
         loop {
-            let (shard, fetch) = (self.shard_mut(id), resumed.adjust(fetch));
-            let mut read = shard.manager().read(&fetch, &consumer, budget);
-            if read.is_loading() {
-                shard.machine.replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
-            }
-            if let Some(file) = read.from_file.take()
-                && !shard.try_read_file(&mut read, &file, &consumer)
-            {
-                shard.machine.replicas.on_read_error(&key, file.offset, &file.segment, true);
-                return None;
-            }
-            if resumed.complete(std::slice::from_mut(&mut read)) {
-                return Some(read);
-            }
-            self.counts.note("fetches resumed after empty batches");
+            machine.check(step);
+            step = match step {
+                Step::Plan { max_bytes, .. } => {
+                    self.counts
+                        .add("fetches resumed after empty batches", std::mem::take(&mut has_read).into());
+                    let (shard, fetch, budget) =
+                        (self.shard_mut(id), machine.adjust(fetch), FetchBudget::new(max_bytes));
+                    let mut read = shard.manager().read(&fetch, &consumer, budget);
+                    if read.is_loading() {
+                        shard.machine.replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
+                    }
+                    has_read = read.bytes > 0;
+                    machine.on_planned(status, vec![read])
+                }
+                Step::ReadFiles { .. } => {
+                    let (shard, read) = (self.shard_mut(id), &mut machine.reads_mut()[0]);
+                    let file = read.from_file.take().expect("the only read has a file");
+                    if !shard.try_read_file(read, &file, &consumer) {
+                        shard.machine.replicas.on_read_error(&key, file.offset, &file.segment, true);
+                        return None;
+                    }
+                    machine.on_files_read(status)
+                }
+                Step::Confirm => machine.on_confirmed(status, true),
+                Step::Reserve { .. } => machine.on_reserved(status),
+                // The caller loads them if it needs them.
+                Step::LoadAborted => machine.on_aborted_loaded(status, true),
+                Step::Wait { .. } => unreachable!("the request does not wait"),
+                Step::Respond => return machine.into_reads().pop(),
+            };
         }
     }
 

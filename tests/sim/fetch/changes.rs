@@ -1,0 +1,107 @@
+//! The changes of a log after which a cache could serve stale bytes. Each follows reads that have filled the caches.
+//! `world::reuse` has the reuse of segment files.
+
+use super::World;
+use ringlog_storage::batch::split;
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::repair::PatchStatus;
+use std::collections::BTreeSet;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    None,
+    Truncation,
+    Compaction,
+    Repair,
+}
+
+impl World<'_> {
+    pub(super) fn change_log(&mut self, change: Change) {
+        if change != Change::None {
+            (0..4).for_each(|_| self.broker.wait(500));
+        }
+        match change {
+            Change::None => {}
+            Change::Truncation => self.replace_last_record(),
+            Change::Compaction => self.compact(),
+            Change::Repair => self.damage_and_patch(),
+        }
+    }
+
+    /// The batch at an offset, with its segment.
+    fn read_batch(&self, offset: i64, is_direct: bool) -> (ColdRead, Vec<u8>) {
+        let (store, directory) = (self.broker.replicas.store(), self.broker.directory());
+        let (file, end) = store.plan_file_read(self.broker.ix(), offset).expect("it is written");
+        let file = ColdRead { direct: is_direct, ..file };
+        let batch = directory.segments.copy_records(&directory.disk, &file, offset, end, 1);
+        (file, batch.expect("it is readable"))
+    }
+
+    /// Another record takes the offset of the last one, in the same epoch.
+    fn replace_last_record(&mut self) {
+        let (ix, last) = (self.broker.ix(), self.values.len() - 1);
+        self.read_batch(last as i64, false);
+        if !self.broker.replicas.store_mut().truncate(ix, last as i64) {
+            return;
+        }
+        self.broker.run_until(|replicas| !replicas.store().is_truncating(ix));
+        self.values.truncate(last);
+        // More than the tail holds.
+        (0..80).for_each(|_| self.append());
+        self.broker.wait(2_000);
+        self.read_from(last);
+        self.counts.note("truncations");
+    }
+
+    /// Consumers then get exactly the records that the drive has.
+    fn compact(&mut self) {
+        let ix = self.broker.ix();
+        self.read_from(0);
+        self.broker.configure(&[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")]);
+        self.broker.run_until(|replicas| replicas.store().compaction_state(ix).clean_offset > 0);
+        self.broker.configure(&[]);
+        let (mut kept, mut offset) = (BTreeSet::new(), 0);
+        while offset < self.broker.offsets().end {
+            let (_, batch) = self.read_batch(offset, true);
+            let (info, _) = split(&batch).next().expect("a batch");
+            kept.extend((info.record_count > 0).then_some(info.base_offset));
+            offset = info.last_offset() + 1;
+        }
+        for (_, value) in (0..).zip(&mut self.values).filter(|(offset, _)| !kept.contains(offset)) {
+            *value = None;
+            self.counts.note("records that compaction removed");
+        }
+        self.read_from(0);
+    }
+
+    /// Consumers get an error for a damaged record, and the record once it is patched.
+    fn damage_and_patch(&mut self) {
+        let (ix, offset) = (self.broker.ix(), self.rng.below(20) as usize);
+        let (file, batch) = self.read_batch(offset as i64, false);
+        let (disk, path) = (&self.broker.directory().disk, &file.location.to_string());
+        let contents = disk.contents(path).expect("a segment");
+        let position = contents.windows(batch.len()).position(|bytes| bytes == batch).expect("the batch");
+        // The last byte of the value.
+        disk.flip(path, (position + batch.len() - 2) as u64, self.rng.below(8) as u8);
+        self.is_damaged = true;
+        self.read_from(offset);
+        assert_eq!(self.clients[0].lanes[0].offset, offset as i64, "a consumer passes a damaged record");
+
+        let store = self.broker.replicas.store_mut();
+        let mut patch = store.begin_patch(ix, offset as i64, 0).expect("the segment is sealed");
+        loop {
+            let directory = self.broker.directory();
+            match patch.status() {
+                PatchStatus::Running => patch.step(&directory.segments, &directory.disk),
+                PatchStatus::NeedsBatch(_) => patch.donate(batch.clone()),
+                PatchStatus::Patched => break,
+                other => panic!("the patch ends with {other:?}"),
+            }
+        }
+        self.broker.run_until(|replicas| replicas.store_mut().swap_patch(ix, &patch));
+        self.broker.run_until(|replicas| !replicas.store().is_swapping(ix));
+        self.is_damaged = false;
+        self.read_from(offset);
+        self.counts.note("repairs");
+    }
+}
