@@ -183,6 +183,9 @@ impl Server {
             commands: Vec::new(),
             children: Vec::new(),
         };
+        if setup.args.drive.tls && layout.brokers() == 1 {
+            server.tls = Some(TlsListener::new(&server.dir.join("tls"))?);
+        }
         if peer.is_kafka() {
             let started = kafka::start(
                 &setup.args,

@@ -40,6 +40,7 @@ fn evict(rig: &Rig) -> Outcome<()> {
 
 /// Reads a topic with several consumers at once. Returns the size of the topic, and the MB/s of all together.
 fn consume(topic: &Topic, readers: usize) -> Outcome<(f64, f64)> {
+    let topic = Topic::existing(topic.server, &topic.name).with_tls(topic.server.tls.is_some());
     let loads = (0..readers).map(|_| topic.spawn(CONSUME)).collect::<Outcome<Vec<_>>>()?;
     let (mut bytes, mut seconds) = (0.0, 0.0_f64);
     for load in loads {

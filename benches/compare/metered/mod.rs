@@ -43,6 +43,9 @@ pub struct MeteredArgs {
     /// The file system on it
     #[arg(long, value_name = "NAME", default_value = "xfs", requires = "metered")]
     file_system: FileSystem,
+    /// Consumers that are behind use TLS
+    #[arg(long, requires = "metered")]
+    pub tls: bool,
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
@@ -62,7 +65,8 @@ enum FileSystem {
 impl MeteredArgs {
     /// Keeps the results of each drive and file system in rows of their own.
     pub fn label(&self) -> String {
-        format!("{:?}, {:?}", self.drive, self.file_system).to_lowercase()
+        format!("{:?}, {:?}{}", self.drive, self.file_system, if self.tls { ", tls" } else { "" })
+            .to_lowercase()
     }
 
     fn limits(&self) -> Limits {
