@@ -192,7 +192,9 @@ impl Watchdog {
             let mut woken_ms = monotonic_ms();
             while !stopped.load(Ordering::Acquire) {
                 let periods = sleep(&watched);
-                let due_ms = woken_ms + (PERIOD * periods).as_millis() as u64;
+                // A pause begins in the middle of a sleep, on average. With the longer sleep, short pauses would be missed.
+                let unpaused = if periods == OWN_RING_PERIODS { periods / 2 } else { periods };
+                let due_ms = woken_ms + (PERIOD * unpaused).as_millis() as u64;
                 woken_ms = monotonic_ms();
                 if woken_ms >= due_ms + PAUSE_MS_MIN {
                     PAUSES.add(due_ms, woken_ms);
