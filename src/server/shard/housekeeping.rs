@@ -38,7 +38,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
         let began_ns = shard.timing.read_clock();
         let now_ms = shard.timing.now_ms();
         shard.pulse().turn();
-        if effects::tick(&shard) {
+        let is_whole = effects::tick(&shard);
+        if is_whole {
             exchange_state(&shard);
         }
         storage_io::check_disk(&shard, now_ms, now_ms - std::mem::replace(&mut last_tick_ms, now_ms));
@@ -56,7 +57,8 @@ pub(super) async fn run(shard: Rc<Shard>) {
         }
         timing::check_stall(&shard, Doing::Upkeep, began_ns);
 
-        let is_busy = shard.timers.take_activity();
+        // A long sleep follows only a whole tick, or the work without a deadline would wait for all of it.
+        let is_busy = shard.timers.take_activity() || !is_whole;
         let longest_ms = if is_busy { BUSY_TICK_MS } else { TICK_INTERVAL_MS_MAX };
         let next_timer_ms =
             shard.timers.next_deadline().map(|at_ms| at_ms.max(now_ms + TIMEOUT_RESOLUTION_MS));
