@@ -85,7 +85,6 @@ impl World<'_> {
         disk.flip(path, (position + batch.len() - 2) as u64, self.rng.below(8) as u8);
         self.is_damaged = true;
         self.read_from(offset);
-        assert_eq!(self.clients[0].lanes[0].offset, offset as i64, "a consumer passes a damaged record");
 
         let store = self.broker.replicas.store_mut();
         let mut patch = store.begin_patch(ix, offset as i64, 0).expect("the segment is sealed");

@@ -162,7 +162,10 @@ impl World<'_> {
             world.after(50, Event::Request(id));
         }
         (0..5).for_each(|_| world.after(3_000, Event::Append));
-        world.after(300, Event::Move);
+        // A move makes all cached chunks unreachable.
+        if !has_backlog_cache {
+            world.after(300, Event::Move);
+        }
         world
     }
 
@@ -187,6 +190,8 @@ impl World<'_> {
         self.clients = vec![Client { lanes, ..self.client(false) }];
         self.after(0, Event::Request(0));
         self.run_clients();
+        let has_advanced = self.clients[0].lanes[0].offset > offset as i64;
+        assert_eq!(has_advanced, !self.is_damaged, "a consumer advances unless its record is damaged");
     }
 
     fn client(&mut self, has_hung_drive: bool) -> Client {
@@ -448,14 +453,15 @@ impl World<'_> {
         let finish = self.sessions.finish(self.now_ms, plan, &results, &[session_id]);
         client.session.on_response(finish.session_id);
         for ((lane, read), is_included) in lanes.into_iter().zip(reads).zip(finish.include) {
-            assert!(self.is_damaged || !read.error.is_error(), "{:?}", read.error);
+            assert_eq!(read.error.is_error(), self.is_damaged, "{:?}", read.error);
             assert!(is_included || (read.bytes == 0 && !read.error.is_error()), "a session hides a result");
             consume(&mut client.lanes[lane], &read, &self.values);
             size += read.bytes;
         }
         assert!(size <= client.request.max_bytes.max(BATCH_BYTES_MAX), "a response exceeds its limit");
         if let Some((rate, bucket)) = &mut self.quota {
-            assert!(size <= (quota_bytes * 8 / 7 + 8).max(BATCH_BYTES_MAX), "a response exceeds its quota");
+            // The first batch from a file can be larger than planned.
+            assert!(size <= quota_bytes * 8 / 7 + BATCH_BYTES_MAX, "a response exceeds its quota");
             rate.charge(bucket, self.now_ms * 1_000_000, size as u64);
         }
         self.trace.note("", "", self.now_ms ^ (size as u64) << 32);
