@@ -76,6 +76,7 @@
 //! | `shares` | connections over the shards, what partitions cost, who counts as a replica, major faults |
 //! | `small_volumes` | small and full volumes: the broker keeps running, and always starts |
 //! | `startup` | what the broker refuses to start with, each in one line, and what it takes |
+//! | `stuck_readers` | consumers that do not read, and files that cannot be read, delay no other client |
 //! | `throttles` | replication throttles select replicas and apply on both sides |
 //! | `tiered` | tiered storage |
 //! | `tls` | TLS on the client and HTTP ports, and `tls init` |
@@ -166,6 +167,7 @@ mod shard_keys;
 mod shares;
 mod small_volumes;
 mod startup;
+mod stuck_readers;
 mod throttles;
 mod tiered;
 mod tls;

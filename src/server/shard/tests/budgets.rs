@@ -449,25 +449,6 @@ fn a_response_shrinks_before_it_waits_and_holds_up_no_small_ones() {
     wait("all of it is back", || lab.used(Class::Responses) == 0);
 }
 
-#[test]
-fn consumers_that_do_not_read_their_responses_leave_memory_to_one_that_does() {
-    const PARTITIONS: i32 = 400;
-    const BUDGET_BYTES: usize = 64 << 20;
-    let settings =
-        [("ringlog.budget.response.bytes", "67108864"), ("ringlog.client.write.timeout.ms", "1000000")];
-    let lab = Lab::start(1, &settings, Perturbation::default());
-    let mut fast = lab.client();
-    let parts = fill_topic(&mut fast, PARTITIONS, &record(&[1; 100_000]));
-    let mut slow: Vec<Client> = (0..30).map(|_| lab.client()).collect();
-    for client in &mut slow {
-        client.send(&fetch(0, 1, &parts), FETCH);
-        client.stream.read_exact(&mut [0; 4]).expect("its response begins");
-    }
-    assert!(lab.used(Class::Responses) > BUDGET_BYTES / 2);
-    assert!(fast.fetch("t", 0, 0).records.is_some_and(|records| !records.is_empty()));
-    assert_eq!(lab.on(0, |shard| shard.counters().budget_waits.get()), 0);
-}
-
 /// Makes a topic `t` with a batch in each partition. Gives what a fetch of all of them asks for.
 fn fill_topic(client: &mut Client, partitions: i32, batch: &Bytes) -> Vec<(&'static str, i32, i64)> {
     client.create_topic("t", partitions, &[]);
