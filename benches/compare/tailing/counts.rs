@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use ringlog::clock::monotonic_ns;
 
 use crate::Outcome;
 use crate::jvm::Figures;
-use crate::process::{output, seconds_since};
+use crate::process::seconds_since;
 
 /// Where a count comes from.
 enum Source {
@@ -36,9 +37,9 @@ const WRITES: &[&str] =
     &["syscalls:sys_enter_sendmsg", "syscalls:sys_enter_sendto", "syscalls:sys_enter_writev"];
 
 /// A metric that ends in `_per_s` is per broker and second. The others are per record.
-pub const COUNTS: [Count; 10] = [
+pub static COUNTS: [Count; 10] = [
     count("commits", "commits per record", Source::Calls("*storage_io12start_commit1*")),
-    count("checksums", "batch checksums per record", Source::Calls("*crc_fast22crc32_iscsi_calculator1*")),
+    count("checksums", "batch checksums per record", Source::Calls("*header12crc_is_right1*")),
     count("socket_writes", "socket writes per record", Source::Tracepoints(WRITES)),
     count("socket_reads", "socket reads per record", Source::Tracepoints(&["syscalls:sys_enter_recvfrom"])),
     count("sleeps", "sleeps per record", Source::Sleeps(SHARD_THREADS)),
@@ -58,16 +59,29 @@ pub struct Counter {
     pids: Vec<u32>,
     /// `perf stat`, which runs until its input is closed.
     perf: Child,
-    probes: Probes,
-    sleeps_before: Vec<f64>,
+    /// Each count with the events of `perf` that add up to it, and its sleeps at the start.
+    counts: Vec<(&'static Count, Vec<String>, f64)>,
     began_ns: u64,
+    _probes: Probes,
 }
 
 impl Counter {
-    pub fn start(pids: &[u32]) -> Outcome<Counter> {
-        let probes = Probes::add(pids[0])?;
+    /// Counts either the calls of functions or the rest: probes make commits late, which causes more messages.
+    pub fn start(pids: &[u32], counts_calls: bool) -> Outcome<Counter> {
+        let (probes, mut counts) = (Probes::of(pids[0])?, Vec::new());
+        for count in COUNTS.iter().filter(|count| matches!(count.source, Source::Calls(_)) == counts_calls) {
+            let events = match count.source {
+                Source::Calls(symbols) => probes.add(count.metric, symbols).map(|event| vec![event]),
+                Source::Tracepoints(names) => Some(names.iter().map(|name| (*name).to_owned()).collect()),
+                Source::Sleeps(_) => Some(Vec::new()),
+            };
+            counts.extend(events.map(|events| (count, events, 0.0)));
+        }
         let shards = threads(pids, SHARD_THREADS)?.into_iter().map(|(id, _)| id).collect::<Vec<_>>();
-        let events = COUNTS.iter().flat_map(|count| probes.events(count)).collect::<Vec<_>>();
+        let events = counts.iter().flat_map(|(_, events, _)| events.clone()).collect::<Vec<_>>();
+        if events.is_empty() {
+            return Err("--lockstep needs root, perf and a release build with symbols".into());
+        }
         let mut perf = Command::new("perf")
             .args(["stat", "-x", ",", "-e", &events.join(","), "-t", &shards.join(","), "--", "cat"])
             .stdin(Stdio::piped())
@@ -77,28 +91,24 @@ impl Counter {
         // `cat` echoes once the counters are enabled.
         writeln!(perf.stdin.as_mut().expect("it is piped"))?;
         BufReader::new(perf.stdout.as_mut().expect("it is piped")).read_line(&mut String::new())?;
-        Ok(Counter {
-            pids: pids.to_vec(),
-            perf,
-            probes,
-            sleeps_before: sleeps(pids)?,
-            began_ns: monotonic_ns(),
-        })
+        for (count, _, before) in &mut counts {
+            *before = sleeps(pids, count)?;
+        }
+        Ok(Counter { pids: pids.to_vec(), perf, counts, began_ns: monotonic_ns(), _probes: probes })
     }
 
     pub fn finish(self, records: f64) -> Outcome<Figures> {
-        let (sleeps, seconds) = (sleeps(&self.pids)?, seconds_since(self.began_ns));
+        let broker_seconds = seconds_since(self.began_ns) * self.pids.len() as f64;
         let report = String::from_utf8(self.perf.wait_with_output()?.stderr)?;
         let mut figures = Figures::new();
-        for (at, count) in COUNTS.iter().enumerate() {
-            let mut total = sleeps[at] - self.sleeps_before[at];
-            for event in self.probes.events(count) {
-                let line = report.lines().find(|line| line.split(',').nth(2) == Some(&event));
+        for (count, events, sleeps_before) in &self.counts {
+            let mut total = sleeps(&self.pids, count)? - sleeps_before;
+            for event in events {
+                let line = report.lines().find(|line| line.split(',').nth(2) == Some(event));
                 let value = line.and_then(|line| line.split(',').next()?.parse::<f64>().ok());
                 total += value.ok_or_else(|| format!("perf did not count {event}: {report}"))?;
             }
-            let unit =
-                if count.metric.ends_with("_per_s") { seconds * self.pids.len() as f64 } else { records };
+            let unit = if count.metric.ends_with("_per_s") { broker_seconds } else { records };
             figures.insert(count.metric.to_owned(), total / unit);
         }
         Ok(figures)
@@ -107,37 +117,26 @@ impl Counter {
 
 /// Uprobes in a broker's binary. They are removed on drop.
 struct Probes {
+    binary: PathBuf,
     group: String,
 }
 
 impl Probes {
-    fn add(pid: u32) -> Outcome<Probes> {
-        let (binary, probes) =
-            (fs::read_link(format!("/proc/{pid}/exe"))?, Probes { group: format!("ringlog{pid}") });
-        for Count { metric, source, .. } in &COUNTS {
-            let Source::Calls(symbols) = source else { continue };
-            let probe = format!("{}:{metric}={symbols}", probes.group);
-            output(Command::new("perf").args(["probe", "-q", "--no-demangle", "-x"]).arg(&binary).arg(probe))
-                .map_err(|error| {
-                    format!("--lockstep needs root, perf and a release build with symbols: {error}")
-                })?;
-        }
-        Ok(probes)
+    fn of(pid: u32) -> Outcome<Probes> {
+        Ok(Probes { binary: fs::read_link(format!("/proc/{pid}/exe"))?, group: format!("ringlog{pid}") })
     }
 
-    /// The events of `perf` that add up to a count.
-    fn events(&self, count: &Count) -> Vec<String> {
-        match count.source {
-            Source::Calls(_) => vec![format!("{}:{}", self.group, count.metric)],
-            Source::Tracepoints(names) => names.iter().map(|name| (*name).to_owned()).collect(),
-            Source::Sleeps(_) => Vec::new(),
-        }
+    /// Returns the event, unless the build has no such function.
+    fn add(&self, name: &str, symbols: &str) -> Option<String> {
+        let (event, mut perf) = (format!("{}:{name}", self.group), Command::new("perf"));
+        perf.args(["probe", "-q", "--no-demangle", "-x"]).arg(&self.binary).arg(format!("{event}={symbols}"));
+        perf.output().is_ok_and(|output| output.status.success()).then_some(event)
     }
 }
 
 impl Drop for Probes {
     fn drop(&mut self) {
-        let _ = output(Command::new("perf").args(["probe", "-q", "-d", &format!("{}:*", self.group)]));
+        let _ = Command::new("perf").args(["probe", "-q", "-d", &format!("{}:*", self.group)]).output();
     }
 }
 
@@ -157,14 +156,11 @@ fn threads(pids: &[u32], prefix: &str) -> Outcome<Vec<(String, String)>> {
     Ok(found)
 }
 
-/// The sleeps so far for each of [`COUNTS`], or 0 if it has another source.
-fn sleeps(pids: &[u32]) -> Outcome<Vec<f64>> {
+/// The sleeps so far, or 0 if the count has another source.
+fn sleeps(pids: &[u32], count: &Count) -> Outcome<f64> {
+    let Source::Sleeps(prefix) = count.source else { return Ok(0.0) };
     let of_thread = |(_, status): &(String, String)| {
         status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:\t")?.parse::<f64>().ok())
     };
-    let of_count = |count: &Count| match count.source {
-        Source::Sleeps(prefix) => Ok(threads(pids, prefix)?.iter().filter_map(of_thread).sum()),
-        _ => Ok(0.0),
-    };
-    COUNTS.iter().map(of_count).collect()
+    Ok(threads(pids, prefix)?.iter().filter_map(of_thread).sum())
 }

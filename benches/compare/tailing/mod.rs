@@ -131,9 +131,10 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
                 for (subject, cluster) in &clusters {
                     let mut figures =
                         cluster.run(setup, &mut clients, keys, options.warmup, setup.scale.load_ms())?;
-                    if options.lockstep && !subject.peer.is_kafka() {
-                        // In a run of its own, because probes cost time.
-                        let counter = Counter::start(&cluster.server.pids)?;
+                    let is_counted = options.lockstep && !subject.peer.is_kafka();
+                    // In runs of their own, because counting costs time.
+                    for counts_calls in [false, true].into_iter().filter(|_| is_counted) {
+                        let counter = Counter::start(&cluster.server.pids, counts_calls)?;
                         let counted = cluster.run(setup, &mut clients, keys, 0, setup.scale.load_ms())?;
                         figures.extend(counter.finish(counted["records"])?);
                     }
