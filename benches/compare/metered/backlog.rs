@@ -55,7 +55,7 @@ fn read_bytes(dir: &Path) -> Outcome<f64> {
     Ok(disk::read_bytes(dir).ok_or("the drive has no counters")? as f64)
 }
 
-/// One consumer reads the backlog of the topic that producers keep writing. Only bytes from the drive count.
+/// One consumer reads the backlog of a topic, while producers write to 100 of its partitions. Only bytes from the drive count.
 pub fn beside_producers(turn: &mut Turn, partitions: i32) -> Outcome<()> {
     let mut rig = Rig::single(turn)?;
     if !turn.peer.is_kafka() {
@@ -63,7 +63,7 @@ pub fn beside_producers(turn: &mut Turn, partitions: i32) -> Outcome<()> {
     }
     let (topic, dir) =
         (Topic::existing(&rig.server, &fill(turn, &rig, partitions)?), rig.mounts[0].data_dir());
-    let load = rig.load_on(partitions, PRODUCER_SHARE);
+    let load = rig.load_at(PRODUCER_SHARE);
     let producers = Recording::start(&topic, &load, durations(turn).0 / 2.0, LOAD_SECONDS_MAX)?;
     let (before, began_ns) = (read_bytes(&dir)?, monotonic_ns());
     consume(&topic, 1)?;

@@ -138,12 +138,8 @@ impl Rig {
 
     /// Options of `ringlog bench` for 16 KiB batches at this share of the drive.
     fn load_at(&self, share: f64) -> String {
-        self.load_on(PARTITIONS, share)
-    }
-
-    fn load_on(&self, partitions: i32, share: f64) -> String {
         format!(
-            "produce --partitions {partitions} {BATCHES_OF_16_KIB} --connections 1 --rate {:.0}MB/s",
+            "produce --partitions {PARTITIONS} {BATCHES_OF_16_KIB} --connections 1 --rate {:.0}MB/s",
             share * self.mb_per_s()
         )
     }
