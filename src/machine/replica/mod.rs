@@ -342,6 +342,7 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.store.tick(now.ms());
         self.logs.replication.intake.receipts.tick(now.ms(), &self.logs.store);
         self.expire_waits(now);
+        self.expire_verifications(now);
     }
 
     /// Does what is due.
@@ -349,7 +350,6 @@ impl<H: Host> ReplicaManager<H> {
         let now_ms = now.ms();
         self.tick_requests(now);
         self.resume_postponed_deletions(now);
-        self.expire_verifications(now);
         self.check_followers(now);
         self.pace_copies(now);
         self.retry_isr_changes(now);
