@@ -16,7 +16,8 @@
 //!
 //! Shares protect the cores, so they grow with the number of shards, and do not apply while no shard is loaded. With such
 //! spare CPU, concurrent requests also divide a limit, so that their pieces overlap and use the device's whole bandwidth.
-//! Consumers with debt have no share and always divide their limit, unless a replica that is out of sync has debt too.
+//! Consumers have no share and always divide their limit beside a moderate load, or if they have debt. The debt of a replica
+//! that is out of sync cancels theirs.
 //!
 //! Contract of [`Scheduler`]:
 //! - in: [`observe`](Scheduler::observe) first, then [`request`](Scheduler::request) or [`finish`](Scheduler::finish);
@@ -68,6 +69,8 @@ pub struct Load {
     pub is_only_coordinators: bool,
     /// Whether the [`Pressure`](super::Pressure) of every shard is light.
     pub is_light: bool,
+    /// Whether it is at most moderate.
+    pub is_moderate: bool,
     pub shards: usize,
     /// By class.
     pub debts: [Debt; CLASSES],
@@ -84,9 +87,14 @@ impl Load {
         if yields { Debt::NONE } else { self.debts[class as usize] }
     }
 
+    /// Whether consumers may have all of the time that commits leave.
+    fn frees_consumers(&self) -> bool {
+        self.is_moderate || self.debt(Class::Read) > Debt::NONE
+    }
+
     /// Whether a class's limit is divided among overlapping pieces.
     fn overlaps(&self, class: Class) -> bool {
-        self.has_spare_cpu() || (class == Class::Read && self.debt(class) > Debt::NONE)
+        self.has_spare_cpu() || (class == Class::Read && self.frees_consumers())
     }
 
     /// Whether the cores can afford smaller pieces, which cost more wake-ups.
@@ -325,7 +333,7 @@ impl<T> Scheduler<T> {
             (Class::Compaction, Operation::Read) => {
                 (COMPACTION_PART * self.slice_ns()) as f64 / self.limit_ns(Class::Compaction) as f64
             }
-            (Class::Read, _) if self.load.debt(Class::Read) > Debt::NONE => return None,
+            (Class::Read, _) if self.load.frees_consumers() => return None,
             (Class::Scrub, _) => return Some(SCRUB_PART),
             (class, _) => client_part(class)? as f64,
         };
@@ -390,6 +398,7 @@ mod tests {
         took_ns: 0,
         is_only_coordinators: false,
         is_light: false,
+        is_moderate: false,
         shards: 1,
         debts: [Debt::NONE; CLASSES],
     };
@@ -441,6 +450,15 @@ mod tests {
             with_writes(Load { debts, ..WRITING }, &[], 0).read_part(&request).is_some()
         });
         assert_eq!(has_share, [true, false, true]);
+    }
+
+    #[test]
+    fn beside_a_moderate_load_only_consumers_have_no_share() {
+        let scheduler = with_writes(Load { is_moderate: true, ..WRITING }, &[], 0);
+        let has_share = [Class::Read, Class::Search, Class::Scrub].map(|class| {
+            scheduler.read_part(&Request { class, operation: Operation::Read, bytes: 1 << 20 }).is_some()
+        });
+        assert_eq!(has_share, [false, true, true]);
     }
 
     #[test]

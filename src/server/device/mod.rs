@@ -55,10 +55,16 @@ struct ShardLoad {
     /// 0 before the first write.
     completed_ns: AtomicU64,
     took_ns: AtomicU64,
-    pressure: AtomicU64,
+    pressure: [AtomicU64; 2],
     /// When a producer's records last became durable.
     produced_ms: AtomicU64,
     debts: [AtomicU8; Class::ALL.len()],
+}
+
+impl ShardLoad {
+    fn pressure(&self) -> Pressure {
+        Pressure(self.pressure.each_ref().map(|bucket| bucket.load(Relaxed)))
+    }
 }
 
 #[derive(Default)]
@@ -113,8 +119,8 @@ impl Device {
 
     pub fn end_foreground(&self, shard: usize, bytes: u64, began_ns: u64, now_ns: u64) {
         let (load, took_ns) = (&self.shards[shard], now_ns.saturating_sub(began_ns));
-        let pressure = Pressure(load.pressure.load(Relaxed)).with_write(now_ns, bytes, took_ns);
-        load.pressure.store(pressure.0, Relaxed);
+        let pressure = load.pressure().with_write(now_ns, bytes, took_ns);
+        load.pressure.iter().zip(pressure.0).for_each(|(bucket, empty_ns)| bucket.store(empty_ns, Relaxed));
         load.took_ns.store(took_ns, Relaxed);
         load.completed_ns.store(now_ns, Relaxed);
         load.writes.fetch_sub(1, SeqCst);
@@ -149,6 +155,11 @@ impl Device {
         self.shards
             .iter()
             .any(|load| load.writes.load(Relaxed) > 0 || load.completed_ns.load(Relaxed) > since_ns)
+    }
+
+    /// Whether no shard has more than a moderate load.
+    pub(crate) fn is_moderate(&self, now_ns: u64) -> bool {
+        self.shards.iter().all(|load| load.pressure().is_moderate(now_ns))
     }
 
     /// The classes that have been at the device at any time since then.
@@ -227,12 +238,15 @@ impl Device {
     }
 
     fn load(&self, now_ns: u64) -> Load {
-        let mut load = Load { is_light: true, shards: self.shards.len(), ..Load::default() };
+        let mut load =
+            Load { is_light: true, is_moderate: true, shards: self.shards.len(), ..Load::default() };
         let mut produced_ms = 0;
         for shard in &self.shards {
             produced_ms = produced_ms.max(shard.produced_ms.load(Relaxed));
             load.is_writing |= shard.writes.load(SeqCst) > 0;
-            load.is_light &= Pressure(shard.pressure.load(Relaxed)).is_light(now_ns);
+            let pressure = shard.pressure();
+            load.is_light &= pressure.is_light(now_ns);
+            load.is_moderate &= pressure.is_moderate(now_ns);
             let completed_ns = shard.completed_ns.load(Relaxed);
             if completed_ns > load.completed_ns.unwrap_or(0) {
                 (load.completed_ns, load.took_ns) = (Some(completed_ns), shard.took_ns.load(Relaxed));

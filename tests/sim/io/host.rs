@@ -217,6 +217,7 @@ impl Host {
             self.load.debts[class as usize] = debt(class, used);
         }
         self.load.is_light = self.pressures.iter().all(|pressure| pressure.is_light(self.now_ns));
+        self.load.is_moderate = self.pressures.iter().all(|pressure| pressure.is_moderate(self.now_ns));
         self.load.is_writing = self.commits_in_flight > 0 || has(Bug::CommitNeverEnds);
         self.scheduler
             .observe(self.now_ns, if has(Bug::CommitsUnpublished) { Load::default() } else { self.load });

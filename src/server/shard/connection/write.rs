@@ -21,6 +21,8 @@ const WRITE_SLICES_MAX: usize = 256;
 /// The most bytes in one write while commits are being written. The shard polls for I/O between two such writes. Otherwise a
 /// consumer that reads a backlog from memory would delay every step of a produce by a whole response.
 const WRITE_BYTES_BESIDE_COMMITS_MAX: usize = 128 << 10;
+/// The same beside a moderate load. Each write wakes the consumer, and the smaller size costs a third of the shard's rate.
+const WRITE_BYTES_BESIDE_MODERATE_LOAD_MAX: usize = 512 << 10;
 
 pub(super) fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
     match part {
@@ -138,23 +140,35 @@ fn write(
     must_yield: &mut bool,
 ) -> Result<usize, IoError> {
     let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
-    let (mut count, mut room) = (0, WRITE_BYTES_BESIDE_COMMITS_MAX);
+    let (mut count, mut length, mut limit) = (0, 0, None);
     for (slice, piece) in slices.iter_mut().zip(pieces) {
         let bytes = &part_bytes(&piece.part)[if count == 0 { skip } else { 0 }..];
         count += 1;
-        if bytes.len() > room {
-            if is_disk_busy(shard) {
+        if length + bytes.len() > WRITE_BYTES_BESIDE_COMMITS_MAX {
+            let room = *limit.get_or_insert_with(|| write_bytes_max(shard)) - length;
+            if bytes.len() > room {
                 (*slice, *must_yield) = (IoSlice::new(&bytes[..room]), true);
                 break;
             }
-            room = usize::MAX;
         }
         *slice = IoSlice::new(bytes);
-        room -= bytes.len();
+        length += bytes.len();
     }
     let result = conn.transport.write_vectored(&slices[..count]);
     *must_yield &= result.is_ok();
     result
+}
+
+fn write_bytes_max(shard: &Shard) -> usize {
+    let now_ns = shard.timing.now_ns();
+    if !is_disk_busy(shard) {
+        usize::MAX
+    } else if shard.storage.volumes().all(|volume| shard.shared.data_dirs[volume].device.is_moderate(now_ns))
+    {
+        WRITE_BYTES_BESIDE_MODERATE_LOAD_MAX
+    } else {
+        WRITE_BYTES_BESIDE_COMMITS_MAX
+    }
 }
 
 /// Shrinks the first response that holds memory to its unsent records, because the client is slow to read the rest.
