@@ -101,13 +101,18 @@ pub fn recent(turn: &mut Turn) -> Outcome<()> {
     let (topic, other) = (Topic::new(&server, "recent"), Topic::new(&server, "trickle"));
     topic.create(RECENT_PARTITIONS, &[])?;
     let producer = Recording::start(&other, TRICKLE, 0.5, LOAD_SECONDS_MAX)?;
+    let began_ns = monotonic_ns();
     topic.fill(RECENT_PARTITIONS, RECENT_BYTES * turn.setup.scale.timed(1.0).min(1.0))?;
+    let filled_s = seconds_since(began_ns);
     for (metric, readers) in
         [("1_reader_mb_per_s", 1), ("1_reader_again_mb_per_s", 1), ("4_readers_mb_per_s", READERS)]
     {
         turn.record_own(metric, consume(&topic, readers)?.1);
     }
-    producer.stop()?;
+    let intervals = producer.stop()?;
+    let beside_readers =
+        timeline::merge(intervals.iter().filter(|interval| interval.span.start >= filled_s))?;
+    turn.record_own("producer_p99_ms", timeline::quantile_ms(&beside_readers, 0.99));
     turn.record_own("4_readers_without_producer_mb_per_s", consume(&topic, READERS)?.1);
     Ok(())
 }
