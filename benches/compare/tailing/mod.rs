@@ -42,8 +42,9 @@ pub struct TailingArgs {
     /// Keys of the records
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "none,random")]
     keys: Vec<Keys>,
-    /// Records per second
+    /// Records per second; 300 with --lockstep, which cannot send many more
     #[arg(long, value_name = "N", default_value_t = 5000, value_parser = value_parser!(u32).range(1..))]
+    #[arg(default_value_if("lockstep", "true", "300"))]
     rate: u32,
     /// Send a record only when the last one is delivered, and count what it costs; needs root and perf
     #[arg(long)]
