@@ -59,7 +59,7 @@ mod tests {
         for (per_s, kib, took_ms, is_light, is_moderate) in [
             (100, 4, 1, true, true),
             (305, 16, 1, false, true),
-            (15, 1_024, 1, false, true),
+            (60, 256, 1, false, true),
             (1_000, 4, 0, false, false),
             (30, 1_024, 1, false, false),
             (100, 4, 8, false, false),

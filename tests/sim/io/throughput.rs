@@ -56,6 +56,7 @@ fn a_trickle_leaves_each_class_most_of_the_drive() {
 fn the_share_of_reads_beside_loaded_shards_follows_their_number() {
     let job = Request { class: Class::Read, operation: Operation::Read, bytes: 1 << 20 };
     for (shards, expected) in [(1, 3..15), (8, 20..60), (32, 70..101)] {
-        assert!(expected.contains(&percent(Commits { shards, pause_ns: Some(1_000_000), ..NONE }, job, 32)));
+        let commits = Commits { shards, bytes: 16 << 10, pause_ns: Some(1_000_000) };
+        assert!(expected.contains(&percent(commits, job, 32)));
     }
 }
