@@ -10,7 +10,9 @@
 //! | `compacted` | the same for a compacted topic |
 //! | `rig` | the scenarios |
 //! | `saturated` | cuts of one and of three brokers whose drives are at their limits |
+//! | `backlog` | no cut: a consumer that is behind on such a drive |
 
+mod backlog;
 mod broker;
 mod compacted;
 mod load;
