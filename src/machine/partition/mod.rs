@@ -44,6 +44,7 @@
 //! | `purge` | followers that may have missed tombstones which compaction has removed |
 //! | `seed` | which fetches a leader accepts; tiered partitions, whose followers may start at the archive end |
 //! | `position` | an LSN together with its volume |
+//! | `pending` | the connections that have something to send |
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
 //! | `compat` | legacy: the released views of `Action` and `Replication` |
