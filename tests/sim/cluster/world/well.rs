@@ -31,6 +31,13 @@ impl World {
         if leader.led_epoch() != Some(record.leader_epoch) {
             return Some(format!("{key}: its leader does not know epoch {}", record.leader_epoch));
         }
+        let has_old_key = |id: &&i32| {
+            let mut shards = self.nodes[**id as usize].shards().iter();
+            shards.any(|shard| shard.manager().image().shard_key(key) != self.image.shard_key(key))
+        };
+        if let Some(id) = record.replicas.iter().find(has_old_key) {
+            return Some(format!("{key}: broker {id} does not know of its move between shards"));
+        }
         if leader.low_watermark() < leader.log_start() {
             return Some(format!("{key}: its leader does not know that records are deleted everywhere"));
         }
