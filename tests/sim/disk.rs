@@ -186,7 +186,15 @@ impl State {
 
     fn sync_dir(&mut self, dir: usize) {
         for change in std::mem::take(&mut self.changes) {
-            if change.touches(dir) { self.commit(&change) } else { self.changes.push(change) }
+            if !change.touches(dir) {
+                self.changes.push(change);
+                continue;
+            }
+            // A file's creation cannot become durable after its rename, which would bring its old name back.
+            if let Change::Move { node: moved, .. } = change {
+                self.changes.retain(|earlier| !matches!(earlier, Change::Add { node, .. } if *node == moved));
+            }
+            self.commit(&change);
         }
     }
 

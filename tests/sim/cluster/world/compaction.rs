@@ -216,7 +216,8 @@ fn garbage(replica: Replica<'_>) -> Option<String> {
     let is_orphan = |path: &String| {
         path.rsplit('/').next().and_then(SegmentId::parse).is_some_and(|(id, _)| !segments.contains(&id))
     };
-    replica.volume().disk.files(&layout::partition_dir(&key)).into_iter().find(is_orphan).or_else(|| {
+    let orphan = replica.volume().disk.files(&layout::partition_dir(&key)).into_iter().find(is_orphan);
+    orphan.map(|path| format!("{path} is none of {segments:?}: {state:?}")).or_else(|| {
         let records = replica.records();
         let live = live_offsets(&records, replica.start());
         let dead =

@@ -5,7 +5,7 @@ use crate::counts::Counts;
 use crate::meter::{Limits, Meter};
 use crate::pace;
 use crate::rng::Rng;
-use crate::seeds::{Simulated, run_all};
+use crate::seeds::{Simulated, run_all, run_seed};
 use ringlog_storage::store::VolumeIx;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -111,4 +111,12 @@ impl Simulated for WithMeteredDrives {
 #[test]
 fn seeds() {
     run_all::<WithMeteredDrives>();
+}
+
+/// A move between shards just before the end, and a segment that is set aside before its creation is durable.
+#[test]
+fn rare_seeds() {
+    for seed in [1_001_669, 1_003_460] {
+        run_seed::<WithMeteredDrives>(seed, &mut Counts::new(WithMeteredDrives::EXPECTED));
+    }
 }
