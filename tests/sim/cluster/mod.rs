@@ -443,8 +443,8 @@ fn seeds_with_streams() {
 struct WithDirectories;
 
 impl Simulated for WithDirectories {
-    const SEEDS: u64 = 20;
-    // Not every run of twenty seeds has a move during a reassignment.
+    const SEEDS: u64 = 40;
+    // Not every short run has a move during a reassignment.
     const FIRST: u64 = 21;
     const EXPECTED: &'static [&'static str] = world::directories::EXPECTED;
     const REPEAT: &'static str =
