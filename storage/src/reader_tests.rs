@@ -162,6 +162,24 @@ fn a_read_under_way_outlives_its_file_and_not_a_cut_of_its_log() {
 }
 
 #[test]
+fn a_segment_without_an_index_is_scanned_only_as_far_as_it_is_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let batches: Vec<Vec<u8>> = (0..200).map(|n| batch(n, 1, &[7; 50_000])).collect();
+    let sealed = segment(&disk, 0..200, &batches.concat());
+    for read in [ColdRead { sealed: false, unindexed: sealed.bytes, ..sealed.clone() }, sealed] {
+        let (segments, before) = (Segments::new(4), disk.bytes_read());
+        let is_found = |offset: i64| {
+            let (records, _) = segments.read_records(&disk, &read, offset, 200, 1).unwrap();
+            records.as_bytes() == batches[offset as usize]
+        };
+        assert!([0, 5, 10].into_iter().all(is_found));
+        assert!(disk.bytes_read() - before < read.bytes / 5, "{} bytes", disk.bytes_read() - before);
+        assert!([199, 3, 100].into_iter().all(is_found));
+    }
+}
+
+#[test]
 fn offsets_that_cannot_be_right_end_the_index_that_is_built_again() {
     // Bytes of the second batch's base offset, of which no checksum knows: too high, too low.
     for (at, to) in [(3, 1), (7, 2)] {

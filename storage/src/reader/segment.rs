@@ -10,7 +10,8 @@ use crate::reader::Searcher;
 use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The size of a read that looks for headers.
 const SCAN_BYTES: u64 = 128 << 10;
@@ -19,11 +20,12 @@ const SCAN_BYTES: u64 = 128 << 10;
 pub(super) struct Segment {
     path: String,
     pub file: Arc<dyn File>,
-    /// Of a sealed segment, all of it. Of an open one, what its index file covers.
+    /// What the index file covers: normally all of a sealed segment, and the beginning of an open one.
     index: SegmentIndex,
-    /// The index of all that an earlier process wrote to an open segment, once a read needs it. The store knows the rest.
-    completed: OnceLock<SegmentIndex>,
-    /// The bytes that a complete index covers. It ends early at a corrupt batch.
+    /// The same, extended by scanning headers as far as reads have needed it. It is locked during a scan.
+    extended: Mutex<Option<SegmentIndex>>,
+    extended_bytes: AtomicUsize,
+    /// The bytes that a complete index covers. The store indexes the rest. An index ends early at a corrupt batch.
     indexed: u64,
     is_sealed: bool,
     /// For scans of headers. Records go into the buffers of the shard that reads them.
@@ -42,35 +44,47 @@ impl Segment {
             path: read.location.log_path().to_owned(),
             file,
             index: SegmentIndex::new(read.base),
-            completed: OnceLock::new(),
+            extended: Mutex::default(),
+            extended_bytes: AtomicUsize::new(0),
             indexed: Segment::indexed_for(read),
             is_sealed: read.sealed,
             buffers: buffers.clone(),
         };
-        let stored = segment.stored(disk, read);
-        segment.index = if read.sealed { segment.scanned(stored) } else { stored };
+        segment.index = segment.stored(disk, read);
         Ok(segment)
     }
 
-    /// A batch boundary shortly before `offset`. Only an offset beyond the index file makes it scan an open segment.
+    /// A batch boundary shortly before `offset`. Beyond the index file it scans up to there and no further, so a sequential
+    /// reader scans only what it has just read.
     pub fn floor(&self, offset: i64) -> Place {
-        if offset <= self.index.end_offset() {
-            self.index.floor(offset)
-        } else {
-            self.complete_index().floor(offset)
-        }
+        self.with_index_to(offset, |index| index.floor(offset))
     }
 
-    pub fn complete_index(&self) -> &SegmentIndex {
-        if self.is_sealed {
-            &self.index
-        } else {
-            self.completed.get_or_init(|| self.scanned(self.index.clone()))
-        }
+    pub fn with_complete_index<T>(&self, query: impl FnOnce(&SegmentIndex) -> T) -> T {
+        self.with_index_to(i64::MAX, query)
     }
 
     pub fn index_bytes(&self) -> usize {
-        self.index.encoded_bytes() + self.completed.get().map_or(0, SegmentIndex::encoded_bytes)
+        self.index.encoded_bytes() + self.extended_bytes.load(Ordering::Relaxed)
+    }
+
+    fn covers(&self, index: &SegmentIndex, offset: i64) -> bool {
+        offset <= index.end_offset() || index.log_bytes() >= self.indexed
+    }
+
+    /// Queries an index that reaches `offset`, unless a batch before it is damaged. The read of that batch reports the damage.
+    fn with_index_to<T>(&self, offset: i64, query: impl FnOnce(&SegmentIndex) -> T) -> T {
+        if self.covers(&self.index, offset) {
+            return query(&self.index);
+        }
+        let mut extended = self.extended.lock().unwrap_or_else(PoisonError::into_inner);
+        let (index, mut scan) = (extended.get_or_insert_with(|| self.index.clone()), Scan::new(self));
+        while !self.covers(index, offset)
+            && let Ok(Some(info)) = scan.whole(index.log_bytes(), self.indexed)
+            && index.try_append(&info, SCAN_INTERVAL_BYTES)
+        {}
+        self.extended_bytes.store(index.encoded_bytes(), Ordering::Relaxed);
+        query(index)
     }
 
     /// Whether this is what a read needs: the segment may have been sealed, or cut, since it was opened.
@@ -97,18 +111,6 @@ impl Segment {
         let whole = SegmentIndex::decode(&bytes, read.base, read.bytes).ok().filter(|_| read.sealed);
         let stored = whole.or_else(|| SegmentIndex::decode_beginning(&bytes, read.base, self.indexed));
         stored.map_or_else(|| SegmentIndex::new(read.base), SegmentIndex::thinned)
-    }
-
-    /// The index, gone on with by reading the headers of what it does not know, as far as there are batches: what is
-    /// damaged is for those who read it.
-    fn scanned(&self, mut index: SegmentIndex) -> SegmentIndex {
-        let mut scan = Scan::new(self);
-        while let Ok(Some(info)) = scan.whole(index.log_bytes(), self.indexed) {
-            if !index.try_append(&info, SCAN_INTERVAL_BYTES) {
-                break;
-            }
-        }
-        index
     }
 
     pub fn too_short(&self, at: u64) -> io::Error {
@@ -143,7 +145,8 @@ impl Segment {
 
     /// Continues a search with the records at `offsets`.
     pub fn search(&self, read: &ColdRead, offsets: &Range<i64>, searcher: &mut Searcher) -> io::Result<()> {
-        let mut at = read.start.unwrap_or_else(|| self.complete_index().time_floor(searcher.timestamp()));
+        let time_floor = || self.with_complete_index(|index| index.time_floor(searcher.timestamp()));
+        let mut at = read.start.unwrap_or_else(time_floor);
         let mut scan = Scan::new(self);
         let batches = std::iter::from_fn(|| {
             let header = scan.at(at, read).transpose()?;

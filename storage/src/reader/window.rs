@@ -106,7 +106,7 @@ impl ScanWindow {
         };
         let first = read.offsets.start;
         if let Some(since_ms) = read.since_ms.filter(|_| plan.start.is_none()) {
-            let newer = segment.complete_index().time_floor(since_ms).offset;
+            let newer = segment.with_complete_index(|index| index.time_floor(since_ms).offset);
             if newer > first {
                 return Ok((Scanned::Older, newer));
             }
@@ -125,8 +125,10 @@ impl ScanWindow {
         }
         match self.read_from(&segment, plan, read, from) {
             Err(error) if is_damage(&error) => {
-                let mut entries = segment.complete_index().entries().map(|(place, _)| place.offset);
-                Ok((Scanned::Damaged(error), entries.find(|offset| *offset > first).unwrap_or(plan.end)))
+                let next = segment.with_complete_index(|index| {
+                    index.entries().map(|(place, _)| place.offset).find(|offset| *offset > first)
+                });
+                Ok((Scanned::Damaged(error), next.unwrap_or(plan.end)))
             }
             result => result,
         }
