@@ -2,6 +2,7 @@
 //!
 //! A pool may always grow to a few threads of its own. Beyond those it borrows from an allowance that all pools of the
 //! process share, so a single busy shard has many jobs in progress, and a hundred shards do not have thousands of threads.
+//! Direct writes have an allowance of their own.
 //!
 //! One spawner thread starts all workers. An executor does not start them itself: it would stall meanwhile, and the worker
 //! would inherit the core that the executor is pinned to. If a task limit leaves a pool without any worker, the spawner runs
@@ -9,6 +10,7 @@
 
 use crate::clock::monotonic_ms;
 use crate::logging;
+use ringlog_storage::store::DIRECT_WRITES_MAX;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -22,6 +24,9 @@ use std::time::Duration;
 const OWN_THREADS_MAX: usize = 4;
 /// Threads that all pools together may borrow.
 const SHARED_THREADS_MAX: usize = 16;
+/// The same for direct writes. Without io_uring each blocks a thread, and one that waits for a thread leaves its share of
+/// the drive to readers.
+const DIRECT_THREADS_MAX: usize = 2 * DIRECT_WRITES_MAX;
 /// A worker ends after it has been idle for this long, unless it is the last of its pool.
 const IDLE_MS: u64 = 5_000;
 
@@ -71,6 +76,7 @@ impl Allowance {
 }
 
 static ALLOWANCE: Allowance = Allowance::new(OWN_THREADS_MAX, SHARED_THREADS_MAX);
+static DIRECT_ALLOWANCE: Allowance = Allowance::new(OWN_THREADS_MAX, DIRECT_THREADS_MAX);
 /// Receives a pool for each worker that is to be started.
 static SPAWNER: OnceLock<mpsc::Sender<Arc<Shared>>> = OnceLock::new();
 
@@ -85,8 +91,12 @@ pub(super) fn start(shards: usize, spare_tasks: u64) -> io::Result<()> {
     // Each shard has four pools, and the control executor has one.
     let pools = 4 * shards + 1;
     let more = (spare / pools).min(OWN_THREADS_MAX - 1);
-    ALLOWANCE.own_max.store(1 + more, Ordering::Relaxed);
-    ALLOWANCE.shared_max.store((spare - more * pools).min(SHARED_THREADS_MAX), Ordering::Relaxed);
+    let mut left = spare - more * pools;
+    for (allowance, max) in [(&ALLOWANCE, SHARED_THREADS_MAX), (&DIRECT_ALLOWANCE, DIRECT_THREADS_MAX)] {
+        allowance.own_max.store(1 + more, Ordering::Relaxed);
+        allowance.shared_max.store(left.min(max), Ordering::Relaxed);
+        left = left.saturating_sub(max);
+    }
     spawner().map(|_| ())
 }
 
@@ -157,6 +167,11 @@ impl Pool {
     /// A pool without threads. Its threads will have this name.
     pub(crate) fn new(name: &'static str) -> Pool {
         Pool::within(name, &ALLOWANCE)
+    }
+
+    /// As [`new`](Self::new), within the allowance for direct writes.
+    pub(crate) fn for_direct_writes(name: &'static str) -> Pool {
+        Pool::within(name, &DIRECT_ALLOWANCE)
     }
 
     /// A pool of at most so many threads, which borrows none.

@@ -105,11 +105,17 @@ pub(crate) async fn blocking_in_pool<T: Send + 'static>(
     spawn_detached(job).await
 }
 
+fn new_set() -> [Pool; THREAD_NAMES.len()] {
+    let mut pools = THREAD_NAMES.map(Pool::new);
+    pools[Lane::Direct as usize] = Pool::for_direct_writes(THREAD_NAMES[Lane::Direct as usize]);
+    pools
+}
+
 async fn run_on<T: Send + 'static>(set: usize, lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, result) = oneshot::channel();
     POOLS.with_borrow_mut(|sets| {
         if sets.len() <= set {
-            sets.resize_with(set + 1, || THREAD_NAMES.map(Pool::new));
+            sets.resize_with(set + 1, new_set);
         }
         sets[set][lane as usize].submit(move || drop(sender.send(work())));
     });
@@ -165,6 +171,19 @@ mod tests {
         for lane in [Lane::Wal, Lane::Store] {
             passes(2, lane, [Lane::Wal, Lane::Store]);
         }
+    }
+
+    #[test]
+    fn all_direct_writes_of_a_shard_run_at_once() {
+        use ringlog_storage::store::DIRECT_WRITES_MAX;
+        let run = || async {
+            let barrier = Arc::new(std::sync::Barrier::new(DIRECT_WRITES_MAX));
+            for barrier in std::iter::repeat_n(barrier, DIRECT_WRITES_MAX) {
+                spawn(blocking_in(Lane::Direct, move || _ = barrier.wait()));
+            }
+            finish().await;
+        };
+        executor::run(run());
     }
 
     #[test]
