@@ -1,11 +1,14 @@
 //! A consumer that does not read, or a file that cannot be read, delays no other client.
 
+use crate::replication::{addresses, replicated, whole};
 use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use ringlog_tests::broker::{Broker, Start, folder};
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
+use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{files, partition_folder};
 use ringlog_tests::requests::{FETCH, KEPT_FROM, batches, fetch, fetched, record};
+use ringlog_tests::writer::Writer;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -135,4 +138,29 @@ fn a_hung_read_does_not_withhold_the_records_of_another_drive() {
     assert!(Command::new("mkfifo").arg(&segment).status().unwrap().success());
     let response = client.call(&fetch(0, 1, &[("hung", 0, 0), ("healthy", 0, 0)]), FETCH);
     assert!(matches!(results(&response)[..], [(_, false), (0, true)]));
+}
+
+/// The first append after a restart reads the last block of the log.
+#[test]
+fn a_leader_whose_drive_hangs_in_a_read_hands_over() {
+    let mut cluster = Cluster::start_with_dirs(3, 2, &[]);
+    replicated(&mut cluster.client(1), "t", 1);
+    let (leader, mut writer) = (whole(&cluster, "t"), Writer::new(&addresses(&cluster), "t", 0));
+    eventually("a record is acknowledged", || writer.write(after(Duration::from_secs(1))));
+    cluster.take(leader).stop();
+    cluster.start_again(&[leader]);
+    eventually("the broker leads again", || {
+        cluster.client(leader).elect("t", 0..1, 0);
+        whole(&cluster, "t") == leader
+    });
+    let segment = first_segment(&mut cluster.client(leader), "t", 0);
+    fs::remove_file(&segment).unwrap();
+    assert!(Command::new("mkfifo").arg(&segment).status().unwrap().success());
+    eventually("another leader acknowledges", || writer.write(after(Duration::from_secs(1))));
+    cluster.broker(leader % 3 + 1).wait_stderr("the drive hangs", 1);
+}
+
+fn after(time: Duration) -> impl Fn() -> bool {
+    let deadline_ms = ringlog::clock::monotonic_ms() + time.as_millis() as u64;
+    move || ringlog::clock::monotonic_ms() >= deadline_ms
 }

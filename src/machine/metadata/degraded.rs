@@ -57,7 +57,7 @@ impl fmt::Display for Degradation {
         let what = match self.symptom {
             Symptom::ProcessPauses => "the process is paused",
             Symptom::DriveStalls => "the drive stalls",
-            Symptom::DriveHangs => return f.write_str("the drive completes no writes"),
+            Symptom::DriveHangs => return f.write_str("the drive hangs"),
         };
         write!(f, "{what} for {} ms each second (peers: {} ms)", self.lost_ms, self.peers_lost_ms)
     }

@@ -207,7 +207,7 @@ impl Executor {
             log_has_reserve: self.writer.has_reserve(),
             disk: DiskState {
                 is_full: node.data_dirs.is_full(),
-                is_stalled: node.data_dirs.is_stalled(),
+                is_stalled: node.data_dirs.online().iter().any(DataDir::is_hung),
                 is_slow: node.pulses.iter().any(|pulse| pulse.is_disk_slow()),
             },
             usage: usage(node),

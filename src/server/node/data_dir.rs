@@ -131,7 +131,7 @@ impl DataDir {
             directory: self.id,
             stalled_ms: self.stalls.total_ms(),
             written_bytes: self.written_bytes(),
-            hangs: self.is_stalled(),
+            hangs: self.is_hung(),
         }
     }
 }
