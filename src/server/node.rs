@@ -7,6 +7,7 @@
 //! | `data_dirs` | all data directories, and their devices |
 //! | `index_list` | the key index files of a data directory, at a start and a stop |
 //! | `image_changes` | the differences between the latest images |
+//! | `links` | packet loss towards each peer, and whether the controller responds |
 //! | `control_message` | the messages to the control executor |
 //! | `exit` | ends the process |
 //! | `slot` | a value that an embedding program may own |
@@ -20,6 +21,7 @@ mod data_dirs;
 mod exit;
 mod image_changes;
 mod index_list;
+mod links;
 mod slot;
 
 pub use compat::Node;
@@ -117,6 +119,7 @@ pub(crate) struct ControlPlane {
     pub counters: Arc<ClusterCounters>,
     pub peers: Arc<PeerMetrics>,
     pub image_changes: image_changes::ImageChanges,
+    pub links: links::Links,
 }
 
 /// What the replica managers of all shards share.
@@ -181,6 +184,7 @@ impl<M> SharedState<M> {
             pulses: per_shard(shards + 1),
             control_plane: ControlPlane {
                 image_changes: Default::default(),
+                links: Default::default(),
                 leader: AtomicI32::new(NOBODY).into(),
                 counters: Arc::default(),
                 peers: Arc::default(),

@@ -18,6 +18,7 @@
 //! | `Effect(ShutdownComplete)`, `Effect(Exit(_))` | ends the process with `crash` |
 //! | `Effect(Plan(job))` | runs the job, at once or later, and calls `node().on_planned` |
 //! | `Effect(SampleLoad { .. })` | calls `node().on_load_sampled`, or leaves the balancer without sizes |
+//! | `Effect(SetIsolation(_))` | tells the shards' hosts |
 //! | any other | may ignore it |
 //!
 //! The test at the end of this file is a complete small world.
@@ -26,11 +27,11 @@ use bytes::Bytes;
 use ringlog_machine::config::{QuorumConfig, Settings};
 use ringlog_machine::consensus::log::{Snapshot, Stored};
 use ringlog_machine::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
-use ringlog_machine::control::DriveSample;
 use ringlog_machine::control::{
     Call, Config, ControlNode, DiskState, Effect, IdConflict, Request, Sample, Token, Usage, encode_snapshot,
     founding_snapshot,
 };
+use ringlog_machine::control::{DriveSample, LinkSample};
 use ringlog_machine::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
 use ringlog_machine::peer::Identity;
 use ringlog_machine::peer::plan::LISTENER;
@@ -199,6 +200,7 @@ pub struct ControlHost {
     pub connected: Vec<i32>,
     pub disk: DiskState,
     pub drive: DriveSample,
+    pub links: Vec<LinkSample>,
     pub paused_ms: u64,
     pub usage: Usage,
     /// The durable log. Clone it to copy the disk.
@@ -221,6 +223,7 @@ impl ControlHost {
             connected,
             disk: DiskState::default(),
             drive: DriveSample::default(),
+            links: Vec::new(),
             paused_ms: 0,
             usage: Usage::default(),
             stored: Stored::default(),
@@ -315,6 +318,7 @@ impl ControlHost {
                 usage: self.usage,
                 paused_ms: self.paused_ms,
                 drives: &[self.drive],
+                links: &self.links,
             };
             process.node.tick(now_ms, &sample);
         }

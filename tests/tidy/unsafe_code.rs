@@ -28,6 +28,7 @@ const MAY: &[(&str, &str)] = &[
         "reads the counters of io_uring rings from a mapping that the kernel writes",
     ),
     ("src/server/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
+    ("src/server/transport/tcp_info.rs", "reads a socket option whose size depends on the kernel"),
     ("src/server/transport/timestamp.rs", "receives a timestamp with recvmsg"),
     ("src/server/security/kerberos/gssapi.rs", "loads and calls the system's GSSAPI library"),
     ("src/server/runtime/fd.rs", "registers a descriptor with tokio"),

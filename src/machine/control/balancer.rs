@@ -6,7 +6,7 @@
 
 use super::Event;
 use super::context::Context;
-use super::outliers::Outliers;
+use super::demotions::Demotions;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
 use super::queries::{BalanceResult, Sender};
@@ -50,7 +50,7 @@ pub(super) struct Balancer {
     observations: Observations,
     planning: Planning,
     preferred: PreferredLeaders,
-    pub outliers: Outliers,
+    pub demotions: Demotions,
     /// No outliers are checked before this time, unless the last change has its reply.
     next_health_ms: u64,
     /// The generation of the plan whose command has no result yet.
@@ -75,7 +75,7 @@ impl Balancer {
             observations: Observations::new(cx.now_ms, cx.image(), config(cx)),
             planning: Planning::default(),
             preferred: PreferredLeaders::new(cx),
-            outliers: Outliers::default(),
+            demotions: Demotions::default(),
             next_health_ms: 0,
             submitted_plan: None,
             proposed: None,
@@ -221,7 +221,7 @@ impl Balancer {
         let demotes = || image.resolve_broker_config(cx.node_id(), &cx.config.settings).demotes;
         if image.metadata_level() >= LEVEL_13
             && cx.now_ms >= self.next_health_ms
-            && let Some(change) = self.outliers.check((cx.now_ms, cx.wall_ms()), image, demotes)
+            && let Some(change) = self.demotions.check((cx.now_ms, cx.wall_ms()), image, demotes)
         {
             self.next_health_ms = cx.now_ms + HEALTH_TIMEOUT_MS;
             self.outputs.push(Output::Submit(Command::SetHealth(change)));

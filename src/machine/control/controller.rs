@@ -192,7 +192,7 @@ impl ActiveController {
     pub(super) fn on_heartbeat(&mut self, cx: &Context, request: HeartbeatRequest) -> Option<Beaten> {
         let heartbeat = request.heartbeat();
         if let Some(balancer) = &mut self.balancer {
-            balancer.outliers.on_report(heartbeat.id, request.health);
+            balancer.demotions.on_report(heartbeat.id, request.health);
         }
         self.sessions.heartbeat(cx.now_ms, &heartbeat, cx.image(), &mut self.commands)
     }

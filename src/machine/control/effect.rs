@@ -68,6 +68,8 @@ pub enum Effect {
     Reconfigure(Arc<Image>),
     /// The broker is unfenced for the first time, and may accept clients.
     Serving,
+    /// The broker has lost or regained contact with the cluster.
+    SetIsolation(Isolation),
     /// The controlled shutdown is over.
     ShutdownComplete,
     /// The result of `propose`. If the command was committed, every shard has applied it.
@@ -128,6 +130,18 @@ pub struct PeerView {
     pub others: Vec<Place>,
     /// Whether the shards are running, so that followers can connect to them.
     pub has_shards: bool,
+}
+
+/// Whether a broker has gone a session timeout without a response from the controller.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// It has not.
+    #[default]
+    None,
+    /// It has, so other brokers may lead its partitions: see [`Host::lacks_controller`](crate::replica::Host::lacks_controller).
+    NoController,
+    /// It has, and knows that it is fenced. It is not ready, and its clients get their new leaders from it.
+    Fenced,
 }
 
 /// Why the process must end.

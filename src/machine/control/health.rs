@@ -1,5 +1,6 @@
 //! How much time this broker loses to pauses and to stalling drives. Each heartbeat carries the summary.
 
+use super::links::{LinkHealth, LinkMeter};
 use super::{DriveSample, Sample};
 use crate::controller::{BrokerLoad, Heartbeat, Wants};
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,7 @@ use uuid::Uuid;
 
 const INTERVAL_MS: u64 = 1_000;
 /// A summary covers this many intervals, so it ignores a single event.
-const INTERVALS: usize = 5;
+pub(super) const INTERVALS: usize = 5;
 /// Stalls count if they occur in this many intervals in a row: a single one can span two.
 const SUSTAINED: usize = 3;
 
@@ -20,6 +21,8 @@ pub(super) struct Health {
     /// The record bytes received and sent. A shard that is busy with them sees its commits complete late.
     pub traffic_bytes: u64,
     pub drives: Vec<DriveHealth>,
+    #[serde(default)]
+    pub links: LinkHealth,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -96,6 +99,7 @@ pub(super) struct HealthMeter {
     paused: Rates,
     traffic: Rates,
     drives: Vec<DriveMeter>,
+    pub links: LinkMeter,
 }
 
 impl HealthMeter {
@@ -107,6 +111,7 @@ impl HealthMeter {
             return;
         }
         self.since_ms = now_ms;
+        self.links.push(sample.links);
         self.paused.push(sample.paused_ms, elapsed_ms);
         self.traffic.push(sample.usage.received_bytes + sample.usage.sent_bytes, elapsed_ms);
         for DriveMeter { latest, stalled, written } in &mut self.drives {
@@ -135,6 +140,7 @@ impl HealthMeter {
             paused_ms_mean: self.paused.mean(INTERVALS),
             traffic_bytes: self.traffic.mean(SUSTAINED),
             drives: self.drives.iter().map(drive).collect(),
+            links: self.links.summary(),
         }
     }
 }
@@ -184,6 +190,7 @@ mod tests {
                 paused_ms_mean: 4,
                 traffic_bytes: 5,
                 drives: vec![DriveHealth::default()],
+                links: LinkHealth { count: 2, losses: [(3, 50)].into() },
             },
         );
         assert_eq!(rpc::decode(&rpc::encode(&request)), Some(heartbeat));

@@ -58,6 +58,27 @@ pub struct Sample<'a> {
     pub paused_ms: u64,
     /// The online data directories, always in the same order.
     pub drives: &'a [DriveSample],
+    /// The peers with which the shards have had a connection.
+    pub links: &'a [LinkSample],
+}
+
+/// The totals of the shards' connections with one peer.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkSample {
+    pub peer: i32,
+    /// TCP segments with data.
+    pub sent: u64,
+    /// The retransmissions among them, without those that the peer has reported as duplicates.
+    pub lost: u64,
+    /// How often a connection was found with a segment that had timed out repeatedly.
+    pub stuck: u64,
+}
+
+impl LinkSample {
+    #[must_use]
+    pub fn to(peer: i32) -> LinkSample {
+        LinkSample { peer, ..LinkSample::default() }
+    }
 }
 
 /// The drive of a data directory.
@@ -80,7 +101,7 @@ impl DriveSample {
 pub struct DiskState {
     /// Records are refused for lack of space.
     pub is_full: bool,
-    /// A commit has been waiting for longer than a replica may lag.
+    /// A commit has been waiting for longer than a replica may lag, or a read hangs.
     pub is_stalled: bool,
     /// A commit is late, but may not count as stalled yet.
     pub is_slow: bool,

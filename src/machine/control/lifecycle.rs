@@ -97,6 +97,8 @@ impl Lifecycle {
     #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
         self.health.measure(cx.now_ms, sample);
+        let is_up = self.is_serving() && self.is_in_touch(cx);
+        self.health.links.forget_unless(|peer| is_up && cx.image().is_unfenced(peer));
         let mut disk = sample.disk;
         if cx.image().metadata_level() >= LEVEL_13
             && sample.drives.len() > 1
@@ -211,6 +213,11 @@ impl Lifecycle {
     /// Whether the controller has answered a heartbeat within the session timeout.
     pub(super) fn is_in_touch(&self, cx: &Context) -> bool {
         self.life.is_in_touch(cx.now_ms)
+    }
+
+    /// Whether a broker that has served clients has lost contact with the controller.
+    pub(super) fn is_out_of_touch(&self, cx: &Context) -> bool {
+        self.has_served && !self.is_in_touch(cx)
     }
 
     pub(super) fn next_deadline(&self) -> Option<u64> {

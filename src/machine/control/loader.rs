@@ -36,7 +36,7 @@ impl Loader {
         &self.image
     }
 
-    fn newest(&self) -> &Arc<Image> {
+    pub(super) fn newest(&self) -> &Arc<Image> {
         self.lookahead.as_ref().unwrap_or(&self.image)
     }
 

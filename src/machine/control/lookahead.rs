@@ -1,9 +1,11 @@
-//! A broker whose disk is stalled cannot append to the metadata log, so its shards would keep leading partitions that have
-//! moved to other brokers. It fetches the committed entries from a peer instead, for the shards alone.
+//! A broker whose disk is stalled, or that cannot reach the controller, does not advance its metadata log. Its shards would
+//! keep leading partitions that have moved to other brokers. It fetches the committed entries from a peer instead, for the
+//! shards alone.
 
 use super::context::Context;
 use super::rpc::{self, Purpose};
-use super::{Sample, Token};
+use super::{Effect, Isolation, Sample, Token};
+use crate::metadata::BrokerState;
 
 /// A write to the metadata log that takes this long counts as stalled.
 const STALLED_MS: u64 = 500;
@@ -15,22 +17,38 @@ const FETCH_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct Lookahead {
     next_fetch_ms: u64,
+    /// Selects the peer.
+    turn: usize,
+    isolation: Isolation,
 }
 
 impl Lookahead {
-    /// Fetches from the leader, or from the other nodes in turn if this node leads or knows no leader.
-    pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
+    /// Fetches from the leader, or from the other nodes in turn if this node leads or reaches no leader.
+    pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>, is_out_of_touch: bool) {
+        self.publish_isolation(cx, is_out_of_touch);
         let is_log_stalled =
             cx.consensus.writes_since_ms().is_some_and(|since| cx.now_ms >= since + STALLED_MS);
-        if !(is_log_stalled || sample.disk.is_stalled) || cx.now_ms < self.next_fetch_ms {
+        if !(is_log_stalled || sample.disk.is_stalled || is_out_of_touch) || cx.now_ms < self.next_fetch_ms {
             return;
         }
         self.next_fetch_ms = cx.now_ms + FETCH_INTERVAL_MS;
-        let leader = cx.consensus.role().leader.filter(|leader| *leader != cx.node_id());
-        let turn =
-            usize::try_from(cx.now_ms / FETCH_INTERVAL_MS).unwrap_or(0) % sample.connected.len().max(1);
-        if let Some(to) = leader.or_else(|| sample.connected.get(turn).copied()) {
+        let leader = cx.consensus.role().leader.filter(|leader| *leader != cx.node_id() && !is_out_of_touch);
+        self.turn += 1;
+        let next = || sample.connected.get(self.turn % sample.connected.len().max(1)).copied();
+        if let Some(to) = leader.or_else(next) {
             cx.request(to, Purpose::Fetch, rpc::encode(&cx.loader.newest_index()), FETCH_TIMEOUT_MS);
+        }
+    }
+
+    fn publish_isolation(&mut self, cx: &mut Context, is_out_of_touch: bool) {
+        let state = || cx.loader.newest().broker(cx.node_id()).map(|broker| broker.state);
+        let isolation = match is_out_of_touch {
+            false => Isolation::None,
+            true if state() == Some(BrokerState::Fenced) => Isolation::Fenced,
+            true => Isolation::NoController,
+        };
+        if std::mem::replace(&mut self.isolation, isolation) != isolation {
+            cx.emit(Effect::SetIsolation(isolation));
         }
     }
 }

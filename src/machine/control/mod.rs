@@ -19,11 +19,12 @@
 //! | `controller`, `outage` | the active controller: decides commands and keeps broker sessions; its first decision after an outage |
 //! | `balancer`, `planning`, `preferred` | on the active controller: runs the balancer; when it plans; preferred leader elections |
 //! | `queries`, `load_reports` | on every node: read-only requests to the balancer; the reports of log sizes |
-//! | `health`, `outliers` | the time that this broker loses to pauses and stalls; on the active controller: which brokers are degraded |
+//! | `health`, `links` | the time that this broker loses to pauses and stalls; the packets that it loses |
+//! | `outliers`, `demotions` | on the active controller: which brokers are much worse than their peers; which are demoted |
 //! | `ticks` | when the next tick is due |
 //! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
 //! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
-//! | `lookahead` | fetches committed entries for the shards while the local disk is stalled |
+//! | `lookahead` | fetches committed entries for the shards while the local disk is stalled or the controller is unreachable |
 //! | `snapshots` | when to snapshot the image and start a new log file |
 //! | `reads` | linearizable reads (Raft's ReadIndex) |
 //! | `membership` | joining the Raft group, and admitting nodes that join |
@@ -35,11 +36,13 @@ mod balancer;
 mod changes;
 mod context;
 mod controller;
+mod demotions;
 mod effect;
 mod forwarding;
 mod health;
 mod input;
 mod lifecycle;
+mod links;
 mod load;
 mod load_reports;
 mod loader;
@@ -60,8 +63,8 @@ pub mod rpc;
 mod snapshots;
 mod ticks;
 
-pub use effect::{Effect, Event, Exit, PeerView};
-pub use input::{Config, DiskState, DriveSample, Sample, Token};
+pub use effect::{Effect, Event, Exit, Isolation, PeerView};
+pub use input::{Config, DiskState, DriveSample, LinkSample, Sample, Token};
 pub use load::Usage;
 pub use loader::{committed_image, stored_image};
 pub use loader::{encode_snapshot, founding_snapshot};

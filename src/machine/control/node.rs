@@ -325,7 +325,7 @@ impl ControlNode {
         self.controller.tick(cx);
         self.lifecycle.tick(cx, sample);
         self.membership.tick(cx, &self.lifecycle, sample.connected);
-        self.lookahead.tick(cx, sample);
+        self.lookahead.tick(cx, sample, self.lifecycle.is_out_of_touch(cx));
         self.quorum.tick(cx, &mut self.reads);
         self.queries.tick(cx);
         self.load_reports.tick(cx);

@@ -16,12 +16,16 @@ pub struct Subject {
     pub directory: Option<Uuid>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Symptom {
     ProcessPauses,
     DriveStalls,
     DriveHangs,
+    /// On the links to most peers. Level 14.
+    PacketLoss,
+    /// Packet loss whose cause may be at either end. Level 14.
+    LossyLink,
 }
 
 impl Symptom {
@@ -31,7 +35,23 @@ impl Symptom {
             Symptom::ProcessPauses => "process_pauses",
             Symptom::DriveStalls => "drive_stalls",
             Symptom::DriveHangs => "drive_hangs",
+            Symptom::PacketLoss => "packet_loss",
+            Symptom::LossyLink => "lossy_link",
         }
+    }
+
+    /// A degradation changes only to a more severe symptom.
+    pub(crate) fn severity(self) -> u8 {
+        match self {
+            Symptom::LossyLink => 0,
+            Symptom::ProcessPauses | Symptom::DriveStalls => 1,
+            Symptom::PacketLoss => 2,
+            Symptom::DriveHangs => 3,
+        }
+    }
+
+    pub(crate) fn is_network(self) -> bool {
+        matches!(self, Symptom::PacketLoss | Symptom::LossyLink)
     }
 }
 
@@ -39,7 +59,7 @@ impl Symptom {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Degradation {
     pub symptom: Symptom,
-    /// How much of a typical second it loses.
+    /// How much of a typical second it loses, or how many of a thousand packets.
     pub lost_ms: u64,
     /// The same for its median peer.
     pub peers_lost_ms: u64,
@@ -47,7 +67,7 @@ pub struct Degradation {
     pub since_ms: i64,
     /// How long it must be healthy to return.
     pub probation_ms: u64,
-    /// False if it is only reported (`ringlog.demotion.enable`).
+    /// False if it is only reported.
     pub is_demoted: bool,
 }
 
@@ -58,8 +78,17 @@ impl fmt::Display for Degradation {
             Symptom::ProcessPauses => "the process is paused",
             Symptom::DriveStalls => "the drive stalls",
             Symptom::DriveHangs => return f.write_str("the drive hangs"),
+            Symptom::PacketLoss => return write_loss(f, "its links to most peers", self.lost_ms),
+            Symptom::LossyLink => return write_loss(f, "its link to another degraded broker", self.lost_ms),
         };
         write!(f, "{what} for {} ms each second (peers: {} ms)", self.lost_ms, self.peers_lost_ms)
+    }
+}
+
+fn write_loss(f: &mut fmt::Formatter<'_>, links: &str, per_mille: u64) -> fmt::Result {
+    match per_mille {
+        1_000.. => write!(f, "replication is stuck in retransmissions on {links}"),
+        _ => write!(f, "{} % of the packets are lost on {links}", per_mille / 10),
     }
 }
 
@@ -89,7 +118,8 @@ impl HealthChange {
     }
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<HealthChange, DecodeError> {
-        let symptoms = [Symptom::ProcessPauses, Symptom::DriveStalls, Symptom::DriveHangs];
+        use Symptom::{DriveHangs, DriveStalls, LossyLink, PacketLoss, ProcessPauses};
+        let symptoms = [ProcessPauses, DriveStalls, DriveHangs, PacketLoss, LossyLink];
         let subject = Subject { node: r.small()?, directory: r.option(Reader::id)? };
         let degradation = r.option(|r| {
             Ok(Degradation {
@@ -122,6 +152,13 @@ impl<'a> Health<'a> {
             .iter()
             .filter(|(subject, it)| it.is_demoted && subject.directory.is_none())
             .map(|(subject, _)| subject.node)
+    }
+
+    /// Whether a broker is degraded for [`Symptom::PacketLoss`].
+    pub fn loses_packets(self, node: i32) -> bool {
+        self.degraded()
+            .get(&Subject { node, directory: None })
+            .is_some_and(|it| it.symptom == Symptom::PacketLoss)
     }
 
     /// The demotions of a replica's broker and of its directory.

@@ -61,6 +61,22 @@ impl Replication {
         }
     }
 
+    /// Whether this broker leads a partition with followers, and none of them copies its records.
+    pub(crate) fn has_lost_followers(&self, ix: PartitionIx, lag_ms: u64) -> bool {
+        let place = self.replicas.get(&ix).map(|replica| &replica.place);
+        matches!(place, Some(Place::Leading(led)) if led.leads.has_lost_followers(lag_ms))
+    }
+
+    /// The partitions that this shard follows, and in which it has reached the leader's high watermark.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn caught_up<B: CommitBuffer>(&self, store: &Store<B>) -> Vec<PartitionKey> {
+        let caught_up = self.replicas.iter().filter(|(ix, replica)| {
+            matches!(&replica.place, Place::Following(it) if it.has_caught_up(store.end_offset(**ix)))
+        });
+        caught_up.map(|(_, replica)| replica.key).collect()
+    }
+
     /// What is lacking now. Partitions whose followers have everything cost nothing.
     #[must_use]
     pub fn lags<B: CommitBuffer>(&self, now_ms: u64, store: &Store<B>) -> Lags {

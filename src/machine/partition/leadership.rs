@@ -564,6 +564,13 @@ impl Leadership {
         self.isr.len() >= self.min_isr
     }
 
+    /// Whether there are followers, and at the last check all were late and made no progress.
+    pub(super) fn has_lost_followers(&self, lag_ms: u64) -> bool {
+        let is_lost =
+            |it: &Follower| it.is_late(self.looked_ms, lag_ms) && self.looked_ms >= it.moved_ms + lag_ms;
+        !self.followers.is_empty() && self.followers.values().all(is_lost)
+    }
+
     /// Whether another broker has a replica, by the image.
     #[must_use]
     pub fn has_replica(&self, id: i32) -> bool {

@@ -433,6 +433,13 @@ impl<H: Host> ReplicaManager<H> {
         {
             return Err(storage_error("The drive of this partition completes no writes."));
         }
+        if self.host.lacks_controller()
+            && request.is_some_and(AppendRequest::is_client)
+            && self.replication().has_lost_followers(partition.ix, self.config().replica_lag_time_max_ms)
+        {
+            let text = "This broker reaches neither the controller nor the partition's followers.";
+            return Err(Failure::Retriable(AppendError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, text)));
+        }
         let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
             SMALL_BYTES_MAX
         } else {

@@ -70,6 +70,13 @@ pub trait Host {
         0
     }
 
+    /// Whether the broker may have been fenced without learning it. A leader that has also lost all its followers then
+    /// refuses records, because another broker probably leads.
+    #[doc(hidden)]
+    fn lacks_controller(&self) -> bool {
+        false
+    }
+
     /// Whether any shard has written a commit a moment ago.
     fn is_disk_busy(&self, now: Time) -> bool;
 

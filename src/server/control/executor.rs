@@ -213,6 +213,7 @@ impl Executor {
             usage: usage(node),
             paused_ms: PAUSES.total_ms(),
             drives: &node.data_dirs.online().iter().map(DataDir::sample).collect::<Vec<_>>(),
+            links: &node.control_plane.links.samples(),
         };
         self.machine.tick(now_ms, &sample);
         self.metrics.refresh_if_due(now_ms, self.me.node, &self.machine);
@@ -360,6 +361,10 @@ impl Executor {
                 Effect::Plan(job) => self.spawn_plan(*job),
                 Effect::SampleLoad { only_moving } => self.spawn_load_sample(only_moving),
                 Effect::Describe(description) => self.describe(*description),
+                Effect::SetIsolation(isolation) => {
+                    self.node.control_plane.links.set_isolation(isolation);
+                    messages::log_isolation(isolation);
+                }
                 Effect::Event(event) => self.report(&event),
                 Effect::Exit(exit) => self.exit(&exit),
             }

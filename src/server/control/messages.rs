@@ -4,6 +4,7 @@ use crate::logging::{debug, info, warn};
 use crate::shard::NodeState;
 use ringlog_machine::balance;
 use ringlog_machine::consensus::{Part, RefusedFolder, Role};
+use ringlog_machine::control::Isolation;
 use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::files::directories::Inventory;
@@ -68,6 +69,14 @@ pub(super) fn log(me: i32, event: &Event) {
         | Event::Registered { .. }
         | Event::Failover(_)
         | Event::LeadersElected(_) => {}
+    }
+}
+
+pub(super) fn log_isolation(isolation: Isolation) {
+    match isolation {
+        Isolation::None => info!("the controller responds again"),
+        Isolation::NoController => info!("the controller has not responded for a session timeout"),
+        Isolation::Fenced => warn!("this broker is fenced: it cannot reach the controller"),
     }
 }
 

@@ -9,6 +9,7 @@ use super::{Commit, NodeState};
 use crate::host::memory::remote_bytes;
 use crate::runtime::oneshot;
 use ringlog_machine::awaited::Awaited;
+use ringlog_machine::control::Isolation;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Imported;
 use ringlog_machine::metadata::ApiError;
@@ -120,6 +121,10 @@ impl Host for ShardHost {
 
     fn is_hung(&self, volume: VolumeIx) -> bool {
         self.stalled_ms.len() > 1 && self.node.data_dirs[volume].is_hung()
+    }
+
+    fn lacks_controller(&self) -> bool {
+        self.node.control_plane.links.is_isolated(Isolation::NoController)
     }
 
     fn stalled_ms(&self, volume: VolumeIx) -> u64 {

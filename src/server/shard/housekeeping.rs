@@ -1,7 +1,7 @@
 //! The shard's periodic work, and its shutdown.
 
 use super::timing::{self, Doing};
-use super::{Shard, cleaner, clients, disk_share, effects, key_index, scrub, storage_io};
+use super::{Shard, cleaner, clients, disk_share, effects, key_index, peers, scrub, storage_io};
 use crate::clock::monotonic_ms;
 
 use crate::runtime::signal::Signal;
@@ -52,6 +52,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             index_tasks.start_due(&shard, now_ms);
             scrub_due.set();
             publish_gauges(&shard);
+            peers::losses::publish(&shard, now_ms);
             task::spawn(publish_lags(Rc::clone(&shard), now_ms));
             shard.timing.publish();
         }

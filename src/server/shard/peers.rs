@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `connection` | one connection: frames in, frames out |
 //! | `frame` | the wire format |
+//! | `losses` | samples the packet loss of the connections |
 //! | `files` | reads segment files for followers |
 //! | `calls` | sends the calls of transactions, on connections of their own |
 //! | `offsets` | queries and serves the offset ranges for consumer lag |
@@ -12,6 +13,7 @@ pub(super) mod calls;
 mod connection;
 pub(super) mod files;
 mod frame;
+pub(super) mod losses;
 pub(super) mod offsets;
 
 pub use frame::reencode_replication_frame;
@@ -44,6 +46,7 @@ pub(super) struct Peers {
     followers: RefCell<BTreeMap<u64, Rc<Connection>>>,
     last_follower: Cell<u64>,
     calls: calls::Routes,
+    losses: RefCell<losses::Losses>,
 }
 
 impl Peers {
@@ -143,6 +146,7 @@ async fn dial(shard: &Shard, leader: Leader) -> Option<TcpStream> {
 async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<Connection>) {
     // Effects that were meant for an earlier connection must not reach this one.
     shard.pump();
+    shard.peers.losses.borrow_mut().watch(leader.node, &connection);
     shard.peers.leaders.borrow_mut().insert(leader, Some(Rc::clone(&connection)));
     shard.input().replicas.on_leader_connection(leader, true);
     let receive = |message: Message<'_>| {
@@ -176,6 +180,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
     }
     shard.peers.last_follower.update(|number| number + 1);
     let (number, node) = (shard.peers.last_follower.get(), from.node_id);
+    shard.peers.losses.borrow_mut().watch(node, &connection);
     shard.peers.followers.borrow_mut().insert(number, Rc::clone(&connection));
     // Followers share the replication window, so a connection counts as one only from its first replication message.
     let mut unregistered_epoch = Some(from.broker_epoch.unwrap_or(-1));

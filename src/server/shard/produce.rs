@@ -18,6 +18,7 @@ use ringlog_api::leaders::Leaders;
 use ringlog_api::transactions::{check_level, mark_abortable};
 use ringlog_machine::budget::Reservation;
 use ringlog_machine::connection::{CloseReason, RequestId};
+use ringlog_machine::control::Isolation;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::is_internal;
 use ringlog_machine::replica::{
@@ -396,6 +397,12 @@ impl Produce {
             error = error.or(Some(ErrorCode(result.error_code)).filter(|code| code.is_error()));
         }
         let Some(conn) = self.conn.upgrade() else { return };
+        if error == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            && shard.shared.control_plane.links.is_isolated(Isolation::NoController)
+        {
+            // This broker's metadata may still name it as the leader, so the client must request that elsewhere.
+            return conn.close(CloseReason::Broken);
+        }
         if self.acks != 0 {
             if let Some((label, _)) = self.topics.borrow().first() {
                 let partition = self.results.borrow().first().map_or(-1, |result| result.index);

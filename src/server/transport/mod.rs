@@ -7,10 +7,12 @@
 //! |---|---|
 //! | `handshake` | the TLS handshake |
 //! | `queued` | a transport with a send queue and the loop that drains it |
+//! | `tcp_info` | the kernel's counts of sent and retransmitted segments |
 //! | `timestamp` | reads with the kernel's receive timestamp |
 
 mod handshake;
 mod queued;
+pub(crate) mod tcp_info;
 mod timestamp;
 
 pub(crate) use queued::QueuedTransport;

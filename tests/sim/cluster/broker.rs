@@ -6,6 +6,7 @@ use super::world::{Proposer, Request};
 use crate::disk::SimDisk;
 use ringlog_machine::archive::pointer::Pointer;
 use ringlog_machine::awaited::Awaited;
+use ringlog_machine::control::Isolation;
 use ringlog_machine::control::Token;
 use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::files::directories::Plan;
@@ -52,6 +53,8 @@ pub struct SimHost {
     archive_rates: Rc<RefCell<ArchiveRates>>,
     /// By volume.
     is_disk_low: Vec<Rc<Cell<bool>>>,
+    /// Shared by the shards of a process.
+    pub isolation: Rc<Cell<Isolation>>,
 }
 
 impl SimHost {
@@ -64,6 +67,7 @@ impl SimHost {
             cleaner_limits: Rc::default(),
             archive_rates: Rc::default(),
             is_disk_low,
+            isolation: Rc::default(),
         }
     }
 }
@@ -75,6 +79,10 @@ impl Host for SimHost {
     type RequestToken = u64;
 
     // A disk may also fill up without this warning, and the store finds out.
+    fn lacks_controller(&self) -> bool {
+        self.isolation.get() == Isolation::NoController
+    }
+
     fn is_disk_low(&self, volume: VolumeIx) -> bool {
         self.is_disk_low[volume.index()].get()
     }

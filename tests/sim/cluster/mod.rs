@@ -521,6 +521,26 @@ fn seeds_with_stalls() {
     seeds::run_all::<WithStalls>();
 }
 
+/// One lasting partial fault.
+struct HalfBroken;
+
+impl Simulated for HalfBroken {
+    const SEEDS: u64 = 32;
+    const EXPECTED: &'static [&'static str] = world::half_broken::EXPECTED;
+    const ROWS: &'static [Row] = &[];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_partial_faults";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::half_broken::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_partial_faults() {
+    seeds::run_all::<HalfBroken>();
+}
+
 /// All faults, while partitions move between shards.
 struct WithShardMoves;
 

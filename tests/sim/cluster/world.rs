@@ -17,6 +17,7 @@
 //! | `transfers` | backs a cluster up, and restores or migrates it into a second one |
 //! | `tiering` | archives topics in a faulty object store, and checks both tiers |
 //! | `stalls` | stalls drives with the durability `quorum`; handovers and demotion |
+//! | `half_broken` | keeps one broker or link half alive, and checks that the others serve without flapping |
 //! | `shard_moves` | moves partitions between shards, and aims faults at that |
 //! | `metered` | gives the drives limits on bytes and operations, and makes the shards gather batches |
 //! | `copies` | damages several replicas at once and cuts the power of all brokers, with any number of replicas |
@@ -33,6 +34,7 @@ pub mod directories;
 mod elastic;
 mod faults;
 mod groups;
+pub mod half_broken;
 mod io;
 mod lasting;
 mod loads;

@@ -57,6 +57,7 @@ impl World {
             usage: Usage::default(),
             paused_ms: 0,
             drives: &[],
+            links: &[],
         };
         process.endpoint.node.tick(now_ms, &sample);
         self.act(at);
@@ -134,7 +135,10 @@ impl World {
                 let (node, now_ms) = process.input(self.now_us);
                 node.on_planned(now_ms, job.run());
             }
-            Effect::UpdatePeers(_) | Effect::Reconfigure(_) | Effect::SampleLoad { .. } => {}
+            Effect::UpdatePeers(_)
+            | Effect::SetIsolation(_)
+            | Effect::Reconfigure(_)
+            | Effect::SampleLoad { .. } => {}
             other => unreachable!("the endpoint handles {other:?}"),
         }
     }

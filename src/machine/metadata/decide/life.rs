@@ -161,6 +161,9 @@ pub(super) fn set_health(
 }
 
 /// Gives the leaderships of a node's full or demoted replicas to ISR members that are better off.
+///
+/// A leader that loses packets may have expelled its followers already, and they cannot copy from it. An eligible one then
+/// takes over, although it lacks what was acknowledged with `acks=1` since.
 pub(super) fn hand_over(image: &Image, context: &Context<'_>, node: i32) -> Vec<Record> {
     let (reports, mut records) = (context.reports, Vec::new());
     each_where(
@@ -178,14 +181,17 @@ pub(super) fn hand_over(image: &Image, context: &Context<'_>, node: i32) -> Vec<
                     u8::from(health.is_replica_demoted(id, &key))
                 }
             };
-            let successors = after.replicas.iter().copied().filter(|id| {
-                rank(*id) < rank(node)
-                    && after.isr.contains(id)
-                    && image.is_unfenced(*id)
-                    && !reports.hanging.contains(id)
-            });
-            after.leader =
-                successors.min_by_key(|id| (rank(*id), reports.behind.contains(id))).or(after.leader);
+            let is_better =
+                |id: i32| rank(id) < rank(node) && image.is_unfenced(id) && !reports.hanging.contains(&id);
+            let successors =
+                after.replicas.iter().copied().filter(|id| is_better(*id) && after.isr.contains(id));
+            let is_heir = |id: i32| is_better(id) && image.is_electable(id, &key);
+            if let Some(successor) = successors.min_by_key(|id| (rank(*id), reports.behind.contains(id))) {
+                after.leader = Some(successor);
+            } else if health.loses_packets(node) && after.elr.iter().copied().any(is_heir) {
+                after = depart(&after, node, Departure::Fenced, held.min_isr());
+                elect(&mut after, &held.last_resorts(), is_heir, |_| false);
+            }
             (after, false)
         },
     );

@@ -6,6 +6,7 @@ use crate::runtime::fd::PollableFd;
 use crate::runtime::task;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
+use crate::transport::tcp_info::SegmentCounts;
 use crate::transport::{IoError, QueuedTransport, SHORT_READ_BYTES, Transport};
 use bytes::Bytes;
 use ringlog_machine::partition::Broken;
@@ -35,6 +36,10 @@ impl Connection {
 
     pub fn queued_bytes(&self) -> usize {
         self.link.queued_bytes()
+    }
+
+    pub fn segment_counts(&self) -> Option<SegmentCounts> {
+        SegmentCounts::of(self.link.transport().socket()).filter(|_| !self.link.is_closed())
     }
 
     /// Queues the pieces of a frame.

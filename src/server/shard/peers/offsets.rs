@@ -51,6 +51,7 @@ pub(in crate::shard) async fn query(
         let socket = dial(shard, Leader { node, shard: 0, lane: Lane::Tail }).await;
         let connection = socket.and_then(|socket| Connection::open(shard, socket));
         let connection = connection.ok_or("cannot connect to the leader's peer port")?;
+        shard.peers.losses.borrow_mut().watch(node, &connection);
         connection.push([frame::offsets_request(keys)]);
         let mut response = None;
         let receive = |message: Message<'_>| {

@@ -107,7 +107,8 @@ impl World {
             }
         }
         let Some(process) = node.process.take() else { return };
-        (node.stalled_until_us, node.control.drive, node.control.paused_ms) = Default::default();
+        (node.stalled_until_us, node.control.drive, node.control.paused_ms, node.control.links) =
+            Default::default();
         let was_controller = node.control.node().active_term().is_some();
         node.control.crash(self.rng.index(3));
         node.run += 1;
@@ -144,6 +145,7 @@ impl World {
                     return;
                 }
                 self.nodes[at].control.disk = self.disk_state(at);
+                self.sample_stuck_wires(at);
                 self.nodes[at].control.tick(now_ms);
             }
             ControlEvent::Message(message) => self.nodes[at].control.receive(now_ms, *message),
@@ -270,6 +272,9 @@ impl World {
                     let delay_us = self.rng.below(most_us);
                     self.on_shard(ShardId { at, shard }, delay_us, ShardEvent::Image(Arc::clone(&image)));
                 }
+            }
+            Effect::SetIsolation(isolation) => {
+                self.nodes[at].shards().iter().for_each(|it| it.manager().host().isolation.set(isolation));
             }
             Effect::Complete { token, result } => self.complete_proposal(at, token, result),
             Effect::ShutdownComplete => {

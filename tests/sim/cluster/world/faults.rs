@@ -359,6 +359,7 @@ impl World {
         self.log(|| "mended".to_owned());
         for node in &mut self.nodes {
             (node.is_cut_off, node.slow_us, node.control.stalled_until_ms) = (false, 0..0, 0);
+            node.link_faults.clear();
             node.disks().for_each(|disk| disk.set_full(false));
         }
     }

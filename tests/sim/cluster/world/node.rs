@@ -1,5 +1,6 @@
 //! The hosts of the brokers, and what their disks promise.
 
+use super::wires::LinkFault;
 use crate::cluster::broker::{Process, Replica, Shard};
 use crate::cluster::drive::Drive;
 use crate::cluster::history::Batch;
@@ -42,6 +43,8 @@ pub struct Node {
     /// Added to each frame, and to each control message, from or to this host.
     pub replication_delay_us: u64,
     pub control_delay_us: u64,
+    /// What happens to its replication frames, by receiver.
+    pub link_faults: BTreeMap<usize, LinkFault>,
     /// While its disk takes long for each commit.
     pub slow_us: Range<u64>,
     /// It can neither send nor receive control messages.
@@ -99,6 +102,7 @@ impl Node {
                 stalled_until_us: 0,
                 replication_delay_us: 0,
                 control_delay_us: 0,
+                link_faults: BTreeMap::new(),
                 slow_us: 0..0,
                 is_cut_off: false,
                 is_absent: false,

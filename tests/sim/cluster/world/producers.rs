@@ -92,7 +92,11 @@ impl World {
 
     /// Writes one batch with `acks=1`.
     pub(super) fn write_to_leader(&mut self, key: PartitionKey) {
-        let id = self.leader(&key).expect("the partition has a leader");
+        self.write_to(self.leader(&key).expect("the partition has a leader"), key);
+    }
+
+    /// The same on a shard that may have been deposed.
+    pub(super) fn write_to(&mut self, id: ShardId, key: PartitionKey) {
         let bytes = self.build_batch(id, None);
         self.append(id, key, &bytes, Acks::Leader, Sender::Once);
     }

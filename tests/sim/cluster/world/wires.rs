@@ -2,6 +2,7 @@
 
 use super::{Event, ShardEvent, ShardId, World};
 
+use ringlog_machine::control::LinkSample;
 use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
 use std::collections::BTreeSet;
 
@@ -11,6 +12,18 @@ const RECONNECT_US: u64 = 100_000;
 const LATE_US: [u64; 4] = [0, 1_000, 200_000, 3_000_000];
 /// The time between the last frame and the end of a connection.
 const END_US: u64 = 5_000;
+
+/// The shortest retransmission timeout, and how long the kernel retransmits before it ends a connection.
+const RETRANSMISSION_US: (u64, u64) = (200_000, 5_000_000);
+
+/// A lasting fault in one direction of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// Frames with records never arrive.
+    DropsLarge,
+    /// This percentage of the segments is lost.
+    Loses(u64),
+}
 
 /// A connection from a follower's shard to a leader's.
 pub(super) struct Wire {
@@ -22,6 +35,8 @@ pub(super) struct Wire {
     closed_us: Option<u64>,
     /// The slots whose records were corrupted in transit.
     corrupted: BTreeSet<u64>,
+    /// Since when the leader retransmits a frame in vain.
+    stuck_us: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -42,7 +57,32 @@ pub(super) fn pair(a: usize, b: usize) -> (usize, usize) {
     (a.min(b), a.max(b))
 }
 
+fn link_to(links: &mut Vec<LinkSample>, peer: usize) -> &mut LinkSample {
+    let at = links.iter().position(|link| link.peer == peer as i32).unwrap_or_else(|| {
+        links.push(LinkSample::to(peer as i32));
+        links.len() - 1
+    });
+    &mut links[at]
+}
+
 impl World {
+    pub(super) fn sample_stuck_wires(&mut self, at: usize) {
+        if self.nodes[at].link_faults.is_empty() {
+            return;
+        }
+        let node = &mut self.nodes[at];
+        if node.control.node().image().health().loses_packets(at as i32) {
+            // The probes of a degraded broker.
+            for (peer, _) in node.link_faults.iter().filter(|(_, it)| **it == LinkFault::DropsLarge) {
+                link_to(&mut node.control.links, *peer).stuck += 1;
+            }
+        }
+        for wire in self.wires.values().filter(|it| it.leader.node as usize == at && it.closed_us.is_none()) {
+            let is_stuck = wire.stuck_us.is_some_and(|us| self.now_us >= us + 3 * RETRANSMISSION_US.0);
+            link_to(&mut self.nodes[at].control.links, wire.follower.at).stuck += u64::from(is_stuck);
+        }
+    }
+
     pub(super) fn connect(&mut self, id: ShardId, leader: Leader) {
         let (shard, to) = (self.shard(id), shard_of(leader));
         if !shard.manager().replication().wants(leader) || shard.links.contains_key(&leader) {
@@ -58,7 +98,14 @@ impl World {
         let (number, last_us) = (self.next_id(), [self.now_us; 2]);
         self.wires.insert(
             number,
-            Wire { follower: id, leader, last_us, closed_us: None, corrupted: BTreeSet::new() },
+            Wire {
+                follower: id,
+                leader,
+                last_us,
+                closed_us: None,
+                corrupted: BTreeSet::new(),
+                stuck_us: None,
+            },
         );
         self.shard_mut(to).machine.replicas.on_follower_connected(number, id.at as i32, epoch);
         self.shard_mut(id).links.insert(leader, number);
@@ -87,6 +134,23 @@ impl World {
                 tries => delay_us += 200_000 << (tries % 4),
             }
         }
+        let (from, to) = [(follower, leader), (leader, follower)][direction];
+        // Records stand for larger ones, which take several segments.
+        let (sent, mut lost) = (if matches!(frame, Frame::Records(..)) { 8 } else { 1 }, 0);
+        match self.nodes[from].link_faults.get(&to) {
+            _ if direction == 1 && wire.stuck_us.is_some() => return,
+            Some(LinkFault::DropsLarge) if sent > 1 => {
+                wire.stuck_us = Some(self.now_us);
+                return self.after(RETRANSMISSION_US.1, Event::Break(number));
+            }
+            Some(LinkFault::Loses(percent)) => {
+                lost = (0..sent).filter(|_| self.rng.percent(*percent)).count() as u64;
+                delay_us += lost.min(1) * RETRANSMISSION_US.0;
+            }
+            _ => {}
+        }
+        let link = link_to(&mut self.nodes[from].control.links, to);
+        (link.sent, link.lost) = (link.sent + sent, link.lost + lost);
         let due_us = (self.now_us + delay_us).max(wire.last_us[direction] + 1);
         wire.last_us[direction] = due_us;
         self.after(due_us - self.now_us, Event::Frame(number, frame));
