@@ -2,13 +2,22 @@
 
 use crate::replication::{addresses, replicated, whole};
 use kafka_protocol::messages::MetadataRequest;
-use ringlog_tests::broker::eventually;
+use ringlog_tests::broker::{Broker, eventually};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::tls::Ca;
 use ringlog_tests::writer::Writer;
 use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::thread;
 use std::time::Duration;
+
+/// Pauses a broker for a fifth of the time, until the sender is dropped.
+fn keep_pausing(broker: &Broker, until: &mpsc::Receiver<()>) {
+    while until.recv_timeout(Duration::from_millis(800)) == Err(RecvTimeoutError::Timeout) {
+        broker.signal("STOP");
+        thread::sleep(Duration::from_millis(200));
+        broker.signal("CONT");
+    }
+}
 
 #[test]
 fn metadata_lists_a_paused_broker_after_its_leaderships_have_moved() {
@@ -62,13 +71,7 @@ fn a_broker_that_keeps_pausing_is_named_and_demoted_and_then_returns() {
                 thread::sleep(Duration::from_millis(5));
             }
         });
-        scope.spawn(move || {
-            while pauses.recv_timeout(Duration::from_millis(800)) == Err(RecvTimeoutError::Timeout) {
-                paused.signal("STOP");
-                thread::sleep(Duration::from_millis(200));
-                paused.signal("CONT");
-            }
-        });
+        scope.spawn(move || keep_pausing(paused, &pauses));
         (1..=3).for_each(|id| cluster.broker(id).wait_stderr("broker is degraded", 1));
         eventually("the metric names the broker", || other.get("/metrics").1.contains(&series));
         eventually("the status names the broker", || {
@@ -83,6 +86,7 @@ fn a_broker_that_keeps_pausing_is_named_and_demoted_and_then_returns() {
             let partitions = cluster.metadata(other_id, Some("t")).topics.remove(0).partitions;
             partitions.iter().all(|it| it.leader_id.0 > 0 && it.isr_nodes.iter().all(|node| node.0 != id))
         });
+        eventually("a rolling restart may go on", || paused.get("/health/synced").0 == 200);
     });
     assert!(paused.metric("ringlog_paused_seconds_total") > 0.0);
     assert!(paused.metric("ringlog_directory_stalled_seconds_total") >= 0.0);
@@ -94,4 +98,24 @@ fn a_broker_that_keeps_pausing_is_named_and_demoted_and_then_returns() {
         member()["degraded"][0].is_null() && !other.get("/metrics").1.contains(&series)
     });
     whole(&cluster, "t");
+}
+
+#[test]
+fn pauses_that_move_on_after_a_demotion_are_named_and_demote_no_other_broker() {
+    let cluster = Cluster::start(3);
+    let degraded = |id: usize| {
+        cluster.broker(3).cli(&["cluster", "status", "--json"]).done().json()["members"][id - 1]["degraded"]
+            [0]
+        .clone()
+    };
+    for id in [1, 2] {
+        thread::scope(|scope| {
+            let ((_pausing, pauses), broker) = (mpsc::channel::<()>(), cluster.broker(id as i32));
+            scope.spawn(move || keep_pausing(broker, &pauses));
+            eventually("only this broker is degraded", || {
+                !degraded(id).is_null() && degraded(3 - id).is_null()
+            });
+            assert_eq!(degraded(id)["is_demoted"], id == 1);
+        });
+    }
 }

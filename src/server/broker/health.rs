@@ -2,14 +2,17 @@
 
 use crate::clock::monotonic_ms;
 use crate::runtime::stalls::PAUSES;
-use crate::shard::{Message, NodeState};
+use crate::shard::{Message, NodeState, Shard};
 use crate::telemetry::http::Source;
 use crate::telemetry::io::{IoMetrics, LatencyReport};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::report::Report;
 use ringlog_api::table::slot_name;
+use ringlog_machine::control::Isolation;
 use ringlog_machine::metadata::{Image, Partition};
+use ringlog_storage::PartitionKey;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -30,9 +33,21 @@ pub(super) struct Health {
 /// The state behind `/health/synced`.
 #[derive(Default)]
 pub(super) struct CatchUp {
-    image: Probe<Arc<Image>>,
+    shards: Vec<Probe<ShardState>>,
     /// Never reset. Otherwise one broker's fault, which shrinks ISRs everywhere, could make all brokers unready.
     is_done: bool,
+}
+
+struct ShardState {
+    image: Arc<Image>,
+    /// See [`Shard::standing_by`].
+    standing_by: Vec<PartitionKey>,
+}
+
+impl ShardState {
+    fn of(shard: &Shard) -> ShardState {
+        ShardState { image: shard.image(), standing_by: shard.standing_by() }
+    }
 }
 
 pub(super) fn io_metrics(node: &Arc<NodeState>) -> IoMetrics {
@@ -68,6 +83,9 @@ impl Source for Health {
     fn ready(&self) -> Result<(), String> {
         if !self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             return Err(NOT_SERVING.to_owned());
+        }
+        if self.node.control_plane.links.is_isolated(Isolation::Fenced) {
+            return Err("the broker is fenced: it cannot reach the controller".to_owned());
         }
         let has_space = self.node.data_dirs.iter().map(|(volume, dir)| {
             ready(
@@ -109,20 +127,25 @@ impl Source for Health {
             return Ok(());
         }
         if self.node.lifecycle.is_serving.load(Ordering::Acquire) {
-            state.image.start(|reply| {
-                self.node.mailboxes[0]
-                    .send(Message::Run(Box::new(move |shard| drop(reply.send(shard.image())))));
-            });
-            state.image.wait(deadline_ms);
+            state.shards.resize_with(self.node.shards, Probe::default);
+            for (probe, mailbox) in state.shards.iter_mut().zip(self.node.mailboxes.iter()) {
+                probe.start(|reply| {
+                    mailbox
+                        .send(Message::Run(Box::new(move |shard| drop(reply.send(ShardState::of(shard))))));
+                });
+            }
+            state.shards.iter_mut().for_each(|probe| probe.wait(deadline_ms));
         }
-        let node = self.node.node_id;
-        let image = state.image.latest().filter(|image| image.is_unfenced(node)).ok_or(NOT_SERVING)?;
-        synced(
-            node,
-            image.partitions().map(|(topic, index, partition)| (&*topic.name, index, &**partition)),
-        )?;
-        // This also releases the image.
-        *state = CatchUp { is_done: true, image: Probe::default() };
+        let (node, shards) = (self.node.node_id, || state.shards.iter().filter_map(Probe::latest));
+        let image =
+            shards().next().map(|it| &it.image).filter(|it| it.is_unfenced(node)).ok_or(NOT_SERVING)?;
+        let standing_by: BTreeSet<&PartitionKey> = shards().flat_map(|it| &it.standing_by).collect();
+        let partitions = image.partitions().filter(|(topic, index, _)| {
+            !standing_by.contains(&PartitionKey { topic: topic.id, partition: *index })
+        });
+        synced(node, partitions.map(|(topic, index, partition)| (&*topic.name, index, &**partition)))?;
+        // This also releases the images.
+        *state = CatchUp { is_done: true, shards: Vec::new() };
         Ok(())
     }
 }

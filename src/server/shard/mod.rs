@@ -337,6 +337,18 @@ impl Shard {
         Ref::map(self.driver.machine(), |machine| &machine.replicas)
     }
 
+    /// The demoted replicas that have caught up. They join their ISRs as soon as another member stops.
+    pub(crate) fn standing_by(&self) -> Vec<ringlog_storage::PartitionKey> {
+        let (replicas, node) = (self.replicas(), self.shared.node_id);
+        let health = replicas.image().health();
+        if !health.degraded().keys().any(|subject| subject.node == node) {
+            return Vec::new();
+        }
+        let mut keys = replicas.replication().caught_up(replicas.store());
+        keys.retain(|key| health.is_replica_demoted(node, key));
+        keys
+    }
+
     fn store(&self) -> Ref<'_, Store<Commit>> {
         Ref::map(self.replicas(), ReplicaManager::store)
     }
