@@ -121,7 +121,7 @@ impl Cluster {
         format!("{}:9092", self.net.address(id))
     }
 
-    /// The HTTP address of a node of a growing cluster.
+    /// The HTTP address of a node.
     pub(crate) fn http(&self, id: usize) -> String {
         format!("{}:9640", self.net.address(id))
     }
@@ -138,8 +138,9 @@ impl Cluster {
         command.args(["start", "--shards", "1", "--node-id", &id.to_string()]);
         command.args(["--listen", &self.address(id), "--advertise", &self.address(id)]);
         command.args(["--peer-listen", &peer(id), "--set", "wal.max.bytes=16777216"]);
+        command.args(["--http", &self.http(id)]);
         if self.is_growing {
-            command.args(["--http", &self.http(id), "--set", "offsets.topic.num.partitions=3"]);
+            command.args(["--set", "offsets.topic.num.partitions=3"]);
             command.args(["--set", "group.initial.rebalance.delay.ms=0"]);
             // A small partition must take several reads, or no throttle can hold its move.
             command.args(["--set", "replica.fetch.max.bytes=131072"]);
@@ -149,7 +150,7 @@ impl Cluster {
             }
         } else {
             let voters: Vec<String> = self.ids().map(|id| format!("{id}@{}", peer(id))).collect();
-            command.args(["--http", "off", "--voters", &voters.join(",")]);
+            command.args(["--voters", &voters.join(",")]);
         }
         command.args(["--set", "ringlog.memory.bytes=16777216"]);
         if let Some(ca) = &self.peer_ca {

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `rounds` | what a test of a fault does, round by round |
 //! | `faults` | faults of processes, links and clocks, each a test of its own, and all in any order |
+//! | `half_broken` | links that lose packets, and leaders that lose the controller |
 //! | `disks` | faults of disks |
 //! | `elastic` | a cluster that grows and shrinks, with faults during its moves |
 //! | `tiered` | tiered topics while brokers and the S3 server fail, all on loopback |
@@ -34,6 +35,7 @@ mod cluster;
 mod disks;
 mod elastic;
 mod faults;
+mod half_broken;
 mod measure;
 mod net;
 mod operator;

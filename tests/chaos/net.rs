@@ -128,6 +128,21 @@ impl Net {
         self.point(pairs, |_| nobody());
     }
 
+    /// Ends the cuts of these pairs.
+    pub(crate) fn restore(&self, pairs: &[(usize, usize)]) {
+        self.point(pairs, link_address);
+    }
+
+    /// From now on the bridge silently drops the packets over 1,400 bytes between a node and the others. Clients adapt, because
+    /// the bridge is their own interface.
+    pub(crate) fn drop_large_packets(&self, node: usize) {
+        for each in 1..=self.nodes {
+            // A packet that is not segmented yet would pass.
+            self.batch(Some(each), &["link set eth0 gso_max_segs 1".to_owned()]).unwrap();
+        }
+        self.batch(None, &[format!("link set {} mtu 1400", self.namespace(node))]).unwrap();
+    }
+
     /// Everything reaches everybody again.
     pub(crate) fn heal(&self) {
         self.point(&self.all_pairs(), link_address);

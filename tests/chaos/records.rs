@@ -3,7 +3,8 @@
 use crate::check::{connect, view};
 use crate::work::{Book, Topic};
 use kafka_protocol::messages::{CreateTopicsRequest, FetchRequest, MetadataRequest};
-use ringlog_tests::broker::eventually;
+use ringlog::clock::monotonic_ms;
+use ringlog_tests::broker::{PATIENCE, eventually};
 use ringlog_tests::client::{Client, decode, frame, read_frame};
 use ringlog_tests::requests::{PREFERRED, batches, create_topic, fetch, fetched};
 use ringlog_tests::writer::{Writer, value};
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-const TOPIC: &str = "records";
+pub(crate) const TOPIC: &str = "records";
 /// Each of three brokers is the preferred leader of one.
 const PARTITIONS: i32 = 3;
 const REPLICAS: i16 = 3;
@@ -26,6 +27,8 @@ pub(crate) struct Records {
     is_over: Arc<AtomicBool>,
     writing: Vec<JoinHandle<Writer>>,
     resting: Vec<Writer>,
+    /// The least size of a value.
+    padded: usize,
 }
 
 /// Creates a topic of three replicas.
@@ -48,9 +51,15 @@ pub(crate) fn create(addresses: &[String], name: &str, partitions: i32, book: &m
 impl Records {
     /// Creates the topic.
     pub(crate) fn new(addresses: &[String], book: &mut Book) -> Records {
+        Records::padded(addresses, book, 0)
+    }
+
+    /// The same with values of at least this size.
+    pub(crate) fn padded(addresses: &[String], book: &mut Book, padded: usize) -> Records {
         create(addresses, TOPIC, PARTITIONS, book);
-        let writer = |partition| Writer::new(addresses, TOPIC, partition);
+        let writer = |partition| Writer::new(addresses, TOPIC, partition).padding_to(padded);
         Records {
+            padded,
             addresses: addresses.to_vec(),
             is_over: Arc::default(),
             writing: Vec::new(),
@@ -81,6 +90,15 @@ impl Records {
         }
     }
 
+    /// Writes some records to every partition, however long that takes within the tests' patience.
+    pub(crate) fn write_everywhere(&mut self) {
+        let deadline_ms = monotonic_ms() + PATIENCE.as_millis() as u64;
+        for (partition, writer) in self.resting.iter_mut().enumerate() {
+            let is_written = (0..20).all(|_| writer.write(|| monotonic_ms() > deadline_ms));
+            assert!(is_written, "partition {partition} acknowledges nothing");
+        }
+    }
+
     /// Ends it. Gives each partition's longest time without an acknowledgement, ms, and how many there were in all.
     pub(crate) fn rest(&mut self) -> (Vec<u64>, i32) {
         self.is_over.store(true, Ordering::Relaxed);
@@ -98,7 +116,10 @@ impl Records {
                 values = self.read(partition).unwrap_or_default();
                 values.len() >= usize::try_from(writer.next).expect("it is counted up")
             });
-            let expected = (0..).map(value);
+            let expected = (0..).map(value).map(|mut value| {
+                value.resize(value.len().max(self.padded), 0);
+                value
+            });
             if let Some((at, _)) = values.iter().zip(expected).enumerate().find(|(_, (is, due))| *is != due) {
                 found.push(format!("record {at} of partition {partition} is {:?}", values[at]));
             }

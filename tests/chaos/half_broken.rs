@@ -1,0 +1,143 @@
+//! One broker is half alive for good. The others take over, and the cluster names it.
+
+use crate::check::{ask, connect, view};
+use crate::cluster::Cluster;
+use crate::records::{Records, TOPIC};
+use crate::work::Book;
+use ringlog_tests::broker::{eventually, get};
+use ringlog_tests::cli;
+use ringlog_tests::requests::{produce, produced, record};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+const NOT_LEADER: i16 = 6;
+
+struct Lab {
+    records: Records,
+    cluster: Cluster,
+    controller: usize,
+    /// It leads a partition, and is not the controller.
+    sick: usize,
+    partition: i32,
+}
+
+impl Lab {
+    fn start() -> Lab {
+        let cluster = Cluster::begin(3, &[], None);
+        let addresses: Vec<String> = cluster.ids().map(|id| cluster.address(id)).collect();
+        let mut records = Records::padded(&addresses, &mut Book::default(), 2_000);
+        records.write_everywhere();
+        let controller = cluster.controller();
+        let (sick, mut partition) = (controller % 3 + 1, None);
+        eventually("the broker leads a partition", || {
+            partition = records.spread().iter().position(|leader| *leader == sick as i32);
+            partition.is_some()
+        });
+        Lab { records, cluster, controller, sick, partition: partition.unwrap() as i32 }
+    }
+
+    /// The links from the sick broker to its peers.
+    fn links(&self) -> Vec<(usize, usize)> {
+        self.cluster.ids().filter(|id| *id != self.sick).map(|id| (self.sick, id)).collect()
+    }
+
+    fn await_successors(&self, according_to: usize) {
+        eventually("other brokers lead all partitions", || {
+            let view = connect(&self.cluster.address(according_to)).and_then(|mut stream| view(&mut stream));
+            view.is_ok_and(|view| view.leaders.values().all(|id| *id > 0 && *id != self.sick as i32))
+        });
+    }
+
+    fn await_demotion_for_packet_loss(&self) {
+        let series =
+            format!(r#"ringlog_degraded{{broker="{}",directory="",symptom="packet_loss"}} 1"#, self.sick);
+        let metrics = || get(&self.cluster.http(self.controller), "/metrics").1;
+        eventually("the metric names the broker", || metrics().contains(&series));
+        self.await_successors(self.controller);
+        let (address, warning) =
+            (self.cluster.address(self.controller), format!("broker {} is degraded", self.sick));
+        eventually("the status names the broker", || {
+            let status = cli::run(&["cluster", "status", "--bootstrap", &address]).out;
+            status.lines().any(|line| line.contains(&warning) && line.contains("its links to most peers"))
+        });
+    }
+
+    fn check_records(mut self) {
+        self.records.write_everywhere();
+        assert_eq!(self.records.faults(), Vec::<String>::new());
+    }
+}
+
+#[test]
+fn a_broker_whose_large_packets_vanish_is_demoted() {
+    let mut lab = Lab::start();
+    lab.cluster.net.drop_large_packets(lab.sick);
+    lab.records.go();
+    lab.await_demotion_for_packet_loss();
+    lab.records.rest();
+    // Only probes are large now.
+    let stuck_ports = || {
+        let sockets =
+            lab.cluster.net.command(lab.sick, Path::new("ss")).args(["-Htn", "dport", "7000"]).output();
+        let sockets = String::from_utf8(sockets.unwrap().stdout).unwrap();
+        let columns = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        columns
+            .filter(|it| it[2].parse::<u32>().unwrap() > 9_000)
+            .map(|it| it[3].to_owned())
+            .collect::<Vec<_>>()
+    };
+    eventually("a probe is stuck", || !stuck_ports().is_empty());
+    lab.check_records();
+}
+
+#[test]
+fn a_broker_that_loses_some_packets_is_demoted() {
+    let mut lab = Lab::start();
+    lab.records.go();
+    thread::scope(|scope| {
+        // Dropping the sender ends the thread, also after a panic.
+        let ((_losing, losses), net, links) = (mpsc::channel::<()>(), &lab.cluster.net, lab.links());
+        scope.spawn(move || {
+            while losses.recv_timeout(Duration::from_millis(30)) == Err(RecvTimeoutError::Timeout) {
+                net.cut(&links);
+                thread::sleep(Duration::from_millis(10));
+                net.restore(&links);
+            }
+        });
+        lab.await_demotion_for_packet_loss();
+    });
+    lab.records.rest();
+    lab.check_records();
+}
+
+#[test]
+fn a_leader_without_the_controller_sends_its_clients_to_its_successor() {
+    let lab = Lab::start();
+    let mut stream = connect(&lab.cluster.address(lab.sick)).unwrap();
+    let readiness = || get(&lab.cluster.http(lab.sick), "/health/ready");
+    lab.cluster.net.cut(&[(lab.sick, lab.controller), (lab.controller, lab.sick)]);
+    lab.await_successors(lab.sick);
+    eventually("the broker is not ready", || readiness().1.contains("cannot reach the controller"));
+    let response = ask(&mut stream, &produce(1, &[(TOPIC, lab.partition, record(b"late"))]), 9).unwrap();
+    assert_eq!((produced(&response)[0].0, readiness().0), (NOT_LEADER, 503));
+    lab.cluster.net.heal();
+    eventually("the broker is ready again", || readiness().0 == 200);
+    lab.check_records();
+}
+
+#[test]
+fn a_leader_without_any_peer_refuses_records_and_closes_the_connection() {
+    let lab = Lab::start();
+    let mut stream = connect(&lab.cluster.address(lab.sick)).unwrap();
+    let links = lab.links();
+    lab.cluster.net.cut(&links.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect::<Vec<_>>());
+    let request = produce(1, &[(TOPIC, lab.partition, record(b"late"))]);
+    eventually("the connection is closed", || {
+        ask(&mut stream, &request, 9).is_err_and(|error| error.kind() != std::io::ErrorKind::WouldBlock)
+    });
+    lab.await_successors(lab.controller);
+    lab.cluster.net.heal();
+    lab.check_records();
+}
