@@ -2,10 +2,10 @@
 //! the log messages that they cause.
 
 use crate::clock::monotonic_ms;
-use ringlog_machine::security::admission::{Admitted, LoginTable, Ticket};
+use ringlog_machine::security::admission::{Admitted, LoginTable, Progress, Ticket};
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The least time between two log messages about the same [`Problem`].
@@ -46,13 +46,19 @@ impl Admission {
         Admission { table, released: Condvar::new(), logs: Default::default() }
     }
 
-    /// Admits a connection. While the table is full this blocks, for about a second at most.
-    pub(crate) fn admit(&self, address: IpAddr, shard: usize) -> Admitted {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+    fn table(&self) -> MutexGuard<'_, LoginTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Admits a connection. While the table is full this blocks, until a login ends or stalls. Returns `None` if the
+    /// broker stops first, because a shard that has stopped releases no ticket.
+    pub(crate) fn admit(&self, address: IpAddr, shard: usize, is_stopping: &AtomicBool) -> Option<Admitted> {
+        let mut table = self.table();
         loop {
             let now_ms = monotonic_ms();
             let wait = match table.admit(now_ms, address, shard) {
-                Ok(admitted) => return admitted,
+                Ok(admitted) => return Some(admitted),
+                Err(_) if is_stopping.load(Ordering::Acquire) => return None,
                 Err(retry_ms) => Duration::from_millis(retry_ms - now_ms),
             };
             table = self.released.wait_timeout(table, wait).unwrap_or_else(PoisonError::into_inner).0;
@@ -61,8 +67,17 @@ impl Admission {
 
     /// Frees the place of a connection that has authenticated or ended.
     pub(crate) fn release(&self, ticket: Ticket) {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner).release(ticket);
+        self.table().release(ticket);
         self.released.notify_one();
+    }
+
+    pub(crate) fn record(&self, ticket: Ticket, progress: Progress) {
+        self.table().record(monotonic_ms(), ticket, progress);
+    }
+
+    /// For how long the broker has waited for the client of a login.
+    pub(crate) fn waited_ms(&self, ticket: Ticket) -> u64 {
+        self.table().waited_ms(monotonic_ms(), ticket)
     }
 
     /// If a problem may be logged now, returns how many of its kind were not logged since the last one.
@@ -80,6 +95,14 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_acceptor_does_not_wait_for_a_place_once_the_broker_stops() {
+        let admission = Admission::new(1);
+        let admit = |is_stopping| admission.admit([192, 0, 2, 1].into(), 0, &AtomicBool::new(is_stopping));
+        assert!(admit(false).is_some());
+        assert_eq!(admit(true), None);
+    }
 
     #[test]
     fn each_problem_is_logged_once_per_interval() {

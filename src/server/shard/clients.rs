@@ -35,8 +35,8 @@ impl Clients {
     }
 }
 
-/// Passes a new connection to a shard. Called by an acceptor's thread, which it blocks for up to a second if the listener
-/// authenticates and too many connections are unauthenticated.
+/// Passes a new connection to a shard. Called by an acceptor's thread, which it blocks while the listener authenticates
+/// and too many connections are unauthenticated. Later connections then wait in the listen backlog.
 pub(crate) fn accept(
     node: &NodeState,
     shard: usize,
@@ -46,7 +46,11 @@ pub(crate) fn accept(
 ) {
     let protocol = listener.config.protocol;
     let needs_login = protocol.has_tls() || protocol.has_sasl();
-    let admitted = needs_login.then(|| node.security.admission.admit(peer.ip(), shard));
+    let admit = || node.security.admission.admit(peer.ip(), shard, &node.lifecycle.is_stopping);
+    let admitted = match needs_login.then(admit) {
+        Some(None) => return,
+        admitted => admitted.flatten(),
+    };
     if let Some(evicted) = admitted.and_then(|admitted| admitted.evicted) {
         node.mailboxes[evicted.shard]
             .send(Message::Run(Box::new(move |shard| login::evict(shard, evicted.id))));

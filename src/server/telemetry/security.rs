@@ -88,7 +88,7 @@ impl Collector for SecurityMetrics {
             (
                 "unauthenticated_evictions",
                 &self.unauthenticated_evictions,
-                "Unauthenticated connections closed to make room for others.",
+                "Stalled logins closed to make room for others.",
             ),
             ("tls_handshake_failures", &self.tls_handshake_failures, "TLS handshakes that failed."),
             (

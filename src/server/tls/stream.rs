@@ -233,6 +233,11 @@ impl Stream {
         Ok(())
     }
 
+    /// Whether ciphertext waits for [`flush`](Self::flush).
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent.bytes.is_empty()
+    }
+
     /// Sends the ciphertext that waits.
     pub(crate) fn flush(&mut self, mut socket: impl Write) -> io::Result<()> {
         self.unsent.flush(&mut socket)

@@ -9,6 +9,15 @@ use crate::runtime::watchdog::Pulse;
 use crate::tls::{HANDSHAKE_RECORD, HandshakeError, NOT_TLS_ALERT, ServerTls, Stream};
 use std::io::{self, ErrorKind, Write};
 
+/// What a handshake reports to its caller, so that the caller can tell the peer's time from the pool's.
+#[derive(Clone, Copy)]
+pub(crate) enum HandshakeEvent {
+    /// Bytes have arrived, and are queued for the pool.
+    Received,
+    /// The pool has processed them. They may have completed a flight.
+    Processed { is_complete: bool },
+}
+
 impl Transport {
     /// Runs the server's side of a handshake. Returns the principal of the client's certificate, if it sent one.
     pub(crate) async fn accept_tls(
@@ -16,6 +25,7 @@ impl Transport {
         tls: &ServerTls,
         pool: &CryptoPool,
         pulse: &Pulse,
+        record: &dyn Fn(HandshakeEvent),
     ) -> Result<Option<String>, HandshakeError> {
         if !self.starts_with_tls(pulse).await? {
             // Closing with unread bytes would reset the connection, and the client might lose the alert.
@@ -23,7 +33,7 @@ impl Transport {
             let _ = self.socket().write(&NOT_TLS_ALERT);
             return Err(HandshakeError::Plaintext);
         }
-        self.handshake(tls.accept()?, pool, pulse).await?;
+        self.handshake_with_events(tls.accept()?, pool, pulse, record).await?;
         self.with_tls(|stream| tls.principal(stream)).expect("the handshake is complete")
     }
 
@@ -41,6 +51,16 @@ impl Transport {
         pool: &CryptoPool,
         pulse: &Pulse,
     ) -> Result<(), HandshakeError> {
+        self.handshake_with_events(stream, pool, pulse, &|_| ()).await
+    }
+
+    async fn handshake_with_events(
+        &self,
+        stream: Stream,
+        pool: &CryptoPool,
+        pulse: &Pulse,
+        record: &dyn Fn(HandshakeEvent),
+    ) -> Result<(), HandshakeError> {
         let mut stream = Box::new(stream);
         // A client's first message is ready. A server has none, and only reads.
         stream.process()?;
@@ -56,6 +76,7 @@ impl Transport {
                 return Ok(());
             }
             self.when_readable(pulse, || stream.receive(self.socket())).await?;
+            record(HandshakeEvent::Received);
             let processed = pool.run(move || (stream.process(), stream)).await;
             pulse.beat();
             let result;
@@ -64,6 +85,9 @@ impl Transport {
                 let _ = stream.flush(self.socket());
                 return Err(error.into());
             }
+            // Only a complete flight has a response, or ends the handshake.
+            let is_complete = stream.has_unsent() || !stream.is_handshaking();
+            record(HandshakeEvent::Processed { is_complete });
         }
     }
 
@@ -103,7 +127,7 @@ mod tests {
                 stream
             });
             assert_eq!(
-                transport.accept_tls(&server, &CryptoPool::for_clients(), &pulse).await.unwrap(),
+                transport.accept_tls(&server, &CryptoPool::for_clients(), &pulse, &|_| ()).await.unwrap(),
                 None
             );
             let (_open, mut buffer) = (client.join().unwrap(), Vec::with_capacity(2));

@@ -17,6 +17,8 @@ mod timestamp;
 
 pub(crate) use queued::QueuedTransport;
 
+pub(crate) use handshake::HandshakeEvent;
+
 use crate::clock::wall_ns;
 use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::watchdog::Pulse;

@@ -108,10 +108,10 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     new("connection.failed.authentication.delay.ms", Int, "100", "Delay of the response to a failed login.")
         .unit(Milliseconds)
         .at_least(0),
-    new("ringlog.login.timeout.ms", Int, "10000", "A connection that has not finished its TLS handshake and login after this time is closed.")
+    new("ringlog.login.timeout.ms", Int, "10000", "How long the broker waits for a client during its TLS handshake and login, in total. Then it closes the connection.")
         .unit(Milliseconds)
         .at_least(1),
-    new("ringlog.login.connections.max", Int, "1024", "Maximum number of connections that have not authenticated yet.").at_least(1),
+    new("ringlog.login.connections.max", Int, "1024", "Maximum number of connections that have not authenticated yet. Further ones wait, or replace one that has stalled.").at_least(1),
     text("ringlog.bootstrap.user.file", "File of NAME=PASSWORD lines: SCRAM users that are created once per cluster. Also --bootstrap-user-file."),
     // ACLs.
     new(ACL_MODE, String, "off", "With log, what the ACLs deny is allowed and audited. At runtime it is set only for the whole cluster, and needs Alter on the cluster.")

@@ -2,7 +2,7 @@
 //!
 //! The reader and the writer start only afterwards, so an unauthenticated client uses none of the shard's budgets. This
 //! code reads one frame at a time and nothing beyond it. Its memory is limited by the number of unauthenticated
-//! connections, and by [`LARGE_FRAMES_MAX`].
+//! connections times the largest frame.
 
 use super::{Conn, sasl};
 use crate::clock::{monotonic_ms, monotonic_ns};
@@ -12,7 +12,7 @@ use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::shard::{ById, Shard, audit, handlers};
 use crate::tls::{self, ServerTls};
-use crate::transport::IoError;
+use crate::transport::{HandshakeEvent, IoError};
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use kafka_protocol::messages::SaslHandshakeRequest;
@@ -22,19 +22,15 @@ use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::latency::Arrivals;
 use ringlog_machine::security::Principal;
-use ringlog_machine::security::admission::Ticket;
+use ringlog_machine::security::admission::{Progress, Ticket};
 use ringlog_machine::security::sasl::{KERBEROS_BYTES_MAX, MESSAGE_BYTES_MAX};
 use ringlog_net::frame::LENGTH_BYTES;
 use ringlog_net::response;
-use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::rc::Rc;
 
-/// A frame above this size is large. Only a long token or ticket makes one.
-const SMALL_FRAME_BYTES_MAX: usize = 8 << 10;
-/// The most unauthenticated connections of a shard that have sent a large frame. Beyond it, the oldest is closed.
-const LARGE_FRAMES_MAX: usize = 64;
+/// The least time between two checks of the login timeout, whose clock stops while the broker works.
+const TIMEOUT_CHECK_MS_MIN: u64 = 50;
 /// The most requests before a login. GSSAPI needs six if the client has to repeat ApiVersions.
 const REQUESTS_MAX: usize = 8;
 /// The first byte of a GSSAPI token. No API key starts with it.
@@ -44,8 +40,6 @@ const GSSAPI_TAG: u8 = 0x60;
 #[derive(Default)]
 pub(in crate::shard) struct Logins {
     pending: ById<Rc<Conn>>,
-    /// Those that have sent a large frame, oldest first.
-    large: RefCell<VecDeque<u64>>,
 }
 
 impl Logins {
@@ -59,7 +53,12 @@ impl Logins {
 pub(in crate::shard) fn evict(shard: &Shard, ticket_id: u64) {
     let Some(conn) = shard.clients.logins.pending.borrow().get(&ticket_id).cloned() else { return };
     shard.security().metrics.unauthenticated_evictions.inc();
-    report(shard, &conn, Problem::Evicted, "too many connections are unauthenticated");
+    report(
+        shard,
+        &conn,
+        Problem::Evicted,
+        "its login has stalled, and too many connections are unauthenticated",
+    );
     conn.close(CloseReason::Idle);
 }
 
@@ -98,23 +97,29 @@ pub(in crate::shard) async fn run(
     let (security, logins) = (shard.security(), &shard.clients.logins);
     logins.pending.borrow_mut().insert(ticket.id, Rc::clone(conn));
     security.metrics.unauthenticated_connections.inc();
-    let (login, end) = (Login { shard, conn, listener, ticket }, Rc::new(Signal::default()));
-    let deadline_ms = monotonic_ms() + security.config.login_timeout_ms;
-    shard.timers.set_at(deadline_ms, &end);
+    let login = Login { shard, conn, listener, ticket };
+    if let Some(sasl) = &conn.sasl {
+        sasl.ticket.set(Some(ticket));
+    }
+    login.record(Progress::Waiting);
     let interrupted = async {
         // Alarms also ring for other reasons than a close.
-        while !conn.is_closed() && monotonic_ms() < deadline_ms {
+        while !conn.is_closed() {
+            let left_ms =
+                security.config.login_timeout_ms.saturating_sub(security.admission.waited_ms(ticket));
+            if left_ms == 0 {
+                return login
+                    .refuse(Problem::Timeout, "it did not authenticate within ringlog.login.timeout.ms");
+            }
+            let end = Rc::new(Signal::default());
+            shard.timers.set_at(monotonic_ms() + left_ms.max(TIMEOUT_CHECK_MS_MIN), &end);
             conn.alarm(&end);
             end.wait().await;
         }
-        if conn.is_closed() {
-            return None;
-        }
-        login.refuse(Problem::Timeout, "it did not authenticate within ringlog.login.timeout.ms")
+        None
     };
     let is_authenticated = login.authenticate().or(interrupted).await.is_some();
     logins.pending.borrow_mut().remove(&ticket.id);
-    logins.large.borrow_mut().retain(|id| *id != ticket.id);
     security.metrics.unauthenticated_connections.dec();
     security.admission.release(ticket);
     if is_authenticated {
@@ -134,6 +139,10 @@ struct Login<'a> {
 }
 
 impl Login<'_> {
+    fn record(&self, progress: Progress) {
+        self.shard.security().admission.record(self.ticket, progress);
+    }
+
     async fn authenticate(&self) -> Option<()> {
         let certified = match &self.listener.tls {
             Some(tls) => self.accept_tls(tls).await?,
@@ -153,7 +162,14 @@ impl Login<'_> {
     /// Returns the principal of the client's certificate, if it has one.
     async fn accept_tls(&self, tls: &ServerTls) -> Option<Option<String>> {
         let security = self.shard.security();
-        match self.conn.transport.accept_tls(tls, &security.pool, self.shard.pulse()).await {
+        let record = |event| {
+            self.record(match event {
+                HandshakeEvent::Received => Progress::Working,
+                HandshakeEvent::Processed { is_complete: false } => Progress::Waiting,
+                HandshakeEvent::Processed { is_complete: true } => Progress::Advanced,
+            })
+        };
+        match self.conn.transport.accept_tls(tls, &security.pool, self.shard.pulse(), &record).await {
             Ok(principal) => Some(principal),
             Err(error) if error.is_closed() => None,
             Err(error) => {
@@ -235,7 +251,7 @@ impl Login<'_> {
         self.exchange_bare_messages(token).await
     }
 
-    /// Reads a frame, and returns it without its length prefix.
+    /// Reads a frame, and returns it without its length prefix. The client's clock stops until the response is written.
     async fn read_frame(&self) -> Option<Bytes> {
         let mut prefix = [0; LENGTH_BYTES];
         self.read(&mut prefix).await?;
@@ -245,26 +261,11 @@ impl Login<'_> {
             return self.refuse(Problem::TlsOnPlaintext, "TLS handshake in place of a request");
         } else if len > len_max {
             return self.refuse(Problem::MissingSasl, &format!("request of {len} bytes before the login"));
-        } else if len > SMALL_FRAME_BYTES_MAX {
-            self.make_room_for_large_frame();
         }
         let mut frame = vec![0; len];
         self.read(&mut frame).await?;
+        self.record(Progress::Working);
         Some(frame.into())
-    }
-
-    /// A real client's frame arrives within milliseconds, so the oldest is the most likely to be stalled.
-    fn make_room_for_large_frame(&self) {
-        let oldest = {
-            let mut large = self.shard.clients.logins.large.borrow_mut();
-            if !large.contains(&self.ticket.id) {
-                large.push_back(self.ticket.id);
-            }
-            if large.len() > LARGE_FRAMES_MAX { large.pop_front() } else { None }
-        };
-        if let Some(oldest) = oldest {
-            evict(self.shard, oldest);
-        }
     }
 
     async fn read(&self, mut buffer: &mut [u8]) -> Option<()> {
@@ -278,7 +279,9 @@ impl Login<'_> {
         Some(())
     }
 
+    /// Writes a response, which completes a step.
     async fn write(&self, mut bytes: &[u8]) -> Option<()> {
+        self.record(Progress::Advanced);
         while !bytes.is_empty() {
             match self.conn.transport.write_vectored(&[IoSlice::new(bytes)]) {
                 Ok(count) => bytes = &bytes[count..],

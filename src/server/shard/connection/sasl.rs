@@ -9,13 +9,15 @@ use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::security::kerberos::acceptor::{Exchange, Refusal};
 use crate::shard::{Shard, audit};
+use bytes::Bytes;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_api::sasl::{self as api, Reply};
 use ringlog_machine::config::security::{Mechanism, SaslConfig};
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::security::Principal;
+use ringlog_machine::security::admission::{Progress, Ticket};
 use ringlog_machine::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Users};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 const NOT_ENABLED: &str = "this listener does not use SASL";
@@ -25,6 +27,8 @@ pub(super) struct SaslState {
     listener: Arc<Listener>,
     machine: RefCell<Sasl>,
     kerberos: RefCell<Option<Exchange>>,
+    /// The ticket of the first login.
+    pub ticket: Cell<Option<Ticket>>,
 }
 
 impl SaslState {
@@ -35,6 +39,7 @@ impl SaslState {
                 listener: Arc::clone(listener),
                 machine: RefCell::default(),
                 kerberos: RefCell::default(),
+                ticket: Cell::new(None),
             })
         };
         listener.config.sasl.is_some().then(state)
@@ -53,9 +58,9 @@ impl SaslState {
     }
 
     /// Runs the next step of a Kerberos login on a login thread.
-    async fn check_kerberos(&self, shard: &Shard, message: &[u8]) -> Result<KerberosStep, Refusal> {
+    async fn check_kerberos(&self, shard: &Shard, message: &Bytes) -> Result<KerberosStep, Refusal> {
         let acceptor = self.listener.kerberos.clone().expect("GSSAPI has an acceptor");
-        let (mut pending, message) = (self.kerberos.take(), message.to_vec());
+        let (mut pending, message) = (self.kerberos.take(), message.clone());
         let checked =
             shard.security().pool.run(move || (acceptor.step(&mut pending, &message), pending)).await;
         let (result, pending) = checked.ok_or_else(|| {
@@ -96,7 +101,7 @@ pub(in crate::shard) async fn handshake(
 pub(in crate::shard) async fn authenticate(
     shard: &Shard,
     conn: &Conn,
-    message: &[u8],
+    message: &Bytes,
 ) -> Result<Reply, Failure> {
     let state = conn.sasl.as_ref().ok_or_else(|| Failure::misplaced(NOT_ENABLED))?;
     let (began_ms, pool) = (monotonic_ms(), &shard.security().pool);
@@ -160,6 +165,10 @@ async fn fail(
         conn.ring_alarms();
     }
     conn.drain();
+    // A long delay must not let failed logins hold their places.
+    if let Some(ticket) = state.ticket.take() {
+        shard.security().admission.record(ticket, Progress::Waiting);
+    }
     let due_ms = began_ms + shard.security().config.failed_login_delay_ms;
     shard.timers.sleep(due_ms.saturating_sub(monotonic_ms())).await;
 }
