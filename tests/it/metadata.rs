@@ -1,9 +1,11 @@
 //! Metadata on the disk: damaged or gone, the start is refused in one line and changes nothing; their snapshots, and the
 //! level of an older version's.
 
+use kafka_protocol::messages::MetadataRequest;
 use ringlog_machine::metadata::METADATA_LEVEL;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
+use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{contents, files, flip, unchanged};
 use ringlog_tests::old_metadata::to_format_3;
 use ringlog_tests::requests::record;
@@ -208,4 +210,28 @@ fn a_folder_of_an_older_version_keeps_its_level_until_it_is_told_otherwise() {
     let broker = Start::new(data.path()).ready();
     assert_eq!(level(&broker).as_deref(), Some("2"));
     broker.stop();
+}
+
+#[test]
+fn a_restarted_broker_still_lists_a_broker_that_has_just_failed() {
+    let mut cluster = Cluster::start(3);
+    cluster.join(4);
+    let lists = |cluster: &Cluster, id| {
+        let brokers = cluster.client(id).call(&MetadataRequest::default(), 12).brokers;
+        brokers.iter().any(|broker| broker.node_id.0 == 4)
+    };
+    // On a loaded machine the restart can outlast the listing, so the test repeats until it does not.
+    eventually("broker 1 lists the failed broker after its restart", || {
+        eventually("all brokers serve", || cluster.agreed().brokers.len() == 4);
+        cluster.take(4).kill();
+        eventually("broker 4 is fenced", || cluster.agreed().brokers.len() == 3);
+        cluster.take(1).stop();
+        cluster.start_again(&[1]);
+        let is_listed = lists(&cluster, 1);
+        if !is_listed {
+            cluster.start_again(&[4]);
+        }
+        is_listed
+    });
+    eventually("it leaves the list", || !lists(&cluster, 1));
 }

@@ -8,18 +8,30 @@ use std::collections::BTreeMap;
 const KAFKA_SESSION_MS: u64 = 9_000;
 
 /// Each shard derives this from the images that it applies.
-#[derive(Default)]
 #[doc(hidden)]
 pub struct RecentlyFenced {
+    /// How long a broker stays listed after it was fenced.
+    listed_ms: u64,
     until_ms: BTreeMap<i32, u64>,
 }
 
 impl RecentlyFenced {
-    /// `session_ms` is `broker.session.timeout.ms`. As in Kafka, a broker is not listed after a controlled shutdown.
-    pub fn on_image(&mut self, now_ms: u64, session_ms: u64, before: &Image, image: &Image) {
+    /// Starts with the failures in a process's first image. `session_ms` is `broker.session.timeout.ms`.
+    pub fn new(now_ms: u64, wall_ms: i64, session_ms: u64, image: &Image) -> RecentlyFenced {
+        let listed_ms = KAFKA_SESSION_MS.saturating_sub(session_ms);
+        let until_ms = image.brokers().filter_map(|broker| {
+            // The controller's clock may be ahead.
+            let age_ms = u64::try_from(wall_ms.saturating_sub(image.failed_at_ms(broker.id)?)).unwrap_or(0);
+            Some((broker.id, now_ms + listed_ms.saturating_sub(age_ms)))
+        });
+        RecentlyFenced { listed_ms, until_ms: until_ms.collect() }
+    }
+
+    /// Later failures are timed by this broker's own clock. As in Kafka, a broker is not listed after a controlled shutdown.
+    pub fn on_image(&mut self, now_ms: u64, before: &Image, image: &Image) {
         self.until_ms.retain(|id, _| image.broker(*id).is_some() && !image.is_active(*id));
         for broker in image.brokers().filter(|it| !image.is_active(it.id) && before.is_unfenced(it.id)) {
-            self.until_ms.insert(broker.id, now_ms + KAFKA_SESSION_MS.saturating_sub(session_ms));
+            self.until_ms.insert(broker.id, now_ms + self.listed_ms);
         }
     }
 
@@ -31,15 +43,50 @@ impl RecentlyFenced {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::levels::{LEVEL_13, LEVEL_14};
     use crate::metadata::fixture::Cluster;
+    use crate::metadata::{METADATA_LEVEL, Record};
+
+    /// Broker 2 has failed, and broker 3 has shut down.
+    fn after_failure(level: i16) -> Cluster {
+        let mut cluster = Cluster::of(3);
+        cluster.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level });
+        cluster.fence(2);
+        cluster.stop(3);
+        cluster.fence(3);
+        cluster
+    }
+
+    #[test]
+    fn a_restarted_broker_lists_a_failed_one_for_the_rest_of_the_time() {
+        let mut cluster = after_failure(LEVEL_14);
+        let failed_ms = cluster.image.failed_at_ms(2).unwrap();
+        assert_eq!(failed_ms, cluster.log[cluster.log.len() - 3].timestamp_ms);
+        let restored = Image::from_snapshot(&cluster.image.to_snapshot().unwrap());
+        assert_eq!(restored, cluster.image);
+        for (age_ms, left_ms) in [(3_000, 5_000), (-60_000, 8_000)] {
+            let fenced = RecentlyFenced::new(100, failed_ms + age_ms, 1_000, &restored);
+            assert_eq!((fenced.at(99 + left_ms), fenced.at(100 + left_ms)), (vec![2], vec![]));
+        }
+        assert!(RecentlyFenced::new(100, failed_ms + 8_000, 1_000, &restored).at(100).is_empty());
+        cluster.unfence(2);
+        assert_eq!(cluster.image.failed_at_ms(2), None);
+    }
+
+    #[test]
+    fn a_snapshot_below_level_14_holds_no_failures() {
+        let snapshot = after_failure(LEVEL_13).image.to_snapshot().unwrap();
+        assert!(!snapshot.records.iter().any(|record| matches!(record, Record::BrokerFailed { .. })));
+    }
 
     #[test]
     fn only_a_failed_broker_is_listed_and_only_until_kafka_would_fence_it() {
-        let (mut cluster, mut fenced) = (Cluster::of(3), RecentlyFenced::default());
+        let mut cluster = Cluster::of(3);
+        let mut fenced = RecentlyFenced::new(0, 0, 1_000, &cluster.image);
         let mut after = |now_ms: u64, change: fn(&mut Cluster)| {
             let before = cluster.image.clone();
             change(&mut cluster);
-            fenced.on_image(now_ms, 1_000, &before, &cluster.image);
+            fenced.on_image(now_ms, &before, &cluster.image);
             fenced.at(now_ms)
         };
         assert_eq!(after(1_000, |cluster| cluster.fence(2)), [2]);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::batch::Batch;
 use super::degraded::HealthChange;
+use super::features::LEVEL_14;
 use super::image::Image;
 use super::mutant::{self, Mutant};
 use super::record::{Broker, BrokerState, Partition, Record, Topic};
@@ -29,11 +30,12 @@ impl Image {
     }
 
     fn apply_records(&mut self, batch: &Batch) {
+        // First, because it is also the time of a broker's failure.
+        self.timestamp_ms = batch.timestamp_ms;
         for record in &batch.records {
             self.apply_record(record);
         }
         self.offset = Some(batch.offset);
-        self.timestamp_ms = batch.timestamp_ms;
     }
 
     /// Applies one record.
@@ -56,6 +58,7 @@ impl Image {
             }
             Record::Broker(broker) => self.apply_broker(broker),
             Record::BrokerUnregistered { id } => self.apply_unregistration(*id),
+            Record::BrokerFailed { id, at_ms } => _ = self.health.failed_at_ms.insert(*id, *at_ms),
             Record::BrokerEpochs { next } => {
                 self.next.broker_epoch = self.next.broker_epoch.max(*next);
             }
@@ -140,6 +143,8 @@ impl Image {
             self.features.iter().map(|(name, level)| Record::Feature { name: name.clone(), level: *level }),
         );
         records.extend(self.brokers.values().map(|broker| Record::Broker((**broker).clone())));
+        records
+            .extend(self.health.failed_at_ms.iter().map(|(&id, &at_ms)| Record::BrokerFailed { id, at_ms }));
         let derived = self.brokers.values().map(|broker| broker.epoch + 1).max().unwrap_or(0);
         if self.next.broker_epoch > derived {
             records.push(Record::BrokerEpochs { next: self.next.broker_epoch });
@@ -186,6 +191,11 @@ impl Image {
 
     fn apply_broker(&mut self, broker: &Broker) {
         self.next.broker_epoch = self.next.broker_epoch.max(broker.epoch + 1);
+        if broker.state != BrokerState::Fenced {
+            self.health.failed_at_ms.remove(&broker.id);
+        } else if self.is_unfenced(broker.id) && self.metadata_level() >= LEVEL_14 {
+            self.health.failed_at_ms.insert(broker.id, self.timestamp_ms);
+        }
         let before = self.brokers.insert(broker.id, Arc::new(broker.clone()));
         assert!(before.is_none_or(|before| before.epoch <= broker.epoch), "broker epochs never go back");
         if broker.state == BrokerState::Fenced {
@@ -201,6 +211,7 @@ impl Image {
         self.brokers.remove(&id).expect("only a registered broker is forgotten");
         self.shards.loads.remove(&id);
         self.directories.on_unregistered(id);
+        self.health.failed_at_ms.remove(&id);
         self.health.degraded.retain(|subject, _| subject.node != id);
         if let Some(window) = self.windows.get_mut(&id) {
             Arc::make_mut(window).retire();

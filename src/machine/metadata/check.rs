@@ -45,6 +45,9 @@ impl Image {
             assert_eq!(*id, broker.id, "brokers are found by id");
             assert!(broker.epoch < self.next.broker_epoch, "broker epochs are given once");
         }
+        for id in self.health.failed_at_ms.keys() {
+            assert!(self.broker(*id).is_some() && !self.is_active(*id), "a failed broker is fenced");
+        }
         self.shards.check_keys(self);
         self.shards.check_loads(self);
         self.directories.check(self);

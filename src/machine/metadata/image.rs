@@ -80,6 +80,8 @@ pub(super) struct HealthState {
     pub replaced: ReplacedDirectories,
     pub durability: DurabilityState,
     pub degraded: BTreeMap<Subject, Degradation>,
+    /// See [`Image::failed_at_ms`].
+    pub failed_at_ms: BTreeMap<i32, i64>,
 }
 
 /// The queries of an image about crashed and degraded replicas.
@@ -158,6 +160,12 @@ impl Image {
     #[must_use]
     pub fn is_active(&self, id: i32) -> bool {
         self.broker(id).is_some_and(|broker| broker.state != BrokerState::Fenced)
+    }
+
+    /// The wall-clock time at which a broker was fenced without a controlled shutdown, while it stays fenced. It is kept
+    /// from level 14 on.
+    pub(crate) fn failed_at_ms(&self, id: i32) -> Option<i64> {
+        self.health.failed_at_ms.get(&id).copied()
     }
 
     /// Whether this broker gets no new replicas: it is draining, or each of its directories is cordoned, draining or offline.

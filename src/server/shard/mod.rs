@@ -87,7 +87,7 @@ pub use message::Message;
 pub use peers::reencode_replication_frame;
 pub use storage_io::DmaCommit as Commit;
 
-use crate::clock::monotonic_ms;
+use crate::clock::{monotonic_ms, wall_ms};
 use crate::node::{ControlMessage, SharedState, offline_directories};
 use crate::runtime::oneshot;
 use crate::runtime::perturb::{Step, pause};
@@ -239,6 +239,7 @@ impl Shard {
         let volumes = node.data_dirs.online().len();
         let timing = Timing::new(Arc::clone(&node.counters[id]), node.data_dirs.devices(), volumes);
         let memory = Memory::new(&node, id, &config);
+        let session_ms = node.settings.quorum.broker_session_ms;
         let requests = Requests {
             produces: produce::forward::Forwarded::default(),
             outboxes: outbox::Outboxes::new(node.shards),
@@ -247,7 +248,7 @@ impl Shard {
             streams_topics: RefCell::default(),
             export_size: RefCell::default(),
             producer_ids: handlers::ProducerIds::default(),
-            recently_fenced: RefCell::default(),
+            recently_fenced: RefCell::new(RecentlyFenced::new(monotonic_ms(), wall_ms(), session_ms, image)),
             errors: ErrorCounts::default(),
             metadata_worker: Semaphore::new(1),
             access: access::ShardAccess::default(),
@@ -303,8 +304,7 @@ impl Shard {
     }
 
     fn install_image(&self, image: &Arc<Image>) -> Arc<ImageChange> {
-        let session_ms = self.shared.settings.quorum.broker_session_ms;
-        self.requests.recently_fenced.borrow_mut().on_image(monotonic_ms(), session_ms, &self.image(), image);
+        self.requests.recently_fenced.borrow_mut().on_image(monotonic_ms(), &self.image(), image);
         let credentials_before = Arc::clone(self.image().credentials());
         let change = self.shared.control_plane.image_changes.between(&self.image(), image);
         self.input().begin_image(self.timing.read_time(), &change);

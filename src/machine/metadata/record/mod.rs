@@ -229,6 +229,14 @@ pub enum Record {
     Health(HealthChange),
     /// A partition has another shard key. Its record follows, with new epochs. Level 13.
     ShardKeyChanged(PartitionKey, ShardKey),
+    /// A broker was fenced without a controlled shutdown. Only snapshots need it: in the log, the time is that of the
+    /// batch. It follows the broker's record. Level 14.
+    BrokerFailed {
+        /// The node id.
+        id: i32,
+        /// When it was fenced, in milliseconds since 1970.
+        at_ms: i64,
+    },
 }
 
 const CLUSTER: u8 = 1;
@@ -246,7 +254,8 @@ const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
 const HEALTH: u8 = 31;
 const SHARD_KEY_CHANGED: u8 = 32;
-const KIND_MAX: u8 = durability::LOG_END;
+const BROKER_FAILED: u8 = 34;
+const KIND_MAX: u8 = BROKER_FAILED;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -349,6 +358,11 @@ impl Record {
                 start(w, HEALTH);
                 change.write(w);
             }
+            Record::BrokerFailed { id, at_ms } => {
+                start(w, BROKER_FAILED);
+                w.signed(i64::from(*id));
+                w.signed(*at_ms);
+            }
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
     }
@@ -410,6 +424,7 @@ impl Record {
             durability::DEFAULTS_TO_QUORUM..=durability::EMPTIED | durability::LOG_END => {
                 Record::Durability(DurabilityRecord::read(r, kind)?)
             }
+            BROKER_FAILED => Record::BrokerFailed { id: r.small()?, at_ms: r.signed()? },
             HEALTH => Record::Health(HealthChange::read(r)?),
             SHARD_KEY_CHANGED => {
                 Record::ShardKeyChanged(PartitionKey { topic: r.id()?, partition: index(r)? }, r.small()?)
@@ -437,6 +452,9 @@ impl Record {
                 json!({ "kind": "broker_setting", "broker": broker, "name": name, "value": value })
             }
             Record::BrokerUnregistered { id } => json!({ "kind": "broker_unregistered", "node_id": id }),
+            Record::BrokerFailed { id, at_ms } => {
+                json!({ "kind": "broker_failed", "node_id": id, "at_ms": at_ms })
+            }
             Record::BrokerEpochs { next } => json!({ "kind": "broker_epochs", "next": next }),
             Record::Outcome { origin, reply } => json!({ "kind": "outcome", "node_id": origin.node,
                 "incarnation": origin.incarnation, "sequence": origin.sequence, "low": origin.low,

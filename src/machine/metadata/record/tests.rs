@@ -142,7 +142,7 @@ proptest! {
 #[test]
 fn newer_kinds_and_versions_are_named() {
     let newer = Record::decode(&[KIND_MAX + 1, 0]).unwrap_err();
-    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 34, known: 33 });
+    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 35, known: 34 });
     let mut bytes = encoded(&Record::ProducerIds { next: 5 });
     bytes[1] = 1;
     let newer = Record::decode(&bytes).unwrap_err();
@@ -166,6 +166,13 @@ fn the_bytes_of_a_log_end() {
     let end = crate::metadata::durability::LogEnd { offset: 3, last_epoch: 4 };
     let record = Record::Durability(DurabilityRecord::LogEnd { key, node: 2, end });
     let bytes = [&[33, 0][..], &[7; 16], &[2, 4, 6, 8]].concat();
+    assert_eq!(encoded(&record), bytes);
+    assert_eq!(Record::decode(&bytes), Ok(record));
+}
+
+#[test]
+fn the_bytes_of_a_broker_failure() {
+    let (record, bytes) = (Record::BrokerFailed { id: 2, at_ms: 5 }, [34, 0, 4, 10]);
     assert_eq!(encoded(&record), bytes);
     assert_eq!(Record::decode(&bytes), Ok(record));
 }
