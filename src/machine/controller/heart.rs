@@ -113,6 +113,11 @@ impl Heart {
         self.leader = leader;
     }
 
+    /// The leader, unless it is this broker.
+    pub(super) fn remote_leader(&self) -> Option<i32> {
+        self.leader.filter(|leader| *leader != self.id)
+    }
+
     /// What the broker wants, by the next heartbeat, which is due.
     pub fn wants(&mut self, now_ms: u64, wants: Wants) {
         if wants != self.wants {

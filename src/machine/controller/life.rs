@@ -13,8 +13,10 @@
 
 use super::heart::{Beat, Heard, Heart, Timing};
 use super::{Beaten, BrokerLoad, Wants};
+use crate::consensus::Members;
 use crate::error::ErrorCode;
 use crate::metadata::ApiError;
+use std::collections::BTreeSet;
 
 /// Between two attempts to register, in milliseconds.
 const REGISTER_AGAIN_MS: u64 = 500;
@@ -76,6 +78,8 @@ pub struct Life {
     /// Until when a broker whose disk is full leaves the leading to others, if it has room from now on.
     rests_until_ms: Option<u64>,
     is_stalled: bool,
+    /// The nodes whose process is proven to have ended, and that have not been connected since.
+    gone: BTreeSet<i32>,
 }
 
 impl Life {
@@ -92,6 +96,7 @@ impl Life {
             stop_at_ms: None,
             rests_until_ms: None,
             is_stalled: false,
+            gone: BTreeSet::new(),
         }
     }
 
@@ -208,6 +213,36 @@ impl Life {
             Stage::Stopping | Stage::Stopped => {}
             Stage::CatchingUp | Stage::Recovering | Stage::Registering => self.go(Stage::Stopped, out),
         }
+    }
+
+    /// There is proof that another node's process has ended.
+    pub(crate) fn on_process_gone(&mut self, node: i32) {
+        self.gone.insert(node);
+    }
+
+    /// Ends a controlled shutdown that no controller can approve, because too many voters have ended. Returns whether it
+    /// did. Call it before each [`tick`](Life::tick), with the nodes that are connected.
+    pub(crate) fn stop_if_quorum_lost(
+        &mut self,
+        members: &Members,
+        connected: &[i32],
+        out: &mut Vec<Action>,
+    ) -> bool {
+        self.gone.retain(|node| !connected.contains(node));
+        // A firewall that rejects connections also counts as proof, and the leader may still reach those voters.
+        if self.stage != Stage::Stopping
+            || self.heart.remote_leader().is_some_and(|it| connected.contains(&it))
+        {
+            return false;
+        }
+        let lacks_majority = |voters: &BTreeSet<i32>| {
+            !voters.is_empty() && 2 * voters.intersection(&self.gone).count() >= voters.len()
+        };
+        let is_lost = lacks_majority(&members.voters) || lacks_majority(&members.outgoing);
+        if is_lost {
+            self.go(Stage::Stopped, out);
+        }
+        is_lost
     }
 
     /// Time has passed. `metadata_offset` is what the broker's image holds; -1 for nothing.
@@ -415,6 +450,30 @@ mod tests {
         let mut life = registered();
         assert!(life.note_disk_faults(20, false, true) && life.rests());
         assert!(life.note_disk_faults(30, false, false) && !life.rests());
+    }
+
+    #[test]
+    fn a_shutdown_ends_as_soon_as_the_voters_lack_a_majority() {
+        let three = Members { voters: [1, 2, 7].into(), ..Members::default() };
+        let five = Members { voters: [1, 2, 3, 4, 7].into(), ..Members::default() };
+        let joint = Members { outgoing: three.voters.clone(), ..five.clone() };
+        for (case, members, leader, gone, connected, stops) in [
+            ("the leader has ended", &three, Some(1), &[1, 2][..], &[][..], true),
+            ("this broker leads", &three, Some(7), &[1, 2], &[], true),
+            ("an election is possible", &three, None, &[1], &[], false),
+            ("a voter has returned", &three, None, &[1, 2], &[2], false),
+            ("other brokers do not count", &three, None, &[1, 3, 4], &[], false),
+            ("the leader is connected", &five, Some(4), &[1, 2, 3], &[4], false),
+            ("a joint configuration needs both majorities", &joint, None, &[1, 2], &[], true),
+        ] {
+            let (mut life, mut out) = (registered(), Vec::new());
+            life.leader(10, leader);
+            gone.iter().for_each(|node| life.on_process_gone(*node));
+            assert!(!life.stop_if_quorum_lost(members, connected, &mut out), "{case}: it is not stopping");
+            life.stop(20, &mut out);
+            assert_eq!(life.stop_if_quorum_lost(members, connected, &mut out), stops, "{case}");
+            assert_eq!(out.contains(&Action::Stage(Stage::Stopped)), stops, "{case}");
+        }
     }
 
     #[test]
