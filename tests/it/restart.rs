@@ -8,6 +8,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 use kafka_protocol::messages::{FetchRequest, MetadataRequest, OffsetForLeaderEpochRequest};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
+use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::{FETCH, batch, fetch, fetched, record, topic};
 
 const OUT_OF_ORDER: i16 = 45;
@@ -154,4 +155,18 @@ fn sequence_numbers_are_forgotten_when_their_producer_was_quiet_for_long() {
     eventually("it is forgotten", || client.produce("t", 0, sent(7)).0 == 0);
     assert_eq!(client.read_all("t", 0, 0).len(), 2);
     broker.stop();
+}
+
+/// The voters end before the controller can note it, as when all brokers get SIGTERM at once.
+#[test]
+fn the_last_broker_does_not_wait_for_voters_that_have_stopped() {
+    let mut cluster = Cluster::start_with(3, &["broker.session.timeout.ms=600000"]);
+    cluster.agreed();
+    let [first, second, mut last] = [1, 2, 3].map(|id| cluster.take(id));
+    [&first, &second].iter().for_each(|broker| broker.signal("STOP"));
+    last.signal("TERM");
+    last.wait_stderr("stopping", 1);
+    [first, second].into_iter().for_each(Broker::kill);
+    assert!(last.wait().success());
+    assert!(last.stderr().contains("stopping without a handover"), "{}", last.stderr());
 }

@@ -194,6 +194,8 @@ pub enum Event {
     Fenced,
     /// This broker was unfenced again.
     Unfenced,
+    /// This broker has ended its controlled shutdown, because too many voters have stopped.
+    StoppedWithoutQuorum,
     /// This broker gives up its partition leaderships because of its disk, or can lead again.
     DiskChanged(DiskState),
     /// Another broker was fenced, or began a controlled shutdown.

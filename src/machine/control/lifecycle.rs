@@ -52,6 +52,10 @@ impl Lifecycle {
         self.life.leader(cx.now_ms, leader);
     }
 
+    pub(super) fn on_process_gone(&mut self, node: i32) {
+        self.life.on_process_gone(node);
+    }
+
     pub(super) fn on_caught_up(&mut self) {
         self.life.current(&mut self.actions);
     }
@@ -115,6 +119,9 @@ impl Lifecycle {
         self.life.disk_hangs(disk.is_stalled || (disk.is_slow && !disk.is_full));
         if let Some(load) = self.meter.measure(cx.now_ms, sample.usage) {
             self.life.carries(load);
+        }
+        if self.life.stop_if_quorum_lost(cx.consensus.members(), sample.connected, &mut self.actions) {
+            cx.report(Event::StoppedWithoutQuorum);
         }
         self.life.tick(cx.now_ms, cx.loader.heartbeat_offset(), &mut self.actions);
     }

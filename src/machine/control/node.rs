@@ -300,6 +300,7 @@ impl ControlNode {
             let epoch = broker.epoch;
             cx.consensus.leader_process_gone(node, &mut cx.actions);
             self.controller.on_process_gone(cx, node, epoch);
+            self.lifecycle.on_process_gone(node);
         }
     }
 

@@ -17,6 +17,7 @@ pub(super) fn log(me: i32, event: &Event) {
         Event::RoleChanged(role) => log_role(me, *role),
         Event::Fenced => warn!("this broker is fenced: the controller has not received its heartbeats"),
         Event::Unfenced => info!("this broker is unfenced"),
+        Event::StoppedWithoutQuorum => info!("stopping without a handover: too many voters have stopped"),
         Event::DiskChanged(disk) => log_disk(*disk),
         Event::BrokerFenced(node_id) => info!(node_id, "broker is fenced or shutting down"),
         Event::BrokerUnfenced(node_id) => info!(node_id, "broker is unfenced"),
