@@ -113,9 +113,12 @@ fn verify(args: &VerifyArgs) -> Result<Vec<Checked>, Failure> {
 /// The archives that are not empty. A leader may delete objects before other brokers have the pointer that allows it.
 fn archives(client: &mut Client, topic: &TopicInfo) -> Result<BTreeMap<i32, Checked>, Failure> {
     let mut pointers = client.retry(|client| describe(client, topic, None))?.pointers;
-    for node in topic.partitions.iter().map(|it| it.leader).filter(|node| *node >= 0).collect::<BTreeSet<_>>()
+    let nodes: BTreeSet<i32> =
+        topic.partitions.iter().map(|it| it.leader).filter(|node| *node >= 0).collect();
+    for (_, described) in
+        client.on_each(&Vec::from_iter(nodes), |client, node| describe(client, topic, Some(node)))
     {
-        if let Ok(Described { pointers: own, leaders, .. }) = describe(client, topic, Some(node)) {
+        if let Ok(Described { pointers: own, leaders, .. }) = described {
             pointers.extend(own.into_iter().filter(|(index, _)| leaders.contains_key(index)));
         }
     }

@@ -10,7 +10,7 @@ use ringlog_tests::cluster::Cluster;
 use ringlog_tests::loop_device;
 use ringlog_tests::requests::{FETCH, PRODUCE, create_topic, fetch, produce, produced, record, topic};
 use ringlog_tests::small_disk::{SmallDisk, with_small_disk, with_small_disks};
-use std::net::TcpStream;
+use std::net::{SocketAddrV4, TcpStream};
 
 /// A timeout that has passed as soon as the request arrives.
 const NO_TIME_MS: i32 = 0;
@@ -192,4 +192,30 @@ fn who_cannot_end_hangs_up_at_least() {
         drop((frozen, failing));
         assert_eq!(broker.wait().code(), Some(1), "{}", broker.stderr());
     });
+}
+
+/// Whether a client has an established connection to this broker, which the kernel accepts even for a stopped process.
+fn has_client(broker: &Broker) -> bool {
+    let address: SocketAddrV4 = broker.address.parse().unwrap();
+    let remote = format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
+    let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    sockets.lines().any(|line| line.split_whitespace().skip(2).take(2).eq([remote.as_str(), "01"]))
+}
+
+#[test]
+fn commands_wait_for_all_frozen_brokers_at_once() {
+    let mut cluster = Cluster::start_with(3, &["broker.session.timeout.ms=600000"]);
+    [4, 5].into_iter().for_each(|id| cluster.join(id));
+    eventually("all brokers serve", || cluster.agreed().brokers.len() == 5);
+    let frozen = [4, 5].map(|id| cluster.broker(id));
+    frozen.iter().for_each(|broker| broker.signal("STOP"));
+    for command in ["cluster status", "disk list", "disk scrub", "group list", "transaction list"] {
+        eventually("the last command has ended", || !frozen.into_iter().any(has_client));
+        let args: Vec<&str> = command.split(' ').chain(["--timeout", "10m"]).collect();
+        let _running = cluster.broker(1).cli_started(&args);
+        // The first is checked again, because the command could have moved on to the second in between.
+        eventually(&format!("`{command}` waits for both"), || {
+            [0, 1, 0].iter().all(|at| has_client(frozen[*at]))
+        });
+    }
 }

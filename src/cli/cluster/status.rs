@@ -360,13 +360,15 @@ fn survey_metadata(members: &[Member], catalog: &Catalog, moving: &Moves) -> Sur
 }
 
 fn survey_brokers(survey: &mut Survey, client: &mut Client, members: &[Member]) {
+    let mut serving = Vec::new();
     for member in members {
         match member.state {
-            "serving" => survey.add_broker(client, member.node),
+            "serving" => serving.push(member.node),
             "fenced" => survey.add_down_broker(member.node, "it is stopped, starting or cut off"),
             _ => survey.unchecked.push(format!("quorum member {} is not a registered broker", member.node)),
         }
     }
+    survey.add_brokers(client, &serving);
 }
 
 fn common_document(cluster_id: &str, members: &[Member], catalog: &Catalog, moving: &Moves) -> Value {

@@ -27,9 +27,10 @@ impl Tiers {
         let request = DescribeArchiveRequest::default();
         let first = client.call_any(&request, caps::ANY).ok()?.0.ok().filter(|it| it.is_in_use)?;
         let mut tiers = Tiers { deleted_archives: first.deleted_archives, ..Tiers::default() };
-        for broker in brokers {
-            let Ok(DescribeArchiveResponse(Ok(described))) = client.call_node(*broker, &request, caps::ANY)
-            else {
+        for (broker, response) in
+            client.on_each(brokers, |client, node| client.call_node(node, &request, caps::ANY))
+        {
+            let Ok(DescribeArchiveResponse(Ok(described))) = response else {
                 warnings.push(format!("broker {broker} has not reported the state of tiered storage"));
                 continue;
             };

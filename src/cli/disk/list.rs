@@ -10,6 +10,7 @@ use ringlog_client::output::{Table, print_json, warn};
 use ringlog_machine::balance::{BrokerStatus, DirectoryStatus, Status};
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// One directory. `None` is unknown.
 #[derive(Default, Serialize)]
@@ -115,10 +116,12 @@ pub fn space_document(client: &mut Client, status: &Status) -> Value {
 /// The directories of one broker or of all, and warnings.
 fn rows(client: &mut Client, status: &Status, node: Option<i32>, with_logs: bool) -> (Vec<Row>, Vec<String>) {
     let (mut rows, mut warnings) = (Vec::new(), Vec::new());
-    for broker in status.brokers.iter().filter(|broker| node.is_none_or(|node| node == broker.node)) {
-        let reported =
-            if broker.is_fenced { Ok(Vec::new()) } else { describe(client, broker.node, with_logs) };
-        let reported = reported.unwrap_or_else(|error| {
+    let brokers = status.brokers.iter().filter(|broker| node.is_none_or(|node| node == broker.node));
+    let serving: Vec<i32> = brokers.clone().filter(|it| !it.is_fenced).map(|it| it.node).collect();
+    let mut responses =
+        BTreeMap::from_iter(client.on_each(&serving, |client, node| describe(client, node, with_logs)));
+    for broker in brokers {
+        let reported = responses.remove(&broker.node).unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
             warnings.push(format!("the sizes of broker {} are unknown: {error}", broker.node));
             Vec::new()
         });

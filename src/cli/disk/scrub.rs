@@ -21,18 +21,31 @@ struct Scrub {
     error: Option<String>,
 }
 
-impl Scrub {
-    fn update(&mut self, client: &mut Client, start: bool) {
-        let response = client.retry(|client| client.call_node(self.node, &ScrubRequest { start }, caps::ANY));
-        match response.map(|response| response.0) {
-            Ok(Ok(Some(report))) => self.report = report,
-            // The broker has restarted.
-            Ok(Ok(None)) => self.update(client, true),
-            Ok(Err(error)) => self.error = Some(error.message),
-            Err(error) => self.error = Some(error.to_string()),
+/// Starts a broker's scrub, or requests its progress.
+fn request(client: &mut Client, node: i32, start: bool) -> Result<Report, String> {
+    let response = client.retry(|client| client.call_node(node, &ScrubRequest { start }, caps::ANY));
+    match response.map_err(|error| error.to_string())?.0.map_err(|error| error.message)? {
+        Some(report) => Ok(report),
+        // The broker has restarted.
+        None => request(client, node, true),
+    }
+}
+
+/// Starts all scrubs that have not failed, or updates those that are running.
+fn update(client: &mut Client, scrubs: &mut [Scrub], start: bool) {
+    let due: Vec<_> =
+        scrubs.iter_mut().filter(|it| if start { it.error.is_none() } else { it.is_running() }).collect();
+    let nodes: Vec<i32> = due.iter().map(|it| it.node).collect();
+    let results = client.on_each(&nodes, |client, node| request(client, node, start));
+    for (scrub, (_, result)) in due.into_iter().zip(results) {
+        match result {
+            Ok(report) => scrub.report = report,
+            Err(error) => scrub.error = Some(error),
         }
     }
+}
 
+impl Scrub {
     fn is_running(&self) -> bool {
         self.error.is_none() && self.report.pending_replicas > 0
     }
@@ -76,14 +89,10 @@ pub(super) fn run(connect: &ConnectArgs, node: Option<i32>, no_wait: bool) -> Re
     node.map_or(Ok(()), |node| check_registered(&status, node))?;
     let mut scrubs = Vec::new();
     for broker in status.brokers.iter().filter(|broker| node.is_none_or(|node| node == broker.node)) {
-        let mut scrub = Scrub { node: broker.node, ..Scrub::default() };
-        if broker.is_fenced {
-            scrub.error = Some("the broker is down".to_owned());
-        } else {
-            scrub.update(&mut client, true);
-        }
-        scrubs.push(scrub);
+        let error = broker.is_fenced.then(|| "the broker is down".to_owned());
+        scrubs.push(Scrub { node: broker.node, error, ..Scrub::default() });
     }
+    update(&mut client, &mut scrubs, true);
 
     let mut wait = Wait::new("disk scrub")?;
     while !no_wait && scrubs.iter().any(Scrub::is_running) {
@@ -91,7 +100,7 @@ pub(super) fn run(connect: &ConnectArgs, node: Option<i32>, no_wait: bool) -> Re
         let (replicas, bytes): (u64, u64) =
             (running().map(|it| it.pending_replicas).sum(), running().map(|it| it.pending_bytes).sum());
         wait.pause(bytes, format!("{} and {} left", counted(replicas, "replica"), DecimalBytes(bytes)))?;
-        scrubs.iter_mut().filter(|it| it.is_running()).for_each(|it| it.update(&mut client, false));
+        update(&mut client, &mut scrubs, false);
     }
     drop(wait);
 

@@ -65,31 +65,30 @@ impl Listing {
     pub(super) fn fetch(client: &mut Client, states: &[String]) -> Result<Listing> {
         let request =
             ListGroupsRequest::default().with_states_filter(states.iter().map(|it| wire_text(it)).collect());
-        let mut listing = Listing::default();
-        client.retry(|client| {
-            listing.groups.clear();
-            client.nodes()?.into_iter().try_for_each(|node| listing.add(client, node, &request))
+        let groups = client.retry(|client| {
+            let nodes = client.nodes()?;
+            let listed = client.on_each(&nodes, |client, node| Listing::of_broker(client, node, &request));
+            listed.into_iter().map(|(_, groups)| groups).collect::<Result<Vec<_>>>()
         })?;
-        Ok(listing.finish(client))
+        Ok(Listing { groups: groups.into_iter().flatten().collect(), warnings: Vec::new() }.finish(client))
     }
 
     /// The groups of the brokers that respond.
     pub fn fetch_available(client: &mut Client) -> Result<Listing> {
-        let (mut listing, request) = (Listing::default(), ListGroupsRequest::default());
-        listing.warnings =
-            partial::each_broker(client, &mut |client, node| listing.add(client, node, &request))?;
-        Ok(listing.finish(client))
+        let request = ListGroupsRequest::default();
+        let (groups, warnings) =
+            partial::each_broker(client, |client, node| Listing::of_broker(client, node, &request))?;
+        Ok(Listing { groups: groups.into_iter().flatten().collect(), warnings }.finish(client))
     }
 
     pub(super) fn document(&self) -> Value {
         json!({ "groups": self.groups.iter().map(Listed::document).collect::<Value>() })
     }
 
-    fn add(&mut self, client: &mut Client, coordinator: i32, request: &ListGroupsRequest) -> Result<()> {
+    fn of_broker(client: &mut Client, coordinator: i32, request: &ListGroupsRequest) -> Result<Vec<Listed>> {
         let response = client.call_node(coordinator, request, caps::ANY)?;
         check(response.error_code, || "listing groups".to_owned(), None)?;
-        self.groups.extend(response.groups.into_iter().map(|group| Listed { group, coordinator }));
-        Ok(())
+        Ok(response.groups.into_iter().map(|group| Listed { group, coordinator }).collect())
     }
 
     fn finish(mut self, client: &mut Client) -> Listing {

@@ -164,8 +164,10 @@ fn lags_and_sizes(client: &mut Client, topics: &[TopicInfo]) -> Result<BTreeMap<
     });
     let request = DescribeLogDirsRequest::default().with_topics(Some(wanted.collect()));
     let mut all = BTreeMap::<String, (Lags, Sizes)>::new();
-    for node in client.nodes()? {
-        let Ok(response) = client.call_node(node, &request, caps::ANY) else { continue };
+    let nodes = client.nodes()?;
+    for (node, response) in client.on_each(&nodes, |client, node| client.call_node(node, &request, caps::ANY))
+    {
+        let Ok(response) = response else { continue };
         for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
             let (lags, sizes) = all.entry(topic.name.to_string()).or_default();
             for found in topic.partitions {

@@ -78,13 +78,12 @@ pub fn available(client: &mut Client, only_open: bool) -> Result<(Vec<Value>, Ve
     let states = Status::ALL.iter().filter(|(status, _)| only_open && status.is_open());
     let request = ListTransactionsRequest::default()
         .with_state_filters(states.map(|(_, name)| wire_text(name)).collect());
-    let (mut described, mut idle) = (Vec::<Described>::new(), Vec::<Listed>::new());
-    let mut warnings = partial::each_broker(client, &mut |client, node| {
+    let (found, mut warnings) = partial::each_broker(client, |client, node| {
         let response = client.call_node(node, &request, caps::ANY)?;
         check(response.error_code, || "listing transactions".to_owned(), None)?;
-        let (open, others): (Vec<_>, Vec<_>) =
+        let (open, idle): (Vec<_>, Vec<_>) =
             response.transaction_states.into_iter().partition(|it| is_open(&it.transaction_state));
-        idle.extend(others);
+        let mut described = Vec::new();
         for batch in open.chunks(BATCH_IDS) {
             let ids = batch.iter().map(|it| it.transactional_id.clone()).collect();
             let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
@@ -93,8 +92,13 @@ pub fn available(client: &mut Client, only_open: bool) -> Result<(Vec<Value>, Ve
                 described.push(found);
             }
         }
-        Ok(())
+        Ok((described, idle))
     })?;
+    let (mut described, mut idle) = (Vec::<Described>::new(), Vec::<Listed>::new());
+    for (open, others) in found {
+        described.extend(open);
+        idle.extend(others);
+    }
     warnings.extend(missing_coordinators(client));
     described.retain(|it| !only_open || is_open(&it.transaction_state));
     described.sort_by_cached_key(|it| start_ms(it).unwrap_or(i64::MAX));

@@ -273,9 +273,14 @@ impl Client {
     }
 
     /// Calls every broker of the cluster and returns the answers.
-    pub fn call_all<R: Request>(&mut self, request: &R, cap: i16) -> Result<Vec<R::Response>> {
+    pub fn call_all<R: Request<Response: Send> + Sync>(
+        &mut self,
+        request: &R,
+        cap: i16,
+    ) -> Result<Vec<R::Response>> {
         let nodes = self.nodes()?;
-        nodes.into_iter().map(|node| self.call_node(node, request, cap)).collect()
+        let responses = self.on_each(&nodes, |client, node| client.call_node(node, request, cap));
+        responses.into_iter().map(|(_, response)| response).collect()
     }
 
     /// The coordinator's address, asked for once.

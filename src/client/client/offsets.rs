@@ -120,35 +120,45 @@ impl Client {
     fn offsets_at(&mut self, partitions: &[TopicPartition], timestamp: i64) -> Result<Offsets> {
         let mut offsets = Offsets::new();
         for (leader, partitions) in self.by_leader(partitions)? {
-            let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
-            for at in &partitions {
-                let wanted = ListOffsetsPartition::default()
-                    .with_partition_index(at.partition)
-                    .with_current_leader_epoch(-1)
-                    .with_timestamp(timestamp);
-                topics.entry(&at.topic).or_default().push(wanted);
+            offsets.extend(self.offsets_on(leader, &partitions, timestamp)?);
+        }
+        Ok(offsets)
+    }
+
+    /// Sends one ListOffsets request to the leader of these partitions.
+    pub fn offsets_on(
+        &mut self,
+        leader: i32,
+        partitions: &[TopicPartition],
+        timestamp: i64,
+    ) -> Result<Offsets> {
+        let mut offsets = Offsets::new();
+        let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
+        for at in partitions {
+            let wanted = ListOffsetsPartition::default()
+                .with_partition_index(at.partition)
+                .with_current_leader_epoch(-1)
+                .with_timestamp(timestamp);
+            topics.entry(&at.topic).or_default().push(wanted);
+        }
+        let topics = topics
+            .into_iter()
+            .map(|(name, list)| ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(list))
+            .collect();
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_isolation_level(self.read_committed.into())
+            .with_topics(topics);
+        for topic in self.call_node(leader, &request, caps::LIST_OFFSETS)?.topics {
+            for partition in topic.partitions {
+                let at = TopicPartition::new(&topic.name, partition.partition_index);
+                check_led(partition.error_code, || format!("offsets of {at}"), None)?;
+                offsets.insert(at, partition.offset);
             }
-            let topics = topics
-                .into_iter()
-                .map(|(name, list)| {
-                    ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(list)
-                })
-                .collect();
-            let request = ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(-1))
-                .with_isolation_level(self.read_committed.into())
-                .with_topics(topics);
-            for topic in self.call_node(leader, &request, caps::LIST_OFFSETS)?.topics {
-                for partition in topic.partitions {
-                    let at = TopicPartition::new(&topic.name, partition.partition_index);
-                    check_led(partition.error_code, || format!("offsets of {at}"), None)?;
-                    offsets.insert(at, partition.offset);
-                }
-            }
-            if let Some(missing) = partitions.iter().find(|at| !offsets.contains_key(at)) {
-                let peer = self.peer_of(leader)?;
-                return Err(ClientError::Malformed { peer, what: format!("no offset for {missing}") });
-            }
+        }
+        if let Some(missing) = partitions.iter().find(|at| !offsets.contains_key(at)) {
+            let peer = self.peer_of(leader)?;
+            return Err(ClientError::Malformed { peer, what: format!("no offset for {missing}") });
         }
         Ok(offsets)
     }

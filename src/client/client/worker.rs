@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::thread;
 
 use bytes::Bytes;
 
@@ -9,7 +10,49 @@ use super::Client;
 use super::connection::raw::RawRequest;
 use super::error::Result;
 
+/// The most brokers that [`Client::on_each`] calls at the same time.
+const CONCURRENT_MAX: usize = 64;
+
 impl Client {
+    /// Runs `call` for all these brokers at once, so that the waits for frozen ones do not add up. Each call has a thread
+    /// and a client of its own, which borrows the connection to its broker. The results are in the order of `nodes`.
+    pub fn on_each<T: Send>(
+        &mut self,
+        nodes: &[i32],
+        call: impl Fn(&mut Client, i32) -> T + Sync,
+    ) -> Vec<(i32, T)> {
+        if let [node] = *nodes {
+            return vec![(node, call(self, node))];
+        }
+        let (call, mut results) = (&call, Vec::new());
+        for nodes in nodes.chunks(CONCURRENT_MAX) {
+            let mut workers: Vec<Client> = nodes.iter().map(|node| self.fork_for(*node)).collect();
+            let returned: Vec<Option<T>> = thread::scope(|scope| {
+                let spawn = |(worker, &node)| {
+                    thread::Builder::new().spawn_scoped(scope, move || call(worker, node)).ok()
+                };
+                let threads: Vec<_> = workers.iter_mut().zip(nodes).map(spawn).collect();
+                let joined = threads.into_iter().map(|thread| thread.map(|thread| thread.join()));
+                joined
+                    .map(|it| it.transpose().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                    .collect()
+            });
+            self.connections.extend(workers.into_iter().flat_map(|worker| worker.connections));
+            // A call whose thread could not be started runs here.
+            results.extend(
+                nodes.iter().zip(returned).map(|(&node, it)| (node, it.unwrap_or_else(|| call(self, node)))),
+            );
+        }
+        results
+    }
+
+    /// A fork that takes over the connection to `node`.
+    fn fork_for(&mut self, node: i32) -> Client {
+        let mut fork = self.fork();
+        fork.connections.extend(self.brokers.get(&node).and_then(|peer| self.connections.remove_entry(peer)));
+        fork
+    }
+
     /// A client of the same cluster that has its own connections and never retries.
     pub fn for_worker(&self) -> Client {
         Client { retries: false, ..self.fork() }

@@ -21,16 +21,18 @@ struct Sample {
 }
 
 impl Survey {
-    /// Tries once. A broker that does not respond is what a failed scrape is to Prometheus.
-    pub fn add_broker(&mut self, client: &mut Client, node: i32) {
+    /// Tries each broker once, all at the same time. A broker that does not respond is what a failed scrape is to Prometheus.
+    pub fn add_brokers(&mut self, client: &mut Client, nodes: &[i32]) {
         self.scrapes.now_s = wall_ms() as f64 / 1e3;
-        match fetch(client, node) {
-            Ok(readings) => drop(self.scrapes.brokers.insert(node, readings)),
-            Err(ClientError::Unsupported { .. }) => {
-                drop(self.scrapes.brokers.insert(node, Readings::default()))
+        for (node, fetched) in client.on_each(nodes, fetch) {
+            match fetched {
+                Ok(readings) => drop(self.scrapes.brokers.insert(node, readings)),
+                Err(ClientError::Unsupported { .. }) => {
+                    drop(self.scrapes.brokers.insert(node, Readings::default()))
+                }
+                Err(error) if error.is_retriable() => self.add_down_broker(node, &error.problem()),
+                Err(error) => self.unchecked.push(error.problem()),
             }
-            Err(error) if error.is_retriable() => self.add_down_broker(node, &error.problem()),
-            Err(error) => self.unchecked.push(error.problem()),
         }
     }
 
