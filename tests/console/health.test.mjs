@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { readFileSync, renameSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { expectRow, follow, refresh, run } from './actions.mjs';
 import { BINARY, BROKER_SETTINGS, ROOT, launch, printed } from './cluster.mjs';
@@ -44,7 +45,7 @@ test('only a falling lag has an estimate of its end, from its recent rate', asyn
   }
 });
 
-test('a large lag is a problem, named only to those who may see it, and its growth is not steady', async ({ open, after }) => {
+test('a large and old lag is a problem, named only to those who may see it, and its growth is not steady', async ({ open, after }) => {
   const group = `backlog${MARKUP}`;
   const produce = (count) => cluster.cli(['produce', 'backlog'], { input: 'x\n'.repeat(count) });
   await Promise.all([
@@ -54,13 +55,16 @@ test('a large lag is a problem, named only to those who may see it, and its grow
   ]);
   after(() => run('topic delete backlog'));
   await Promise.all([produce(21_200), run('group reset --topic backlog --to earliest', group)]);
+  // The lag must be a minute old, which is longer than `eventually` waits.
+  const isNamed = async () => (await run('cluster status')).health.problems.some((it) => it.alert === 'RinglogConsumerLag');
+  while (!(await isNamed())) await sleep(2000);
   const page = await open('/');
   await see(page, `Group ${group}: 21200 records in topic backlog`);
   const status = await cluster.cli(['cluster', 'status'], { user: 'watcher' });
   assert.match(status, /group \(hidden\): 21200 records/);
   assert.doesNotMatch(status, /backlog/);
   await follow(page, 'Show groups');
-  await expectRow(page, group, /\|21,200\|/);
+  await expectRow(page, group, / Behind\|.*\|21,200\|/);
   for (const lag of ['22,208', '23,216', '24,224']) {
     await produce(1008);
     await refresh(page);

@@ -1,5 +1,6 @@
 //! What the broker says of itself and of its disk.
 
+use crate::metrics;
 use crate::replication::{append, fill, replicated, state, whole};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, MetadataRequest};
@@ -10,6 +11,7 @@ use ringlog_tests::ports::free_address;
 use ringlog_tests::requests::{Resource, record, topic};
 use std::net::TcpStream;
 use std::process::Stdio;
+use std::time::Duration;
 
 #[test]
 fn the_size_of_the_file_system_and_what_is_left_of_it_are_told() {
@@ -115,4 +117,37 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
     cluster.broker(late).signal("CONT");
     eventually("it knows that it is out of sync", || !state(&cluster, late, "t").1.contains(&late));
     assert_eq!(synced(&cluster).0, 200);
+}
+
+/// It takes a minute, because the rule's threshold is fixed.
+#[test]
+fn a_group_is_behind_only_once_its_large_lag_is_old() {
+    const STEP: i64 = 10_710;
+    let data = folder();
+    let broker = Start::new(data.path()).set("offsets.topic.num.partitions", 1).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    client.create_topic("idle", 1, &[]);
+    metrics::append(&mut client, "idle", 0, 11);
+    metrics::commit(&mut client, "small", "idle", &[(0, 0)]);
+    metrics::commit(&mut client, "stopped", "t", &[(0, 0)]);
+    let (mut end, mut behind) = (0, Vec::new());
+    eventually("a group is behind", || {
+        // Its lag is large at every check, but it commits everything after each.
+        metrics::commit(&mut client, "keeps-up", "t", &[(0, end)]);
+        metrics::append(&mut client, "t", 0, STEP as usize);
+        end += STEP;
+        let status = broker.cli(&["cluster", "status", "--json"]).done().json();
+        let mut problems = status["health"]["problems"].as_array().unwrap().iter();
+        if let Some(problem) = problems.find(|it| it["alert"] == "RinglogConsumerLag") {
+            behind = problem["details"].as_array().unwrap().clone();
+            return true;
+        }
+        std::thread::sleep(Duration::from_secs(2));
+        false
+    });
+    assert!(behind.len() == 1 && behind[0].as_str().unwrap().starts_with("group stopped: "), "{behind:?}");
+    let ages = metrics::series(&broker, "ringlog_consumer_lag_seconds");
+    assert!(ages[r#"group="small",topic="idle""#] > 60.0, "an old lag can be small: {ages:?}");
+    broker.stop();
 }

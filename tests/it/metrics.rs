@@ -52,14 +52,14 @@ fn group_id(group: &str) -> GroupId {
 }
 
 /// Appends one batch of `count` records and returns its size.
-fn append(client: &mut Client, name: &str, partition: i32, count: usize) -> usize {
+pub fn append(client: &mut Client, name: &str, partition: i32, count: usize) -> usize {
     let records = batch(&vec![&b"value"[..]; count], wall_ms(), None);
     eventually("the batch is appended", || client.produce(name, partition, records.clone()).0 == 0);
     records.len()
 }
 
 /// Commits (partition, offset) pairs at the group's coordinator.
-fn commit(client: &mut Client, group: &str, name: &str, offsets: &[(i32, i64)]) {
+pub fn commit(client: &mut Client, group: &str, name: &str, offsets: &[(i32, i64)]) {
     let partition = |&(index, offset): &(i32, i64)| {
         OffsetCommitRequestPartition::default().with_partition_index(index).with_committed_offset(offset)
     };

@@ -252,10 +252,13 @@ groups:
 
   - name: ringlog-clients
     rules:
+      # The lag is large and old, and at the rate of the last 5 minutes it will not be gone in 15 minutes.
       # `max`, because the old and the new coordinator can both export a group while it moves.
       # Leave out groups that lag on purpose with ringlog_consumer_lag_records{group!~"audit|backfill-.*"}.
       - alert: RinglogConsumerLag
-        expr: max by (job, group, topic) (ringlog_consumer_lag_records) > 10000
+        expr: >-
+          max by (job, group, topic) (ringlog_consumer_lag_records > 10000 and ringlog_consumer_lag_seconds > 60
+          unless predict_linear(ringlog_consumer_lag_records[5m], 900) < 0)
         for: 15m
         labels:
           severity: warning

@@ -14,6 +14,7 @@ tests:
       - {series: 'ringlog_isr_shrinks_total{job="ringlog", instance="b", shard="0"}', values: 0x5 90x35}
       - {series: 'ringlog_balance_blocked_partitions{job="ringlog", instance="b"}', values: 0x5 3x5 0x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 50000x10 0x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="b", group="g", topic="t"}', values: 0+60x10 0x30}
       - {series: 'ringlog_groups{job="ringlog", instance="a", type="consumer", state="Reconciling"}', values: 1x10 0x30}
       - {series: 'ringlog_groups{job="ringlog", instance="a", type="share", state="Stable"}', values: 5x40}
       - {series: 'ringlog_share_records_total{job="ringlog", instance="a", event="exhausted"}', values: 7x40}
@@ -100,6 +101,8 @@ tests:
       - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="g", topic="t"}', values: 20000x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 15000x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="a", group="g", topic="t"}', values: 0+60x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="b", group="g", topic="t"}', values: 0+60x30}
       - {series: 'ringlog_remote_store_failing{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_remote_failing_partitions{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_remote_failing_partitions{job="ringlog", instance="b"}', values: 1x30}
@@ -165,6 +168,25 @@ tests:
             exp_annotations:
               summary: Group g is 20k records behind in topic t.
               runbook: docs/operating/monitoring.md#consumers-lag
+
+  - name: a consumer is behind only if its lag is large, old and lasting
+    interval: 1m
+    input_series:
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="keeps-up", topic="t"}', values: 24000x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="a", group="keeps-up", topic="t"}', values: 4x30}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="small", topic="t"}', values: 11x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="a", group="small", topic="t"}', values: 0+60x30}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="stopped", topic="t"}', values: 21420x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="a", group="stopped", topic="t"}', values: 0+60x30}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="slow", topic="t"}', values: 900000-1000x30}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="a", group="slow", topic="t"}', values: 0+50x30}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="catches-up", topic="t"}', values: 900000-70000x12 0x18}
+      - {series: 'ringlog_consumer_lag_seconds{job="ringlog", instance="a", group="catches-up", topic="t"}', values: 0+50x12 0x18}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RinglogConsumerLag"}', value: 2}
 
   - name: only a cluster whose backups have stopped fires
     interval: 5m

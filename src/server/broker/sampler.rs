@@ -12,6 +12,7 @@ use crate::shard::sample::{ShardSample, request_ranges};
 use crate::telemetry::archive::{self, StoreSample};
 use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
 use crate::telemetry::directories::{self, DirectorySample, Usage};
+use crate::telemetry::lag_age::LagAges;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
 use crate::telemetry::transactions::TransactionSeries;
@@ -43,6 +44,7 @@ pub(super) struct Sampler {
 struct State {
     shards: Vec<Probe<ShardSample>>,
     leaders: Leaders,
+    lag_ages: LagAges,
     topics: TopicSeries,
     transactions: TransactionSeries,
 }
@@ -56,6 +58,7 @@ impl Sampler {
             state: Mutex::new(State {
                 shards,
                 leaders: Leaders::default(),
+                lag_ages: LagAges::default(),
                 topics: TopicSeries::default(),
                 transactions: TransactionSeries::default(),
             }),
@@ -98,7 +101,7 @@ impl Collector for Sampler {
         // Read before the lock is taken, so that the waits of concurrent scrapes do not add up.
         let began_ms = monotonic_ms();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let State { shards, leaders, topics, transactions } = &mut *state;
+        let State { shards, leaders, lag_ages, topics, transactions } = &mut *state;
         if self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             for (shard, probe) in shards.iter_mut().enumerate() {
                 probe.start(|reply| ShardSample::request(&self.node, shard, reply));
@@ -123,7 +126,8 @@ impl Collector for Sampler {
 
         let consumed = consumed_topics(&samples, &image, leaders, &self.node, began_ms + LEADERS_WAIT_MS);
         let commits = samples.iter().flat_map(|sample| &sample.commits);
-        let lags = ConsumerLags::new(commits, &consumed, self.cardinality_max);
+        lag_ages.update(monotonic_ms(), commits.clone(), &consumed);
+        let lags = ConsumerLags::new(commits, &consumed, lag_ages, self.cardinality_max);
         lags.encode(&mut encoder)?;
 
         let help = "Topics, or pairs of group and topic, that are beyond ringlog.metrics.cardinality.max.";

@@ -4,6 +4,7 @@
 //! a topic lags by all retained records of the other partitions. A share group's lag is its unfinished records in the
 //! partitions that it has started to read.
 
+use super::lag_age::LagAges;
 use super::topics::OTHER;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -80,8 +81,24 @@ impl ConsumedTopic {
     fn known(&self, offsets: &[(i32, i64)]) -> impl Iterator<Item = (OffsetRange, i64)> {
         // Clients commit -1 for "no offset".
         let valid = offsets.iter().filter(|(_, offset)| *offset >= 0);
-        valid
-            .filter_map(|&(index, offset)| Some(((*self.ranges.get(usize::try_from(index).ok()?)?)?, offset)))
+        valid.filter_map(|&(index, offset)| Some((self.range(index)?, offset)))
+    }
+
+    pub(super) fn range(&self, partition: i32) -> Option<OffsetRange> {
+        *self.ranges.get(usize::try_from(partition).ok()?)?
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Lag {
+    records: i128,
+    /// Of the oldest record.
+    age_ms: u64,
+}
+
+impl Lag {
+    fn merge(self, other: Lag) -> Lag {
+        Lag { records: self.records + other.records, age_ms: self.age_ms.max(other.age_ms) }
     }
 }
 
@@ -89,7 +106,7 @@ impl ConsumedTopic {
 #[derive(Debug)]
 pub(crate) struct ConsumerLags<'a> {
     /// Group label, topic and lag.
-    series: Vec<(Cow<'a, str>, &'a str, i128)>,
+    series: Vec<(Cow<'a, str>, &'a str, Lag)>,
     overflow: usize,
     unknown_partitions: usize,
 }
@@ -99,10 +116,11 @@ impl<'a> ConsumerLags<'a> {
     pub(crate) fn new(
         commits: impl Iterator<Item = &'a Commits>,
         topics: &'a HashMap<Uuid, ConsumedTopic>,
+        ages: &LagAges,
         limit: usize,
     ) -> ConsumerLags<'a> {
         // Keyed by label, because a duplicate series would make Prometheus reject the scrape.
-        let mut lags: BTreeMap<(Cow<'a, str>, &'a str), i128> = BTreeMap::new();
+        let mut lags: BTreeMap<(Cow<'a, str>, &'a str), Lag> = BTreeMap::new();
         for commits in commits {
             let Some(topic) = topics.get(&commits.topic) else { continue };
             let lag = if commits.is_share {
@@ -110,14 +128,15 @@ impl<'a> ConsumerLags<'a> {
             } else {
                 topic.lag(&commits.offsets)
             };
-            let Some(lag) = lag else { continue };
-            *lags.entry((group_label(&commits.group), &*topic.name)).or_default() += lag;
+            let Some(records) = lag else { continue };
+            let total = lags.entry((group_label(&commits.group), &*topic.name)).or_default();
+            *total = total.merge(Lag { records, age_ms: ages.age_ms(commits) });
         }
         let mut series: Vec<_> = lags.into_iter().map(|((group, topic), lag)| (group, topic, lag)).collect();
-        series.sort_by_key(|(_, _, lag)| Reverse(*lag));
+        series.sort_by_key(|(_, _, lag)| Reverse(lag.records));
         let overflow = series.len().saturating_sub(limit);
         if overflow > 0 {
-            let sum = series.drain(limit..).map(|(_, _, lag)| lag).sum();
+            let sum = series.drain(limit..).map(|(_, _, lag)| lag).fold(Lag::default(), Lag::merge);
             series.push((Cow::Borrowed(OTHER), OTHER, sum));
         }
         let ranges = topics.values().flat_map(|topic| &topic.ranges);
@@ -135,7 +154,14 @@ impl<'a> ConsumerLags<'a> {
         let mut family = encoder.encode_descriptor("consumer_lag_records", help, None, MetricType::Gauge)?;
         for (group, topic, lag) in &self.series {
             let labels = [("group", &**group), ("topic", *topic)];
-            family.encode_family(&labels)?.encode_gauge(&i64::try_from(*lag).unwrap_or(i64::MAX))?;
+            family.encode_family(&labels)?.encode_gauge(&i64::try_from(lag.records).unwrap_or(i64::MAX))?;
+        }
+        let help =
+            "A lower bound on how long the oldest record behind the group's committed offsets has waited.";
+        let mut family = encoder.encode_descriptor("consumer_lag_seconds", help, None, MetricType::Gauge)?;
+        for (group, topic, lag) in &self.series {
+            let labels = [("group", &**group), ("topic", *topic)];
+            family.encode_family(&labels)?.encode_gauge(&(lag.age_ms / 1_000))?;
         }
         let help = "Partitions that consumer lag leaves out because their high watermark is unavailable.";
         encoder
@@ -192,10 +218,13 @@ mod tests {
             offsets: vec![(0, offset)],
             is_share: false,
         });
-        let lags = ConsumerLags::new(commits.iter(), &topics, 1);
-        assert_eq!(lags.series, [(Cow::from("b"), "t", 10), (Cow::from(OTHER), OTHER, 4)]);
+        let mut ages = LagAges::default();
+        [0, 5].into_iter().for_each(|now_ms| ages.update(now_ms, commits.iter(), &topics));
+        let (lags, lag) =
+            (ConsumerLags::new(commits.iter(), &topics, &ages, 1), |records| Lag { records, age_ms: 5 });
+        assert_eq!(lags.series, [(Cow::from("b"), "t", lag(10)), (Cow::from(OTHER), OTHER, lag(4))]);
         assert_eq!((lags.overflow, lags.unknown_partitions), (2, 1));
-        assert_eq!(ConsumerLags::new(commits.iter(), &topics, 3).series.len(), 3);
+        assert_eq!(ConsumerLags::new(commits.iter(), &topics, &ages, 3).series.len(), 3);
     }
 
     #[test]

@@ -20,6 +20,7 @@ pub mod history;
 pub mod http;
 #[doc(hidden)]
 pub mod io;
+pub(crate) mod lag_age;
 pub mod latency;
 pub mod levels;
 pub mod metrics;

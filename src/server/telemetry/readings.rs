@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 pub const STEP_MS: u64 = 60_000;
 /// Covers the longest range in a rule, which is an hour.
 const PAST_MAX: usize = 61;
+/// Consumer lag can have very many series, and its rule needs only five minutes.
+const LAG_PAST_MAX: usize = 6;
 const CONSUMER_LAG: &str = "ringlog_consumer_lag_records";
+const CONSUMER_LAG_AGE: &str = "ringlog_consumer_lag_seconds";
 const REQUEST_BUCKETS: &str = "ringlog_request_seconds_bucket";
 
 /// The metrics of which the rules need only the current value.
@@ -22,7 +25,7 @@ pub const CURRENT: &[&str] = &[
     "ringlog_brokers_unfenced",
     "ringlog_compaction_uncleanable_partitions",
     "ringlog_compaction_undecodable_batches",
-    CONSUMER_LAG,
+    CONSUMER_LAG_AGE,
     "ringlog_consumer_lag_unknown_partitions",
     "ringlog_corrupt_replicas",
     "ringlog_degraded",
@@ -53,6 +56,7 @@ pub const WITH_HISTORY: &[&str] = &[
     "ringlog_audit_dropped_lines_total",
     "ringlog_compaction_due_partitions",
     "ringlog_compaction_read_bytes_total",
+    CONSUMER_LAG,
     "ringlog_disk_free_bytes",
     "ringlog_drive_produce_bytes_per_second",
     "ringlog_drive_produce_bytes_per_second_max",
@@ -129,6 +133,9 @@ impl PastReadings {
         reading.values.retain(|(name, _), _| WITH_HISTORY.contains(name));
         self.0.push_front(reading);
         self.0.truncate(PAST_MAX);
+        if let Some(older) = self.0.get_mut(LAG_PAST_MAX) {
+            older.values.retain(|(name, _), _| *name != CONSUMER_LAG);
+        }
     }
 
     /// The series that exist now.
@@ -137,7 +144,11 @@ impl PastReadings {
         let mut metrics: BTreeMap<String, Vec<Series>> =
             CURRENT.iter().chain(WITH_HISTORY).map(|name| ((*name).to_owned(), Vec::new())).collect();
         for key @ (name, labels) in current.values.keys() {
-            let count = if WITH_HISTORY.contains(name) { usize::MAX } else { 1 };
+            let count = match *name {
+                CONSUMER_LAG => 1 + LAG_PAST_MAX,
+                _ if WITH_HISTORY.contains(name) => usize::MAX,
+                _ => 1,
+            };
             let values = all().take(count).map(|reading| reading.values.get(key).copied()).collect();
             metrics
                 .entry((*name).to_owned())
@@ -158,18 +169,24 @@ impl Readings {
         PastReadings::default().with_current(&Reading::parse(0, text))
     }
 
-    /// Merges the lags for which `is_visible(group, topic)` is false into one series without names, which has the highest.
+    /// Replaces the names in the lags for which `is_visible(group, topic)` is false. The label `index` keeps those series
+    /// apart, because the rule matches the records of each with its age.
     pub(crate) fn hide_lags(&mut self, is_visible: impl Fn(&str, &str) -> bool) {
-        let Some(lags) = self.metrics.get_mut(CONSUMER_LAG) else { return };
-        let hidden = lags.extract_if(.., |Series { labels, .. }| {
+        let mut indexes = BTreeMap::new();
+        let lags = self
+            .metrics
+            .iter_mut()
+            .filter(|(name, _)| [CONSUMER_LAG, CONSUMER_LAG_AGE].contains(&name.as_str()));
+        for Series { labels, .. } in lags.flat_map(|(_, series)| series) {
             // A shortened group id ends in a checksum, and would not match the group's ACLs.
             let group =
                 labels.get("group").filter(|id| id.rsplit_once('#').is_none_or(|(_, end)| end.len() != 8));
-            !group.zip(labels.get("topic")).is_some_and(|(group, topic)| is_visible(group, topic))
-        });
-        if let Some(highest) = hidden.filter_map(|series| series.values[0]).reduce(f64::max) {
-            let labels = ["group", "topic"].map(|name| (name.to_owned(), "(hidden)".to_owned())).into();
-            lags.push(Series { labels, values: vec![Some(highest)] });
+            if !group.zip(labels.get("topic")).is_some_and(|(group, topic)| is_visible(group, topic)) {
+                let next = indexes.len();
+                let index = indexes.entry(std::mem::take(labels)).or_insert(next).to_string();
+                let hidden = [("group", "(hidden)"), ("topic", "(hidden)"), ("index", &index)];
+                labels.extend(hidden.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            }
         }
     }
 }
@@ -212,13 +229,34 @@ mod tests {
     }
 
     #[test]
-    fn hidden_groups_leave_only_their_highest_lag() {
-        let lines = [(r#"a \"{=\"\\\n"#, 1), ("secret", 7), ("secret?#0123abcd", 5)]
-            .map(|(group, lag)| format!("{CONSUMER_LAG}{{group=\"{group}\",topic=\"t\"}} {lag}\n"));
+    fn only_the_last_minutes_of_consumer_lag_are_kept() {
+        let reading = |minute: u64| Reading::parse(minute * STEP_MS, &format!("{CONSUMER_LAG} {minute}\n"));
+        let mut past = PastReadings::default();
+        (1..20).for_each(|minute| past.push(reading(minute)));
+        assert_eq!(past.0.iter().map(|it| it.values.len()).sum::<usize>(), LAG_PAST_MAX);
+        let values = past.with_current(&reading(20)).metrics[CONSUMER_LAG][0].values.clone();
+        assert_eq!(values, [20.0, 19.0, 18.0, 17.0, 16.0, 15.0, 14.0].map(Some));
+    }
+
+    #[test]
+    fn hidden_groups_lose_their_names_and_keep_their_series_apart() {
+        let lines = [CONSUMER_LAG, CONSUMER_LAG_AGE].map(|name| {
+            [(r#"a \"{=\"\\\n"#, 1), ("secret", 7), ("secret?#0123abcd", 5)]
+                .map(|(group, lag)| format!("{name}{{group=\"{group}\",topic=\"t\"}} {lag}\n"))
+                .concat()
+        });
         let mut readings = PastReadings::default().with_current(&Reading::parse(1, &lines.concat()));
         readings.hide_lags(|group, _| group != "secret");
-        let lags =
-            readings.metrics[CONSUMER_LAG].iter().map(|it| (it.labels["group"].as_str(), it.values[0]));
-        assert_eq!(lags.collect::<Vec<_>>(), [("a \"{=\"\\\n", Some(1.0)), ("(hidden)", Some(7.0))]);
+        for name in [CONSUMER_LAG, CONSUMER_LAG_AGE] {
+            let lags = readings.metrics[name]
+                .iter()
+                .map(|it| (Vec::from_iter(it.labels.values().cloned()).join(" "), it.values[0]));
+            let expected =
+                [("a \"{=\"\\\n t", 1.0), ("(hidden) 0 (hidden)", 7.0), ("(hidden) 1 (hidden)", 5.0)];
+            assert_eq!(
+                lags.collect::<Vec<_>>(),
+                expected.map(|(labels, lag)| (labels.to_owned(), Some(lag)))
+            );
+        }
     }
 }

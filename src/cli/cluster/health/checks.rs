@@ -2,6 +2,10 @@
 
 use super::State::{self, Critical, Warning};
 
+pub(super) const CONSUMER_LAG: &str = "RinglogConsumerLag";
+/// A lag of so many records or fewer never meets that rule.
+pub(crate) const HARMLESS_LAG_MAX: i64 = 10_000;
+
 pub(super) struct Check {
     pub alert: &'static str,
     pub severity: State,
@@ -248,12 +252,13 @@ pub(super) const CHECKS: &[Check] = &[
         runbook: "docs/operating/monitoring.md#file-descriptors-run-out",
     },
     Check {
-        alert: "RinglogConsumerLag",
+        alert: CONSUMER_LAG,
         severity: Warning,
-        expression: "max by (job, group, topic) (ringlog_consumer_lag_records) > 10000",
+        expression: "max by (job, group, topic) (ringlog_consumer_lag_records > 10000 and
+            ringlog_consumer_lag_seconds > 60 unless predict_linear(ringlog_consumer_lag_records[5m], 900) < 0)",
         lasts_minutes: 0,
         title: "Consumers are behind",
-        detail: "group {group}: {count:record} in topic {topic}",
+        detail: "group {group}: {count:record} in topic {topic}, the oldest more than a minute old",
         runbook: "docs/operating/monitoring.md#consumers-lag",
     },
     Check {

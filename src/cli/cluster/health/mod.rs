@@ -13,10 +13,12 @@ use std::time::Duration;
 use indicatif::HumanDuration;
 use serde::Serialize;
 
+pub(crate) use checks::HARMLESS_LAG_MAX;
 use checks::{CHECKS, Check};
 use query::Scrapes;
 use ringlog_client::output::counted;
 use ringlog_server::telemetry::readings::Labels;
+pub(crate) use survey::lagging_groups;
 
 /// Further details of a problem are only counted.
 const DETAILS_MAX: usize = 10;

@@ -20,7 +20,8 @@ type Points = Vec<(f64, Option<f64>)>;
 enum Value {
     Scalar(f64),
     Vector(Vector),
-    Range(BTreeMap<Labels, Points>),
+    /// With its length in minutes.
+    Range(BTreeMap<Labels, Points>, usize),
 }
 
 /// What Prometheus would have scraped from one cluster. The label `instance` is the broker's id.
@@ -104,12 +105,12 @@ impl<'a> Evaluator<'a> {
             ("sum", [Value::Vector(vector)]) => aggregate(vector, &by, 0.0, |sum, value| sum + value),
             ("max", [Value::Vector(vector)]) => aggregate(vector, &by, f64::MIN, f64::max),
             ("count", [Value::Vector(vector)]) => aggregate(vector, &by, 0.0, |count, _| count + 1.0),
-            ("increase", [Value::Range(range)]) => map(range, |points| Some(growth(points)?.0)),
-            ("rate", [Value::Range(range)]) => {
+            ("increase", [Value::Range(range, _)]) => map(range, |points| Some(growth(points)?.0)),
+            ("rate", [Value::Range(range, _)]) => {
                 map(range, |points| growth(points).map(|(by, seconds)| by / seconds))
             }
-            ("predict_linear", [Value::Range(range), Value::Scalar(ahead_s)]) => {
-                map(range, |it| predict(it, *ahead_s))
+            ("predict_linear", [Value::Range(range, minutes), Value::Scalar(ahead_s)]) => {
+                map(range, |it| predict(it, *minutes, *ahead_s))
             }
             ("histogram_quantile", [Value::Scalar(share), Value::Vector(buckets)]) => {
                 quantiles(*share, buckets)
@@ -148,7 +149,7 @@ impl<'a> Evaluator<'a> {
             }
         }
         match minutes {
-            Some(_) => Value::Range(range),
+            Some(minutes) => Value::Range(range, minutes),
             None => Value::Vector(map(&range, |points| points.first()?.1)),
         }
     }
@@ -215,15 +216,15 @@ fn growth(points: &Points) -> Option<(f64, f64)> {
 }
 
 /// Extends the least-squares line. Like the rule's delay, the minimum keeps a broker's first writes from being a trend.
-fn predict(points: &Points, ahead_s: f64) -> Option<f64> {
-    const POINTS_MIN: usize = 10;
+fn predict(points: &Points, range_minutes: usize, ahead_s: f64) -> Option<f64> {
+    let points_min = (range_minutes / 6).max(3);
     let known: Vec<(f64, f64)> = points.iter().filter_map(|(time, value)| Some((*time, (*value)?))).collect();
     let mean = |of: &dyn Fn(f64, f64) -> f64| {
         known.iter().map(|(x, y)| of(*x, *y)).sum::<f64>() / known.len() as f64
     };
     let (time, value) = (mean(&|x, _| x), mean(&|_, y| y));
     let slope = mean(&|x, y| (x - time) * (y - value)) / mean(&|x, _| (x - time).powi(2));
-    (known.len() >= POINTS_MIN).then(|| value + slope * (known[0].0 + ahead_s - time))
+    (known.len() >= points_min).then(|| value + slope * (known[0].0 + ahead_s - time))
 }
 
 /// Interpolates within the bucket that holds the quantile.

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::Survey;
+use super::checks::{CHECKS, CONSUMER_LAG};
 use ringlog_api::describe_latency::DescribeLatencyRequest;
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps};
@@ -40,6 +41,15 @@ impl Survey {
         self.observe("RinglogBrokerDown", [format!("broker {node}: {cause}")]);
         self.unchecked.push(format!("broker {node} has not reported its metrics"));
     }
+}
+
+/// The groups that the health report calls behind, each with the topic. It is empty without Describe on the cluster.
+pub(crate) fn lagging_groups(client: &mut Client) -> Result<Vec<(String, String)>> {
+    let (nodes, mut survey) = (client.nodes()?, Survey::default());
+    survey.add_brokers(client, &nodes);
+    let check = CHECKS.iter().find(|check| check.alert == CONSUMER_LAG).expect("it is a check");
+    let found = survey.scrapes.evaluate(check.expression, 0).into_keys();
+    Ok(found.filter_map(|mut labels| labels.remove("group").zip(labels.remove("topic"))).collect())
 }
 
 fn fetch(client: &mut Client, node: i32) -> Result<Readings> {

@@ -114,6 +114,20 @@ fn a_fault_counts_at_once_and_a_brief_rebalance_does_not() {
 }
 
 #[test]
+fn a_group_is_behind_if_its_lag_is_large_and_old_and_not_about_to_be_gone() {
+    let file = read("alerts_test.yml");
+    let case = items(&file["tests"]).iter().find(|case| text(&case["name"]).contains("consumer")).unwrap();
+    let details = |minute| survey_of(case, minute).report().problems.into_iter().flat_map(|it| it.details);
+    let groups = |minute| {
+        details(minute).map(|it| it.split([' ', ':']).nth(1).unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    assert_eq!(groups(0), [""; 0]);
+    (2..=25).for_each(|minute| assert_eq!(groups(minute), ["slow", "stopped"], "in minute {minute}"));
+    let check = CHECKS.iter().find(|check| check.alert == checks::CONSUMER_LAG).unwrap();
+    assert!(check.expression.contains(&format!("ringlog_consumer_lag_records > {HARMLESS_LAG_MAX} and")));
+}
+
+#[test]
 fn what_was_not_checked_is_not_healthy() {
     let state = |change: fn(&mut Survey)| {
         let mut survey = Survey::default();

@@ -34,6 +34,7 @@ fn list(session: &Session, params: &Params) -> Result<Value> {
     })?;
     let mut rows = listing::summaries(&mut client, params.page(&shown)?, None)?;
     order.sort(&mut rows);
+    lists::mark_behind(session, &mut client, &mut rows, None);
     rows.iter_mut().for_each(|row| row["topics"] = Value::Null);
     Ok(json!({ "rows": rows, "total": shown.len(), "warnings": all.warnings }))
 }
@@ -47,7 +48,9 @@ fn of_topic(session: &Session, params: &Params) -> Result<Value> {
     let reads =
         |it: &&Listed| Some(summaries.get(it.name())?["topics"].as_array()?.iter().any(|name| name == topic));
     let readers: Vec<&Listed> = all.groups.iter().filter(|it| reads(it) == Some(true)).collect();
-    let mut page = lists::page(params, &listing::summaries(&mut client, &readers, Some(topic))?, &["group"])?;
+    let mut rows = listing::summaries(&mut client, &readers, Some(topic))?;
+    lists::mark_behind(session, &mut client, &mut rows, Some(topic));
+    let mut page = lists::page(params, &rows, &["group"])?;
     let mut warnings = all.warnings.clone();
     if let unknown @ 1.. = all.groups.iter().filter(|it| reads(it).is_none()).count() {
         warnings.push(format!("{} could not be described", counted(unknown, "group")));
@@ -58,7 +61,9 @@ fn of_topic(session: &Session, params: &Params) -> Result<Value> {
 
 /// A page of the partitions or the members. In `group`, both lists are counts.
 fn describe(session: &Session, params: &Params) -> Result<Value> {
-    let mut document = group::describe_document(&mut session.client(), params.text("group")?)?;
+    let mut client = session.client();
+    let mut document = group::describe_document(&mut client, params.text("group")?)?;
+    lists::mark_behind(session, &mut client, std::slice::from_mut(&mut document), None);
     let (members, partitions) =
         (lists::take(&mut document["members"]), lists::take(&mut document["partitions"]));
     let mut page = match params.flag("members") {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Session};
+use crate::cluster;
 use crate::console::lock;
 use crate::group::listing::{self, Listing};
 use crate::topic::{self, Catalog};
@@ -21,6 +22,8 @@ use ringlog_server::clock::monotonic_ms;
 const REUSE_MS_MAX: u64 = 15_000;
 /// A list that was requested this soon after a change may come from a broker that has not applied it.
 const SETTLE_MS: u64 = 1_000;
+/// How long the health of groups is reused. It costs every broker a scrape.
+const HEALTH_REUSE_MS: usize = 5_000;
 /// The most topics or groups that one request describes.
 const BATCH_MAX: usize = 1_000;
 
@@ -61,6 +64,7 @@ struct Lists {
     groups: Mutex<Cache<Listing>>,
     topic_summaries: Mutex<Cache<Summaries>>,
     group_summaries: Mutex<Cache<Summaries>>,
+    lagging_groups: Mutex<Cache<Vec<(String, String)>>>,
 }
 
 /// The rows of a whole list by name. Only sorting by a figure and a topic's consumers need them.
@@ -110,6 +114,20 @@ pub(super) fn group_summaries(
         }
         Ok((all.len(), all))
     })
+}
+
+/// Adds `is_behind` to the rows of groups: whether the cluster's health report names the group, in `topic` or in any.
+pub(super) fn mark_behind(session: &Session, client: &mut Client, rows: &mut [Value], topic: Option<&str>) {
+    let may_be_behind = |row: &Value| row["lag"].as_i64().is_some_and(|lag| lag > cluster::HARMLESS_LAG_MAX);
+    let fetch = || Ok((HEALTH_REUSE_MS, cluster::lagging_groups(client)?));
+    let lagging =
+        rows.iter().any(may_be_behind).then(|| cached(&session.state::<Lists>().lagging_groups, fetch));
+    let lagging = lagging.and_then(Result::ok).unwrap_or_default();
+    for row in rows {
+        let is_named =
+            lagging.iter().any(|it| row["group"] == it.0 && topic.is_none_or(|topic| topic == it.1));
+        row["is_behind"] = json!(is_named && may_be_behind(row));
+    }
 }
 
 /// The order that the parameters `sort` and `descending` select. `sort` is a key of the rows, or a path such as `a/b`.
@@ -168,6 +186,7 @@ pub(super) fn changed(session: &Session) -> Value {
     lock(&lists.groups).invalidate(now_ms);
     lock(&lists.topic_summaries).invalidate(now_ms);
     lock(&lists.group_summaries).invalidate(now_ms);
+    lock(&lists.lagging_groups).invalidate(now_ms);
     json!({})
 }
 

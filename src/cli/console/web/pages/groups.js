@@ -14,8 +14,6 @@ import { catchUpMs, direction } from './trend.js';
 const TREND_SAMPLES = 40;
 /** A group that has not been visible for this long starts a new trend. */
 const TREND_GAP_MS = 20_000;
-/** @type {Record<string, import('../ui.js').Tone>} */
-const TREND_TONES = { rising: 'warn', falling: 'ok' };
 
 /** @type {Map<string, { time: number, lags: (number | null)[], times: number[] }>} */
 const trends = new Map();
@@ -36,11 +34,15 @@ function withTrend(group, topic) {
   return { ...group, trend: lags, catch_up_ms: catchUpMs(lags, times) };
 }
 
-/** @param {{ trend: (number | null)[] }} group */
-function trendLine({ trend }) {
+/**
+ * Only the cluster's health decides on a warning: any lag rises between two commits.
+ * @param {{ trend: (number | null)[], is_behind: boolean }} group
+ */
+function trendLine({ trend, is_behind: isBehind }) {
   if (trend.every((lag) => lag === null)) return null;
   const found = direction(trend);
-  const line = sparkline(trend, found ? `Lag is ${found}` : 'Recent lag', TREND_TONES[found ?? ''] ?? 'neutral');
+  const calm = found === 'falling' ? 'ok' : 'neutral';
+  const line = sparkline(trend, found ? `Lag is ${found}` : 'Recent lag', isBehind ? 'warn' : calm);
   return h('span', { class: 'muted small nowrap' }, line, ' ', h('span', { class: 'trend', 'aria-hidden': true }, found));
 }
 
@@ -53,10 +55,13 @@ function stateBadge({ state }) {
   return tag(state, state === 'Empty' || state === 'Dead' ? 'neutral' : 'warn');
 }
 
+/** @param {{ is_behind: boolean }} group */
+const behindBadge = (group) => group.is_behind && [' ', tag('behind', 'warn')];
+
 /** @type {Column[]} */
 const GROUP_COLUMNS = [
   { title: 'Group', sort: 'group', cell: (row) => link(row.group, ['groups', row.group]) },
-  { title: 'State', sort: 'state', cell: stateBadge },
+  { title: 'State', sort: 'state', cell: (row) => [stateBadge(row), behindBadge(row)] },
   { title: 'Type', sort: 'type', optional: true, class: 'nowrap', cell: (row) => row.type },
   { title: 'Topics', optional: true, cell: (row) => row.first_topic && [row.first_topic, row.topic_count > 1 && ` and ${row.topic_count - 1} more`] },
   { title: 'Members', sort: 'members', numeric: true, optional: true, cell: (row) => format.number(row.members) },
@@ -184,7 +189,7 @@ function totals(group) {
     stat('State', group.state, { detail: [`${group.type} group`, group.epoch !== null && `, epoch ${group.epoch}`] }),
     stat('Members', format.number(group.members), { detail: group.protocol && `${group.protocol} assignor` }),
     stat('Partitions', format.number(group.partitions), { detail: `in ${format.count(group.topics.length, 'topic')}` }),
-    stat('Lag', lagText(group), { detail: unknown ? `unknown for ${format.count(unknown, 'partition')}` : trendLine(group) }),
+    stat('Lag', [lagText(group), behindBadge(group)], { detail: unknown ? `unknown for ${format.count(unknown, 'partition')}` : trendLine(group) }),
     group.catch_up_ms !== null && stat('Caught up in', format.duration(group.catch_up_ms), { detail: 'at its recent rate' }));
 }
 
