@@ -1,4 +1,4 @@
-//! AlterClientQuotas (49): sets and removes the quotas of users and client ids.
+//! AlterClientQuotas (49): sets and removes the quotas of users, client ids and IP addresses.
 
 use crate::Api;
 use crate::access::{self, Permission, Restricted, Scope, permission};
@@ -11,16 +11,13 @@ use kafka_protocol::messages::alter_client_quotas_response as response;
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
-use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange};
+use ringlog_machine::security::quota::{CLIENT_ID, Entity, IP, QuotaKey, Selector, USER, canonical_ip};
+use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange, check_quota_level};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Kafka's entity type for connection rates, which Ringlog does not limit.
-pub(super) const IP: &str = "ip";
-
 /// The change of each entry, or why it is invalid. An entity that appears twice is not changed.
-pub fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange, ApiError>> {
+pub fn plan(request: &AlterClientQuotasRequest, metadata_level: i16) -> Vec<Result<QuotaChange, ApiError>> {
     let entities: Vec<_> = request.entries.iter().map(|entry| parse_entity(&entry.entity)).collect();
     let mut counts = BTreeMap::new();
     entities.iter().flatten().for_each(|entity| *counts.entry(entity).or_insert(0) += 1);
@@ -29,9 +26,13 @@ pub fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange, ApiEr
         if counts[&entity] > 1 {
             return Err("The entity appears more than once in the request.".to_owned());
         }
-        Ok(QuotaChange { entity, values: parse_values(&entry.ops)? })
+        Ok(QuotaChange { values: parse_values(&entry.ops, QuotaKey::of_entity(entity.is_ip()))?, entity })
     };
-    request.entries.iter().zip(&entities).map(change).map(|change| change.map_err(invalid)).collect()
+    let check = |change: Result<QuotaChange, String>| {
+        let change = change.map_err(invalid)?;
+        check_quota_level(metadata_level, &change.entity).map(|()| change)
+    };
+    request.entries.iter().zip(&entities).map(change).map(check).collect()
 }
 
 /// The response with the result of each entry.
@@ -57,42 +58,46 @@ fn parse_entity(parts: &[EntityData]) -> Result<Entity, String> {
         let selector = match kind {
             USER => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
-            IP => {
-                return Err("Quotas by IP address are not supported. Use max.connections.per.ip.".to_owned());
+            IP if parts.len() > 1 => {
+                return Err(format!("An {IP} cannot be combined with other entity types."));
             }
-            _ => return Err(format!("Unknown entity type `{kind}`. Use {USER} or {CLIENT_ID}.")),
+            IP => &mut entity.ip,
+            _ => return Err(format!("Unknown entity type `{kind}`. Use {USER}, {CLIENT_ID} or {IP}.")),
         };
         if *selector != Selector::Absent {
             return Err(format!("The entity has more than one {kind}."));
         }
         *selector = match part.entity_name.as_deref() {
             None => Selector::Default,
+            Some(name) if kind == IP => {
+                Selector::Named(canonical_ip(name).ok_or("The name of an ip must be an IP address.")?)
+            }
             Some(name) if (1..=NAME_BYTES_MAX).contains(&name.len()) => Selector::Named(name.to_owned()),
             Some(_) => return Err(format!("The name of a {kind} must have 1 to {NAME_BYTES_MAX} bytes.")),
         };
     }
     if parts.is_empty() {
-        Err(format!("The entity must have a {USER} or a {CLIENT_ID}."))
+        Err(format!("The entity must have a {USER}, a {CLIENT_ID} or an {IP}."))
     } else {
         Ok(entity)
     }
 }
 
-fn parse_values(ops: &[OpData]) -> Result<Vec<(QuotaKey, Option<f64>)>, String> {
+fn parse_values(ops: &[OpData], keys: &[QuotaKey]) -> Result<Vec<(QuotaKey, Option<f64>)>, String> {
     let mut values = Vec::new();
     for (at, op) in ops.iter().enumerate() {
         let name = op.key.as_str();
         if ops[..at].iter().any(|earlier| earlier.key == op.key) {
             return Err(format!("Quota {name} appears more than once for the entity."));
         }
-        match QuotaKey::from_name(name) {
+        match QuotaKey::from_name(name).filter(|key| keys.contains(key)) {
             Some(key) if op.remove => values.push((key, None)),
             Some(key) => values.push((key, Some(check_value(key, op.value)?))),
             // Kafka, too, accepts the removal of what cannot be set.
             None if op.remove => {}
             None => {
-                let known = QuotaKey::ALL.map(QuotaKey::name).join(", ");
-                return Err(format!("Unknown quota `{name}`. Use one of {known}."));
+                let known = keys.iter().map(|key| key.name()).collect::<Vec<_>>().join(", ");
+                return Err(format!("Unknown quota `{name}` for this entity. Use one of {known}."));
             }
         }
     }
@@ -100,11 +105,15 @@ fn parse_values(ops: &[OpData]) -> Result<Vec<(QuotaKey, Option<f64>)>, String> 
 }
 
 fn check_value(key: QuotaKey, value: f64) -> Result<f64, String> {
-    let is_bytes = matches!(key, QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate);
+    let whole_max = match key {
+        QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => Some(i64::MAX),
+        QuotaKey::ConnectionCreationRate => Some(i32::MAX.into()),
+        QuotaKey::RequestPercentage | QuotaKey::ControllerMutationRate => None,
+    };
     if !value.is_finite() || value <= 0.0 {
         Err(format!("Quota {} must be a finite number above 0.", key.name()))
-    } else if is_bytes && (value.fract() != 0.0 || value > i64::MAX as f64) {
-        Err(format!("Quota {} must be a whole number of at most {}.", key.name(), i64::MAX))
+    } else if let Some(max) = whole_max.filter(|max| value.fract() != 0.0 || value > *max as f64) {
+        Err(format!("Quota {} must be a whole number of at most {max}.", key.name()))
     } else {
         Ok(value)
     }
@@ -161,6 +170,7 @@ fn audit_items(request: &AlterClientQuotasRequest, visit: &mut dyn FnMut(Value))
 mod tests {
     use super::*;
     use crate::wire::{some_text, text};
+    use ringlog_machine::metadata::features::LEVEL_14;
 
     fn entry(parts: &[(&str, Option<&str>)], ops: &[(&str, f64)]) -> EntryData {
         let part = |(kind, name): &(&str, Option<&str>)| {
@@ -173,7 +183,27 @@ mod tests {
     }
 
     fn are_valid(entries: Vec<EntryData>) -> Vec<bool> {
-        plan(&AlterClientQuotasRequest::default().with_entries(entries)).iter().map(Result::is_ok).collect()
+        plan(&AlterClientQuotasRequest::default().with_entries(entries), LEVEL_14)
+            .iter()
+            .map(Result::is_ok)
+            .collect()
+    }
+
+    #[test]
+    fn an_older_controller_is_sent_nothing_about_connection_rates() {
+        let rate = [("connection_creation_rate", 1.0)];
+        let mut removal = entry(&[(USER, None)], &rate);
+        removal.ops[0].remove = true;
+        let request =
+            AlterClientQuotasRequest::default().with_entries(vec![entry(&[(IP, None)], &rate), removal]);
+        let counts = |level| -> Vec<_> {
+            plan(&request, level)
+                .into_iter()
+                .map(|it| it.map(|it| it.values.len()).map_err(|it| it.code))
+                .collect()
+        };
+        assert_eq!(counts(13), [Err(ErrorCode::UNSUPPORTED_VERSION), Ok(0)]);
+        assert_eq!(counts(LEVEL_14), [Ok(1), Ok(0)]);
     }
 
     #[test]
@@ -183,7 +213,11 @@ mod tests {
             entry(&[], &[rate]),
             entry(&[(USER, Some(""))], &[rate]),
             entry(&[user, (USER, None)], &[rate]),
-            entry(&[(IP, None)], &[("connection_creation_rate", 1.0)]),
+            entry(&[(IP, None)], &[rate]),
+            entry(&[(IP, None)], &[("connection_creation_rate", 1.5)]),
+            entry(&[(IP, Some("proxy"))], &[("connection_creation_rate", 1.0)]),
+            entry(&[(IP, None), user], &[("connection_creation_rate", 1.0)]),
+            entry(&[user], &[("connection_creation_rate", 1.0)]),
             entry(&[("group", None)], &[rate]),
             entry(&[user], &[rate, rate]),
             entry(&[user], &[("other", 1.0)]),

@@ -2,7 +2,6 @@
 
 use crate::Api;
 use crate::access::{self, Permission, Restricted, Scope, permission};
-use crate::alter_client_quotas::IP;
 use crate::audit::Audit;
 use crate::create_acls::invalid;
 use crate::wire::{outcome, some_text, text};
@@ -11,7 +10,7 @@ use kafka_protocol::messages::describe_client_quotas_response::{EntityData, Entr
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Quotas, USER};
+use ringlog_machine::security::quota::{CLIENT_ID, Entity, IP, QuotaKey, Quotas, USER, canonical_ip};
 
 /// The match type that selects one name.
 const EXACT: i8 = 0;
@@ -23,9 +22,12 @@ const ANY: i8 = 2;
 /// The response. A strict filter selects only entities that have no other parts than its components.
 pub fn respond(request: &DescribeClientQuotasRequest, quotas: &Quotas) -> DescribeClientQuotasResponse {
     let components = &request.components;
+    // An ip component is the only one of its filter.
+    let ip = components.first().filter(|it| it.entity_type.as_str() == IP);
+    let address = ip.and_then(|it| canonical_ip(it._match.as_deref()?));
     let is_selected = |entity: &Entity| {
         let has = |it: &ComponentData| {
-            let is_name = |name| it.match_type == ANY || name == it._match.as_deref();
+            let is_name = |name| it.match_type == ANY || name == address.as_deref().or(it._match.as_deref());
             entity.parts().any(|(kind, name)| kind == it.entity_type.as_str() && is_name(name))
         };
         components.iter().all(has) && (!request.strict || entity.parts().count() == components.len())
@@ -46,7 +48,7 @@ fn check(components: &[ComponentData]) -> Result<(), ApiError> {
             return Err(invalid("Each component of the filter needs an entity type of its own."));
         }
         if ![USER, CLIENT_ID, IP].contains(&kind) {
-            let message = format!("Unknown entity type `{kind}`. Use {USER} or {CLIENT_ID}.");
+            let message = format!("Unknown entity type `{kind}`. Use {USER}, {CLIENT_ID} or {IP}.");
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message));
         }
         if kind == IP && components.len() > 1 {
@@ -105,7 +107,11 @@ mod tests {
             (Selector::Default, Selector::Absent),
             (Selector::Absent, Selector::Default),
         ] {
-            quotas.set(&Entity { user, client_id }, QuotaKey::ProducerByteRate, Some(1.0));
+            quotas.set(
+                &Entity { user, client_id, ip: Selector::Absent },
+                QuotaKey::ProducerByteRate,
+                Some(1.0),
+            );
         }
         let count = |parts: &[(&str, i8, Option<&str>)], strict| {
             let components = parts.iter().map(|(kind, how, name)| {

@@ -339,7 +339,8 @@ fn acl_apis(tried: &mut Tried) {
 
 fn user_apis(tried: &mut Tried) {
     let (mut quotas, mut credentials) = (Quotas::default(), Credentials::default());
-    let entity = Entity { user: Selector::Named("u".to_owned()), client_id: Selector::Default };
+    let entity =
+        Entity { user: Selector::Named("u".to_owned()), client_id: Selector::Default, ip: Selector::Absent };
     quotas.set(&entity, QuotaKey::RequestPercentage, Some(0.5));
     let hash = ScramHash::Sha256;
     credentials.set("u", hash, Some(Credential::from_salted_password(hash, b"p", b"s", 4096)));

@@ -30,14 +30,14 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 | Setting | Why |
 |---|---|
 | Listeners, security plugins, or an `ssl.*` or `sasl.*` setting with an effect, while the broker runs | They change only with a restart. Certificate files are reloaded when they change. |
-| A connection limit of 0 while the broker runs or with overrides; an override below 1 | There are no lists of allowed or blocked hosts, and no client could undo the limit. |
+| A connection limit of 0 while the broker runs, except `max.connections.per.ip` with overrides that allow a host | No client could undo the limit. |
 | An unknown broker setting in AlterConfigs, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
 | A number written with digits other than 0 to 9 | Only ASCII digits are parsed. |
 
 For Kafka's other broker settings, see [Using Kafka's server.properties](../operating/configuration.md#using-kafkas-serverproperties).
 
 `max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
-With it, `max.connections` limits that listener, in addition to the broker's limit. The [TLS and SASL settings](../operating/configuration.md#security-settings) take the prefix too.
+With it, the first two limit that listener, in addition to the broker's limits. The [TLS and SASL settings](../operating/configuration.md#security-settings) take the prefix too.
 
 An upgraded cluster refuses newer settings until you [raise its metadata level](../operating/upgrading.md#metadata-levels).
 ";

@@ -14,7 +14,7 @@ use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_escaped, print_json};
 use ringlog_client::{ConnectArgs, units};
-use ringlog_machine::security::quota::{CLIENT_ID, QuotaKey, USER};
+use ringlog_machine::security::quota::{CLIENT_ID, IP, QuotaKey, USER, canonical_ip};
 
 /// Names by entity type. `None` is the type's default.
 pub(super) type Entity = BTreeMap<String, Option<String>>;
@@ -34,8 +34,8 @@ enum QuotaCommand {
     Set {
         #[command(flatten)]
         entity: EntityArgs,
-        /// producer_byte_rate or consumer_byte_rate (such as 10MB, per second), request_percentage, or
-        /// controller_mutation_rate (partitions per second)
+        /// producer_byte_rate or consumer_byte_rate (such as 10MB, per second), request_percentage,
+        /// controller_mutation_rate (partitions per second), or connection_creation_rate (per second, for IP addresses)
         #[arg(required = true, value_name = "QUOTA=VALUE", value_parser = key_value)]
         quotas: Vec<(&'static str, f64)>,
     },
@@ -47,7 +47,7 @@ enum QuotaCommand {
         #[arg(value_name = "QUOTA", value_parser = key)]
         keys: Vec<&'static str>,
     },
-    /// List all quotas, or those of a user or client id
+    /// List all quotas, or those of a user, client id or IP address
     List(EntityArgs),
 }
 
@@ -65,12 +65,27 @@ struct EntityArgs {
     /// The quota of each client id that has none
     #[arg(long, conflicts_with = "client_id")]
     default_client_id: bool,
+    /// The quota of this IP address
+    #[arg(long, value_name = "ADDRESS", value_parser = address, conflicts_with_all = CLIENT_FLAGS)]
+    ip: Option<String>,
+    /// The quota of each IP address that has none
+    #[arg(long, conflicts_with = "ip", conflicts_with_all = CLIENT_FLAGS)]
+    default_ip: bool,
+}
+
+const CLIENT_FLAGS: [&str; 4] = ["user", "default_user", "client_id", "default_client_id"];
+
+fn address(text: &str) -> Result<String, String> {
+    canonical_ip(text).ok_or_else(|| format!("`{text}` is not an IP address"))
 }
 
 impl EntityArgs {
     fn entity(&self) -> Entity {
-        let parts =
-            [(USER, &self.user, self.default_user), (CLIENT_ID, &self.client_id, self.default_client_id)];
+        let parts = [
+            (USER, &self.user, self.default_user),
+            (CLIENT_ID, &self.client_id, self.default_client_id),
+            (IP, &self.ip, self.default_ip),
+        ];
         let given = parts.into_iter().filter(|(_, name, is_default)| name.is_some() || *is_default);
         given.map(|(kind, name, _)| (kind.to_owned(), name.clone())).collect()
     }
@@ -110,9 +125,10 @@ pub(super) fn run(args: &QuotaArgs) -> Result<(), Failure> {
             &quotas.iter().map(|(key, value)| (*key, Some(*value))).collect(),
         ),
         QuotaCommand::Unset { entity, keys } => {
-            let keys =
-                if keys.is_empty() { QuotaKey::ALL.map(QuotaKey::name).to_vec() } else { keys.clone() };
-            alter(&args.connect, &entity.entity(), &keys.iter().map(|key| (*key, None)).collect())
+            let entity = entity.entity();
+            let all = QuotaKey::of_entity(entity.contains_key(IP)).iter().map(|key| key.name());
+            let keys = if keys.is_empty() { all.collect() } else { keys.clone() };
+            alter(&args.connect, &entity, &keys.iter().map(|key| (*key, None)).collect())
         }
         QuotaCommand::List(entity) => list(&args.connect, &entity.entity()),
     }
@@ -124,7 +140,9 @@ fn alter(
     changes: &BTreeMap<&str, Option<f64>>,
 ) -> Result<(), Failure> {
     if entity.is_empty() {
-        return Err(Failure::usage("add --user, --default-user, --client-id or --default-client-id"));
+        return Err(Failure::usage(
+            "add --user, --default-user, --client-id, --default-client-id, --ip or --default-ip",
+        ));
     }
     store(&mut connect.client()?, entity, changes)?;
     let name = shown(entity);

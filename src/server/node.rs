@@ -3,6 +3,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `connections` | the counts and limits of client connections |
+//! | `overrides` | the connection limits of single hosts, and their addresses |
 //! | `data_dir` | a data directory: its files, its space and its health |
 //! | `data_dirs` | all data directories, and their devices |
 //! | `index_list` | the key index files of a data directory, at a start and a stop |
@@ -22,6 +23,7 @@ mod exit;
 mod image_changes;
 mod index_list;
 mod links;
+mod overrides;
 mod slot;
 
 pub use compat::Node;

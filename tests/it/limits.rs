@@ -1,11 +1,12 @@
 //! Limits: connections, idle time, request size, and each memory budget filled while work goes on.
 
 use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, ProduceRequest};
-use ringlog_tests::broker::{Start, eventually, folder};
+use ringlog::clock::monotonic_ms;
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::{Client, frame, read_frame};
 use ringlog_tests::confine;
 use ringlog_tests::requests::{
-    FETCH, KEPT_FROM, LONG_MS, PRODUCE, batch, batches, fetch, fetched, produce, produced, record,
+    FETCH, KEPT_FROM, LONG_MS, PRODUCE, Resource, batch, batches, fetch, fetched, produce, produced, record,
 };
 use ringlog_tests::rng::Rng;
 
@@ -44,6 +45,54 @@ fn connections_of_one_address_beyond_the_limit_are_closed() {
     assert!(broker.client().is_closed());
     clients.iter_mut().for_each(Client::ping);
     broker.stop();
+}
+
+/// A new client, unless the broker closes its connection.
+fn admitted(broker: &Broker) -> Option<Client> {
+    let mut client = broker.client();
+    client.send_raw(&frame(&ApiVersionsRequest::default(), 0, 0)).ok()?;
+    client.read_frame().ok().map(|_| client)
+}
+
+#[test]
+fn an_override_replaces_the_limit_of_its_host_and_few_refusals_are_logged() {
+    const OVERRIDES: &str = "max.connections.per.ip.overrides";
+    let data = folder();
+    let start = Start::new(data.path()).set("max.connections.per.ip", 2);
+    let broker = start.set(OVERRIDES, "127.0.0.2:1,127.0.0.1:5").ready();
+    let mut clients: Vec<Client> = (0..50).filter_map(|_| admitted(&broker)).collect();
+    assert_eq!((clients.len(), broker.metric("ringlog_connections_rejected_total")), (5, 45.0));
+    broker.wait_stderr("rejecting client connection", 1);
+    assert!(broker.stderr().matches("rejecting client connection").count() < 10);
+
+    let mut admin = clients.remove(0);
+    let mut set = |settings: &[_]| admin.alter(Resource::Broker, "1", settings);
+    // Only the hosts of the overrides may connect.
+    assert_eq!(set(&[("max.connections.per.ip", Some("0")), (OVERRIDES, Some("localhost:100"))]), 0);
+    eventually("the name is resolved", || admitted(&broker).is_some());
+    assert_ne!(set(&[(OVERRIDES, None)]), 0, "that would lock out every client");
+    assert_eq!(set(&[("max.connections.per.ip", Some("100")), (OVERRIDES, Some("127.0.0.1:0"))]), 0);
+    eventually("the host is blocked", || admitted(&broker).is_none());
+    clients.iter_mut().for_each(Client::ping);
+    broker.stop();
+}
+
+#[test]
+fn connections_beyond_the_creation_rate_wait_and_are_all_served() {
+    const RATE: u64 = 20;
+    const CLIENTS: u64 = 3 * RATE;
+    for name in ["max.connection.creation.rate", "listener.name.plaintext.max.connection.creation.rate"] {
+        let data = folder();
+        let broker = Start::new(data.path()).set("quota.window.num", 1).ready();
+        assert_eq!(broker.client().alter(Resource::Broker, "1", &[(name, Some(&RATE.to_string()))]), 0);
+        let began_ms = monotonic_ms();
+        let mut clients: Vec<Client> = (0..CLIENTS).map(|_| broker.client()).collect();
+        clients.iter_mut().for_each(Client::ping);
+        // The burst is one second of the rate. A slow host only raises this bound.
+        let allowed = RATE + RATE * (monotonic_ms() - began_ms + 1) / 1_000;
+        assert!(CLIENTS <= allowed, "{name} allowed only {allowed} connections");
+        broker.stop();
+    }
 }
 
 #[test]

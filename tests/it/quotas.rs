@@ -267,3 +267,38 @@ fn each_client_id_has_its_own_bucket_and_random_ones_are_not_kept() {
     assert_eq!(end_offset(&mut broker.client(), 0), 2);
     broker.stop();
 }
+
+#[test]
+fn an_address_beyond_its_connection_quota_is_refused_also_after_a_restart() {
+    const KEY: &str = "connection_creation_rate";
+    let data = folder();
+    let start = || Start::new(data.path()).set("quota.window.num", 2).ready();
+    let is_admitted = |broker: &Broker| {
+        let mut client = broker.client();
+        client.send_raw(&frame(&ApiVersionsRequest::default(), 0, 0)).is_ok() && !client.is_closed()
+    };
+    let broker = start();
+    let _ = broker.cli(&["quota", "set", "--ip", "::ffff:127.0.0.1", "connection_creation_rate=1000"]).done();
+    set_quota(&broker, ("ip", None), KEY, Some(1.0));
+    assert!((0..30).all(|_| is_admitted(&broker)), "its own quota precedes the default");
+    let listed = broker.cli(&["quota", "list"]).done().out;
+    assert!(listed.contains("ip=127.0.0.1") && listed.contains("ip=<default>"), "{listed}");
+    let _ = broker.cli(&["quota", "unset", "--ip", "127.0.0.1"]).done();
+    broker.stop();
+
+    let (broker, began_ms) = (start(), monotonic_ms());
+    let mut admin = broker.client();
+    admin.ping();
+    let admitted = 1 + (0..30).filter(|_| is_admitted(&broker)).count() as u64;
+    assert!(admitted <= 2 + (monotonic_ms() - began_ms + 1) / 1_000, "{admitted} were admitted");
+    broker.wait_stderr("exceeds the quota connection_creation_rate", 1);
+    eventually("refused connections are not charged", || is_admitted(&broker));
+    let ips = describe_client_quotas_request::ComponentData::default()
+        .with_entity_type("ip".into())
+        .with_match_type(1)
+        .with_match(None);
+    let described = admin.call(&DescribeClientQuotasRequest::default().with_components(vec![ips]), 1);
+    let values = described.entries.unwrap().remove(0).values;
+    assert_eq!((values[0].key.as_str(), values[0].value), (KEY, 1.0));
+    broker.stop();
+}

@@ -82,7 +82,6 @@ fn settings_that_would_break_a_promise_are_refused_with_the_reason() {
     let refused = set(&mut client, (Topic, "t"), "remote.storage.enable", "TRUE").unwrap_err();
     assert!(refused.contains("remote.log.storage.system.enable=true"), "{refused}");
     for (name, value, why) in [
-        ("max.connections.per.ip.overrides", "localhost:5,127.0.0.2:0", "firewall"),
         ("max.connections.per.ip.overrides", "localhost", "host:count"),
         ("max.connections.per.ip", "0", "lock out"),
         ("num.io.thread", "8", "the nearest one is num.io.threads"),

@@ -14,7 +14,7 @@ use crate::client::{Client, acls, caps, check, wire_text};
 use crate::settings::{GROUP, alterable};
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::acl::Acl;
-use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
+use ringlog_machine::security::quota::{Entity, QuotaKey};
 use ringlog_machine::security::request::QuotaChange;
 use ringlog_transfer::transfer::Reply;
 use ringlog_transfer::transfer::kafka::{ConfigChanges, ConfigEntry, Resource};
@@ -105,7 +105,7 @@ pub(super) fn describe_quotas(client: &mut Client) -> Result<Reply> {
     let (mut quotas, mut unsupported) = (Vec::new(), Vec::new());
     for entry in response.entries.unwrap_or_default() {
         let parts = entry.entity.iter().map(|it| (it.entity_type.as_str(), it.entity_name.as_deref()));
-        let (entity, mut values) = (entity(parts.clone()), Vec::new());
+        let (entity, mut values) = (Entity::from_parts(parts.clone()), Vec::new());
         for it in &entry.values {
             match QuotaKey::from_name(&it.key).filter(|_| entity.is_some()) {
                 Some(key) => values.push((key, Some(it.value))),
@@ -124,20 +124,6 @@ pub(super) fn describe_quotas(client: &mut Client) -> Result<Reply> {
         quotas.extend(entity.filter(|_| !values.is_empty()).map(|entity| QuotaChange { entity, values }));
     }
     Ok(Reply::Quotas { quotas, unsupported })
-}
-
-/// `None` for an entity type that Ringlog lacks, such as `ip`.
-fn entity<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Option<Entity> {
-    let mut entity = Entity::default();
-    for (kind, name) in parts {
-        let selector = name.map_or(Selector::Default, |name| Selector::Named(name.to_owned()));
-        match kind {
-            USER => entity.user = selector,
-            CLIENT_ID => entity.client_id = selector,
-            _ => return None,
-        }
-    }
-    Some(entity)
 }
 
 pub(super) fn alter_quotas(client: &mut Client, changes: &[QuotaChange]) -> Result<Reply> {

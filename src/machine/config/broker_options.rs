@@ -8,6 +8,7 @@ use super::table::{Value, settings};
 use super::topic_options::{CLEANUP_POLICIES, COMPRESSION_TYPES, DURABILITIES, TIMESTAMP_TYPES};
 use super::{BalanceMode, Layers, RemoteConfig, TransactionLogConfig};
 use crate::config::peers::Profile;
+use crate::security::overrides::Override;
 use Kind::{Boolean, Double, Int, List, Long};
 use Unit::{Bytes, Hours, Milliseconds, Minutes};
 
@@ -207,6 +208,14 @@ settings! {
     new("max.connections.per.ip", Int, "2147483647", "Maximum number of client connections from one IP address.")
         .at_least(0).dynamic()
         => max_connections_per_ip: u32,
+    new("max.connections.per.ip.overrides", Kind::String, "",
+        "Limits that replace max.connections.per.ip for single hosts, such as proxy:500,192.0.2.7:0. 0 blocks the host.")
+        .dynamic().since_level(3)
+        => max_connections_per_ip_overrides: Vec<Override> = Value::overrides,
+    new("max.connection.creation.rate", Int, "2147483647",
+        "Maximum number of new client connections per second; further ones wait in the listen backlog.")
+        .at_least(0).dynamic().since_level(3)
+        => max_connection_creation_rate: u32,
     new("connections.max.idle.ms", Long, "600000", "A connection without a request for this long is closed.")
         .unit(Milliseconds)
         => connections_max_idle_ms: Option<u64> = Value::limit,

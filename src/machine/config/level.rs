@@ -4,10 +4,11 @@
 //! it then refuses every later change to that topic or broker. So the metadata holds only what every broker of its level
 //! accepts.
 
+use super::connections::{PER_IP, PER_IP_OVERRIDES, override_limits};
 use super::listener::listener_option;
 use super::option::split_list;
 use super::{Durability, REMOTE_STORAGE, broker_setting, topic_option};
-use crate::levels::{LEVEL_3, LEVEL_12, LEVEL_13, LEVEL_MIN};
+use crate::levels::{LEVEL_3, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_MIN};
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// The lowest level that may hold this valid, canonically spelled topic or broker setting.
@@ -17,6 +18,12 @@ pub(crate) fn needed_level(name: &str, value: &str) -> i16 {
     }
     if (name, value) == (Durability::SETTING, Durability::Quorum.name()) {
         return LEVEL_13;
+    }
+    // Release 0.4.0 ignores overrides. It refuses one that blocks a host, and would lock out the hosts of an allow list.
+    if (name, value) == (PER_IP, "0")
+        || name == PER_IP_OVERRIDES && override_limits(value).any(|limit| limit == 0)
+    {
+        return LEVEL_14;
     }
     let of_option = topic_option(name).or_else(|| broker_setting(name)).map_or(LEVEL_MIN, |def| def.level);
     if needs_level_3(name, value) { of_option.max(LEVEL_3) } else { of_option }
@@ -46,6 +53,10 @@ mod tests {
         for (name, value, level) in [
             ("max.connections", "5", 1),
             ("listener.name.a.max.connections", "5", 3),
+            ("max.connections.per.ip", "0", 14),
+            ("max.connections.per.ip.overrides", "a:5", 3),
+            ("max.connections.per.ip.overrides", "a:5,b:0", 14),
+            ("max.connection.creation.rate", "5", 3),
             ("local.retention.ms", "-2", 1),
             ("local.retention.ms", "5", 3),
             ("internal.segment.bytes", "5", 3),

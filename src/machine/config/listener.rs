@@ -35,10 +35,10 @@ pub(super) fn listener_option(name: &str) -> Option<&'static OptionDef> {
     option.filter(|option| PER_LISTENER.contains(option) || is_per_listener(option)).and_then(broker_option)
 }
 
-/// The connection limit of a listener, if one is set. It applies in addition to the broker's.
+/// A listener's `max.connections` or `max.connection.creation.rate`, if it is set. It applies in addition to the broker's.
 #[doc(hidden)]
-pub fn listener_connections_max(layers: Layers<'_>, listener: &str) -> Option<u32> {
-    let name = format!("listener.name.{}.max.connections", listener.to_ascii_lowercase());
+pub fn listener_limit(layers: Layers<'_>, listener: &str, option: &str) -> Option<u32> {
+    let name = format!("listener.name.{}.{option}", listener.to_ascii_lowercase());
     layers.sources().iter().find_map(|(settings, _)| settings.get(&name)?.parse().ok())
 }
 

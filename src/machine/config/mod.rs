@@ -11,6 +11,7 @@ mod broker_options;
 mod cleaner;
 #[doc(hidden)]
 pub mod compat;
+mod connections;
 mod coordinators;
 pub mod describe;
 #[doc(hidden)]
@@ -33,7 +34,6 @@ mod table;
 mod topic;
 mod topic_options;
 mod transactions;
-mod unsupported;
 mod validate;
 
 pub(crate) use balance::BalanceConfig;
@@ -47,7 +47,7 @@ pub use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
 pub use layers::{Layers, Settings};
 pub(crate) use level::needed_level;
 #[doc(hidden)]
-pub use listener::{ListenerEntry, listener_connections_max, listener_entries, without_listener_prefix};
+pub use listener::{ListenerEntry, listener_entries, listener_limit, without_listener_prefix};
 pub use lookup::{broker_option, nearest_broker_option, nearest_topic_option, topic_option};
 #[doc(hidden)]
 pub use lookup::{broker_options, broker_setting, has_effect};

@@ -98,20 +98,6 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
         "No effect: transactional writes are always verified.",
     ),
     level_3(
-        "max.connection.creation.rate",
-        Int,
-        "2147483647",
-        "No effect: the rate of new connections is not limited.",
-    )
-    .at_least(0),
-    level_3(
-        "max.connections.per.ip.overrides",
-        String,
-        "",
-        "No effect: max.connections.per.ip applies to every address. An entry that blocks a host (a limit below 1) is \
-         refused.",
-    ),
-    level_3(
         "config.providers",
         List,
         "",
@@ -155,6 +141,7 @@ pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
 mod tests {
     use super::*;
     use crate::config::lookup::broker_options;
+    use crate::config::validate::check_broker_value;
     use crate::config::{
         BalanceConfig, BrokerConfig, Check, CleanerConfig, Layers, Settings, TOPIC_OPTIONS, TopicConfig,
         Update, min_insync,
@@ -163,8 +150,9 @@ mod tests {
     /// A valid value that is not the default.
     fn other_value(def: &OptionDef) -> &'static str {
         let words = if let Check::OneOf(words) | Check::EachOf(words) = def.check { words } else { &[] };
-        let mut values = words.iter().copied().chain(["2000000", "5", "50", "0.25", "true", "false"]);
-        values.find(|value| def.validate(value).is_ok() && Some(*value) != def.default).unwrap()
+        let mut values =
+            words.iter().copied().chain(["2000000", "5", "50", "0.25", "true", "false", "host:5"]);
+        values.find(|value| check_broker_value(def, value).is_ok() && Some(*value) != def.default).unwrap()
     }
 
     #[test]

@@ -10,6 +10,7 @@
 
 use super::layers::{Layers, TopicLayers};
 use super::option::{parse_bool, split_list};
+use crate::security::overrides::{self, Override};
 
 /// Generates a table of options, a struct with their fields, and the function that resolves it. The struct may also embed
 /// those of other tables. For each field, an associated function of the same name resolves that field alone.
@@ -118,6 +119,11 @@ impl<L: Lookup> Value<L> {
     /// Whether it is this word, or a list with it.
     pub fn has(self, word: &str) -> bool {
         self.text().is_some_and(|list| split_list(list).any(|each| each == word))
+    }
+
+    /// The entries of a list of `host:count`.
+    pub fn overrides(self) -> Vec<Override> {
+        split_list(self.text().unwrap_or("")).filter_map(overrides::parse).collect()
     }
 
     /// `None` for a negative number.

@@ -1,18 +1,15 @@
 //! Whole sets of settings: unknown names, values out of bounds, and values that contradict each other.
 
+use super::connections::{PER_IP, PER_IP_OVERRIDES, check_connection_overrides, check_lockout};
 use super::layers::{Layers, Settings, TopicLayers};
 use super::option::{OptionDef, Update};
 use super::remote::{check_tiered, is_tiered};
 use super::security::{ACL_MODE, kerberos};
-use super::unsupported::{check_connection_overrides, check_lockout};
 use super::{
     BrokerConfig, TopicConfig, broker_setting, has_effect, kafka, nearest_broker_option,
     nearest_topic_option, topic_option,
 };
 use crate::error::ErrorCode;
-
-const PER_IP: &str = "max.connections.per.ip";
-const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// Checks the settings that a topic would have, over those of its broker.
 ///
@@ -64,8 +61,8 @@ pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<()
             check_broker_value(def, value).map_err(|message| (ErrorCode::INVALID_CONFIG, message))?;
         }
     }
-    for (name, value) in changed.iter().filter_map(|name| settings.get_key_value(*name)) {
-        check_lockout(name, value).map_err(|message| (ErrorCode::INVALID_CONFIG, message))?;
+    for name in changed {
+        check_lockout(settings, name).map_err(|message| (ErrorCode::INVALID_CONFIG, message))?;
     }
     Ok(())
 }
@@ -123,8 +120,8 @@ pub fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
 pub fn static_conflicts(file: &Settings) -> Vec<String> {
     let (none, mut conflicts) = (Settings::new(), Vec::new());
     let config = BrokerConfig::resolve(Layers { broker: &none, cluster: &none, file });
-    if let Some(limit) = file.get(PER_IP).filter(|_| file.contains_key(PER_IP_OVERRIDES)) {
-        conflicts.extend(check_lockout(PER_IP, limit).err());
+    if file.contains_key(PER_IP_OVERRIDES) {
+        conflicts.extend(check_lockout(file, PER_IP).err());
     }
     let (min, max) = (config.group_min_session_timeout_ms, config.group_max_session_timeout_ms);
     if min > max {

@@ -8,6 +8,7 @@
 //! | `authorizer` | whether the ACLs allow an action |
 //! | `sasl`, `scram` | the SASL exchange of one connection; SCRAM's messages and keys |
 //! | `admission` | which connections may wait to authenticate |
+//! | `overrides` | the connection limits of single hosts |
 //! | `throttle` | the usage of a quota over its window, and the throttle that follows |
 //! | `mutant` | deliberate bugs for the simulator |
 
@@ -17,6 +18,7 @@ pub mod authorizer;
 pub mod credential;
 #[doc(hidden)]
 pub mod mutant;
+pub mod overrides;
 mod principal;
 pub mod quota;
 pub mod request;

@@ -8,6 +8,7 @@ use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
 use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
+use crate::levels::{LEVEL_14, METADATA_LEVEL};
 use crate::metadata::security::{acl_record, credential_record, quota_record, secret_record};
 use crate::metadata::{ApiError, Image, Record};
 use serde::{Deserialize, Serialize};
@@ -133,6 +134,19 @@ pub fn check_level(image: &Image) -> Result<(), ApiError> {
     image.check_security_level().map_err(|why| ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why))
 }
 
+/// Refuses a quota by IP address below metadata level 14. The broker that receives the request must check this too,
+/// because an older controller cannot decode the change.
+pub fn check_quota_level(level: i16, entity: &Entity) -> Result<(), ApiError> {
+    if !entity.is_ip() || level >= LEVEL_14 {
+        return Ok(());
+    }
+    let message = format!(
+        "Quotas by IP address need {METADATA_LEVEL} {LEVEL_14}, but the cluster is at level {level}. Upgrade all brokers, \
+         then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_14}`; after that the cluster cannot be rolled back."
+    );
+    Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
+}
+
 /// The error for a request that has to be split.
 #[must_use]
 pub fn too_large() -> ApiError {
@@ -191,6 +205,7 @@ fn alter_quotas(
 ) -> Result<Response, ApiError> {
     let (mut added, mut removed) = (0, 0);
     for QuotaChange { entity, values } in changes {
+        check_quota_level(image.metadata_level(), entity)?;
         for (key, value) in values {
             let before = image.quotas().get(entity, *key);
             if before != *value {
@@ -278,6 +293,21 @@ mod tests {
     }
 
     #[test]
+    fn quotas_by_ip_address_need_level_14() {
+        let entity = Entity { ip: Selector::Named("::1".to_owned()), ..Entity::default() };
+        let changes =
+            vec![QuotaChange { entity, values: vec![(QuotaKey::ConnectionCreationRate, Some(5.0))] }];
+        let (request, mut image) =
+            (Request::AlterQuotas { changes, validate_only: false }, at_level(LEVEL_14));
+        assert_eq!(run(&mut at_level(13), &request), Err(ErrorCode::UNSUPPORTED_VERSION));
+        run(&mut image, &request).unwrap();
+        assert_eq!(image.quotas().connection_rate("::1".parse().unwrap()), Some(5.0));
+        let mut sent = Vec::new();
+        crate::msgpack::encode(&mut sent, &request);
+        assert_eq!(crate::msgpack::decode(&sent), Some(request));
+    }
+
+    #[test]
     fn acls_are_a_set_and_every_filter_reports_its_matches() {
         let mut image = at_level(LEVEL_MAX);
         let [a, b] = ["a:\"\n", "b"].map(|name| Acl::example(PatternType::Literal, name));
@@ -326,7 +356,11 @@ mod tests {
             secret: LoginSecret([1; 32]),
         });
         let quota = |name| QuotaChange {
-            entity: Entity { user: Selector::Named(name), client_id: Selector::Default },
+            entity: Entity {
+                user: Selector::Named(name),
+                client_id: Selector::Default,
+                ip: Selector::Absent,
+            },
             values: vec![(QuotaKey::RequestPercentage, Some(1.0))],
         };
         assert_holds_at_most(QUOTAS_MAX, |names| Request::AlterQuotas {
@@ -372,7 +406,11 @@ mod tests {
     fn quotas_change_unless_only_validated_and_leave_acls_shared() {
         let mut image = at_level(LEVEL_MAX);
         let acls = Arc::clone(image.acls());
-        let entity = Entity { user: Selector::Default, client_id: Selector::Named("app".to_owned()) };
+        let entity = Entity {
+            user: Selector::Default,
+            client_id: Selector::Named("app".to_owned()),
+            ip: Selector::Absent,
+        };
         let key = QuotaKey::RequestPercentage;
         for (value, validate_only, expected) in
             [(Some(0.1), true, None), (Some(0.1), false, Some(0.1)), (None, false, None), (None, false, None)]

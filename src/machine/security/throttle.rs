@@ -4,7 +4,8 @@
 //! which may leave its bucket in debt. Its connection is then not read for as long as that debt (KIP-219). The debt is the
 //! larger of two:
 //!
-//! - Kafka's: the usage in a sliding window of samples, minus the length of that window. Mutations have no samples.
+//! - Kafka's: the usage in a sliding window of samples, minus the length of that window. Mutations and connections have no
+//!   samples, so they proceed at an even rate after a burst.
 //! - That of a token bucket which holds one window. Samples expire whether or not they were paid for, so with them alone,
 //!   a client with large requests and many or new connections would stay above its rate.
 
@@ -75,7 +76,7 @@ impl Bucket {
     }
 }
 
-/// The rate and the window of a quota. Its unit is a byte, a nanosecond of work, or a partition.
+/// The rate and the window of a quota. Its unit is a byte, a nanosecond of work, a partition, or a connection.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rate {
     ns_per_unit: f64,
@@ -85,7 +86,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// The rate of a quota with this positive value.
+    /// The rate of a quota with this value. At 0, every charge causes the longest throttle.
     pub fn new(key: QuotaKey, value: f64, windows: Windows) -> Rate {
         let (ns_per_unit, window) = (SECOND_NS as f64 / value, windows.clients);
         let rate = Rate { ns_per_unit, window, has_samples: true, debt_ns_max: DEBT_NS_MAX };
@@ -97,6 +98,10 @@ impl Rate {
             }
             QuotaKey::ControllerMutationRate => {
                 Rate { window: windows.mutations, has_samples: false, ..rate }
+            }
+            // Kafka delays a connection by one sample at most (KIP-612).
+            QuotaKey::ConnectionCreationRate => {
+                Rate { has_samples: false, debt_ns_max: window.sample_ns, ..rate }
             }
         }
     }
@@ -119,6 +124,17 @@ impl Rate {
                 bucket.samples.push(Sample { expires_ns, used_ns });
             }
         }
+    }
+
+    /// Adds `units` to the bucket's usage, unless that would leave it in debt. Returns whether it did.
+    pub fn try_charge(&self, bucket: &mut Bucket, now_ns: u64, units: u64) -> bool {
+        let mut charged = bucket.clone();
+        self.charge(&mut charged, now_ns, units);
+        let is_within = self.debt_ns(&charged, now_ns) == 0;
+        if is_within {
+            *bucket = charged;
+        }
+        is_within
     }
 
     /// For how long a client of the bucket is throttled; 0 if it is within its quota.

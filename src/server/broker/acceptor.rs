@@ -1,9 +1,12 @@
 //! The threads that accept clients, one for each listener: glommio's own listener shares its port, which would hide that it is in use.
 
 use super::listen::Taken;
+use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::logging;
 use crate::security::Listener;
+use crate::security::admission::Problem;
 use crate::shard::{self, NodeState};
+use ringlog_machine::security::quota::QuotaKey;
 use socket2::SockRef;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -48,7 +51,10 @@ fn start_acceptor(
                 }
                 Err(error) => {
                     // Out of descriptors, or the client went away: wait a little, not for ever.
-                    logging::warn!(%error, "cannot accept client connection");
+                    if let Some(suppressed) = node.security.admission.may_log(monotonic_ms(), Problem::Accept)
+                    {
+                        logging::warn!(%error, suppressed, "cannot accept client connection");
+                    }
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }
@@ -57,21 +63,55 @@ fn start_acceptor(
     std::thread::Builder::new().name("acceptor".into()).spawn(run).map_err(|e| e.to_string())
 }
 
-fn deal(node: &NodeState, listener: &Arc<Listener>, socket: TcpStream, peer: SocketAddr, turn: usize) {
+/// Checks a new connection against the limits, and counts it for its address. A refusal is logged unless one of its kind
+/// was logged recently.
+fn admit(node: &NodeState, listener: &Listener, peer: SocketAddr) -> bool {
+    let security = &node.security;
+    let reject = |problem| {
+        security.metrics.connections_rejected.inc();
+        security.admission.may_log(monotonic_ms(), problem)
+    };
     if listener.is_full() {
-        logging::warn!(client = %peer, listener = %listener.name, "rejecting client connection: the listener's max.connections is reached");
+        if let Some(suppressed) = reject(Problem::ListenerFull) {
+            logging::warn!(client = %peer, listener = %listener.name, suppressed, "rejecting client connection: the listener's max.connections is reached");
+        }
+    } else if !security.connection_rates.admit(monotonic_ns(), peer.ip()) {
+        if let Some(suppressed) = reject(Problem::ConnectionQuota) {
+            logging::warn!(client = %peer, suppressed, "rejecting client connection: its address exceeds the quota connection_creation_rate");
+        }
+    } else if let Err((total, of_peer)) = node.connections.admit(peer.ip()) {
+        if let Some(suppressed) = reject(Problem::TooManyConnections) {
+            logging::warn!(
+                client = %peer,
+                connections = total,
+                connections_from_ip = of_peer,
+                suppressed,
+                "rejecting client connection: max.connections, max.connections.per.ip or the open file limit is reached"
+            );
+        }
+    } else {
+        return true;
+    }
+    false
+}
+
+/// Pauses for as long as `max.connection.creation.rate` demands. Later connections wait in the listen backlog.
+fn pace(node: &NodeState, listener: &Listener) {
+    let pause_ns = node.security.connection_rates.charge(monotonic_ns(), &listener.name);
+    if pause_ns == 0 {
+        return;
+    }
+    // Whole milliseconds, which the metric counts. The bucket refills meanwhile, so the rate stays exact.
+    let pause_ms = pause_ns.div_ceil(1_000_000);
+    node.security.metrics.throttle_ms[QuotaKey::ConnectionCreationRate as usize].inc_by(pause_ms);
+    std::thread::sleep(Duration::from_millis(pause_ms));
+}
+
+fn deal(node: &NodeState, listener: &Arc<Listener>, socket: TcpStream, peer: SocketAddr, turn: usize) {
+    if !admit(node, listener, peer) {
         return;
     }
     let counts: Vec<usize> = node.connections.by_shard.iter().map(|c| c.load(Ordering::Relaxed)).collect();
-    if let Err((total, of_peer)) = node.connections.admit(peer.ip()) {
-        logging::warn!(
-            client = %peer,
-            connections = total,
-            connections_from_ip = of_peer,
-            "rejecting client connection: max.connections, max.connections.per.ip or the open file limit is reached"
-        );
-        return;
-    }
     // As in Kafka, with the kernel's intervals: a client whose host has vanished is noticed, and firewalls see traffic.
     if let Err(error) = SockRef::from(&socket).set_keepalive(true) {
         logging::debug!(client = %peer, %error, "cannot enable TCP keepalive");
@@ -79,5 +119,6 @@ fn deal(node: &NodeState, listener: &Arc<Listener>, socket: TcpStream, peer: Soc
     let shard = (0..node.shards).map(|i| (i + turn) % node.shards).min_by_key(|i| counts[*i]).unwrap_or(0);
     node.connections.by_shard[shard].fetch_add(1, Ordering::Relaxed);
     listener.connection_opened();
+    pace(node, listener);
     shard::accept(node, shard, socket, peer, Arc::clone(listener));
 }

@@ -373,6 +373,7 @@ impl Executor {
 
     fn before_publication(&self, image: &Arc<Image>) {
         self.node.reserve_descriptors(image);
+        self.node.security.connection_rates.set_quotas(image.quotas());
         self.node.control_plane.image_changes.prepare(image);
     }
 
@@ -426,10 +427,11 @@ impl Executor {
     }
 
     fn reconfigure(&self, image: &Image) {
+        let config = image.resolve_broker_config(self.node.node_id, &self.node.settings.file);
+        self.node.connections.configure(&config);
         self.node
-            .connections
-            .configure(&image.resolve_broker_config(self.node.node_id, &self.node.settings.file));
-        self.node.security.limit_listeners(image.layers(self.node.node_id, &self.node.settings.file));
+            .security
+            .limit_listeners(&config, image.layers(self.node.node_id, &self.node.settings.file));
     }
 
     fn describe(&mut self, mut description: Description) {

@@ -132,7 +132,7 @@ impl Node {
     /// # Errors
     /// At a limit: the total count, and that of the address.
     pub fn client_comes(&self, address: IpAddr) -> Result<(), (usize, usize)> {
-        connections::admit(&self.connections_max, usize::MAX, &self.connections, &self.clients, address)
+        connections::admit(&self.connections_max, usize::MAX, &self.connections, &self.clients, address, None)
     }
 
     /// A connection from this address has closed.

@@ -1,5 +1,6 @@
 //! The counts and limits of client connections. Acceptors admit connections, and shards release them.
 
+use super::overrides::SharedOverrides;
 use super::per_shard;
 use super::slot::Slot;
 use crate::host;
@@ -20,6 +21,7 @@ pub(crate) struct Connections {
     pub by_shard: Slot<Vec<AtomicUsize>>,
     pub(super) by_address: Slot<ByAddress>,
     pub(super) limits: Slot<Limits>,
+    overrides: SharedOverrides,
     /// The descriptors that storage and peers leave to clients.
     descriptors_max: AtomicUsize,
     is_overcommitted: AtomicBool,
@@ -32,6 +34,7 @@ impl Connections {
             by_shard: per_shard(shards).into(),
             by_address: Slot::default(),
             limits: Slot::default(),
+            overrides: SharedOverrides::default(),
             descriptors_max: AtomicUsize::new(usize::MAX),
             is_overcommitted: AtomicBool::new(false),
         }
@@ -39,6 +42,7 @@ impl Connections {
 
     /// Applies the configured limits, within the host's limit on open files. Existing connections stay.
     pub fn configure(&self, config: &BrokerConfig) {
+        self.overrides.set(&config.max_connections_per_ip_overrides);
         set_limits(&self.limits, config.max_connections, config.max_connections_per_ip);
     }
 
@@ -65,6 +69,7 @@ impl Connections {
             &self.by_shard,
             &self.by_address,
             address,
+            self.overrides.limit(address),
         )
     }
 
@@ -87,12 +92,15 @@ pub(super) fn admit(
     by_shard: &[AtomicUsize],
     by_address: &ByAddress,
     address: IpAddr,
+    own_limit: Option<u32>,
 ) -> Result<(), (usize, usize)> {
     let [total_max, of_address_max] = limits.each_ref().map(|max| max.load(Ordering::Relaxed) as usize);
     let total = by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum();
     let mut by_address = by_address.lock().unwrap_or_else(PoisonError::into_inner);
     let of_address = by_address.get(&address).copied().unwrap_or(0);
-    if total >= total_max.min(descriptors_max) || of_address >= of_address_max {
+    if total >= total_max.min(descriptors_max)
+        || of_address >= own_limit.map_or(of_address_max, |max| max as usize)
+    {
         return Err((total, of_address));
     }
     by_address.insert(address, of_address + 1);

@@ -25,6 +25,10 @@ pub(crate) enum Problem {
     ClockSkew,
     Timeout,
     Evicted,
+    Accept,
+    ListenerFull,
+    TooManyConnections,
+    ConnectionQuota,
     SessionEnded,
 }
 

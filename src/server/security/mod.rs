@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `listener` | one client listener: its keys, its advertised address, its connection count |
 //! | `admission` | the limit on unauthenticated connections |
+//! | `connection_rates` | the limits on the rate of new connections |
 //! | `oauth` | validates OAUTHBEARER tokens |
 //! | `kerberos` | both sides of GSSAPI |
 //! | `quotas` | what the shards share of the client quotas |
@@ -11,6 +12,7 @@
 
 pub(crate) mod admission;
 pub mod audit;
+mod connection_rates;
 pub mod kerberos;
 mod listener;
 pub mod oauth;
@@ -18,11 +20,12 @@ pub(crate) mod quotas;
 
 pub(crate) use listener::Listener;
 
+use crate::clock::monotonic_ns;
 use crate::runtime::pool::CryptoPool;
 use crate::telemetry::security::SecurityMetrics;
 use crate::tls::{PeerTls, ServerTls};
 use ringlog_machine::config::security::SecurityConfig;
-use ringlog_machine::config::{Layers, listener_connections_max};
+use ringlog_machine::config::{BrokerConfig, Layers, listener_limit};
 use std::sync::Arc;
 
 /// The security state that all threads of a broker share.
@@ -34,6 +37,7 @@ pub(crate) struct Security {
     pub http_tls: Option<Arc<ServerTls>>,
     pub pool: CryptoPool,
     pub admission: admission::Admission,
+    pub connection_rates: connection_rates::ConnectionRates,
     pub audit: audit::AuditLog,
     pub quotas: quotas::SharedQuotas,
     pub metrics: Arc<SecurityMetrics>,
@@ -53,6 +57,7 @@ impl Security {
             http_tls: config.http_tls.as_ref().map(ServerTls::load).transpose()?,
             pool: CryptoPool::for_clients(),
             admission: admission::Admission::new(config.login_connections_max),
+            connection_rates: connection_rates::ConnectionRates::new(config.quota_windows),
             audit: audit::AuditLog::disabled(),
             quotas: quotas::SharedQuotas::new(config.quota_windows),
             metrics: Arc::default(),
@@ -76,10 +81,16 @@ impl Security {
         }
     }
 
-    /// Applies `listener.name.<listener>.max.connections`. Existing connections stay.
-    pub(crate) fn limit_listeners(&self, layers: Layers<'_>) {
+    /// Applies each listener's `max.connections`, and every `max.connection.creation.rate`. Existing connections stay.
+    pub(crate) fn limit_listeners(&self, config: &BrokerConfig, layers: Layers<'_>) {
+        let mut rates = vec![(None, config.max_connection_creation_rate)];
         for listener in &self.listeners {
-            listener.limit_connections(listener_connections_max(layers, &listener.name));
+            let limit = |option| listener_limit(layers, &listener.name, option);
+            listener.limit_connections(limit("max.connections"));
+            rates.extend(
+                limit("max.connection.creation.rate").map(|rate| (Some(Arc::clone(&listener.name)), rate)),
+            );
         }
+        self.connection_rates.set_rates(monotonic_ns(), rates.into_iter());
     }
 }

@@ -38,6 +38,11 @@ impl Meter {
         self.rate.debt_ns(&bucket, now_ns)
     }
 
+    /// Charges `units` unless that would leave the bucket in debt. Returns whether it did.
+    pub fn try_charge(&self, now_ns: u64, units: u64) -> bool {
+        self.rate.try_charge(&mut lock(&self.bucket), now_ns, units)
+    }
+
     pub fn fetch_bytes_max(&self, now_ns: u64) -> u64 {
         self.rate.fetch_bytes_max(&lock(&self.bucket), now_ns)
     }

@@ -45,16 +45,16 @@ pub(super) struct ConnectionQuota {
 #[derive(Default)]
 struct Buckets {
     client_id: Box<str>,
-    meters: [Option<Meter>; QuotaKey::ALL.len()],
+    meters: [Option<Meter>; QuotaKey::OF_CLIENTS.len()],
     /// Whether the connection has waited for the debt that a bucket had before the connection first used it.
-    has_waited: [bool; QuotaKey::ALL.len()],
+    has_waited: [bool; QuotaKey::OF_CLIENTS.len()],
 }
 
 impl Buckets {
     /// Looks the buckets up again. Returns whether one has changed.
     fn resolve(&mut self, shard: &Shard, conn: &Conn) -> bool {
         let mut has_changed = false;
-        for (index, key) in QuotaKey::ALL.into_iter().enumerate() {
+        for (index, key) in QuotaKey::OF_CLIENTS.into_iter().enumerate() {
             let meter = find_meter(shard, key, &conn.session.principal().name, &self.client_id);
             if meter != self.meters[index] {
                 (self.meters[index], self.has_waited[index], has_changed) = (meter, false, true);
@@ -94,7 +94,7 @@ fn find_meter(shard: &Shard, key: QuotaKey, user: &str, client_id: &str) -> Opti
 /// Applies the quotas of a new image. A connection whose quota has changed is no longer throttled.
 pub(super) fn on_image(shard: &Shard) {
     let (state, quotas) = (&shard.requests.quotas, Arc::clone(shard.image().quotas()));
-    state.is_active.set(!quotas.is_empty());
+    state.is_active.set(quotas.limits_clients());
     if state.quotas.replace(Some(Arc::clone(&quotas))).is_some_and(|old| Arc::ptr_eq(&old, &quotas)) {
         return;
     }

@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 /// The values of the label `quota`, in the order of [`SecurityMetrics::throttle_ms`].
-const QUOTA_LABELS: [&str; 4] = ["produce", "fetch", "request", "mutation"];
+const QUOTA_LABELS: [&str; 5] = ["produce", "fetch", "request", "mutation", "connection"];
 
 #[derive(Debug, Default)]
 pub(crate) struct SecurityMetrics {
@@ -22,6 +22,7 @@ pub(crate) struct SecurityMetrics {
     pub denials_enforced: Counter,
     /// Actions that the ACLs would have refused, in the mode `log`.
     pub denials_logged: Counter,
+    pub connections_rejected: Counter,
     pub unauthenticated_connections: Gauge,
     pub unauthenticated_evictions: Counter,
     pub tls_handshake_failures: Counter,
@@ -79,7 +80,12 @@ impl SecurityMetrics {
 
 impl Collector for SecurityMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let plain: [(&str, &dyn EncodeMetric, &str); 6] = [
+        let plain: [(&str, &dyn EncodeMetric, &str); 7] = [
+            (
+                "connections_rejected",
+                &self.connections_rejected,
+                "Client connections closed at once because of a limit or a quota.",
+            ),
             (
                 "unauthenticated_connections",
                 &self.unauthenticated_connections,

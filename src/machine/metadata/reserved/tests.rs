@@ -77,7 +77,11 @@ fn security_examples() -> [(Record, Record); 8] {
     };
     let credential =
         Credential { salt: vec![1], iterations: 4096, stored_key: vec![2], server_key: vec![255] };
-    let entity = Entity { user: Selector::Named("ann".to_owned()), client_id: Selector::Default };
+    let entity = Entity {
+        user: Selector::Named("ann".to_owned()),
+        client_id: Selector::Default,
+        ip: Selector::Absent,
+    };
     let quota = |value| quota_record(&entity, QuotaKey::RequestPercentage, value);
     let secret = "A".repeat(43) + "=";
     [

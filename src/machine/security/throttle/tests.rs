@@ -179,3 +179,27 @@ fn a_fetch_reads_again_only_if_its_quota_has_shrunk_below_its_size() {
     assert!(!must_read_again(800, 699, [400, 299]), "the records fit");
     assert!(!must_read_again(1, 1, [5_000]), "an oversized first batch does not repeat for ever");
 }
+
+fn connection_rate(value: f64) -> Rate {
+    let window = Window::new(11, 1);
+    Rate::new(QuotaKey::ConnectionCreationRate, value, Windows { clients: window, mutations: window })
+}
+
+#[test]
+fn an_address_at_ten_times_its_connection_rate_gets_that_rate_in_every_second() {
+    let (rate, mut bucket) = (connection_rate(100.0), Bucket::default());
+    let mut admitted = |second: u64| {
+        (0..1_000).filter(|ms| rate.try_charge(&mut bucket, second * SECOND_NS + ms * MS_NS, 1)).count()
+    };
+    assert_eq!([0, 1].map(&mut admitted), [1_000, 299], "the burst is one window");
+    assert!((2..60).all(|second| admitted(second) == 100));
+}
+
+#[test]
+fn a_connection_rate_of_zero_delays_each_connection_by_one_sample() {
+    let (rate, mut bucket) = (connection_rate(0.0), Bucket::default());
+    for now_ns in [0, SECOND_NS, 100 * SECOND_NS] {
+        rate.charge(&mut bucket, now_ns, 1);
+        assert_eq!(rate.debt_ns(&bucket, now_ns), SECOND_NS);
+    }
+}

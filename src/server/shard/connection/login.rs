@@ -82,7 +82,7 @@ pub(in crate::shard) fn report(shard: &Shard, conn: &Conn, problem: Problem, rea
         Problem::Credentials | Problem::Keytab | Problem::KeyVersion | Problem::ClockSkew => {
             "authentication failed"
         }
-        Problem::Timeout | Problem::Evicted | Problem::SessionEnded => "closing client connection",
+        _ => "closing client connection",
     };
     logging::warn!(client = %conn.peer, listener = &*conn.session.listener, reason, suppressed, "{message}");
 }

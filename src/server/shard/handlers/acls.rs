@@ -49,7 +49,8 @@ pub(super) async fn alter_client_quotas(
 ) -> AlterClientQuotasResponse {
     let validate_only = request.validate_only;
     let alter = |changes| Request::AlterQuotas { changes, validate_only };
-    alter_client_quotas::respond(&request, &submit(call, alter_client_quotas::plan(&request), alter).await)
+    let planned = alter_client_quotas::plan(&request, call.shard.image().metadata_level());
+    alter_client_quotas::respond(&request, &submit(call, planned, alter).await)
 }
 
 pub(super) async fn describe_user_scram_credentials(

@@ -5,7 +5,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use ringlog_machine::objects::ManifestRef;
 use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use ringlog_machine::security::credential::{Credential, ScramHash};
-use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
+use ringlog_machine::security::quota::{Entity, QuotaKey};
 use ringlog_machine::security::request::{CredentialChange, QuotaChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -169,15 +169,8 @@ impl StoredQuota {
     /// The change that sets these quotas. `None` if this release does not know one of the names.
     #[must_use]
     pub fn to_change(&self) -> Option<QuotaChange> {
-        let mut entity = Entity::default();
-        for (kind, name) in &self.entity {
-            let selector = name.clone().map_or(Selector::Default, Selector::Named);
-            match kind.as_str() {
-                USER => entity.user = selector,
-                CLIENT_ID => entity.client_id = selector,
-                _ => return None,
-            }
-        }
+        let entity =
+            Entity::from_parts(self.entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())))?;
         let values = self.values.iter().map(|(key, value)| Some((QuotaKey::from_name(key)?, Some(*value))));
         Some(QuotaChange { entity, values: values.collect::<Option<_>>()? })
     }
