@@ -198,7 +198,7 @@ fn degraded_warnings(member: &Member) -> impl Iterator<Item = String> {
         let directory = it.path.as_ref().map_or(String::new(), |path| format!("data directory {path} of "));
         let action = match it.is_demoted {
             true => format!("demoted until it has been healthy for {}", shown_ms(it.probation_ms)),
-            false => "not demoted, because ringlog.demotion.enable is false".to_owned(),
+            false => "not demoted".to_owned(),
         };
         format!("{directory}broker {} is degraded: {}; {action}", member.node, it.evidence)
     })
