@@ -134,9 +134,10 @@ fn a_leader_without_any_peer_refuses_records_and_closes_the_connection() {
     let links = lab.links();
     lab.cluster.net.cut(&links.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect::<Vec<_>>());
     let request = produce(1, &[(TOPIC, lab.partition, record(b"late"))]);
-    eventually("the connection is closed", || {
-        ask(&mut stream, &request, 9).is_err_and(|error| error.kind() != std::io::ErrorKind::WouldBlock)
+    eventually("a record is refused", || {
+        ask(&mut stream, &request, 9).is_ok_and(|response| produced(&response)[0].0 == NOT_LEADER)
     });
+    assert_eq!(stream.peek(&mut [0]).unwrap(), 0, "the connection is closed");
     lab.await_successors(lab.controller);
     lab.cluster.net.heal();
     lab.check_records();

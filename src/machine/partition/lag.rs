@@ -62,9 +62,9 @@ impl Replication {
     }
 
     /// Whether this broker leads a partition with followers, and none of them copies its records.
-    pub(crate) fn has_lost_followers(&self, ix: PartitionIx, lag_ms: u64) -> bool {
+    pub(crate) fn has_lost_followers(&self, ix: PartitionIx) -> bool {
         let place = self.replicas.get(&ix).map(|replica| &replica.place);
-        matches!(place, Some(Place::Leading(led)) if led.leads.has_lost_followers(lag_ms))
+        matches!(place, Some(Place::Leading(led)) if led.leads.has_lost_followers())
     }
 
     /// The partitions that this shard follows, and in which it has reached the leader's high watermark.

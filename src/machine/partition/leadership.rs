@@ -55,6 +55,8 @@ const STALLED_PART: u64 = 2;
 const QUEUED_PART: u64 = 30;
 /// The time between two proposals of an unchanged ISR.
 const CONFIRMATION_MS: u64 = 1_000;
+/// A follower is lost after this long without progress. `replica.lag.time.max.ms` may be far longer than a failover.
+const LOST_MS: u64 = 1_000;
 /// A follower's end where nothing is known.
 const UNKNOWN: i64 = -1;
 
@@ -565,9 +567,9 @@ impl Leadership {
     }
 
     /// Whether there are followers, and at the last check all were late and made no progress.
-    pub(super) fn has_lost_followers(&self, lag_ms: u64) -> bool {
+    pub(super) fn has_lost_followers(&self) -> bool {
         let is_lost =
-            |it: &Follower| it.is_late(self.looked_ms, lag_ms) && self.looked_ms >= it.moved_ms + lag_ms;
+            |it: &Follower| it.is_late(self.looked_ms, LOST_MS) && self.looked_ms >= it.moved_ms + LOST_MS;
         !self.followers.is_empty() && self.followers.values().all(is_lost)
     }
 

@@ -435,7 +435,7 @@ impl<H: Host> ReplicaManager<H> {
         }
         if self.host.lacks_controller()
             && request.is_some_and(AppendRequest::is_client)
-            && self.replication().has_lost_followers(partition.ix, self.config().replica_lag_time_max_ms)
+            && self.replication().has_lost_followers(partition.ix)
         {
             let text = "This broker reaches neither the controller nor the partition's followers.";
             return Err(Failure::Retriable(AppendError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, text)));

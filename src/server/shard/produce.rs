@@ -401,7 +401,7 @@ impl Produce {
             && shard.shared.control_plane.links.is_isolated(Isolation::NoController)
         {
             // This broker's metadata may still name it as the leader, so the client must request that elsewhere.
-            return conn.close(CloseReason::Broken);
+            conn.drain();
         }
         if self.acks != 0 {
             if let Some((label, _)) = self.topics.borrow().first() {
