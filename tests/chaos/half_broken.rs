@@ -1,12 +1,13 @@
 //! One broker is half alive for good. The others take over, and the cluster names it.
 
-use crate::check::{ask, connect, view};
+use crate::check::{ask, connect, rest, view};
 use crate::cluster::Cluster;
-use crate::records::{Records, TOPIC};
+use crate::records::{Records, TOPIC, create};
 use crate::work::Book;
 use ringlog_tests::broker::{eventually, get};
 use ringlog_tests::cli;
 use ringlog_tests::requests::{produce, produced, record};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -89,6 +90,25 @@ fn a_broker_whose_large_packets_vanish_is_demoted() {
             .collect::<Vec<_>>()
     };
     eventually("a probe is stuck", || !stuck_ports().is_empty());
+    lab.check_records();
+}
+
+/// The metadata entry that moves its leaderships is too large to reach the broker.
+#[test]
+fn a_broker_that_misses_its_own_demotion_gets_no_leadership_back() {
+    let mut lab = Lab::start();
+    create(&[lab.cluster.address(lab.controller)], "wide", 600, &mut Book::default());
+    rest(&mut lab.cluster, &BTreeSet::new());
+    lab.cluster.net.drop_large_packets(lab.sick);
+    lab.records.go();
+    lab.await_successors(lab.controller);
+    // Twice the first probation.
+    for _ in 0..100 {
+        let leaders = view(&mut connect(&lab.cluster.address(lab.controller)).unwrap()).unwrap().leaders;
+        assert!(leaders.values().all(|id| *id != lab.sick as i32));
+        thread::sleep(Duration::from_millis(200));
+    }
+    lab.records.rest();
     lab.check_records();
 }
 

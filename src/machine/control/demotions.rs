@@ -6,6 +6,7 @@
 
 use super::health::Health;
 use super::outliers::{self, Evidence};
+use crate::levels::LEVEL_14;
 use crate::metadata::Image;
 use crate::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,8 +63,10 @@ impl Demotions {
             is_enabled: is_enabled(),
             suspended: &self.suspended,
         };
-        revise(&mut self.history, now_ms, &rules, &found).or_else(|| {
-            let new = found.iter().filter(|(subject, _)| !image.health().degraded().contains_key(subject));
+        revise(&mut self.history, (now_ms, wall_ms), &rules, &found).or_else(|| {
+            let new = found.iter().filter(|(subject, it)| {
+                !image.health().degraded().contains_key(subject) && rules.reports(**subject, it)
+            });
             let (&subject, evidence) = new.max_by_key(|(_, it)| (it.symptom.severity(), it.lost))?;
             let probation_ms = self.history.get_mut(&subject).map_or(PROBATION_MS_MIN, |history| {
                 history.last_seen_ms = now_ms;
@@ -75,7 +78,7 @@ impl Demotions {
                 peers_lost_ms: evidence.peers_lost,
                 since_ms: wall_ms,
                 probation_ms,
-                is_demoted: rules.demotes(subject, evidence.symptom),
+                is_demoted: rules.demotes(subject, evidence),
             };
             Some(HealthChange { subject, degradation: Some(degradation) })
         })
@@ -113,8 +116,19 @@ struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    fn allows(&self, symptom: Symptom) -> bool {
-        self.is_enabled && symptom != Symptom::LossyLink && !self.suspended.contains_key(&symptom)
+    fn allows(&self, evidence: &Evidence) -> bool {
+        // No load stops a link entirely.
+        let is_stuck = evidence.symptom == Symptom::PacketLoss && evidence.lost >= 1_000;
+        let is_suspended = self.suspended.contains_key(&evidence.symptom) && !is_stuck;
+        self.is_enabled && evidence.symptom != Symptom::LossyLink && !is_suspended
+    }
+
+    /// A controller of release 0.4.0 would demote every degraded subject.
+    fn reports(&self, subject: Subject, evidence: &Evidence) -> bool {
+        let nodes = || self.image.health().degraded().keys().map(|it| it.node).chain([subject.node]);
+        self.image.metadata_level() >= LEVEL_14
+            || evidence.symptom == Symptom::DriveHangs
+            || 2 * nodes().collect::<BTreeSet<_>>().len() < self.brokers
     }
 
     fn is_minority_with(&self, node: i32) -> bool {
@@ -123,23 +137,24 @@ impl Rules<'_> {
             < self.brokers
     }
 
-    fn demotes(&self, subject: Subject, symptom: Symptom) -> bool {
+    fn demotes(&self, subject: Subject, evidence: &Evidence) -> bool {
         // A broker whose drive hangs has to give up its replicas one way or another.
-        symptom == Symptom::DriveHangs || (self.allows(symptom) && self.is_minority_with(subject.node))
+        evidence.symptom == Symptom::DriveHangs
+            || (self.allows(evidence) && self.is_minority_with(subject.node))
     }
 }
 
 /// The next change of a subject that is degraded already.
 fn revise(
     histories: &mut BTreeMap<Subject, History>,
-    now_ms: u64,
+    (now_ms, wall_ms): (u64, i64),
     rules: &Rules<'_>,
     found: &BTreeMap<Subject, Evidence>,
 ) -> Option<HealthChange> {
     let (image, degraded) = (rules.image, rules.image.health().degraded());
     let is_place_needed = found.iter().any(|(subject, it)| {
         let is_demoted = degraded.get(subject).is_some_and(|known| known.is_demoted);
-        !is_demoted && rules.allows(it.symptom) && !rules.is_minority_with(subject.node)
+        !is_demoted && rules.allows(it) && !rules.is_minority_with(subject.node)
     });
     for (&subject, &known) in degraded {
         let epoch = image.broker(subject.node).map(|it| it.epoch);
@@ -165,9 +180,14 @@ fn revise(
         wanted.is_demoted = if known.is_demoted {
             rules.is_enabled || wanted.symptom == Symptom::DriveHangs
         } else {
-            current.is_some_and(|it| rules.demotes(subject, it.symptom))
+            current.is_some_and(|it| rules.demotes(subject, it))
         };
-        let may_lead = known.is_demoted && image.load(subject.node).leaders > 0;
+        if wanted.is_demoted && !known.is_demoted {
+            wanted.since_ms = wall_ms;
+        }
+        // After packet loss, a hand-over can give up records. That is justified only while the loss lasts.
+        let is_repaired = known.symptom.is_network() && !current.is_some_and(|it| it.symptom.is_network());
+        let may_lead = known.is_demoted && !is_repaired && image.load(subject.node).leaders > 0;
         if wanted != known || (may_lead && now_ms >= history.handed_over_ms + HAND_OVER_INTERVAL_MS) {
             history.handed_over_ms = now_ms;
             return Some(HealthChange { subject, degradation: Some(wanted) });
@@ -268,7 +288,9 @@ mod tests {
         assert_eq!(lab.run(3, &[SLOW, WELL, WELL]), [1]);
         assert_eq!((lab.run(60, &[WELL, SLOW, WELL]), lab.degraded()), (vec![], vec![2]));
         assert!(lab.run(60, &[SLOW, WELL, WELL]).is_empty());
-        assert_eq!(lab.run(SUSPENSION_MS / 1_000, &[]), [1]);
+        while lab.run(1, &[]).is_empty() {}
+        assert!(lab.now_ms > SUSPENSION_MS);
+        assert!(lab.run(60, &[WELL, SLOW, WELL]).is_empty(), "the symptom has moved again");
     }
 
     #[test]
