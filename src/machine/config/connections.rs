@@ -1,6 +1,6 @@
 //! Checks of the connection limits, which decide who may connect.
 
-use super::layers::Settings;
+use super::layers::{Layers, Settings};
 use super::listener::without_listener_prefix;
 use super::option::split_list;
 use crate::security::overrides;
@@ -38,6 +38,16 @@ pub(super) fn check_lockout(settings: &Settings, name: &str) -> Result<(), Strin
         _ => return Ok(()),
     };
     Err(format!("Invalid value 0 for configuration {name}: It would lock out every client; {fix}"))
+}
+
+/// The same for a broker whose limit and overrides may come from different layers.
+pub(crate) fn check_resolved_lockout(layers: Layers<'_>, changed: &[&str]) -> Result<(), String> {
+    let names = [PER_IP, PER_IP_OVERRIDES];
+    if !names.iter().any(|name| changed.contains(name)) {
+        return Ok(());
+    }
+    let resolved = names.into_iter().filter_map(|name| Some((name.to_owned(), layers.set(name)?.to_owned())));
+    check_lockout(&resolved.collect(), PER_IP)
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ pub use balance::BalanceMode;
 pub use broker_options::{BROKER_OPTIONS, BrokerConfig};
 #[doc(hidden)]
 pub use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
+pub(crate) use connections::check_resolved_lockout;
 #[doc(hidden)]
 pub use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
 pub use layers::{Layers, Settings};

@@ -215,6 +215,13 @@ fn alter(
             check_broker_settings(after, &names)
                 .and_then(|()| check_scope(&names, broker.is_some()))
                 .map_err(|(code, message)| ApiError::new(code, message))?;
+            // The controller's file stands for those of all brokers.
+            for id in image.brokers().map(|it| it.id).filter(|id| broker.is_none_or(|only| only == *id)) {
+                let mut layers = image.layers(id, context.settings);
+                *(if broker.is_some() { &mut layers.broker } else { &mut layers.cluster }) = after;
+                crate::config::check_resolved_lockout(layers, &names)
+                    .map_err(|message| ApiError::new(ErrorCode::INVALID_CONFIG, message))?;
+            }
             archives::check_defaults(image, before, after)?;
             level?;
             let mode = after.get(AclMode::SETTING).filter(|_| names.contains(&AclMode::SETTING));
@@ -357,6 +364,16 @@ mod tests {
         incremental(&mut cluster, t(), vec![change("retention.ms", AlterOp::Set, "5")]).unwrap();
         run(&mut cluster, AlterOp::Delete, "");
         assert_eq!(settings(&cluster), [("retention.ms", "5")]);
+    }
+
+    #[test]
+    fn overrides_in_one_layer_cannot_empty_the_allow_list_of_another() {
+        let mut cluster = Cluster::of(1);
+        let hosts = |value| change("max.connections.per.ip.overrides", AlterOp::Set, value);
+        let allow_list = vec![change("max.connections.per.ip", AlterOp::Set, "0"), hosts("a:5")];
+        incremental(&mut cluster, ConfigResource::Cluster, allow_list).unwrap();
+        let mut set = |value| incremental(&mut cluster, ConfigResource::Broker(1), vec![hosts(value)]);
+        assert_eq!([set("b:0"), set("b:0,a:1")], [Err(ErrorCode::INVALID_CONFIG), Ok(())]);
     }
 
     #[test]
