@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { attempt, expectRow, follow, row, run, submit, typed } from './actions.mjs';
 import { MARKUP, PASSWORD, cluster, eventually, press, see, test } from './harness.mjs';
 
-test('a user gets a password, ACLs and quotas, and loses them', async ({ open }) => {
+test('a user gets a password, ACLs and quotas, and loses them', async ({ cluster, open }) => {
   const passwords = (text) => ({ Password: text, 'Repeat the password': text });
   const page = await open('/security');
   await press(row(page, 'super user'), 'Delete user');
@@ -36,10 +36,16 @@ test('a user gets a password, ACLs and quotas, and loses them', async ({ open })
   await submit(page, 'Save', { User: MARKUP, Produce: '2MiB', 'Request time': 50 });
   await press(row(page, MARKUP), 'Change quotas');
   await submit(page, 'Save', { Consume: '1KiB', 'Request time': '' });
-  await expectRow(page, MARKUP, /, default client-id\|2 MiB\/s\|1 KiB\/s\|–\|–\|$/);
+  await expectRow(page, MARKUP, /, default client-id\|2 MiB\/s\|1 KiB\/s\|–\|–\|–\|$/);
   await press(row(page, MARKUP), 'Remove quotas');
   await submit(page, 'Remove', typed(MARKUP));
   await expectRow(page, MARKUP, /^$/);
+  await cluster.cli(['quota', 'set', '--ip', '192.0.2.7', 'connection_creation_rate=5']);
+  await page.reload();
+  await expectRow(page, '192.0.2.7', /\|5\/s\|$/);
+  await press(row(page, '192.0.2.7'), 'Remove quotas');
+  await submit(page, 'Remove', typed('192.0.2.7'));
+  await expectRow(page, '192.0.2.7', /^$/);
 
   await follow(page, 'Users');
   await press(row(page, MARKUP), 'Delete user');

@@ -23,6 +23,7 @@ const QUOTAS = [
   { key: 'request_percentage', title: 'Request time', hint: 'Percent of one thread', show: (value) => `${value}%` },
   { key: 'controller_mutation_rate', title: 'Partition changes', hint: 'Per second', show: (value) => `${value}/s` },
 ];
+const IP_QUOTAS = [{ key: 'connection_creation_rate', title: 'Connections', hint: 'Per second', show: QUOTAS[3].show }];
 const ENTITIES = [['user', 'User'], ['client-id', 'Client id']];
 
 /**
@@ -176,16 +177,19 @@ function entityFields([type, label]) {
   return h('div', { class: 'fields' }, field(`${label}s`, scope), field(label, name));
 }
 
+/** @param {object} [entity] */
+const quotasOf = (entity = {}) => ('ip' in entity ? IP_QUOTAS : QUOTAS);
+
 /** @param {any} [row] Omitted for a new entity. */
 function editQuotas(row) {
-  const limits = QUOTAS.map(({ key, title, hint }) => field(title, input(key, { value: row?.values[key], placeholder: 'Not set' }), hint));
+  const limits = quotasOf(row?.entity).map(({ key, title, hint }) => field(title, input(key, { value: row?.values[key], placeholder: 'Not set' }), hint));
   formDialog({
     title: row ? `Quotas of ${entityName(row.entity)}` : 'Add quota',
     submit: 'Save',
     onsubmit: async (form) => {
       const parts = ENTITIES.filter(([type]) => form[`${type}-scope`] !== 'any').map(([type]) => [type, form[type] ?? null]);
       // An added entity may exist already, and keeps its other quotas.
-      const values = QUOTAS.map(({ key }) => [key, form[key]]).filter(([, text]) => row || text);
+      const values = quotasOf(row?.entity).map(({ key }) => [key, form[key]]).filter(([, text]) => row || text);
       await change('quotas/set', { entity: row?.entity ?? Object.fromEntries(parts), values: Object.fromEntries(values) });
       return 'Saved the quotas';
     },
@@ -194,11 +198,11 @@ function editQuotas(row) {
 
 /** @param {any} row */
 function removeQuotas({ entity }) {
-  const values = Object.fromEntries(QUOTAS.map(({ key }) => [key, '']));
+  const values = Object.fromEntries(quotasOf(entity).map(({ key }) => [key, '']));
   confirmByName({
     title: 'Remove quotas',
     submit: 'Remove',
-    name: entity.user || entity['client-id'] || 'default',
+    name: entity.user || entity['client-id'] || entity.ip || 'default',
     onsubmit: () => change('quotas/set', { entity, values }).then(() => 'Removed the quotas'),
   }, `This removes all quotas of ${entityName(entity)}.`);
 }
@@ -211,7 +215,7 @@ const quotasPage = (view) => securityPage(view, ['Add quota', () => editQuotas()
   empty: empty('No quotas', 'A quota limits the traffic of a user or client id.', { icon: 'filter' }),
   columns: [
     { title: 'Applies to', cell: (row) => entityName(row.entity) },
-    ...QUOTAS.map(({ key, title, show }) => ({
+    ...[...QUOTAS, ...IP_QUOTAS].map(({ key, title, show }) => ({
       title, sort: `values/${key}`, numeric: true, cell: (/** @type {any} */ row) => row.values[key] && show(row.values[key]),
     })),
     { title: '', cell: (row) => [rowButton('Change quotas', 'edit', () => editQuotas(row)), rowButton('Remove quotas', 'trash', () => removeQuotas(row))] },
