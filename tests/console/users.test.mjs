@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { attempt, expectRow, follow, row, run, submit, typed } from './actions.mjs';
 import { MARKUP, PASSWORD, cluster, eventually, press, see, test } from './harness.mjs';
 
-test('a user gets a password, ACLs and quotas, and loses them', async ({ cluster, open }) => {
+test('a user gets a password, ACLs and quotas, and loses them', async ({ open }) => {
   const passwords = (text) => ({ Password: text, 'Repeat the password': text });
   const page = await open('/security');
   await press(row(page, 'super user'), 'Delete user');
