@@ -81,7 +81,7 @@ fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
     for read in [ColdRead { sealed: false, start, ..sealed.clone() }, sealed] {
         let segments = Segments::new(4);
         // This rebuilds the index.
-        segments.get_with(&disk, &read, segments.pool(0)).unwrap();
+        segments.get_with(&disk, &read, segments.pool(0)).unwrap().floor(1);
         let before = disk.bytes_read();
         let (mut reading, mut pieces) = (Reading::planned(read, 1, 5, 1 << 20), 1);
         let (records, next) = loop {

@@ -57,7 +57,10 @@ impl Segment {
     /// A batch boundary shortly before `offset`. Beyond the index file it scans up to there and no further, so a sequential
     /// reader scans only what it has just read.
     pub fn floor(&self, offset: i64) -> Place {
-        self.with_index_to(offset, |index| index.floor(offset))
+        self.with_index_to(offset, |index| {
+            let is_next = offset == index.end_offset() && index.log_bytes() < self.indexed;
+            if is_next { Place { offset, position: index.log_bytes() } } else { index.floor(offset) }
+        })
     }
 
     pub fn with_complete_index<T>(&self, query: impl FnOnce(&SegmentIndex) -> T) -> T {
