@@ -433,13 +433,7 @@ impl<H: Host> ReplicaManager<H> {
         {
             return Err(storage_error("The drive of this partition completes no writes."));
         }
-        if self.host.lacks_controller()
-            && request.is_some_and(AppendRequest::is_client)
-            && self.replication().has_lost_followers(partition.ix)
-        {
-            let text = "This broker reaches neither the controller nor the partition's followers.";
-            return Err(Failure::Retriable(AppendError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, text)));
-        }
+        check_contact(&self.host, self.replication(), partition.ix, request)?;
         let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
             SMALL_BYTES_MAX
         } else {
@@ -546,6 +540,24 @@ fn is_within_flush_ms(now: Time, partition: &mut Partition, base_offset: i64) ->
         partition.unsynced.appended(base_offset, now.ms());
         partition.unsynced.may_answer(flush_ms, now.ms())
     })
+}
+
+/// Refuses a client's batch if another broker has probably taken over.
+#[inline]
+fn check_contact<H: Host>(
+    host: &H,
+    replication: &crate::partition::Replication,
+    ix: PartitionIx,
+    request: Option<&AppendRequest<H>>,
+) -> Result<(), Failure> {
+    if host.lacks_controller()
+        && request.is_some_and(AppendRequest::is_client)
+        && replication.has_lost_followers(ix)
+    {
+        let text = "This broker reaches neither the controller nor the partition's followers.";
+        return Err(Failure::Retriable(AppendError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, text)));
+    }
+    Ok(())
 }
 
 /// The topic's limits are for producers. A coordinator's batch is limited only by the WAL's frames, and its timestamps
