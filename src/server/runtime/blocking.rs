@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn all_direct_writes_of_a_shard_run_at_once() {
-        use ringlog_storage::store::DIRECT_WRITES_MAX;
+        const DIRECT_WRITES_MAX: usize = 32;
         let run = || async {
             let barrier = Arc::new(std::sync::Barrier::new(DIRECT_WRITES_MAX));
             for barrier in std::iter::repeat_n(barrier, DIRECT_WRITES_MAX) {

@@ -368,7 +368,7 @@ mod tests {
 
     #[test]
     fn overrides_in_one_layer_cannot_empty_the_allow_list_of_another() {
-        let mut cluster = Cluster::of(1);
+        let mut cluster = Cluster::with_directories(1, &[0]);
         let hosts = |value| change("max.connections.per.ip.overrides", AlterOp::Set, value);
         let allow_list = vec![change("max.connections.per.ip", AlterOp::Set, "0"), hosts("a:5")];
         incremental(&mut cluster, ConfigResource::Cluster, allow_list).unwrap();
