@@ -118,4 +118,7 @@ fn pauses_that_move_on_after_a_demotion_are_named_and_demote_no_other_broker() {
             assert_eq!(degraded(id)["is_demoted"], id == 1);
         });
     }
+    let log = cluster.broker(3).stderr();
+    let before_return = log.split("no longer degraded").next().unwrap();
+    assert!(before_return.contains("degraded node_id=2"), "a probation hides the second broker:\n{log}");
 }

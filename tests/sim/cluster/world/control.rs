@@ -209,7 +209,8 @@ impl World {
                 .shards()
                 .first()
                 .is_some_and(|shard| shard.manager().store().volumes().all(is_full)),
-            is_stalled: is_slow_for(STALLED_US),
+            is_stalled: is_slow_for(STALLED_US)
+                || node.hung_reads.as_ref().is_some_and(|it| it.is_hung(self.now_us)),
             is_slow: is_slow_for(STALLED_US / 2),
         }
     }

@@ -3,9 +3,11 @@
 //! Within [`DEADLINE_MS`] the cause is named and every partition acknowledges again. From then on no leader changes.
 
 use super::wires::LinkFault;
-use super::{Promise, World};
+use super::{Promise, ShardEvent, ShardId, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
+use ringlog_machine::io::RunningReads;
+use ringlog_machine::metadata::Command;
 use ringlog_machine::metadata::degraded::Symptom;
 
 const DEADLINE_MS: u64 = 10_000;
@@ -14,14 +16,31 @@ const WATCHED_MS: u64 = 13_000;
 const WRITE_INTERVAL_MS: u64 = 100;
 const LOSS: LinkFault = LinkFault::Loses(15);
 
+/// The kinds of fault, and then what they must cause.
 pub const EXPECTED: &[&str] = &[
     "brokers that lose large packets",
     "brokers that lose some packets",
     "single lossy links",
     "brokers without the controller",
     "brokers without any peer",
+    "leaders whose reads hang",
     "two slow brokers in turn",
+    "reads that hung",
 ];
+const KINDS: u64 = 7;
+
+/// The reads that wait for a hung drive.
+#[derive(Default)]
+pub struct HungReads {
+    running: RunningReads,
+    waiting: Vec<(ShardId, ShardEvent)>,
+}
+
+impl HungReads {
+    pub(super) fn is_hung(&self, now_us: u64) -> bool {
+        self.running.hung_from_ms().is_some_and(|ms| now_us >= 1_000 * ms)
+    }
+}
 
 pub fn run(seed: u64, counts: &mut Counts) -> u64 {
     let mut rng = Rng::new(seed);
@@ -32,7 +51,7 @@ pub fn run(seed: u64, counts: &mut Counts) -> u64 {
     world.create_on_first_three("topic", 3);
     world.run_load(1_000, |_| {});
     world.until_well();
-    let kind = (seed % EXPECTED.len() as u64) as usize;
+    let kind = (seed % KINDS) as usize;
     world.counts.note(EXPECTED[kind]);
     world.log(|| format!("{}: broker {sick}", EXPECTED[kind]));
     match kind {
@@ -41,6 +60,7 @@ pub fn run(seed: u64, counts: &mut Counts) -> u64 {
         2 => world.break_one_link(sick),
         3 => world.cut_from_controller(sick),
         4 => world.cut_from_all(sick),
+        5 => world.hang_reads(sick),
         _ => world.slow_down_in_turn(sick),
     }
     world.is_calm = true;
@@ -130,6 +150,30 @@ impl World {
         });
         assert_eq!(ends[0], ends[1], "a deposed leader takes records");
         self.check_steady(4_000, |_| {});
+    }
+
+    pub(super) fn hang_read(&mut self, id: ShardId, read: ShardEvent) {
+        let reads = self.nodes[id.at].hung_reads.as_mut().expect("the drive hangs");
+        reads.running.begin(self.now_us / 1_000);
+        reads.waiting.push((id, read));
+    }
+
+    /// After a restart, an append first reads the last block of its log, unless that is still in the WAL.
+    fn hang_reads(&mut self, sick: usize) {
+        self.run_load(3_000, |_| {});
+        self.until_well();
+        self.shut_down(sick, 10_000);
+        self.pause(2_000);
+        self.until_well();
+        self.command(Command::ElectLeaders { unclean: false, partitions: None });
+        self.await_commands();
+        self.nodes[sick].hung_reads = Some(HungReads::default());
+        self.run_load(DEADLINE_MS, |_| {});
+        self.check_steady(4_000, |_| {});
+        for (id, read) in self.nodes[sick].hung_reads.take().expect("it was set above").waiting {
+            self.counts.note("reads that hung");
+            self.on_shard(id, 0, read);
+        }
     }
 
     /// The second does not wait for the probation of the first, which has relapsed.

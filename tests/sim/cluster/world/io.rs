@@ -76,6 +76,10 @@ pub(super) enum ShardEvent {
 
 impl World {
     pub(super) fn shard_event(&mut self, id: ShardId, event: ShardEvent) {
+        let is_read = || matches!(&event, ShardEvent::Job(_, job) if job.name() == "read block");
+        if self.nodes[id.at].hung_reads.is_some() && is_read() {
+            return self.hang_read(id, event);
+        }
         let (now, now_us) = (self.time(id.at), self.now_us);
         let shard = self.shard_mut(id);
         let replicas = &mut shard.machine.replicas;

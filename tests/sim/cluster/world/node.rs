@@ -1,5 +1,6 @@
 //! The hosts of the brokers, and what their disks promise.
 
+use super::half_broken::HungReads;
 use super::wires::LinkFault;
 use crate::cluster::broker::{Process, Replica, Shard};
 use crate::cluster::drive::Drive;
@@ -45,6 +46,8 @@ pub struct Node {
     pub control_delay_us: u64,
     /// What happens to its replication frames, by receiver.
     pub link_faults: BTreeMap<usize, LinkFault>,
+    /// Set while reads of its drive hang.
+    pub hung_reads: Option<HungReads>,
     /// While its disk takes long for each commit.
     pub slow_us: Range<u64>,
     /// It can neither send nor receive control messages.
@@ -103,6 +106,7 @@ impl Node {
                 replication_delay_us: 0,
                 control_delay_us: 0,
                 link_faults: BTreeMap::new(),
+                hung_reads: None,
                 slow_us: 0..0,
                 is_cut_off: false,
                 is_absent: false,
