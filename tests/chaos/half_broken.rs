@@ -4,10 +4,12 @@ use crate::check::{ask, connect, rest, view};
 use crate::cluster::Cluster;
 use crate::records::{Records, TOPIC, create};
 use crate::work::Book;
+use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::{eventually, get};
 use ringlog_tests::cli;
 use ringlog_tests::requests::{produce, produced, record};
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -99,15 +101,22 @@ fn a_broker_that_misses_its_own_demotion_gets_no_leadership_back() {
     let mut lab = Lab::start();
     create(&[lab.cluster.address(lab.controller)], "wide", 600, &mut Book::default());
     rest(&mut lab.cluster, &BTreeSet::new());
+    let mut idle = connect(&lab.cluster.address(lab.sick)).unwrap();
     lab.cluster.net.drop_large_packets(lab.sick);
     lab.records.go();
     lab.await_successors(lab.controller);
-    // Twice the first probation.
-    for _ in 0..100 {
+    eventually("the broker closes its clients' connections", || idle.read(&mut [0]).is_ok());
+    let stale_ms = monotonic_ms();
+    // Longer than the first probation.
+    for _ in 0..60 {
         let leaders = view(&mut connect(&lab.cluster.address(lab.controller)).unwrap()).unwrap().leaders;
         assert!(leaders.values().all(|id| *id != lab.sick as i32));
         thread::sleep(Duration::from_millis(200));
     }
+    let unfenced = format!("broker is unfenced node_id={}", lab.sick);
+    assert!(
+        lab.cluster.lines_since(lab.controller, stale_ms).iter().all(|line| !line.text.contains(&unfenced))
+    );
     lab.records.rest();
     lab.check_records();
 }

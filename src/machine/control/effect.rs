@@ -132,16 +132,29 @@ pub struct PeerView {
     pub has_shards: bool,
 }
 
-/// Whether a broker has gone a session timeout without a response from the controller.
+/// How a broker is cut off from the metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// It has not.
+    /// It is not.
     #[default]
     None,
-    /// It has, so other brokers may lead its partitions: see [`Host::lacks_controller`](crate::replica::Host::lacks_controller).
+    /// The controller has not responded for a session timeout, so other brokers may lead its partitions: see
+    /// [`Host::lacks_controller`](crate::replica::Host::lacks_controller).
     NoController,
-    /// It has, and knows that it is fenced. It is not ready, and its clients get their new leaders from it.
+    /// The same, and its metadata says that it is fenced. It is not ready, and its clients get their new leaders from it.
     Fenced,
+    /// The controller says that it is fenced, but that metadata does not arrive. It is not ready, and closes its clients'
+    /// connections, so that they turn to other brokers.
+    Stale,
+}
+
+impl Isolation {
+    /// Whether the broker may lead by metadata that is out of date.
+    #[must_use]
+    #[inline]
+    pub fn may_be_deposed(self) -> bool {
+        matches!(self, Isolation::NoController | Isolation::Stale)
+    }
 }
 
 /// Why the process must end.

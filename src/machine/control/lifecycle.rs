@@ -222,9 +222,8 @@ impl Lifecycle {
         self.life.is_in_touch(cx.now_ms)
     }
 
-    /// Whether a broker that has served clients has lost contact with the controller.
-    pub(super) fn is_out_of_touch(&self, cx: &Context) -> bool {
-        self.has_served && !self.is_in_touch(cx)
+    pub(super) fn has_served(&self) -> bool {
+        self.has_served
     }
 
     pub(super) fn next_deadline(&self) -> Option<u64> {

@@ -326,7 +326,7 @@ impl ControlNode {
         self.controller.tick(cx);
         self.lifecycle.tick(cx, sample);
         self.membership.tick(cx, &self.lifecycle, sample.connected);
-        self.lookahead.tick(cx, sample, self.lifecycle.is_out_of_touch(cx));
+        self.lookahead.tick(cx, sample, &self.lifecycle);
         self.quorum.tick(cx, &mut self.reads);
         self.queries.tick(cx);
         self.load_reports.tick(cx);

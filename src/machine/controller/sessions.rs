@@ -38,8 +38,8 @@ struct Session {
     epoch: i64,
     heard_ms: u64,
     ends_ms: u64,
-    /// The image's offset when the registration was first seen: that of the registration, or a later one.
-    registered: i64,
+    /// The offset that the broker must hold to be unfenced: that of its registration or its last fencing, or a later one.
+    required: i64,
     /// What the broker holds, as it said last; -1 before it did.
     offset: i64,
     /// Whether its disk hangs, as it said last...
@@ -173,7 +173,7 @@ impl Sessions {
                 epoch: broker.epoch,
                 heard_ms: now_ms,
                 ends_ms: now_ms + self.session_ms,
-                registered: offset,
+                required: offset,
                 offset: -1,
                 disk_hangs: false,
                 load: None,
@@ -383,9 +383,9 @@ impl Sessions {
 }
 
 impl Session {
-    /// Whether the broker's image holds its own registration, and about what the others' hold.
+    /// Whether the broker's image holds its own registration and fencing, and about what the others' hold.
     fn holds_enough(&self, image: &Image) -> bool {
-        self.offset >= self.registered && !self.lags(image)
+        self.offset >= self.required && !self.lags(image)
     }
 
     /// Whether it lacks much of the metadata.
@@ -403,6 +403,10 @@ impl Session {
         };
         if has_shown {
             self.asked = None;
+        }
+        if is_fenced {
+            // Otherwise a broker that gets heartbeats through, but no metadata, would return again and again.
+            self.required = image.offset().unwrap_or(self.required);
         }
         // What another replica can lead has left it in the same entry; what none can, nobody can wait for.
         let is_leaving = broker.state == BrokerState::Stopping;

@@ -338,6 +338,7 @@ impl<H: Host> ReplicaManager<H> {
                 "A transactional batch needs a transactional id in its request.",
             )));
         }
+        check_contact(&self.host, self.replication(), ix, request)?;
         if request.options.acks == Acks::All && !self.logs.has_min_isr(partition) && !request.is_applied() {
             return Err(Failure::Retriable(ErrorCode::NOT_ENOUGH_REPLICAS.into()));
         }
@@ -433,7 +434,6 @@ impl<H: Host> ReplicaManager<H> {
         {
             return Err(storage_error("The drive of this partition completes no writes."));
         }
-        check_contact(&self.host, self.replication(), partition.ix, request)?;
         let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
             SMALL_BYTES_MAX
         } else {
@@ -548,12 +548,9 @@ fn check_contact<H: Host>(
     host: &H,
     replication: &crate::partition::Replication,
     ix: PartitionIx,
-    request: Option<&AppendRequest<H>>,
+    request: &AppendRequest<H>,
 ) -> Result<(), Failure> {
-    if host.lacks_controller()
-        && request.is_some_and(AppendRequest::is_client)
-        && replication.has_lost_followers(ix)
-    {
+    if host.lacks_controller() && request.is_client() && replication.has_lost_followers(ix) {
         let text = "This broker reaches neither the controller nor the partition's followers.";
         return Err(Failure::Retriable(AppendError::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, text)));
     }

@@ -84,7 +84,7 @@ impl Source for Health {
         if !self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             return Err(NOT_SERVING.to_owned());
         }
-        if self.node.control_plane.links.is_isolated(Isolation::Fenced) {
+        if matches!(self.node.control_plane.links.isolation(), Isolation::Fenced | Isolation::Stale) {
             return Err("the broker is fenced: it cannot reach the controller".to_owned());
         }
         let has_space = self.node.data_dirs.iter().map(|(volume, dir)| {

@@ -78,6 +78,9 @@ pub(super) fn log_isolation(isolation: Isolation) {
         Isolation::None => info!("the controller responds again"),
         Isolation::NoController => info!("the controller has not responded for a session timeout"),
         Isolation::Fenced => warn!("this broker is fenced: it cannot reach the controller"),
+        Isolation::Stale => {
+            warn!("this broker is fenced, and receives no metadata; closing its client connections")
+        }
     }
 }
 

@@ -31,7 +31,8 @@ impl Links {
     }
 
     #[inline]
-    pub fn is_isolated(&self, isolation: Isolation) -> bool {
-        self.isolation.load(Ordering::Relaxed) == isolation as u8
+    pub fn isolation(&self) -> Isolation {
+        let all = [Isolation::None, Isolation::NoController, Isolation::Fenced, Isolation::Stale];
+        all[usize::from(self.isolation.load(Ordering::Relaxed))]
     }
 }

@@ -9,7 +9,6 @@ use super::{Commit, NodeState};
 use crate::host::memory::remote_bytes;
 use crate::runtime::oneshot;
 use ringlog_machine::awaited::Awaited;
-use ringlog_machine::control::Isolation;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Imported;
 use ringlog_machine::metadata::ApiError;
@@ -124,7 +123,7 @@ impl Host for ShardHost {
     }
 
     fn lacks_controller(&self) -> bool {
-        self.node.control_plane.links.is_isolated(Isolation::NoController)
+        self.node.control_plane.links.isolation().may_be_deposed()
     }
 
     fn stalled_ms(&self, volume: VolumeIx) -> u64 {

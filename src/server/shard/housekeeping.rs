@@ -10,6 +10,7 @@ use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
 use futures_lite::FutureExt;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::CloseReason;
+use ringlog_machine::control::Isolation;
 use ringlog_machine::io;
 use ringlog_machine::partition::Lags;
 use ringlog_machine::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
@@ -47,6 +48,9 @@ pub(super) async fn run(shard: Rc<Shard>) {
         if now_ms >= next_second_ms {
             next_second_ms = now_ms + SECOND_MS;
             clients::check_timeouts(&shard, now_ms);
+            if shard.shared.control_plane.links.isolation() == Isolation::Stale {
+                shard.clients.all().iter().for_each(|conn| conn.drain());
+            }
             shard.requests.fetches.expire_consumers(now_ms);
             cleaner::release_key_map(&shard);
             index_tasks.start_due(&shard, now_ms);

@@ -18,7 +18,6 @@ use ringlog_api::leaders::Leaders;
 use ringlog_api::transactions::{check_level, mark_abortable};
 use ringlog_machine::budget::Reservation;
 use ringlog_machine::connection::{CloseReason, RequestId};
-use ringlog_machine::control::Isolation;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::is_internal;
 use ringlog_machine::replica::{
@@ -398,7 +397,7 @@ impl Produce {
         }
         let Some(conn) = self.conn.upgrade() else { return };
         if error == Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
-            && shard.shared.control_plane.links.is_isolated(Isolation::NoController)
+            && shard.shared.control_plane.links.isolation().may_be_deposed()
         {
             // This broker's metadata may still name it as the leader, so the client must request that elsewhere.
             conn.drain();

@@ -80,7 +80,7 @@ impl Host for SimHost {
 
     // A disk may also fill up without this warning, and the store finds out.
     fn lacks_controller(&self) -> bool {
-        self.isolation.get() == Isolation::NoController
+        self.isolation.get().may_be_deposed()
     }
 
     fn is_disk_low(&self, volume: VolumeIx) -> bool {
