@@ -29,10 +29,12 @@ struct Lab {
 impl Lab {
     fn start() -> Lab {
         let cluster = Cluster::begin(3, &[], None);
-        let addresses: Vec<String> = cluster.ids().map(|id| cluster.address(id)).collect();
+        let controller = cluster.controller();
+        let mut addresses: Vec<String> = cluster.ids().map(|id| cluster.address(id)).collect();
+        // The records are read by the first broker's metadata, which must not be the sick one's.
+        addresses.swap(0, controller - 1);
         let mut records = Records::padded(&addresses, &mut Book::default(), 2_000);
         records.write_everywhere();
-        let controller = cluster.controller();
         let (sick, mut partition) = (controller % 3 + 1, None);
         eventually("the broker leads a partition", || {
             partition = records.spread().iter().position(|leader| *leader == sick as i32);
