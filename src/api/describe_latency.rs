@@ -22,6 +22,8 @@ pub struct DescribeLatencyRequest {
     pub with_past: bool,
     /// Requests the metrics of the health checks. Earlier releases ignore it.
     pub with_readings: bool,
+    /// Requests the result of `/health/stable`. Earlier releases ignore it.
+    pub with_stability: bool,
 }
 
 /// A `telemetry::sample::Sample`, already encoded by a worker thread.

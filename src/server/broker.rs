@@ -61,7 +61,7 @@ use socket2::SockRef;
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use uuid::Uuid;
 
@@ -295,7 +295,7 @@ fn start_http(
 ) -> Result<HttpServer, String> {
     let metrics = Arc::clone(metrics);
     let source: Arc<dyn Source> =
-        Arc::new(health::Health { node: Arc::clone(node), metrics, catch_up: Mutex::default() });
+        Arc::new(health::Health { node: Arc::clone(node), metrics, has_synced: false.into() });
     http::serve_with(listener, source, node.security.http_tls.clone())
         .map_err(|e| format!("cannot start the HTTP server: {e}"))
 }

@@ -9,6 +9,7 @@
 //! | `index_list` | the key index files of a data directory, at a start and a stop |
 //! | `image_changes` | the differences between the latest images |
 //! | `links` | packet loss towards each peer, and whether the controller responds |
+//! | `probes` | the requests that health checks have sent to the executors |
 //! | `control_message` | the messages to the control executor |
 //! | `exit` | ends the process |
 //! | `slot` | a value that an embedding program may own |
@@ -24,6 +25,7 @@ mod image_changes;
 mod index_list;
 mod links;
 mod overrides;
+pub(crate) mod probes;
 mod slot;
 
 pub use compat::Node;
@@ -122,6 +124,7 @@ pub(crate) struct ControlPlane {
     pub peers: Arc<PeerMetrics>,
     pub image_changes: image_changes::ImageChanges,
     pub links: links::Links,
+    pub probes: probes::SharedProbes,
 }
 
 /// What the replica managers of all shards share.
@@ -187,6 +190,7 @@ impl<M> SharedState<M> {
             control_plane: ControlPlane {
                 image_changes: Default::default(),
                 links: Default::default(),
+                probes: Default::default(),
                 leader: AtomicI32::new(NOBODY).into(),
                 counters: Arc::default(),
                 peers: Arc::default(),

@@ -170,6 +170,7 @@ fn a_leader_without_any_peer_refuses_records_and_closes_the_connection() {
     });
     assert_eq!(stream.peek(&mut [0]).unwrap(), 0, "the connection is closed");
     lab.await_successors(lab.controller);
+    assert_eq!(get(&lab.cluster.http(lab.sick), "/health/stable").0, 503);
     lab.cluster.net.heal();
     lab.check_records();
 }

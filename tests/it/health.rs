@@ -78,7 +78,7 @@ fn a_voter_that_waits_for_the_others_lives_and_is_not_ready() {
     let mut process = start.command().stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     eventually("it takes HTTP connections", || TcpStream::connect(&http).is_ok());
     assert_eq!(get(&http, "/health/live"), (200, "ok\n".to_owned()));
-    for route in ["/health/ready", "/health/synced"] {
+    for route in ["/health/ready", "/health/synced", "/health/stable"] {
         assert_eq!(get(&http, route), (503, "the broker is not in service yet\n".to_owned()));
     }
     process.kill().unwrap();
@@ -117,6 +117,29 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
     cluster.broker(late).signal("CONT");
     eventually("it knows that it is out of sync", || !state(&cluster, late, "t").1.contains(&late));
     assert_eq!(synced(&cluster).0, 200);
+    let (cause, stable) =
+        ("replicas out of sync: 1, such as t-0", || cluster.broker(late).get("/health/stable"));
+    eventually("it is not stable", || stable() == (503, format!("{cause}\n")));
+    let can_stop = |id: i32| cluster.broker(leader).cli(&["cluster", "can-stop", &id.to_string()]);
+    eventually("only it may stop", || can_stop(late).code == Some(0) && can_stop(leader).err.contains(cause));
+    throttle(&cluster, None);
+    let answer = cluster.broker(leader).cli(&["cluster", "can-stop", "--wait", "--json"]).done().json();
+    assert_eq!((&answer["can_stop"], &answer["brokers"][2]["is_stable"]), (&true.into(), &true.into()));
+}
+
+#[test]
+fn a_broker_may_stop_only_once_a_new_disk_has_its_vote() {
+    let mut cluster = Cluster::start(3);
+    for (id, other) in [(1, 2), (2, 3), (3, 1)] {
+        cluster.take(id).stop();
+        let refused = cluster.broker(other).cli(&["cluster", "can-stop", &other.to_string()]);
+        assert!(refused.failed().contains(&format!("must not stop now: broker {id}: ")), "{}", refused.err);
+        cluster.change_folder(id, folder());
+        cluster.start_again(&[id]);
+        eventually("it is stable", || cluster.broker(id).get("/health/stable").0 == 200);
+        assert_eq!(cluster.quorum(other).current_voters.len(), 3);
+    }
+    assert!(cluster.broker(1).cli(&["cluster", "can-stop", "4"]).failed().contains("has no broker 4"));
 }
 
 /// It takes a minute, because the rule's threshold is fixed.

@@ -2,6 +2,7 @@
 
 mod balance;
 mod brokers;
+mod can_stop;
 mod config;
 mod elect;
 mod features;
@@ -40,6 +41,8 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     /// Show the brokers, the metadata quorum, and offline, under-replicated or moving partitions
     Status,
+    /// Check that all other brokers are stable, so that one can be stopped; exits with 1 if not
+    CanStop(can_stop::CanStopArgs),
     /// Even out replicas, leaders, bytes and traffic, and wait until that is done
     Rebalance(balance::RebalanceArgs),
     /// Move all replicas off a broker, and remove it from the cluster once it is stopped
@@ -131,6 +134,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     let connect = &args.connect;
     match args.command {
         ClusterCommand::Status => status::status(connect),
+        ClusterCommand::CanStop(args) => can_stop::can_stop(connect, &args),
         ClusterCommand::Rebalance(args) => balance::rebalance(connect, &args),
         ClusterCommand::Decommission(args) => balance::decommission(connect, &args),
         ClusterCommand::Recommission(args) => balance::recommission(connect, args.node),

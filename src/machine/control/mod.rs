@@ -28,6 +28,7 @@
 //! | `snapshots` | when to snapshot the image and start a new log file |
 //! | `reads` | linearizable reads (Raft's ReadIndex) |
 //! | `membership` | joining the Raft group, and admitting nodes that join |
+//! | `stability` | whether this node is ready for another broker to stop |
 //! | `quorum` | the admin requests that describe the quorum and change its voters |
 //! | `rejections` | what to do when a peer rejects this node's connection |
 //! | `recovery` | offline: forms a new quorum from the survivors of a lost one |
@@ -61,6 +62,7 @@ pub mod recovery;
 mod rejections;
 pub mod rpc;
 mod snapshots;
+mod stability;
 mod ticks;
 
 pub use effect::{Effect, Event, Exit, Isolation, PeerView};
@@ -73,3 +75,4 @@ pub use planning::{PlanJob, Planned};
 pub use quorum::Description;
 pub use rejections::{IdConflict, Rejection};
 pub use rpc::{Call, Request};
+pub use stability::Instability;

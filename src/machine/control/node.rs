@@ -16,6 +16,7 @@ use super::reads::{Reader, Reads};
 use super::rejections::Rejections;
 use super::rpc::{self, Code, Entries, JoinRequest, Purpose};
 use super::snapshots::Snapshots;
+use super::stability::{self, Instability};
 use super::ticks::TickSchedule;
 use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
 use crate::balance::{LogSample, Query};
@@ -308,6 +309,21 @@ impl ControlNode {
     pub fn on_rejected(&mut self, now_ms: u64, rejection: Rejection, connected: &[i32]) {
         self.cx.advance(now_ms);
         self.rejections.on_rejected(&mut self.cx, rejection, self.lifecycle.epoch().is_some(), connected);
+    }
+
+    /// Why another broker must not stop now, as far as this node's part in the control plane goes. `inbound` has the nodes
+    /// whose Raft connections it has accepted.
+    pub fn instability(&mut self, now_ms: u64, inbound: &[i32]) -> Option<Instability> {
+        let cx = &mut self.cx;
+        cx.advance(now_ms);
+        if !self.lifecycle.is_serving() {
+            return Some(Instability::NotServing);
+        }
+        if !self.lifecycle.is_in_touch(cx) {
+            return Some(Instability::NoController);
+        }
+        let is_missing = |node| cx.image().is_unfenced(node) && !inbound.contains(&node);
+        stability::of_member(cx.config.me, cx.consensus.members(), is_missing)
     }
 
     // Time.

@@ -98,7 +98,7 @@ impl ControlMessage {
             Current::Dial { leader, broker_epoch, tell } => Self::Dial { leader, broker_epoch, tell },
             Current::Leave { tell } => Self::Leave { tell },
             Current::Stop => Self::Stop,
-            Current::QueryBalance { .. } => return None,
+            Current::QueryBalance { .. } | Current::CheckStability { .. } => return None,
         })
     }
 }

@@ -241,6 +241,10 @@ impl Executor {
                 self.waiters.balance.insert(token, reply);
                 self.machine.query_balance(now_ms, token, query, deadline_ms);
             }
+            ControlMessage::CheckStability { reply } => {
+                let inbound = self.peers.as_ref().map(Peers::inbound).unwrap_or_default();
+                let _ = reply.send(self.machine.instability(now_ms, &inbound));
+            }
             ControlMessage::Recovered(registration) => self.machine.on_recovered(now_ms, *registration),
             ControlMessage::Applied { shard, offset } => self.machine.on_shard_applied(now_ms, shard, offset),
             ControlMessage::Dial { leader, broker_epoch, tell } => {

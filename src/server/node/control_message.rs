@@ -2,11 +2,13 @@
 
 use crate::runtime::oneshot;
 use ringlog_machine::balance;
+use ringlog_machine::control::Instability;
 use ringlog_machine::controller::{QuorumAsk, QuorumTold};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, Registration, Reply};
 use ringlog_machine::partition::Leader;
 use std::net::TcpStream;
+use std::sync::mpsc;
 
 /// A message to the control executor.
 #[expect(clippy::large_enum_variant, reason = "only a few commands are queued")]
@@ -37,6 +39,11 @@ pub enum ControlMessage {
         deadline_ms: u64,
         /// Receives the response.
         reply: oneshot::Sender<Result<balance::Response, ApiError>>,
+    },
+    /// Check whether another broker may stop, as far as this node's part in the control plane goes.
+    CheckStability {
+        /// Receives the reason if not.
+        reply: mpsc::Sender<Option<Instability>>,
     },
     /// Log recovery has finished: register this process.
     Recovered(Box<Registration>),

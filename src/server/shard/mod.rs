@@ -30,6 +30,7 @@
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
 //! | `timing`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
+//! | `health` | whether the broker is live, ready, synced and stable |
 //! | `compat` | released functions and methods that the broker no longer calls |
 
 mod access;
@@ -53,6 +54,7 @@ mod fetch;
 mod file_reads;
 mod groups;
 pub mod handlers;
+pub(crate) mod health;
 mod host;
 mod housekeeping;
 mod key_index;

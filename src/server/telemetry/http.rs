@@ -1,4 +1,4 @@
-//! The HTTP server for `/metrics`, `/latency`, `/health/live`, `/health/ready` and `/health/synced`.
+//! The HTTP server for `/metrics`, `/latency` and the health checks.
 //!
 //! It runs on threads of its own and reads a [`Source`], so a slow scraper never delays a shard, and a stuck shard is
 //! still seen from outside. A connection carries one request and ends after [`CONNECTION_MS_MAX`], so silent clients do
@@ -21,6 +21,9 @@ use crate::tls::ServerTls;
 
 /// How long a connection may take, from accept to the last byte of the response.
 pub const CONNECTION_MS_MAX: u64 = 5_000;
+
+const ROUTES: [&str; 6] =
+    ["/metrics", "/latency", "/health/live", "/health/ready", "/health/synced", "/health/stable"];
 
 const CONFIG: Config = Config {
     name: "http",
@@ -57,6 +60,14 @@ pub trait Source: Send + Sync {
     #[doc(hidden)]
     fn synced(&self) -> Result<(), String> {
         self.ready()
+    }
+    /// Whether the cluster can rely on this broker now, while another one stops.
+    ///
+    /// # Errors
+    /// What is missing, in one line.
+    #[doc(hidden)]
+    fn stable(&self) -> Result<(), String> {
+        self.synced()
     }
     /// Faults that leave the broker ready. `/health/ready` appends them to its body.
     #[doc(hidden)]
@@ -124,11 +135,8 @@ fn answer(request: &Request, source: &dyn Source) -> Response {
         text(status, warnings.iter().fold(first, |body, warning| body + "\nwarning: " + warning) + "\n")
     };
     let path = request.uri().path();
-    if !matches!(path, "/metrics" | "/latency" | "/health/live" | "/health/ready" | "/health/synced") {
-        return text(
-            StatusCode::NOT_FOUND,
-            "not found: try /metrics, /latency, /health/live, /health/ready, /health/synced\n".to_owned(),
-        );
+    if !ROUTES.contains(&path) {
+        return text(StatusCode::NOT_FOUND, format!("not found: try {}\n", ROUTES.join(", ")));
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refused =
@@ -140,6 +148,7 @@ fn answer(request: &Request, source: &dyn Source) -> Response {
         "/health/live" => health(source.live(), &[]),
         "/health/ready" => health(source.ready(), &source.warnings()),
         "/health/synced" => health(source.synced(), &[]),
+        "/health/stable" => health(source.stable(), &[]),
         "/latency" => {
             let mut response = text(StatusCode::OK, source.latency());
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -48,6 +48,11 @@ impl<T> Probe<T> {
         self.latest.as_ref()
     }
 
+    /// The response to the request that [`Probe::start`] just sent, if it has arrived. An earlier one is dropped.
+    pub(crate) fn take(&mut self) -> Option<T> {
+        self.latest.take().filter(|_| !self.is_pending())
+    }
+
     fn receive(&mut self, timeout: Duration) {
         let Some(receiver) = &self.in_flight else { return };
         match receiver.recv_timeout(timeout) {

@@ -47,6 +47,9 @@ pub struct Sample {
     /// Set if they were requested, except by brokers of earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub readings: Option<Readings>,
+    /// The result of `/health/stable`, on the same condition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stability: Option<Result<(), String>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use checks::{CHECKS, Check};
 use query::Scrapes;
 use ringlog_client::output::counted;
 use ringlog_server::telemetry::readings::Labels;
-pub(crate) use survey::lagging_groups;
+pub(crate) use survey::{describe_broker, lagging_groups};
 
 /// Further details of a problem are only counted.
 const DETAILS_MAX: usize = 10;

@@ -1,6 +1,7 @@
 //! Requests the metrics of the health checks from a broker.
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::Survey;
 use super::checks::{CHECKS, CONSUMER_LAG};
@@ -53,14 +54,22 @@ pub(crate) fn lagging_groups(client: &mut Client) -> Result<Vec<(String, String)
 }
 
 fn fetch(client: &mut Client, node: i32) -> Result<Readings> {
-    // This query selects no latencies.
-    let query = Query { api: Some(String::new()), shard: None, since_ms: Some(u64::MAX) };
-    let request = DescribeLatencyRequest { query, with_past: false, with_readings: true };
+    let request = DescribeLatencyRequest { with_readings: true, ..DescribeLatencyRequest::default() };
+    describe_broker(client, node, request).map(|sample: Sample| sample.readings)
+}
+
+/// Makes one attempt to get the parts of a broker's sample that `request` selects, without any latencies.
+pub(crate) fn describe_broker<T: DeserializeOwned>(
+    client: &mut Client,
+    node: i32,
+    mut request: DescribeLatencyRequest,
+) -> Result<T> {
+    request.query = Query { api: Some(String::new()), shard: None, since_ms: Some(u64::MAX) };
     let (peer, wait_ms) = (client.peer_of(node)?, WAIT_MS.min(client.timeout_ms()));
     let response = client.open(&peer, wait_ms)?.call(&request, caps::ANY, wait_ms);
     let response = response.inspect_err(|error| client.drop_if_broken(&peer, error))?;
     let sample =
         response.0.map_err(|error| ClientError::kafka(error.code.0, format!("metrics of broker {node}")))?;
-    let parsed = serde_json::from_str(sample.get()).map(|sample: Sample| sample.readings);
-    parsed.map_err(|error| ClientError::Malformed { peer, what: error.to_string() })
+    serde_json::from_str(sample.get())
+        .map_err(|error| ClientError::Malformed { peer, what: error.to_string() })
 }

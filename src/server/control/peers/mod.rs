@@ -253,6 +253,11 @@ impl Peers {
         self.0.connected()
     }
 
+    /// The nodes whose Raft connections this broker has accepted.
+    pub(crate) fn inbound(&self) -> Vec<i32> {
+        self.0.inbound()
+    }
+
     /// How every peer stands.
     #[must_use]
     pub fn status(&self) -> Vec<PeerState> {

@@ -256,6 +256,13 @@ impl Shell {
         routes.keys().filter(|(_, stream)| *stream == Stream::Requests).map(|(node, _)| *node).collect()
     }
 
+    /// The nodes whose Raft connections this broker has accepted.
+    pub(super) fn inbound(&self) -> Vec<i32> {
+        let accepted = self.accepted.borrow();
+        let hellos = accepted.values().filter_map(|accepted| accepted.hello.get());
+        hellos.filter(|hello| hello.stream == Stream::Raft).map(|hello| hello.identity.node_id).collect()
+    }
+
     /// The connection that this broker dialled to a node for a stream, if it may be used.
     pub(super) fn route(&self, node: i32, stream: Stream) -> Option<Rc<Dialled>> {
         let connection = *self.routes.borrow().get(&(node, stream))?;

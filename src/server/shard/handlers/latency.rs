@@ -3,7 +3,7 @@
 use super::Call;
 use crate::clock::monotonic_ms;
 use crate::runtime::blocking::{blocking, blocking_in_pool};
-use crate::shard::access;
+use crate::shard::{access, health};
 use crate::telemetry::history::Past;
 use crate::telemetry::sample::Sample;
 use ringlog_api::access::Authorized;
@@ -26,7 +26,7 @@ pub(super) async fn describe(
 }
 
 async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
-    let DescribeLatencyRequest { mut query, with_past, with_readings } = request;
+    let DescribeLatencyRequest { mut query, with_past, with_readings, with_stability } = request;
     let node = Arc::clone(&call.shard.shared);
     let collect = move || {
         let past = with_past.then(|| node.recorder.past(&query)).flatten();
@@ -42,10 +42,17 @@ async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
         let (recorder, oldest_ms) = (Arc::clone(&node.recorder), monotonic_ms().saturating_sub(reuse_ms));
         sample.readings = blocking_in_pool(&node.recorder.pool, move || recorder.readings(oldest_ms)).await;
     }
+    let mut stability = None;
+    if with_stability {
+        let node = Arc::clone(&call.shard.shared);
+        stability = Some(blocking(move || health::stable(&node)).await);
+    }
     let image = call.shard.image();
     let access = access::of(call, &image);
     let is_visible = |kind, name: &str| access.permits(Operation::Describe, kind, name);
     sample.hide_topics(|topic| is_visible(ResourceType::Topic, topic));
+    sample.stability =
+        stability.map(|it| it.map_err(|cause| cause.text(|topic| is_visible(ResourceType::Topic, topic))));
     if let Some(readings) = &mut sample.readings {
         readings.hide_lags(|group, topic| {
             is_visible(ResourceType::Group, group) && is_visible(ResourceType::Topic, topic)

@@ -168,7 +168,7 @@ fn run(sampler: &Weak<Sampler>, mut client: Client, broker: i32, _slot: ThreadSl
         let mut has_failed = false;
         for (key, cursor_ms) in due {
             let query = Query { api: Some(key.api.clone()), shard: key.shard, since_ms: Some(cursor_ms) };
-            let request = DescribeLatencyRequest { query, with_past: cursor_ms == 0, with_readings: false };
+            let request = DescribeLatencyRequest { query, with_past: cursor_ms == 0, ..Default::default() };
             let (result, arrived_ms) = (describe(&mut client, broker, &request), wall_ms());
             has_failed |= result.as_ref().is_err_and(ClientError::is_retriable);
             let Some(sampler) = sampler.upgrade() else { return };
