@@ -7,6 +7,9 @@
 //! that fails or finds nothing is repeated with backoff, and what was known stays known. The broker's own addresses and
 //! duplicates are left out.
 //!
+//! A name can still resolve to a broker's previous address, for as long as a DNS cache keeps it. So the address from which
+//! the broker has connected is tried too, after the others.
+//!
 //! A place of the static list may name its node, `3@host:port`; without, whoever is there says so in the handshake.
 
 use super::backoff::{Backoff, FIRST_MS};
@@ -212,6 +215,8 @@ pub struct Discovery {
     own: BTreeSet<SocketAddr>,
     /// Where a node's shards are dialled next, once that was tried.
     ways: BTreeMap<i32, SocketAddr>,
+    /// The source address of each node's connection, until the node responds at another address.
+    sources: BTreeMap<i32, IpAddr>,
     lookups: u64,
     random: SplitMix,
 }
@@ -225,6 +230,7 @@ impl Discovery {
             names: BTreeMap::new(),
             own: BTreeSet::new(),
             ways: BTreeMap::new(),
+            sources: BTreeMap::new(),
             lookups: 0,
             random: SplitMix::new(seed),
         }
@@ -292,6 +298,43 @@ impl Discovery {
             }
             self.look_up_soon(now_ms, &name);
         }
+    }
+
+    /// A node that this broker has no connection to has connected from this address.
+    #[doc(hidden)]
+    pub fn on_inbound(&mut self, node_id: i32, source: IpAddr, out: &mut Vec<Action>) {
+        let before = self.addresses_of(node_id);
+        if self.sources.len() >= PLACES_MAX {
+            self.sources.pop_first();
+        }
+        self.sources.insert(node_id, source.to_canonical());
+        if self.addresses_of(node_id) != before {
+            out.push(Action::Changed);
+        }
+    }
+
+    /// A node has responded at this address. Another source address is forgotten: it may be that of a NAT gateway, whose
+    /// silence would hide that the node refuses connections.
+    #[doc(hidden)]
+    pub fn on_reached(&mut self, node_id: i32, address: SocketAddr, out: &mut Vec<Action>) {
+        if self.sources.get(&node_id).is_some_and(|source| *source != address.ip()) {
+            self.sources.remove(&node_id);
+            out.push(Action::Changed);
+        }
+    }
+
+    /// Appends the node's source address, with the port of each of its names.
+    fn with_source(&self, node_id: i32, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        let Some(source) = self.sources.get(&node_id) else { return addresses };
+        for place in
+            self.places.iter().filter(|place| place.node() == Some(node_id) && name_of(place).is_some())
+        {
+            let address = SocketAddr::new(*source, place.port);
+            if !self.own.contains(&address) && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
     }
 
     fn names_of(&self, node_id: i32) -> Vec<String> {
@@ -375,7 +418,7 @@ impl Discovery {
                 addresses.push(address);
             }
         }
-        addresses
+        self.with_source(node_id, addresses)
     }
 
     /// Where to dial a node's shards: where it answered last, of the addresses that it registered. The static list counts
@@ -404,7 +447,7 @@ impl Discovery {
 
     fn likely(&self, node_id: i32) -> Vec<SocketAddr> {
         let registered = self.addresses(|source| source == Source::Registered(node_id));
-        if registered.is_empty() { self.addresses_of(node_id) } else { registered }
+        if registered.is_empty() { self.addresses_of(node_id) } else { self.with_source(node_id, registered) }
     }
 
     /// Whether a node's registered places led to addresses.
@@ -448,7 +491,7 @@ impl Discovery {
 
     /// Asserts every invariant.
     pub fn check(&self) {
-        assert!(self.places.len() <= PLACES_MAX);
+        assert!(self.places.len() <= PLACES_MAX && self.sources.len() <= PLACES_MAX);
         let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).cold_collect();
         assert!(
             wanted.into_iter().eq(self.names.keys().map(String::as_str)),

@@ -347,3 +347,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_source_address_is_tried_last_until_the_node_responds_elsewhere() {
+    let mut discovery = with(&[registered(1, "one", 7000), registered(2, "10.0.0.2", 7000)]);
+    let mut out = Vec::new();
+    discovery.on_inbound(2, ip(8), &mut out);
+    assert_eq!(
+        (text(&discovery.addresses_of(2)), out.len()),
+        (vec!["10.0.0.2:7000".into()], 0),
+        "it has no name"
+    );
+    discovery.on_inbound(1, ip(9), &mut out);
+    assert_eq!(out, [Action::Changed]);
+    assert!(!discovery.has_registered(1), "a refusal at the source address alone proves nothing");
+    let (lookup, _) = asked(&mut discovery, 0).remove(0);
+    answer(&mut discovery, 0, lookup, Some(&[ip(1)]));
+    let [stale, source] = discovery.addresses_of(1)[..] else { panic!("two addresses") };
+    assert_eq!(text(&[stale, source]), ["10.0.0.1:7000", "10.0.0.9:7000"]);
+    discovery.note_way(0, 1, stale, false);
+    discovery.on_reached(1, source, &mut out);
+    assert_eq!(discovery.way_to(1), Some(source));
+    discovery.on_reached(1, stale, &mut out);
+    assert_eq!((discovery.addresses_of(1), discovery.way_to(1)), (vec![stale], Some(stale)));
+}

@@ -211,7 +211,7 @@ async fn talk(shell: &Rc<Shell>, accepted: &Rc<Accepted>) -> End {
 /// What follows on this connection is between two shards.
 async fn hand_over(shell: &Rc<Shell>, wire: &Wire, from: Identity, shard: u32) -> End {
     wire.flushed().await;
-    shell.act(|table, now, out| table.inbound(now, &from, out));
+    shell.on_inbound(&from, wire.address);
     // A follower that is gone without a word is noticed soon.
     if let Ok(socket) =
         shell.tls.hand_over(wire).and_then(|socket| socket::set_up_data(&socket).map(|()| socket))

@@ -40,7 +40,12 @@ pub(super) async fn dial(
     };
     let answer = greet(shell, (node, shard), broker_epoch, address).or(late).await;
     let is_there = answer.as_ref().is_some_and(|(_, answer)| is_by(shell, node, answer));
-    shell.discover(|discovery, now, _| discovery.note_way(now, node, address, is_there));
+    shell.discover(|discovery, now, out| {
+        discovery.note_way(now, node, address, is_there);
+        if is_there {
+            discovery.on_reached(node, address, out);
+        }
+    });
     match answer? {
         (attempt, Message::Welcome(welcome)) if is_spoken(welcome.version) => {
             shell.tls.hand_over(&attempt.0).ok()

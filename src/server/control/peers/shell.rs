@@ -299,6 +299,7 @@ impl Shell {
     /// The handshake of a connection that this broker dialled was accepted.
     pub(super) fn accepted(self: &Rc<Self>, dialled: &Dialled, identity: Identity) {
         self.act(|table, now, out| table.accepted(now, dialled.route, identity, out));
+        self.discover(|discovery, _, out| discovery.on_reached(identity.node_id, dialled.address, out));
         if identity.incarnation == self.own.get().incarnation {
             self.is_own(dialled);
         }
@@ -371,7 +372,15 @@ impl Shell {
         accepted_before.iter().filter(|other| is_replaced(other)).for_each(|other| other.wire.close());
         accepted.hello.set(Some(hello));
         self.discover(|discovery, now, _| discovery.contact(now, identity.node_id));
-        self.act(|table, now, out| table.inbound(now, &identity, out));
+        self.on_inbound(&identity, accepted.wire.address);
+    }
+
+    /// A peer's handshake was accepted, for any stream.
+    pub(super) fn on_inbound(self: &Rc<Self>, from: &Identity, source: SocketAddr) {
+        self.act(|table, now, out| table.inbound(now, from, out));
+        if self.route(from.node_id, Stream::Requests).is_none() {
+            self.discover(|discovery, _, out| discovery.on_inbound(from.node_id, source.ip(), out));
+        }
     }
 
     fn next_deadline(&self, now: u64) -> u64 {
