@@ -273,7 +273,7 @@ fn a_node_id_that_is_in_use_is_refused() {
     let (code, errors) = cluster.twin(2, data.path()).set("ringlog.node.id.wait.ms", 0).refused();
     let last = errors.lines().last().unwrap_or_default();
     assert_eq!(code, Some(1), "{errors}");
-    assert!(last.starts_with("ringlog: ") && last.ends_with("duplicate node id"), "{errors}");
+    assert!(last.starts_with("ringlog: ") && last.contains("duplicate node id; another process"), "{errors}");
     assert_eq!(cluster.agreed().brokers.len(), 3, "the first one serves on");
 }
 

@@ -181,5 +181,12 @@ pub(super) fn exit(node: &NodeState, exit: &Exit) -> String {
 }
 
 pub(super) fn rejected(Rejection { by, address, refusal, .. }: &Rejection) -> String {
-    format!("broker {} at {address} rejected this broker: {refusal}", by.node_id)
+    let cause = match refusal {
+        Refusal::DuplicateNodeId => {
+            "; another process has this node id, or the cluster has no controller to release it \
+             (see `ringlog cluster status`)"
+        }
+        _ => "",
+    };
+    format!("broker {} at {address} rejected this broker: {refusal}{cause}", by.node_id)
 }
