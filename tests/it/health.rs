@@ -7,6 +7,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, M
 use kafka_protocol::protocol::StrBytes;
 use ringlog_tests::broker::{Start, eventually, folder, get};
 use ringlog_tests::cluster::Cluster;
+use ringlog_tests::confine::StoppedThread;
 use ringlog_tests::ports::free_address;
 use ringlog_tests::requests::{Resource, record, topic};
 use std::net::TcpStream;
@@ -121,7 +122,9 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
         ("replicas out of sync: 1, such as t-0", || cluster.broker(late).get("/health/stable"));
     eventually("it is not stable", || stable() == (503, format!("{cause}\n")));
     let can_stop = |id: i32| cluster.broker(leader).cli(&["cluster", "can-stop", &id.to_string()]);
-    eventually("only it may stop", || can_stop(late).code == Some(0) && can_stop(leader).err.contains(cause));
+    eventually("only it may stop", || {
+        can_stop(late).status == Some(0) && can_stop(leader).err.contains(cause)
+    });
     throttle(&cluster, None);
     let answer = cluster.broker(leader).cli(&["cluster", "can-stop", "--wait", "--json"]).done().json();
     assert_eq!((&answer["can_stop"], &answer["brokers"][2]["is_stable"]), (&true.into(), &true.into()));
@@ -140,6 +143,28 @@ fn a_broker_may_stop_only_once_a_new_disk_has_its_vote() {
         assert_eq!(cluster.quorum(other).current_voters.len(), 3);
     }
     assert!(cluster.broker(1).cli(&["cluster", "can-stop", "4"]).failed().contains("has no broker 4"));
+}
+
+#[test]
+fn a_broker_with_a_stuck_shard_gives_way_until_it_runs_again() {
+    let cluster = Cluster::start_sharded(&[2, 2, 2]);
+    replicated(&mut cluster.client(1), "t", 1);
+    let sick = whole(&cluster, "t");
+    let other = sick % 3 + 1;
+    let stopped = StoppedThread::new(cluster.broker(sick).pid(), "shard-1");
+    eventually("another broker leads", || ![sick, -1].contains(&state(&cluster, other, "t").0));
+    cluster.broker(sick).wait_stderr("a shard is stuck", 1);
+    eventually("it names the cause", || {
+        cluster.broker(sick).get("/health/ready").1.contains("has made no progress")
+    });
+    let leader = state(&cluster, other, "t").0;
+    eventually("it takes a record", || cluster.client(leader).produce("t", 0, record(b"x")).0 == 0);
+    drop(stopped);
+    assert_eq!(
+        cluster.broker(other).cli(&["cluster", "can-stop", "--wait"]).done().out,
+        "a broker may stop\n"
+    );
+    whole(&cluster, "t");
 }
 
 /// It takes a minute, because the rule's threshold is fixed.

@@ -106,3 +106,35 @@ fn filter(command: &mut Command, call: i64, argument: Option<(u32, u16, i32)>, a
     // SAFETY: between fork and exec only async-signal-safe system calls are made.
     unsafe { command.pre_exec(set) };
 }
+
+/// One thread of a child process, stopped until this is dropped. Only the thread that created it may drop it.
+pub struct StoppedThread(libc::pid_t);
+
+impl StoppedThread {
+    /// # Panics
+    /// If the process has no thread whose name starts like this, or may not be traced.
+    #[must_use]
+    pub fn new(pid: u32, name: &str) -> StoppedThread {
+        let mut tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process runs").flatten();
+        let has_name = |task: &std::fs::DirEntry| {
+            std::fs::read_to_string(task.path().join("comm")).is_ok_and(|it| it.starts_with(name))
+        };
+        let id = tasks.find(has_name).and_then(|task| task.file_name().to_str()?.parse().ok());
+        let id: libc::pid_t = id.expect("the thread exists");
+        // SAFETY: neither request reads or writes memory, and `waitpid` takes a null status.
+        let is_stopped = unsafe {
+            libc::ptrace(libc::PTRACE_SEIZE, id, 0_usize, 0_usize) == 0
+                && libc::ptrace(libc::PTRACE_INTERRUPT, id, 0_usize, 0_usize) == 0
+                && libc::waitpid(id, std::ptr::null_mut(), libc::__WALL) == id
+        };
+        assert!(is_stopped, "cannot stop {name}: {}", io::Error::last_os_error());
+        StoppedThread(id)
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // SAFETY: the request reads and writes no memory.
+        unsafe { libc::ptrace(libc::PTRACE_DETACH, self.0, 0_usize, 0_usize) };
+    }
+}

@@ -319,6 +319,7 @@ impl ControlHost {
                 paused_ms: self.paused_ms,
                 drives: &[self.drive],
                 links: &self.links,
+                has_stuck_shard: false,
             };
             process.node.tick(now_ms, &sample);
         }

@@ -21,7 +21,10 @@ const MAY: &[(&str, &str)] = &[
         "tries system calls in a forked child, to find those that seccomp blocks",
     ),
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),
-    ("tests/lib/confine.rs", "limits and seccomp filters for a child, set between fork and exec"),
+    (
+        "tests/lib/confine.rs",
+        "limits and seccomp filters for a child, set between fork and exec; stops one of its threads",
+    ),
     ("tests/lib/loop_device.rs", "where a loop device ends is told to its driver by ioctl"),
     (
         "src/server/runtime/rings.rs",

@@ -209,6 +209,8 @@ pub enum Event {
     Unfenced,
     /// This broker has ended its controlled shutdown, because too many voters have stopped.
     StoppedWithoutQuorum,
+    /// This broker has suspended its heartbeats because a shard is stuck, or has resumed them.
+    StuckChanged(bool),
     /// This broker gives up its partition leaderships because of its disk, or can lead again.
     DiskChanged(DiskState),
     /// Another broker was fenced, or began a controlled shutdown.

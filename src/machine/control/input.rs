@@ -60,6 +60,8 @@ pub struct Sample<'a> {
     pub drives: &'a [DriveSample],
     /// The peers with which the shards have had a connection.
     pub links: &'a [LinkSample],
+    /// Whether a shard has stopped making progress.
+    pub has_stuck_shard: bool,
 }
 
 /// The totals of the shards' connections with one peer.

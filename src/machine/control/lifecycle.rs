@@ -27,6 +27,8 @@ pub(super) struct Lifecycle {
     /// What recovery found. Sent again whenever the broker has to register.
     registration: Option<Registration>,
     has_served: bool,
+    /// A shard is stuck, and another broker can take over. No heartbeats are sent, so that the controller fences this one.
+    is_stuck: bool,
 }
 
 impl Lifecycle {
@@ -45,6 +47,7 @@ impl Lifecycle {
             health: HealthMeter::default(),
             registration: None,
             has_served: false,
+            is_stuck: false,
         }
     }
 
@@ -101,6 +104,10 @@ impl Lifecycle {
     #[inline]
     pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
         self.health.measure(cx.now_ms, sample);
+        let is_stuck = sample.has_stuck_shard && cx.image().has_unfenced_but(cx.node_id());
+        if std::mem::replace(&mut self.is_stuck, is_stuck) != is_stuck {
+            cx.report(Event::StuckChanged(is_stuck));
+        }
         let is_up = self.is_serving() && self.is_in_touch(cx);
         self.health.links.forget_unless(|peer| is_up && cx.image().is_unfenced(peer));
         let mut disk = sample.disk;
@@ -143,6 +150,7 @@ impl Lifecycle {
                 Action::CatchUp => reads.begin(cx, Reader::CatchUp),
                 Action::Recover => cx.emit(Effect::Recover(Arc::clone(cx.image()))),
                 Action::Register => self.register(cx, proposals),
+                Action::Beat(_) if self.is_stuck => {}
                 Action::Beat(beat) => self.send_heartbeat(cx, controller, &beat),
                 Action::Stage(stage) => self.on_stage(cx, stage),
                 Action::Refused(error) => cx.emit(Effect::Exit(Exit::RegistrationRefused(error))),
@@ -220,6 +228,10 @@ impl Lifecycle {
     /// Whether the controller has answered a heartbeat within the session timeout.
     pub(super) fn is_in_touch(&self, cx: &Context) -> bool {
         self.life.is_in_touch(cx.now_ms)
+    }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        self.is_stuck
     }
 
     pub(super) fn has_served(&self) -> bool {

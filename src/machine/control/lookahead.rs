@@ -60,6 +60,8 @@ impl Lookahead {
                 Isolation::Stale
             }
             false => Isolation::None,
+            // No shard gets a new image until the stuck one has applied the last.
+            true if lifecycle.is_stuck() => Isolation::Stale,
             true if is_fenced() => Isolation::Fenced,
             true => Isolation::NoController,
         };

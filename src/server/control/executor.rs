@@ -214,6 +214,7 @@ impl Executor {
             paused_ms: PAUSES.total_ms(),
             drives: &node.data_dirs.online().iter().map(DataDir::sample).collect::<Vec<_>>(),
             links: &node.control_plane.links.samples(),
+            has_stuck_shard: shard::health::live(node).is_err(),
         };
         self.machine.tick(now_ms, &sample);
         self.metrics.refresh_if_due(now_ms, self.me.node, &self.machine);

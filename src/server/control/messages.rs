@@ -42,6 +42,12 @@ pub(super) fn log(me: i32, event: &Event) {
             fix = voters_fix(added, missing),
             "--voters differs from the current voters and is ignored after the cluster has formed"
         ),
+        Event::StuckChanged(true) => {
+            warn!(
+                "a shard is stuck: suspending heartbeats so that other brokers take over; restart this broker"
+            );
+        }
+        Event::StuckChanged(false) => info!("resuming heartbeats"),
         Event::WaitingForNodeId(wait_ms) => {
             info!(wait_ms, "node id is in use by another process: waiting for its session to expire");
         }

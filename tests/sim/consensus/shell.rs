@@ -58,6 +58,7 @@ impl World {
             paused_ms: 0,
             drives: &[],
             links: &[],
+            has_stuck_shard: false,
         };
         process.endpoint.node.tick(now_ms, &sample);
         self.act(at);
