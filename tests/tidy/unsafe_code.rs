@@ -18,7 +18,7 @@ const MAY: &[(&str, &str)] = &[
     ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
     (
         "src/server/host/syscalls.rs",
-        "tries system calls in a forked child, to find those that seccomp blocks",
+        "tries system calls in a forked child, to find those that seccomp blocks; sets time slices",
     ),
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),
     (

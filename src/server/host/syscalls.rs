@@ -51,6 +51,38 @@ const PIN: Call = ("sched_setaffinity", libc::SYS_sched_setaffinity, [0; 3]);
 /// Needed only to share reads. systemd's `@system-service` does not include it.
 const QUERY_PAGE_CACHE: Call = ("mincore", libc::SYS_mincore, [0; 3]);
 
+/// Needed only to lengthen time slices.
+const TIME_SLICE: [Call; 2] =
+    [("sched_getattr", libc::SYS_sched_getattr, [0; 3]), ("sched_setattr", libc::SYS_sched_setattr, [0; 3])];
+
+/// The scheduling attributes of the calling thread, unless a filter blocks them.
+pub(crate) fn scheduling() -> Option<libc::sched_attr> {
+    static IS_ALLOWED: OnceLock<bool> = OnceLock::new();
+    if !*IS_ALLOWED.get_or_init(|| check_calls("a system call", &TIME_SLICE).is_ok()) {
+        return None;
+    }
+    // SAFETY: the attributes are plain integers, and the kernel writes at most the size that it is given.
+    unsafe {
+        let mut attributes: libc::sched_attr = std::mem::zeroed();
+        let size = size_of::<libc::sched_attr>();
+        (libc::syscall(libc::SYS_sched_getattr, 0_usize, &raw mut attributes, size, 0_usize) == 0)
+            .then_some(attributes)
+    }
+}
+
+/// Sets the time slice of the calling thread, which keeps its share of the CPU. Since Linux 6.12, a thread with a shorter
+/// slice preempts it on waking. Earlier kernels ignore the slice.
+pub(super) fn set_time_slice(slice_ns: u64) {
+    let Some(mut attributes) = scheduling().filter(|it| it.sched_policy == libc::SCHED_OTHER as u32) else {
+        return;
+    };
+    attributes.sched_runtime = slice_ns;
+    // SAFETY: the kernel only reads the attributes, whose size it has filled in.
+    if unsafe { libc::syscall(libc::SYS_sched_setattr, 0_usize, &raw const attributes, 0_usize) } != 0 {
+        logging::debug!(error = %io::Error::last_os_error(), "cannot set the time slice of a worker thread");
+    }
+}
+
 /// Whether the broker may find out what is in the page cache. If not, consumers and followers read with direct I/O.
 pub(crate) fn may_query_page_cache() -> bool {
     static IS_ALLOWED: OnceLock<bool> = OnceLock::new();

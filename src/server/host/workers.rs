@@ -30,6 +30,9 @@ const DIRECT_THREADS_MAX: usize = 2 * DIRECT_WRITES_MAX;
 /// A worker ends after it has been idle for this long, unless it is the last of its pool.
 const IDLE_MS: u64 = 5_000;
 
+/// The time slice of preemptible workers. It only has to be well above the kernel's default, which is at most 3 ms.
+pub(crate) const LONG_SLICE_NS: u64 = 20_000_000;
+
 type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
@@ -149,6 +152,7 @@ struct Shared {
     own_max: usize,
     allowance: &'static Allowance,
     cpus: Option<CpuSet>,
+    is_preemptible: bool,
     state: Mutex<State>,
 }
 
@@ -174,15 +178,20 @@ impl Pool {
         Pool::within(name, &DIRECT_ALLOWANCE)
     }
 
+    /// As [`new`](Self::new), for long jobs that must not keep a core from a shard, or from the kernel's worker that
+    /// completes a commit.
+    pub(crate) fn preemptible(name: &'static str) -> Pool {
+        Pool(Arc::new(Shared { is_preemptible: true, ..Shared::new(name, &ALLOWANCE) }))
+    }
+
     /// A pool of at most so many threads, which borrows none.
     pub(crate) fn limited(name: &'static str, own_max: usize) -> Pool {
         static NONE: Allowance = Allowance::new(0, 0);
-        Pool(Arc::new(Shared { name, own_max, allowance: &NONE, cpus: None, state: Mutex::default() }))
+        Pool(Arc::new(Shared { own_max, cpus: None, ..Shared::new(name, &NONE) }))
     }
 
     fn within(name: &'static str, allowance: &'static Allowance) -> Pool {
-        let own_max = allowance.own_max.load(Ordering::Relaxed);
-        Pool(Arc::new(Shared { name, own_max, allowance, cpus: WORKER_CPUS.get(), state: Mutex::default() }))
+        Pool(Arc::new(Shared::new(name, allowance)))
     }
 
     pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
@@ -209,6 +218,11 @@ impl Drop for Pool {
 }
 
 impl Shared {
+    fn new(name: &'static str, allowance: &'static Allowance) -> Shared {
+        let (own_max, cpus) = (allowance.own_max.load(Ordering::Relaxed), WORKER_CPUS.get());
+        Shared { name, own_max, allowance, cpus, is_preemptible: false, state: Mutex::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -223,6 +237,9 @@ impl Shared {
     /// The loop of a worker.
     fn work(&self) {
         self.cpus.iter().for_each(move_to);
+        if self.is_preemptible {
+            super::syscalls::set_time_slice(LONG_SLICE_NS);
+        }
         let me = thread::current();
         let mut is_expired = false;
         loop {
