@@ -76,6 +76,22 @@ test('latency: an area is selected by mouse, keyboard and URL', async ({ open, a
   await see(region(page, 'Slowest 1%'), 'No requests');
 });
 
+test('latency: a note says when producers are paying for a backlog', async ({ open }) => {
+  const page = await open('/');
+  let debt = 0;
+  await page.route(/\/api\/latency\b/, async (route) => {
+    const json = await (await route.fetch()).json();
+    const background = [{ class: 'read', bytes: 1e6, busy_us: 1e3, debt }];
+    await route.fulfill({ json: { ...json, area: { ...json.area, background } } });
+  });
+  await page.visit('/latency');
+  await see(region(page, 'Background work'), /^read$/);
+  assert.equal(await page.getByText('paying for a backlog').count(), 0);
+  debt = 0.5;
+  await see(region(page, 'Background work'), 'Producers are paying for a backlog');
+  await page.unrouteAll({ behavior: 'ignoreErrors' });
+});
+
 test('latency: needs Describe on the cluster, and hides other topics', async ({ open, after }) => {
   const allow = (...resource) => cluster.cli(['acl', 'add', '--user', 'monitor', '--operation', 'describe', ...resource]);
   await Promise.all([
