@@ -7,6 +7,7 @@ use super::rust::{code_only, line_of, words};
 const ROOT: &[&str] = &[
     ".cargo",
     ".ci",
+    ".gitattributes",
     ".gitignore",
     "Cargo.lock",
     "Cargo.toml",
