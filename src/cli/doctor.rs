@@ -40,7 +40,7 @@ const FREE_WARN_BYTES: u64 = 10 << 30;
 const FILES_WANTED: u64 = 65_536;
 /// Mappings that are plenty, for at most half as many segments are kept mapped: the kernel's own default.
 const MAPPINGS_WANTED: u64 = 65_530;
-/// The oldest kernel with all that a broker uses: MADV_POPULATE_READ came last.
+/// The oldest supported kernel.
 const KERNEL_MIN: (u32, u32) = (5, 14);
 const DATA_DIR_CHECK: &str = "data folder";
 

@@ -23,7 +23,7 @@ pub(crate) mod write_lock;
 use crate::logging;
 pub(crate) use drives::total_bytes;
 use file_system::Medium;
-use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
+use ringlog_storage::disk::is_full;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::ffi::CString;
 use std::io;
@@ -110,11 +110,12 @@ pub(crate) fn check_common() -> Result<(), String> {
     syscalls::check()?;
     // The check forks, which is cheap only before the broker has its memory.
     syscalls::may_query_page_cache();
-    check_mapped_reads()
+    Ok(())
 }
 
 /// Checks that so many executors can use io_uring.
 fn check_rings(executors: u64) -> Result<(), String> {
+    check_kernel_release()?;
     let locked =
         raise(libc::RLIMIT_MEMLOCK).map_err(|e| format!("cannot read the locked memory limit: {e}"))?;
     let needed = locked_bytes(executors);
@@ -127,20 +128,6 @@ fn check_rings(executors: u64) -> Result<(), String> {
         ));
     }
     check_io_uring()
-}
-
-/// Finds a kernel before 5.14. It tries MADV_POPULATE_READ on a file that is always there and never changes: this
-/// program's own. Kernels with io_uring may lack it.
-fn check_mapped_reads() -> Result<(), String> {
-    let program = RealDisk::new(Path::new("/proc/self")).open("exe", Open::Read);
-    let tried = program.and_then(|program| program.make_resident(&program.share(1)?, 0, 1));
-    match tried {
-        Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
-            Err("this kernel has no MADV_POPULATE_READ: use Linux 5.14 or newer".to_owned())
-        }
-        // Whatever else goes wrong here is of this file alone.
-        _ => Ok(()),
-    }
 }
 
 /// The user as which this process runs.
@@ -240,14 +227,23 @@ pub fn check_io_uring() -> Result<(), String> {
     })
 }
 
-/// Checks that the kernel is new enough for io_uring, and that its sysctl allows it to this process.
-fn check_io_uring_is_enabled() -> Result<(), String> {
-    let sysctl = |name: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
+fn sysctl(name: &str) -> String {
+    std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default()
+}
+
+/// Checks that the kernel is new enough for io_uring.
+fn check_kernel_release() -> Result<(), String> {
     let release = sysctl("osrelease");
     let mut version = release.split('.').map_while(|number| number.parse::<u32>().ok());
     if version.next().zip(version.next()).is_some_and(|version| version < (5, 14)) {
         return Err(NO_IO_URING.to_owned());
     }
+    Ok(())
+}
+
+/// Checks that the kernel is new enough for io_uring, and that its sysctl allows it to this process.
+fn check_io_uring_is_enabled() -> Result<(), String> {
+    check_kernel_release()?;
     match sysctl("io_uring_disabled").trim() {
         // 1 leaves it to privileged processes.
         "1" if user() == 0 => Ok(()),

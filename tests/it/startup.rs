@@ -227,6 +227,16 @@ fn a_second_process_on_the_same_data() {
 }
 
 #[test]
+fn the_advice_that_populates_pages_is_not_required() {
+    let data = folder();
+    let mut sandboxed = Start::new(data.path());
+    confine::block_populate_read(sandboxed.command());
+    let broker = sandboxed.ready();
+    broker.client().ping();
+    broker.stop();
+}
+
+#[test]
 fn limits_of_the_host() {
     let data = folder();
     let mut few_files = Start::new(data.path());
@@ -235,9 +245,6 @@ fn limits_of_the_host() {
     let mut blocked = Start::new(data.path()).set("ringlog.io", "uring");
     confine::block_io_uring(blocked.command());
     refused(blocked, "io_uring is blocked");
-    let mut old_kernel = Start::new(data.path());
-    confine::block_populate_read(old_kernel.command());
-    refused(old_kernel, "this kernel has no MADV_POPULATE_READ: use Linux 5.14 or newer");
     let mut too_little_for_any = Start::new(data.path()).set("ringlog.io", "uring");
     confine::limit(too_little_for_any.command(), libc::RLIMIT_MEMLOCK, 64 << 10);
     refused(too_little_for_any, "the locked memory limit is 64 KiB");

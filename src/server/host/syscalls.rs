@@ -30,7 +30,7 @@ const OTHERS: [Call; 19] = [
     ("epoll_create1", libc::SYS_epoll_create1, [BAD, 0, 0]),
     ("epoll_ctl", libc::SYS_epoll_ctl, [BAD, 0, 0]),
     ("tgkill", libc::SYS_tgkill, [0; 3]),
-    ("madvise", libc::SYS_madvise, [0, 0, libc::MADV_POPULATE_READ as c_long]),
+    ("madvise", libc::SYS_madvise, [0; 3]),
     ("fallocate", libc::SYS_fallocate, [BAD, 0, 0]),
     ("fdatasync", libc::SYS_fdatasync, [BAD, 0, 0]),
     ("fsync", libc::SYS_fsync, [BAD, 0, 0]),

@@ -2,6 +2,7 @@
 
 use super::file_system::FileSystem;
 use super::{BLOCK, Disk, Entry, File, Open, Shared};
+use crate::chunk::AlignedBuffer;
 use crate::layout;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
@@ -91,6 +92,17 @@ impl RealFile {
         unsafe {
             libc::posix_fadvise(self.file.as_raw_fd(), position.cast_signed(), len.cast_signed(), advice)
         };
+    }
+
+    /// Reads a range and drops the bytes. A range that ends behind the file fails like a bad sector.
+    fn read_range(&self, from: u64, to: u64) -> io::Result<()> {
+        let mut block = AlignedBuffer::zeroed(BLOCK);
+        for position in (page_floor(from, BLOCK as u64)..to).step_by(BLOCK) {
+            if (self.read_at(position, &mut block)? as u64) < (to - position).min(BLOCK as u64) {
+                return Err(io::Error::from_raw_os_error(libc::EIO));
+            }
+        }
+        Ok(())
     }
 
     fn check_alignment(&self, position: u64, bytes: &[u8]) {
@@ -261,6 +273,8 @@ impl File for RealFile {
         match error.raw_os_error() {
             // Touching the range would end in SIGBUS: a read of it says EIO.
             Some(libc::EFAULT | libc::EHWPOISON) => Err(io::Error::from_raw_os_error(libc::EIO)),
+            // No advice is required: gVisor does not know this one, and a seccomp filter may refuse it.
+            Some(libc::EINVAL | libc::ENOSYS | libc::EPERM) => self.read_range(from, to),
             _ => Err(error),
         }
     }
@@ -493,5 +507,9 @@ mod tests {
         file.make_resident(&shared, 0, BLOCK as u64).unwrap();
         let error = file.make_resident(&shared, 0, BYTES).unwrap_err();
         assert!(is_damage(&error), "{error}");
+        // The same without the advice.
+        let file = RealFile { file: fs::File::open(&path).unwrap(), direct: false };
+        file.read_range(1, BLOCK as u64).unwrap();
+        assert!(is_damage(&file.read_range(1, BLOCK as u64 + 1).unwrap_err()));
     }
 }
