@@ -89,8 +89,6 @@ pub const IGNORED: &[&str] = &[
     "sasl.client.callback.handler.class",
     "sasl.mechanism",
     "sasl.mechanism.controller.protocol",
-    "sasl.oauthbearer.allow.unverified.audience",
-    "sasl.oauthbearer.allow.unverified.issuer",
     "sasl.oauthbearer.header.urlencode",
     "sasl.oauthbearer.jwt.retriever.class",
     "sasl.oauthbearer.scope",

@@ -48,6 +48,7 @@ pub(super) fn load(options: &Options) -> Result<Security, String> {
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
     config.unused(&settings).iter().for_each(warn_of_unused);
     config.listeners.iter().for_each(warn_of_open_user_list);
+    config.listeners.iter().for_each(warn_of_unverified_claims);
     Security::load(config, options.node_id)
 }
 
@@ -60,6 +61,15 @@ fn warn_of_open_user_list(listener: &ListenerConfig) {
             fix = "set ringlog.sasl.plain.jaas.only=true to admit only the listed users, or false to keep this",
             "unlike in Kafka, PLAIN also admits SCRAM users that sasl.jaas.config does not list"
         );
+    }
+}
+
+fn warn_of_unverified_claims(listener: &ListenerConfig) {
+    let Some(oauth) = listener.sasl.as_ref().and_then(|sasl| sasl.oauth.as_ref()) else { return };
+    let claims = [("issuer", oauth.issuer.is_empty()), ("audience", oauth.audiences.is_empty())];
+    for (claim, _) in claims.into_iter().filter(|(_, is_unverified)| *is_unverified) {
+        let fix = format!("set sasl.oauthbearer.expected.{claim}");
+        logging::warn!(listener = %listener.name, fix, "OAUTHBEARER accepts tokens with any {claim}");
     }
 }
 

@@ -207,8 +207,12 @@ impl TokenValidator {
         let keys = Arc::clone(&self.keys.lock().unwrap_or_else(PoisonError::into_inner));
         for key in keys.iter().filter(|key| key.fits(id.as_deref(), algorithm)).take(KEYS_TRIED_MAX) {
             if let Some(claims) = key.verify(token, algorithm)? {
-                check_claim(&claims, ("iss", "issuer"), std::slice::from_ref(&self.config.issuer))?;
-                check_claim(&claims, ("aud", "audience"), &self.config.audiences)?;
+                if !self.config.issuer.is_empty() {
+                    check_claim(&claims, ("iss", "issuer"), std::slice::from_ref(&self.config.issuer))?;
+                }
+                if !self.config.audiences.is_empty() {
+                    check_claim(&claims, ("aud", "audience"), &self.config.audiences)?;
+                }
                 return Ok(claims);
             }
         }

@@ -7,7 +7,7 @@
 //! | `listeners`, `tls`, `sasl`, `kerberos` | resolve the settings of those subjects |
 //! | `resolve` | the whole, and the checks across subjects |
 //! | `unused` | valid settings that protect nothing |
-//! | `jaas` | parses `sasl.jaas.config` |
+//! | `jaas` | parses `sasl.jaas.config` and JAAS files |
 
 pub mod jaas;
 pub mod kerberos;
@@ -264,8 +264,9 @@ pub struct OAuthConfig {
     pub jwks_refresh_ms: u64,
     /// `ringlog.oauth.jwks.ca.file`. `None` trusts the system's CAs.
     pub jwks_trust: Option<PemSource>,
+    /// Empty admits any issuer: `sasl.oauthbearer.allow.unverified.issuer`.
     pub issuer: String,
-    /// Never empty.
+    /// Empty admits any audience: `sasl.oauthbearer.allow.unverified.audience`.
     pub audiences: Vec<String>,
     /// The claim that names the principal.
     pub subject_claim: String,

@@ -100,6 +100,8 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     text("ringlog.oauth.jwks.ca.file", "PEM file with the CAs of that URL's server; defaults to the system's CAs."),
     text("sasl.oauthbearer.expected.issuer", "The issuer that a token must name. Required for OAUTHBEARER."),
     new("sasl.oauthbearer.expected.audience", List, "", "A token must name one of these audiences. Required for OAUTHBEARER.").null(),
+    new("sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", "Whether sasl.oauthbearer.expected.issuer may be unset. Tokens of any issuer are then accepted."),
+    new("sasl.oauthbearer.allow.unverified.audience", Boolean, "false", "Whether sasl.oauthbearer.expected.audience may be unset. Tokens for any audience are then accepted."),
     new("sasl.oauthbearer.sub.claim.name", String, "sub", "The claim that holds the user name."),
     new("sasl.oauthbearer.clock.skew.seconds", Int, "30", "Tolerated difference between the clocks of the issuer and the broker.").at_least(0),
     new("connections.max.reauth.ms", Long, "0", "A SASL client must authenticate again within this time; 0 for never. A session always ends with its token.")

@@ -121,7 +121,9 @@ fn oauth(scope: &Scope<'_>, module_trust: Option<PemSource>) -> Result<OAuthConf
     const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
     const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
     const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
-    let is_missing = |option: &&str| split_list(scope.text(option)).next().is_none();
+    let is_required =
+        |option: &str| option == URL || !scope.boolean(&option.replace(".expected.", ".allow.unverified."));
+    let is_missing = |option: &&str| split_list(scope.text(option)).next().is_none() && is_required(option);
     let missing: Vec<&str> = [URL, ISSUER, AUDIENCE].into_iter().filter(is_missing).collect();
     if !missing.is_empty() {
         let reason = format!(
