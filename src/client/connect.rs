@@ -1,8 +1,10 @@
 //! The options that connect a command to a cluster.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use clap::Args;
+use ringlog_server::clock::monotonic_ms;
 
 use super::client::Client;
 use super::failure::Failure;
@@ -40,6 +42,9 @@ pub struct ConnectArgs {
         value_parser = units::duration_ms
     )]
     pub timeout: u64,
+    /// Wait up to --timeout for a broker that is not reachable yet, instead of failing at once
+    #[arg(long, global = true, help_heading = COMMON)]
+    retry_connect: bool,
     #[command(flatten)]
     pub security: SecurityArgs,
     /// Resolved at the first use, so that a command prompts for a password once.
@@ -48,6 +53,9 @@ pub struct ConnectArgs {
 }
 
 pub(crate) const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
+
+/// The pause between two attempts of `--retry-connect`.
+const RECONNECT_MS: u64 = 250;
 
 /// The heading of [`ConnectArgs`] in `--help`.
 pub(crate) const COMMON: &str = "Client options";
@@ -70,7 +78,16 @@ impl ConnectArgs {
                 self.settings.get_or_init(|| resolved)
             }
         };
-        Ok(Client::connect_with(&self.addresses(settings), self.timeout, Arc::clone(&settings.profile))?)
+        let (addresses, deadline_ms) = (self.addresses(settings), monotonic_ms() + self.timeout);
+        let may_retry = || self.retry_connect && monotonic_ms() + RECONNECT_MS < deadline_ms;
+        loop {
+            match Client::connect_with(&addresses, self.timeout, Arc::clone(&settings.profile)) {
+                Err(error) if error.is_retriable() && may_retry() => {
+                    std::thread::sleep(Duration::from_millis(RECONNECT_MS));
+                }
+                result => return Ok(result?),
+            }
+        }
     }
 
     /// The bootstrap addresses in effect.

@@ -77,6 +77,10 @@ pub struct ConsumeArgs {
     /// Exit at the end offsets that the partitions had when the command started
     #[arg(short, long, default_value_if("export", "true", "true"))]
     exit_at_end: bool,
+    /// Exit when no record has arrived for this long
+    #[arg(long, value_name = "DURATION", value_parser = units::duration_ms,
+        conflicts_with_all = ["share_group", "exit_at_end", "export"])]
+    idle_timeout: Option<u64>,
     /// With read_committed, skip aborted transactions and stop before the first open one; overrides isolation.level
     /// [default: read_uncommitted]
     #[arg(long, visible_alias = "isolation-level", value_name = "LEVEL",
@@ -104,7 +108,7 @@ const COMMIT_MS: u64 = 5_000;
 /// Between two looks for partitions that are new, or have got or lost a leader.
 const LOOK_MS: u64 = 1_000;
 
-/// Reads until Ctrl-C, `--count` or `--exit-at-end`.
+/// Reads until Ctrl-C, `--count`, `--exit-at-end` or `--idle-timeout`.
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     partition::check_topics(&args.partitions, args.topics())?;
     let decoder = args.registry.decoder()?;
@@ -139,6 +143,28 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         say(format_args!("{} records read", printer.count));
     }
     Ok(())
+}
+
+/// The timer of `--idle-timeout`.
+struct Idle {
+    timeout_ms: Option<u64>,
+    /// The number of printed records, and when it last changed.
+    count: u64,
+    since_ms: u64,
+}
+
+impl Idle {
+    fn new(args: &ConsumeArgs) -> Idle {
+        Idle { timeout_ms: args.idle_timeout, count: 0, since_ms: monotonic_ms() }
+    }
+
+    fn has_expired(&mut self, printer: &Printer) -> bool {
+        let (Some(timeout_ms), now_ms) = (self.timeout_ms, monotonic_ms()) else { return false };
+        if printer.count != self.count {
+            (self.count, self.since_ms) = (printer.count, now_ms);
+        }
+        now_ms - self.since_ms >= timeout_ms
+    }
 }
 
 /// What is being read, and how far.
@@ -292,8 +318,12 @@ fn read_alone(
         }
     }
     let mut progress = Progress::start(client, args, partitions)?;
+    let mut idle = Idle::new(args);
     while !stop.asked() && !printer.full() && !progress.at_end() {
         read_round(client, &mut progress, printer)?;
+        if idle.has_expired(printer) {
+            break;
+        }
         progress.look_when_due(client, args)?;
     }
     progress.outcome(printer)
@@ -310,9 +340,10 @@ fn read_as_member(
     let mut progress = start_assigned(client, args, member)?;
     let mut committed = progress.next.clone();
     let mut commit_due = monotonic_ms() + COMMIT_MS;
+    let mut idle = Idle::new(args);
     loop {
         let has_looked = progress.look_when_due(client, args)?;
-        let done = stop.asked() || printer.full() || progress.at_end();
+        let done = stop.asked() || printer.full() || progress.at_end() || idle.has_expired(printer);
         let mut rejoin = !done && (member.must_rejoin() || (has_looked && member.must_deal_again(client)));
         if done || rejoin || monotonic_ms() >= commit_due {
             let fresh = progress.next.iter().filter(|(at, next)| committed.get(at) != Some(next));
@@ -335,6 +366,7 @@ fn read_as_member(
             member.rejoin(client)?;
             progress = start_assigned(client, args, member)?;
             committed = progress.next.clone();
+            idle.since_ms = monotonic_ms();
         }
         read_round(client, &mut progress, printer)?;
     }
