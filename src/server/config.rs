@@ -8,6 +8,7 @@
 //! | `file` | reads a file and chooses its format |
 //! | `properties`, `toml_file` | the two formats |
 //! | `environment` | `RINGLOG_*` variables |
+//! | `kafka_image` | the variables and files that configure the image `apache/kafka` |
 //! | `keys` | the keys that stand for flags of `ringlog start` |
 //! | `listeners` | Kafka's lists of listeners |
 //! | `settings` | validates entries against the table of settings |
@@ -20,6 +21,8 @@
 pub mod environment;
 #[doc(hidden)]
 pub mod file;
+#[doc(hidden)]
+pub mod kafka_image;
 #[doc(hidden)]
 pub mod keys;
 #[doc(hidden)]

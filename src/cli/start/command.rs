@@ -10,6 +10,7 @@ use std::path::PathBuf;
 const CONSOLE: &str = "console";
 const REGISTRY: &str = "registry";
 const EPHEMERAL: &str = "ephemeral";
+const KAFKA_IMAGE: &str = "kafka-image";
 const USER_FILE: &str = "bootstrap-user-file";
 
 const AFTER_HELP: &str = "\
@@ -32,6 +33,8 @@ pub(crate) struct StartCommand {
     pub(super) console: Option<SocketAddr>,
     pub(super) registry: Option<SocketAddr>,
     pub(super) bootstrap_user_file: Option<String>,
+    /// Whether the variables and files of the image `apache/kafka` are read.
+    pub(super) is_kafka_image: bool,
     /// The flags that are on the command line. The others hold defaults, which a file or the environment overrides.
     pub(super) given: Vec<&'static str>,
 }
@@ -50,6 +53,8 @@ impl Args for StartCommand {
         let user_file = Arg::new("bootstrap_user_file").long(USER_FILE).value_name("FILE").help(
             "File of NAME=PASSWORD lines: the users that a cluster creates once, such as the first admin",
         );
+        // Only the image's script passes it.
+        let kafka_image = Arg::new(KAFKA_IMAGE).long(KAFKA_IMAGE).action(ArgAction::SetTrue).hide(true);
         let child = |name| {
             Arg::new(name).long(name).value_name("HOST:PORT").num_args(0..=1).default_missing_value("on")
         };
@@ -64,6 +69,7 @@ impl Args for StartCommand {
             .arg(registry)
             .arg(ephemeral)
             .arg(user_file)
+            .arg(kafka_image)
             .after_help(AFTER_HELP);
         command.mut_args(|arg| {
             let Some((flag, kafka)) = FLAGS.iter().find(|(flag, _)| arg.get_long() == Some(*flag)) else {
@@ -100,6 +106,7 @@ impl FromArgMatches for StartCommand {
             console: matches.get_one::<Option<SocketAddr>>(CONSOLE).copied().flatten(),
             registry: matches.get_one::<Option<SocketAddr>>(REGISTRY).copied().flatten(),
             ephemeral: matches.get_flag(EPHEMERAL),
+            is_kafka_image: matches.get_flag(KAFKA_IMAGE),
             given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect(),
         })
     }

@@ -27,8 +27,9 @@ struct Chooser<'a> {
 
 /// Removes the keys that stand for flags from `entries`, and applies them to `command`.
 pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: &mut Vec<Problem>) -> Chosen {
-    let StartCommand { args, more_data_dirs, ephemeral, console, registry, bootstrap_user_file, given } =
-        command;
+    let StartCommand {
+        args, more_data_dirs, ephemeral, console, registry, bootstrap_user_file, given, ..
+    } = command;
     let listeners::Listeners { bound, advertised } = listeners::take(entries, problems);
     let node_id = node_id(entries, problems);
     let log_dirs = strongest([entries.take("log.dir"), entries.take("log.dirs")]);

@@ -1,6 +1,7 @@
 //! What the broker logs about a valid configuration. The log starts only once the configuration is known.
 
 use ringlog_server::config::environment::Unread;
+use ringlog_server::config::kafka_image::Warning;
 use ringlog_server::logging;
 
 /// One log message.
@@ -20,6 +21,8 @@ pub(super) enum Notice {
     Misspelled { variable: String, nearest: String },
     /// A variable that is not read.
     Unread(Unread),
+    /// A warning about the inputs of the image `apache/kafka`.
+    KafkaImage(Warning),
     /// A value that Kafka accepts is replaced by the nearest safe one.
     Adjusted { setting: String, given: String, used: u64 },
     /// An assignor class that Ringlog does not have.
@@ -61,6 +64,7 @@ impl Notice {
             Notice::Unread(Unread { variable, fix, .. }) => {
                 logging::warn!(%variable, fix, "ignoring Kafka's environment variable");
             }
+            Notice::KafkaImage(Warning { message, fix }) => logging::warn!(fix, "{message}"),
             Notice::Adjusted { setting, given, used } => {
                 logging::warn!(%setting, %given, used, "using the nearest safe value of a setting");
             }

@@ -11,10 +11,11 @@ use ringlog_machine::config::{Layers, QuorumConfig, Settings};
 use ringlog_server::config::keys::{self, FLAGS};
 use ringlog_server::config::listeners::ADVERTISED;
 use ringlog_server::config::source::{self, Entries, Entry, Origin, Problem};
-use ringlog_server::config::{environment, file, settings, templates};
+use ringlog_server::config::{environment, file, kafka_image, settings, templates};
 use ringlog_server::host;
 use ringlog_server::telemetry::subscriber::filter_of;
 use std::ffi::OsString;
+use std::path::Path;
 
 /// A valid configuration.
 #[derive(Debug)]
@@ -51,6 +52,11 @@ pub(super) fn resolve(
             Err(problem) => flag_problems.push(problem),
         }
     }
+    let mut unread = variables.clone();
+    if command.is_kafka_image {
+        let warnings = kafka_image::read(Path::new("/"), &mut unread, &mut entries, &mut flag_problems);
+        notices.extend(warnings.into_iter().map(Notice::KafkaImage));
+    }
     notices.extend(variables_read(&environment.entries));
     let misspelled = environment.misspelled.into_iter();
     notices.extend(misspelled.map(|(variable, nearest)| Notice::Misspelled { variable, nearest }));
@@ -59,7 +65,7 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
-    notices.extend(environment::unread(&variables, &entries).into_iter().map(Notice::Unread));
+    notices.extend(environment::unread(&unread, &entries).into_iter().map(Notice::Unread));
     let warn = |reason| notices.push(Notice::LiteralPassword(reason));
     flag_problems.extend(templates::fill(&mut entries, variables, warn));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);

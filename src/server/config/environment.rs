@@ -56,7 +56,7 @@ pub fn read(
 
 /// Whether Kubernetes may have set the variable for a service whose name starts with `ringlog`: `RINGLOG_PORT`,
 /// `RINGLOG_SSL_SERVICE_HOST`, `RINGLOG_PORT_9092_TCP_ADDR`.
-fn is_service_link(suffix: &str) -> bool {
+pub(super) fn is_service_link(suffix: &str) -> bool {
     let words = format!("_{suffix}_");
     let is_port = |after: &str| after.chars().next().is_none_or(|c| c.is_ascii_digit());
     let is_link = words.ends_with("_SERVICE_HOST_")

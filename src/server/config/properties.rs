@@ -2,8 +2,10 @@
 
 use super::settings::is_used;
 use super::source::{Entry, Origin, Problem};
-use java_properties::{LineContent, PropertiesIter};
+use java_properties::{Line, LineContent, PropertiesIter};
 use ringlog_machine::config::security::is_sensitive;
+
+const INVALID_ESCAPE: &str = r"invalid \uXXXX escape: write a backslash as \\";
 
 /// The entries in the order of the file. As in Java, the last entry of a name counts.
 pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
@@ -38,13 +40,32 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<E
                 // Unlike Java, the parser also decodes escapes in comments.
                 let is_comment = |line: &str| line.trim_start().starts_with(['#', '!']);
                 if !text.lines().nth(number - 1).is_some_and(is_comment) {
-                    let message = r"invalid \uXXXX escape: write a backslash as \\";
-                    problems.push(Origin::line(path, number).problem(message));
+                    problems.push(Origin::line(path, number).problem(INVALID_ESCAPE));
                 }
             }
         }
     }
     entries
+}
+
+/// The entry for a value that has the escapes of a properties file, but may span lines without them.
+pub(super) fn unescape(
+    name: &str,
+    value: &str,
+    origin: Origin,
+    problems: &mut Vec<Problem>,
+) -> Option<Entry> {
+    let text = format!("key={}\n\n", value.replace('\r', "\\r").replace('\n', "\\n"));
+    let line = PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8).next();
+    match line.and_then(Result::ok).as_ref().map(Line::content) {
+        Some(LineContent::KVPair(_, value)) => {
+            Some(without_toml_syntax(Entry::new(name, value, origin), problems))
+        }
+        _ => {
+            problems.push(origin.problem(INVALID_ESCAPE));
+            None
+        }
+    }
 }
 
 /// Reports quotes and trailing comments, which Java would make part of the value, and removes them.
@@ -53,14 +74,15 @@ fn without_toml_syntax(mut entry: Entry, problems: &mut Vec<Problem>) -> Entry {
     if is_sensitive(&entry.name) || !is_used(&entry.name) {
         return entry;
     }
+    let source = if matches!(entry.origin, Origin::File { .. }) { "a properties file" } else { "a variable" };
     if let Some((value, _)) = entry.value.split_once(" #").or_else(|| entry.value.split_once("\t#")) {
         problems
-            .push(entry.problem("a properties file has no trailing comments: move it to a line of its own"));
+            .push(entry.problem(format!("{source} has no trailing comments: move it to a line of its own")));
         entry.value = value.trim().to_owned();
     }
     let unquoted = |quote: char| entry.value.strip_prefix(quote)?.strip_suffix(quote).map(str::to_owned);
     if let Some(value) = unquoted('"').or_else(|| unquoted('\'')) {
-        problems.push(entry.problem("values in a properties file are not quoted: remove the quotes"));
+        problems.push(entry.problem(format!("values in {source} are not quoted: remove the quotes")));
         entry.value = value;
     }
     entry

@@ -11,6 +11,8 @@ pub(super) const PROBLEMS_MAX: usize = 100;
 pub enum Origin {
     /// A file, and the line in it unless the whole file is meant.
     File { path: String, line: Option<usize> },
+    /// A `KAFKA_*` variable. Kafka's image appends these to the file, so they have its precedence.
+    KafkaVariable(String),
     /// An environment variable.
     Environment(String),
     /// A flag or `--set`.
@@ -25,7 +27,7 @@ impl Origin {
     /// A source with a higher number overrides one with a lower number.
     pub fn precedence(&self) -> u8 {
         match self {
-            Origin::File { .. } => 0,
+            Origin::File { .. } | Origin::KafkaVariable(_) => 0,
             Origin::Environment(_) => 1,
             Origin::CommandLine => 2,
         }
@@ -96,7 +98,7 @@ impl fmt::Display for Problem {
         match &self.origin {
             Origin::File { path, line: Some(line) } => write!(f, "{path}:{line}: ")?,
             Origin::File { path, line: None } => write!(f, "{path}: ")?,
-            Origin::Environment(variable) => write!(f, "{variable}: ")?,
+            Origin::KafkaVariable(variable) | Origin::Environment(variable) => write!(f, "{variable}: ")?,
             Origin::CommandLine => {}
         }
         // The message quotes the input, and has to stay on one line.

@@ -100,9 +100,13 @@ pub(super) fn check(entry: &Entry) -> Result<String, String> {
         None => (nearest == option).then(|| unknown("it takes no listener prefix")),
     };
     let error = hint.clone().unwrap_or_else(|| unknown(&format!("the nearest one is {nearest}")));
-    // Only a properties file can have been written for Kafka.
-    let is_kafkas = matches!(&entry.origin, Origin::File { path, .. } if !normalized(path).ends_with(".toml"))
-        && !["ringlog.", "wal."].iter().any(|own| normalized(option).starts_with(own));
+    let is_kafkas_source = match &entry.origin {
+        Origin::File { path, .. } => !normalized(path).ends_with(".toml"),
+        Origin::KafkaVariable(_) => true,
+        Origin::Environment(_) | Origin::CommandLine => false,
+    };
+    let is_kafkas =
+        is_kafkas_source && !["ringlog.", "wal."].iter().any(|own| normalized(option).starts_with(own));
     if !is_kafkas || !is_property(entry) || near_miss.is_some_and(|known| known != option) {
         return Err(error);
     }
