@@ -1,4 +1,4 @@
-"""Runs the Dockerfile's last stage in namespaces. The host's /usr stands in for the base image and its packages."""
+"""Builds the Dockerfile's last stage with buildah, and runs it in namespaces."""
 
 import itertools
 import json
@@ -16,15 +16,18 @@ BINARY = os.environ["RINGLOG_BIN"]
 PATIENCE_S = 40 * int(os.environ.get("RINGLOG_TEST_PATIENCE", "3"))
 GATEWAY = "192.0.2.1"
 IMAGE = WORK / "image"
-INSTRUCTIONS: dict[str, str] = {}
+CHECKOUT = WORK / "checkout"
+BUILDAH = ["buildah", f"--root={WORK}/storage", f"--runroot={WORK}/buildah", "--storage-driver=vfs"]
+# The image's user, variables, entry point and command.
+CONFIG: dict[str, Any] = {}
 ALL: list["Container"] = []
 NUMBERS = itertools.count(2)
 
 # The arguments are the root directory, its mount option, the host name, the user, and the command.
 ENTER = """
-mount --bind "$1" "$1"; cd "$1"
-mount --bind -o ro /usr usr; mount --bind local usr/local
-mount --rbind /dev dev; mount --rbind /sys sys; mount -t proc proc proc; mount --bind mnt mnt
+mount --rbind "$1" "$1"; cd "$1"
+mount --bind -o ro ../usr usr
+mount --rbind /dev dev; mount --rbind /sys sys; mount -t proc proc proc; mount --rbind mnt mnt
 mount -t tmpfs tmpfs dev/shm
 mount -o "remount,bind,$2" "$1"
 echo "$3" > proc/sys/kernel/hostname
@@ -48,7 +51,7 @@ def eventually(what: str, condition: Callable[[], object]) -> None:
 
 def enter(root: Path, name: str, user: str, access: str = "rw") -> list[str]:
     namespaces = ["unshare", "--mount", "--uts", "--pid", "--fork"]
-    environment = ["env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", *INSTRUCTIONS.get("ENV", "").split()]
+    environment = ["env", "-i", *CONFIG["Env"]]
     return [*namespaces, "bash", "-ec", ENTER, "enter", str(root), access, name, user, *environment]
 
 
@@ -58,25 +61,39 @@ def prepare() -> None:
     os.umask(0o022)
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     run("ip", "-b", "-", text=f"link set lo up\nlink add br0 up type bridge\naddr add {GATEWAY}/24 dev br0\n")
-    for name in ("usr", "local", "dev", "sys", "proc", "etc", "tmp", "mnt"):
-        (IMAGE / name).mkdir(parents=True)
-    for name in ("bin", "lib", "lib64"):
-        (IMAGE / name).symlink_to(f"usr/{name}")
-    (IMAGE / "tmp").chmod(0o1777)
-    (IMAGE / "etc/nsswitch.conf").write_text("hosts: files\n")
-    (IMAGE / "etc/host.conf").write_text("multi on\n")
-    (IMAGE / "etc/hosts").touch()
-    stage = (REPOSITORY / "tools/compose/Dockerfile").read_text().split("\nFROM ")[-1]
-    for line in stage.replace("\\\n", "").splitlines():
-        instruction, _, rest = line.partition(" ")
-        INSTRUCTIONS[instruction] = rest
-        if instruction == "COPY":
-            source, destination = rest.split()[-2:]
-            path = IMAGE / destination.removeprefix("/usr")[1:]
-            path.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(BINARY if "--from" in rest else REPOSITORY / source, path)
-        elif instruction == "RUN" and "apt-get" not in rest:
-            run(*enter(IMAGE, "build", "0:0"), "sh", "-c", rest)
+    build()
+    CONFIG.update(json.loads(run(*BUILDAH, "inspect", "--type=image", "ringlog"))["OCIv1"]["config"])
+    run("cp", "-al", run(*BUILDAH, "mount", run(*BUILDAH, "from", "--pull-never", "ringlog").strip()).strip(), IMAGE)
+    # Containers share it, which makes them cheap to create.
+    (IMAGE / "usr").rename(WORK / "usr")
+    for name in ("usr", "dev", "sys", "proc"):
+        (IMAGE / name).mkdir(exist_ok=True)
+    for name, text in {"nsswitch.conf": "hosts: files\n", "host.conf": "multi on\n", "hosts": ""}.items():
+        (IMAGE / "etc" / name).write_text(text)
+
+
+def check_out_as_on_windows() -> None:
+    git = ["git", "-C", str(WORK / "clone"), "-c", "core.autocrlf=true"]
+    shutil.copytree(REPOSITORY / "tools/compose", WORK / "clone/tools/compose")
+    for attributes in REPOSITORY.glob(".gitattributes"):
+        shutil.copy(attributes, WORK / "clone")
+    run(*git, "init")
+    run(*git, "add", ".")
+    run(*git, "checkout-index", "--all", f"--prefix={CHECKOUT}/")
+
+
+def build() -> None:
+    """Builds the image `ringlog`. The binary under test replaces the first stage, and tests/setup made the base."""
+    check_out_as_on_windows()
+    stage = (CHECKOUT / "tools/compose/Dockerfile").read_text().split("\nFROM ")[-1]
+    base = run(*BUILDAH, "from", "scratch").strip()
+    run("cp", "-a", f"{os.environ['DEPLOY_BASE']}/.", run(*BUILDAH, "mount", base).strip())
+    run(*BUILDAH, "config", "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", base)
+    run(*BUILDAH, "commit", "--rm", base, stage.split()[0])
+    run("strip", "-o", CHECKOUT / "ringlog", BINARY)
+    file = WORK / "Dockerfile"
+    file.write_text(f"FROM scratch AS build\nCOPY ringlog /ringlog/target/release/ringlog\nFROM {stage}")
+    run(*BUILDAH, "build", "--isolation=chroot", "--pull-never", "--tag=ringlog", "--file", file, CHECKOUT)
 
 
 def publish_names() -> None:
@@ -95,8 +112,9 @@ class Container:
         self.name, self.names, self.address = name, [name, *aliases], f"192.0.2.{number}"
         self.root, network = WORK / f"c{number}", f"c{number}"
         self.process: subprocess.Popen[bytes] | None = None
+        self.volumes: list[Path] = []
         self.prefix = ["nsenter", f"--net=/run/netns/{network}"]
-        self.prefix += enter(self.root, name, user or INSTRUCTIONS["USER"], "ro" if read_only else "rw")
+        self.prefix += enter(self.root, name, user or CONFIG["User"], "ro" if read_only else "rw")
         run("cp", "-al", IMAGE, self.root)
         (self.root / "log").touch()
         run("ip", "netns", "add", network)
@@ -113,9 +131,18 @@ class Container:
         new.chmod(mode)
         new.rename(path)
 
+    def mount(self, volume: str, name: str) -> None:
+        """Mounts a named volume. As in an engine, a new one copies the image's directory, or else belongs to root."""
+        source, target = WORK / f"volume-{volume}", self.root / name[1:]
+        target.mkdir(parents=True, exist_ok=True)
+        if not source.exists():
+            run("cp", "-a", target, source)
+        run("mount", "--bind", source, target)
+        self.volumes.append(target)
+
     def start(self, env: Mapping[str, str], args: Sequence[str] = (), command: Sequence[str] = ()) -> "Container":
         if not command:
-            command, args = json.loads(INSTRUCTIONS["ENTRYPOINT"]), args or json.loads(INSTRUCTIONS["CMD"])
+            command, args = CONFIG["Entrypoint"], args or CONFIG["Cmd"]
         line = [*self.prefix, *(f"{name}={value}" for name, value in env.items()), *command, *args]
         with (self.root / "log").open("w") as log:
             self.process = subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
@@ -147,6 +174,8 @@ class Container:
             self.stop("KILL")
         ALL.remove(self)
         publish_names()
+        for volume in self.volumes:
+            run("umount", volume)
         shutil.rmtree(self.root)
 
     def shell(self, script: str, fails: bool = False) -> str:

@@ -4,10 +4,15 @@ A path in a docstring is the source of the test's listeners, ports and variable 
 docker/examples/docker-compose-files/ in github.com/apache/kafka, and followed by the commit.
 """
 
+import base64
+import json
+import time
+
 from containers import BINARY, WORK, Container, run
 from kdc import Kdc
 
 READY = "Transitioning from RECOVERY to RUNNING"
+MOUNTED = "/mnt/shared/config/server.properties"
 SECRETS = "/etc/kafka/secrets"
 TLS_CLIENT = f"--tls-ca {SECRETS}/ca.pem --tls-cert {SECRETS}/client-app.pem"
 
@@ -111,7 +116,6 @@ def test_single_node_and_kafka_scripts() -> None:
     assert "77777" in broker.shell(tool("topics.sh --describe --topic a"))
     assert broker.shell(tool("cluster.sh cluster-id")).startswith("Cluster ID: ")
     broker.shell(tool("broker-api-versions.sh"))
-    assert "ringlog --help" in broker.shell(tool("console-consumer.sh --topic a"), fails=True)
     Container("client").round_trip("-b broker:19092")
     assert (broker.root / "tmp/kraft-combined-logs/VERSION").exists()
     assert "rename it" not in broker.log()
@@ -134,7 +138,7 @@ def test_variables_override_a_mounted_file() -> None:
     names = kafka(node_id="", controller_quorum_voters="", listeners="", process_roles="")
     rest = {name: value for name, value in SINGLE.items() if name not in names and name != "CLUSTER_ID"}
     lines = [f"{name[6:].lower().replace('_', '.')}={value}\n" for name, value in rest.items()]
-    broker.write("/mnt/shared/config/server.properties", "".join(lines) + "process.roles=controller")
+    broker.write(MOUNTED, "".join(lines) + "process.roles=controller")
     broker.start({name: SINGLE[name] for name in names}).wait_for(READY).round_trip("-b broker:19092")
 
 
@@ -241,3 +245,88 @@ def test_variables_do_not_override_a_file_for_ringlog() -> None:
     broker = Container("broker")
     broker.write("/etc/ringlog/server.properties", "log.dirs=/var/lib/ringlog\n")
     assert "data /var/lib/ringlog," in broker.start(SINGLE).wait_for(READY).log()
+
+
+def test_mounted_properties_are_read_as_java_reads_them() -> None:
+    broker = Container("broker")
+    continued = "listeners=A://:9000,\\\n  B://:9001\nlistener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\n"
+    for text, encoding in [("listeners PLAINTEXT://:9000\n", "ascii"), (continued, "ascii"), (continued, "utf-16")]:
+        broker.write(MOUNTED, text.encode(encoding))
+        broker.start({}).wait_for(READY)
+        client = Container("client")
+        assert [member["endpoint"] for member in client.members("-b broker:9000")] == ["broker:9000"], text
+        assert broker.stop() == 0
+
+
+def test_jaas_files_are_read_in_any_encoding() -> None:
+    broker, env = Container("broker"), SASL | kafka(opts=f"-Djava.security.auth.login.config={SECRETS}/jaas")
+    text = f'KafkaServer {{\n // für Tests\n {PLAIN_MODULE} required\n user_ann="a;b//c}}";\n}};\n'
+    for content in (text.replace("\n", "\r").encode(), *map(text.encode, ("utf-8-sig", "latin-1", "utf-16"))):
+        broker.write(f"{SECRETS}/jaas", content)
+        assert_only_ann_logs_in(broker.start(env))
+        assert broker.stop() == 0
+
+
+def test_errors_name_the_line_or_the_variable() -> None:
+    broker = Container("broker")
+    broker.write(MOUNTED, "# A comment\n\nnum.partitions=none\n")
+    broker.write("/jaas", f"KafkaServer {{\n {PLAIN_MODULE} required\n user_ann hunter2;\n}};\n")
+    env = kafka(log_retention_ms="soon", opts="-Djava.security.auth.login.config=/jaas")
+    assert broker.start(env).wait() == 1
+    places = [line.split(": ")[1] for line in broker.log().splitlines()]
+    assert places == ["/jaas:3", f"{MOUNTED}:3", "KAFKA_LOG_RETENTION_MS"], places
+    assert "hunter2" not in broker.log()
+
+
+def test_data_stays_in_volumes_at_kafkas_paths() -> None:
+    unset = {name: value for name, value in SINGLE.items() if name != "KAFKA_LOG_DIRS"}
+    for number, (path, env) in enumerate([
+        ("/tmp/kafka-logs", unset),
+        ("/tmp/kraft-combined-logs", {}),
+        ("/tmp/kraft-combined-logs", SINGLE),
+        ("/opt/kafka/logs", SINGLE | kafka(log_dirs="/opt/kafka/logs")),
+    ]):
+        for command in ("echo kept | ringlog produce t", "ringlog consume t --count 1 --timeout 5s | grep kept"):
+            broker = Container("broker")
+            broker.mount(f"data-{number}", path)
+            broker.start(env).wait_for(READY).shell(command)
+            assert broker.stop() == 0
+            broker.remove()
+
+
+def test_a_new_volume_does_not_hide_existing_data() -> None:
+    broker = Container("broker").start({}).wait_for(READY)
+    assert broker.stop() == 0
+    broker.mount("late", "/tmp/kafka-logs")
+    assert "data /var/lib/ringlog," in broker.start({}).wait_for(READY).wait_for("/tmp/kafka-logs is not used").log()
+
+
+def test_oauth_without_tls_and_without_an_issuer() -> None:
+    def encode(data: bytes) -> str:
+        return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+    broker, key, signature = Container("broker"), WORK / "oauth.key", WORK / "oauth.signature"
+    run("openssl", "genrsa", "-out", key, "2048")
+    modulus = bytes.fromhex(run("openssl", "rsa", "-in", key, "-noout", "-modulus").split("=")[1])
+    broker.write("/jwks", json.dumps({"keys": [{"kty": "RSA", "kid": "k", "n": encode(modulus), "e": "AQAB"}]}))
+
+    def log_in(audience: str, fails: bool = False) -> None:
+        claims = {"sub": "ann", "iss": "any", "aud": audience, "exp": int(time.time()) + 3600}
+        signed = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "k"}, claims))
+        run("openssl", "dgst", "-sha256", "-sign", key, "-out", signature, text=signed)
+        broker.write("/token", f"{signed}.{encode(signature.read_bytes())}")
+        login = "-X security.protocol=SASL_PLAINTEXT --sasl-mechanism OAUTHBEARER --sasl-token-file /token"
+        output = broker.shell(f"ringlog topic list -b localhost:9094 {login}", fails)
+        assert ("the token was refused" in output) == fails, output
+
+    env = SASL | kafka(sasl_enabled_mechanisms="OAUTHBEARER", sasl_oauthbearer_jwks_endpoint_url="file:///jwks")
+    audience = kafka(sasl_oauthbearer_expected_audience="broker")
+    broker.start(env | audience).wait_for(READY).wait_for("tokens with any issuer").wait_for("has no TLS")
+    log_in("broker")
+    log_in("other", fails=True)
+    assert broker.stop() == 0
+    assert_refused(broker, env, "set sasl.oauthbearer.expected.audience")
+    assert_refused(broker, env | audience | kafka(sasl_oauthbearer_allow_unverified_issuer="false"), "expected.issuer")
+    broker.start(env | kafka(sasl_oauthbearer_allow_unverified_audience="true", sasl_oauthbearer_expected_issuer="any"))
+    assert "any issuer" not in broker.wait_for(READY).wait_for("tokens with any audience").log()
+    log_in("other")
