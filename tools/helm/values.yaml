@@ -15,6 +15,11 @@ replicas: 3
 voters: 3
 # Refuses an upgrade or rollback that removes a broker before its decommission is complete.
 scaleDownCheck: true
+# If a broker is not stable, an upgrade or rollback replaces only the pods that can stop safely. It needs a Role.
+upgradeCheck:
+  enabled: true
+  # Helm fails if the brokers are not stable after this time. Keep it below Helm's --timeout.
+  waitSeconds: 180
 
 # Request one more core than shards. A CPU limit would stall all partitions of a throttled shard.
 shards: 2
@@ -66,11 +71,20 @@ tls:
   secret: ""
   # TLS between brokers: a Secret with ca.crt, and N.crt and N.key for each node id.
   peerSecret: ""
+  # cert-manager issues the certificates whose Secrets are not named above, and the registry's.
+  certManager:
+    enabled: false
+    # Issuers that provide ca.crt, such as {kind: ClusterIssuer, name: company}. By default the chart creates two CAs.
+    issuerRef: {}
+    # It must sign nothing else.
+    peerIssuerRef: {}
+    # Further DNS names and IP addresses by which clients reach the brokers or the registry.
+    extraHosts: []
 
 sasl:
-  # SCRAM and enforced ACLs: a Secret whose key `users` has NAME=PASSWORD lines. It needs tls.peerSecret.
+  # SCRAM and enforced ACLs: a Secret whose key `users` has NAME=PASSWORD lines. It needs TLS between brokers.
   secret: ""
-  # The super user. The scale-down check logs in with its password from the Secret.
+  # The super user. The hooks log in with its password from the Secret.
   admin: admin
 
 console:
@@ -88,6 +102,33 @@ console:
       memory: 128Mi
     limits:
       memory: 1Gi
+  podTemplate: {}
+
+# The schema registry, on port 8081 of the Service RELEASE-registry. With SASL, it requires logins.
+registry:
+  enabled: false
+  replicas: 2
+  # The registry's own user in sasl.secret. The default is sasl.admin.
+  user: ""
+  # Logins need HTTPS: a Secret with tls.crt and tls.key, tls.certManager, or a proxy of yours.
+  tlsSecret: ""
+  behindProxy: false
+  extraArgs: []
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+    limits:
+      memory: 1Gi
+  podTemplate: {}
+
+# Only brokers reach the peer port. The lists are a NetworkPolicy's `from`; an empty one admits the pods of this namespace.
+networkPolicy:
+  enabled: false
+  # For the Kafka port and the registry, such as [{namespaceSelector: {matchLabels: {team: shop}}}].
+  clients: []
+  # For metrics and health checks.
+  monitoring: []
 
 disruptionBudget:
   enabled: true
@@ -122,3 +163,6 @@ priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
 serviceAccountAnnotations: {}
+# Merged into the brokers' pod template, whose main container is `ringlog`. Maps are merged, and null removes a key.
+# List items with a mountPath or a name are merged by it, or appended. Other lists are replaced.
+podTemplate: {}

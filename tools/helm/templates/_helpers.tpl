@@ -1,3 +1,5 @@
+{{/* `helm upgrade --reuse-values` ignores new defaults, so the templates must work without the values that 0.4.0 lacks. */}}
+
 {{/* The DNS name of all brokers. Each pod has a name below it. */}}
 {{- define "ringlog.domain" -}}
 {{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc
@@ -36,9 +38,51 @@ securityContext:
     drop: [ALL]
 {{- end }}
 
+{{/* Takes a list of the root context and names in scripts/, which it joins into one script. Arguments can follow. */}}
+{{- define "ringlog.command" -}}
+- bash
+- -c
+- |
+  {{- range rest . }}{{ (first $).Files.Get (print "scripts/" .) | trim | nindent 2 }}{{ end }}
+- {{ last . }}
+{{- end }}
+
+{{/* The variables of scripts/login. Takes a list of the root context and the user. */}}
+{{- define "ringlog.loginEnv" }}
+{{- if include "ringlog.tlsSecret" (first .) }}
+- {name: CLIENT_CA, value: /mnt/ca/ca.crt}
+{{- end }}
+{{- if (first .).Values.sasl.secret }}
+- {name: CLIENT_USER, value: {{ quote (last .) }}}
+{{- end }}
+{{- end }}
+
+{{/* The Secret of the listeners' certificate. It is empty without TLS. */}}
+{{- define "ringlog.tlsSecret" -}}
+{{ if .Values.tls.secret }}{{ .Values.tls.secret }}{{ else if (.Values.tls.certManager).enabled }}{{ .Release.Name }}-server-tls{{ end }}
+{{- end }}
+
+{{- define "ringlog.hasPeerTls" -}}
+{{ if or .Values.tls.peerSecret (.Values.tls.certManager).enabled }}true{{ end }}
+{{- end }}
+
+{{- define "ringlog.issuesRegistryCertificate" -}}
+{{ if and (.Values.tls.certManager).enabled (not .Values.registry.tlsSecret) (not .Values.registry.behindProxy) }}true{{ end }}
+{{- end }}
+
+{{/* It is empty if the brokers advertise the addresses of their nodes. */}}
+{{- define "ringlog.outsideHost" -}}
+{{ .Values.outside.host | default (eq .Values.outside.type "PortForward" | ternary "localhost" "") }}
+{{- end }}
+
+{{/* The files of scripts/api. */}}
+{{- define "ringlog.apiVolume" -}}
+{name: api, projected: {sources: [{serviceAccountToken: {path: token}}, {configMap: {name: kube-root-ca.crt}}]}}
+{{- end }}
+
 {{/* The listeners' CA, without the brokers' key. */}}
 {{- define "ringlog.caVolume" -}}
-{name: ca, secret: {secretName: {{ quote .Values.tls.secret }}, items: [{key: ca.crt, path: ca.crt}]}}
+{name: ca, secret: {secretName: {{ include "ringlog.tlsSecret" . | quote }}, items: [{key: ca.crt, path: ca.crt}]}}
 {{- end }}
 
 {{/* The names of a broker's volumes, with spaces between them. */}}
@@ -47,7 +91,7 @@ data{{ range untilStep 1 (int .Values.storage.volumes) 1 }} data{{ . }}{{ end }}
 {{- end }}
 
 {{- define "ringlog.protocol" -}}
-{{ if .Values.sasl.secret }}SASL_{{ end }}{{ if .Values.tls.secret }}SSL{{ else }}PLAINTEXT{{ end }}
+{{ if .Values.sasl.secret }}SASL_{{ end }}{{ if include "ringlog.tlsSecret" . }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
 {{/* Independent of the replicas beyond the voters, so that scaling restarts no pod. */}}
@@ -64,11 +108,11 @@ ringlog.voters={{ range until (int (min .Values.voters .Values.replicas)) }}{{ i
 {{- if gt (int .Values.replicas) 1 }}
 ringlog.join={{ $domain }}:7000
 {{- end }}
-{{- if .Values.tls.secret }}
+{{- if include "ringlog.tlsSecret" . }}
 ringlog.tls.cert.file=/mnt/tls/tls.crt
 ringlog.tls.key.file=/mnt/tls/tls.key
 {{- end }}
-{{- if .Values.tls.peerSecret }}
+{{- if include "ringlog.hasPeerTls" . }}
 ringlog.peer.tls=require
 ringlog.peer.tls.ca.file=/mnt/peer-tls/ca.crt
 {{- end }}
