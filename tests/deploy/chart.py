@@ -1,60 +1,58 @@
-"""Installs the Helm chart, and runs the commands and files of its pods."""
+"""Installs the Helm chart with each of its features."""
 
-import json
-from collections.abc import Iterable
+import base64
 from typing import Any
 
-from containers import BINARY, PATIENCE_S, REPOSITORY, WORK, Container, eventually, run
-from kube import CHART, HELM, ZONE, Namespace, request
+from containers import BINARY, REPOSITORY, WORK, run
+from kube import CHART, HELM, ZONE, Namespace, api, request
+from release import Release
+
+SCHEMA = """-d '{"schema": "\\"string\\""}'"""
 
 
-def install(namespace: Namespace, values: dict[str, Any]) -> None:
-    config = {"ringlog.raft.profile": "dev", "ringlog.memory.total.bytes": 536870912}
-    config["ringlog.balance.disk.max.percent"] = 100
-    file = WORK / "values.json"
-    file.write_text(json.dumps({"shards": 1, "config": config} | values))
-    run(*HELM, "lint", "--strict", CHART, "-f", file)
-    run(*namespace.helm, "install", "ringlog", CHART, "-f", file)
+def peer_files(release: Release, ordinal: int) -> dict[str, str]:
+    """Asserts that a broker can read no key of another, and no token. Returns its peer files."""
+    main = release.broker(ordinal).main
+    found = run(*main.exec_line("find", "/mnt", "-name", "*.key", "-o", "-name", "token")).split()
+    assert sorted(found) == [f"/mnt/peer-tls/{ordinal}.key", "/mnt/tls/tls.key"], found
+    names = ("ca.crt", f"{ordinal}.crt", f"{ordinal}.key")
+    return {name: run(*main.exec_line("cat", f"/mnt/peer-tls/{name}")) for name in names}
 
 
-def brokers(namespace: Namespace) -> Any:
-    return namespace.get("statefulsets/ringlog", "apps")
-
-
-def start_brokers(namespace: Namespace, ordinals: Iterable[int]) -> list[Container]:
-    owner = brokers(namespace)
-    pods = [namespace.start_pod(owner, ordinal) for ordinal in ordinals]
-    [container] = owner["spec"]["template"]["spec"]["containers"]
-    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-    for pod in pods:
-        pod.wait_for("ringlog ready:")
-        for probe in (container["livenessProbe"]["httpGet"], container["readinessProbe"]["httpGet"]):
-            url = f"http://{pod.address}:{ports[probe['port']]}{probe['path']}"
-            pod.shell(f"curl -fsS --retry {PATIENCE_S} --retry-delay 1 {url}")
-    return pods
-
-
-def start_console(namespace: Namespace) -> Container:
-    return namespace.start_pod(namespace.get("deployments/ringlog-console", "apps"))
-
-
-def scale(namespace: Namespace, replicas: int) -> str | None:
-    return namespace.change("upgrade", "ringlog", CHART, "--reuse-values", f"--set=replicas={replicas}")
+def secret(release: Release, name: str, key: str) -> str:
+    return base64.b64decode(release.namespace.get(f"secrets/{name}")["data"][key]).decode()
 
 
 def test_lint_and_refused_values() -> None:
     run(*HELM, "lint", "--strict", CHART)
+    manager = "tls.certManager.enabled=true"
     for values, fix in {
-        "replicas=0": "at least 1",
-        "outside.type=Ingress": "LoadBalancer or NodePort",
+        "replicas=0": "want 1",
+        "replica=3": "'replica' not allowed",
+        "tls.peersecret=p": "'peersecret' not allowed",
+        "storage.size=100GB": "/storage/size",
+        "networkPolicy.clients[0].matchLabels.a=b": "'matchLabels' not allowed",
+        "podTemplate.containers[0].name=a": "'containers' not allowed",
+        "outside.type=Ingress": "'LoadBalancer', 'NodePort'",
         "outside.type=NodePort": "outside.allowInsecure",
         "outside.type=LoadBalancer,outside.host=one.example": "kafka-{id}",
         "sasl.secret=s": "set tls.peerSecret",
         "console.url=https://c.example": "set sasl.secret",
         "console.url=https://c.example,sasl.secret=s,tls.peerSecret=p": "console.behindProxy",
+        "registry.enabled=true,sasl.secret=s,tls.peerSecret=p": "set registry.tlsSecret",
+        f"{manager},tls.certManager.issuerRef.name=a,tls.certManager.peerIssuerRef.name=a": "another issuer",
+        f"{manager},sasl.secret=s,outside.type=NodePort": "tls.certManager.extraHosts",
         "config.num.partitions=6": "escape dots",
     }.items():
-        assert fix in run(*HELM, "template", CHART, "--set", values, fails=True), values
+        error = run(*HELM, "template", CHART, "--set", values, fails=True)
+        assert fix in error, f"{values}: {error}"
+
+
+def test_the_values_of_release_0_4_0_suffice() -> None:
+    """`helm upgrade --reuse-values` renders the templates without the defaults that were added since."""
+    added = ("upgradeCheck", "registry", "networkPolicy", "podTemplate", "tls.certManager", "console.podTemplate")
+    template = [*HELM, "template", "ringlog", CHART, "--set=console.enabled=true,tls.secret=t,tls.peerSecret=p"]
+    assert run(*template, "--set", ",".join(f"{it}=null" for it in added)) == run(*template)
 
 
 def test_the_pod_policy_is_enforced() -> None:
@@ -62,59 +60,144 @@ def test_the_pod_policy_is_enforced() -> None:
     assert "violates PodSecurity" in request(Namespace("policy").path("pods"), pod)[1]
 
 
+def test_overrides_of_the_pod_template() -> None:
+    env = [{"name": "OUTSIDE_HOST", "value": "other"}, {"name": "NEW", "value": "1"}]
+    main = {"name": "ringlog", "env": env, "readinessProbe": {"periodSeconds": 7}, "livenessProbe": None}
+    spec = {"containers": [main, {"name": "agent", "image": "agent"}], "tolerations": [{"key": "new"}]}
+    spec |= {"affinity": None, "terminationGracePeriodSeconds": 600, "securityContext": {"runAsUser": 1000660000}}
+    with Release("overrides") as release:
+        release.kubelet.unschedulable = {f"ringlog-{n}" for n in range(3)}
+        release.install({"podTemplate": {"spec": spec}, "tolerations": [{"key": "old"}]})
+        found = release.stateful_set()["spec"]["template"]["spec"]
+    main, agent = found["containers"]
+    assert agent["name"] == "agent" and "livenessProbe" not in main and "affinity" not in found
+    assert main["readinessProbe"]["periodSeconds"] == 7 and "exec" in main["readinessProbe"]
+    variables = {it["name"]: it.get("value") for it in main["env"]}
+    assert len(variables) == len(main["env"]) and "POD_NAME" in variables
+    assert (variables["OUTSIDE_HOST"], variables["NEW"]) == ("other", "1")
+    assert (found["terminationGracePeriodSeconds"], found["tolerations"]) == (600, [{"key": "new"}])
+    assert (found["securityContext"]["runAsUser"], found["securityContext"]["fsGroup"]) == (1000660000, 10001)
+
+
+def test_the_network_policy() -> None:
+    """No network plugin enforces it here, so the test evaluates its rules."""
+
+    def labels(component: str) -> dict[str, str]:
+        names = {"name": "ringlog", "instance": "ringlog", "component": component}
+        return {f"app.kubernetes.io/{key}": value for key, value in names.items()}
+
+    def selects(selector: Any, pod: dict[str, str]) -> bool:
+        return bool(selector.get("matchLabels", {}).items() <= pod.items())
+
+    def open_ports(source: dict[str, str], target: str) -> set[int]:
+        [policy] = [it["spec"] for it in policies.values() if selects(it["spec"]["podSelector"], labels(target))]
+        rules = [(it["ports"], it.get("from", [{"podSelector": {}}])) for it in policy["ingress"]]
+        allowed = [ports for ports, peers in rules if any(selects(it["podSelector"], source) for it in peers)]
+        return {it["port"] for ports in allowed for it in ports}
+
+    shop, prometheus = {"app": "shop"}, {"app": "prometheus"}
+    peers = {"clients": shop, "monitoring": prometheus}
+    policy: dict[str, Any] = {name: [{"podSelector": {"matchLabels": it}}] for name, it in peers.items()}
+    with Release("network") as release:
+        release.install({"networkPolicy": policy | {"enabled": True}, "registry": {"enabled": True}, "image": {}})
+        policies = release.namespace.all("networkpolicies", "networking.k8s.io")
+    assert open_ports(labels("broker"), "broker") == {7000, 9092, 9640}
+    for component in ("hook", "console", "registry"):
+        assert open_ports(labels(component), "broker") == {9092, 9640}
+    assert [open_ports(it, "broker") for it in (shop, prometheus, {})] == [{9092}, {9640}, set()]
+    assert [open_ports(it, "registry") for it in (shop, prometheus)] == [{8081}, set()]
+
+
 def test_scaling_down_needs_a_decommission() -> None:
-    namespace, client = Namespace("plain"), Container("client")
-    options = "-b ringlog-peers.plain.svc"
-    install(namespace, {"console": {"enabled": True}})
-    pods = start_brokers(namespace, range(3))
-    start_console(namespace).wait_for("#token=").shell("curl -fsS http://127.0.0.1:9680/")
-    assert "refused" in client.shell("bash -c ': < /dev/tcp/ringlog-0/9094'", fails=True)
-    before = brokers(namespace)["spec"]
-    budget = namespace.get("poddisruptionbudgets/ringlog", "policy")["spec"]
-    assert budget == {"maxUnavailable": 1, "selector": before["selector"]}
+    with Release("plain") as release:
+        client, options = release.client, release.options
+        release.install({"console": {"enabled": True}, "registry": {"enabled": True, "replicas": 1}})
+        release.await_brokers()
+        main = release.broker(0).main
+        run(*main.exec_line(*main.probe_command(main.spec["livenessProbe"])))
+        release.until("the console serves", lambda: "#token=" in release.await_pod("console").sandbox.log())
+        run(*release.await_pod("console").main.exec_line("curl", "-fsS", "http://127.0.0.1:9680/"))
+        release.await_pod("registry")
+        assert client.shell(f"curl -fsS ringlog-registry.plain.svc:8081/subjects/a/versions {SCHEMA}") == '{"id":1}'
+        assert "refused" in client.shell("bash -c ': < /dev/tcp/ringlog-0/9094'", fails=True)
+        before = release.uids(0, 1, 2)
 
-    assert scale(namespace, 4) is None
-    assert brokers(namespace)["spec"] == before | {"replicas": 4}, "scaling must restart no pod"
-    [added] = start_brokers(namespace, [3])
-    client.round_trip(options, 3)
-    assert "decommission 3" in str(scale(namespace, 3))
-    assert "decommission 3" in str(namespace.change("rollback", "ringlog", "1"))
-    assert brokers(namespace)["spec"]["replicas"] == 4
-    # Helm leaves a refused rollback pending, which blocks upgrades.
-    assert namespace.change("rollback", "ringlog", "2") is None
+        release.upgrade("replicas=4")
+        release.await_brokers()
+        client.round_trip(options, 3)
+        assert "decommission 3" in str(release.try_upgrade("replicas=3"))
+        assert release.helm("rollback", "ringlog", "1") and "decommission 3" in release.kubelet.jobs.log()
+        assert release.stateful_set()["spec"]["replicas"] == 4
+        # Helm leaves a refused rollback pending, which blocks upgrades.
+        assert release.helm("rollback", "ringlog", "2") is None
 
-    client.shell(f"ringlog cluster decommission 3 {options}")
-    assert scale(namespace, 3) is None
-    assert added.stop() == 0
-    added.remove()
-    eventually("broker 3 is unregistered", lambda: len(client.members(options)) == 3)
-    client.round_trip(options, 3)
+        client.shell(f"ringlog cluster decommission 3 {options}")
+        release.upgrade("replicas=3")
+        release.until("broker 3 is unregistered", lambda: len(client.members(options)) == 3)
+        client.round_trip(options, 3)
+        assert release.uids(0, 1, 2) == before, "scaling must restart no pod"
 
-    for pod in pods:
-        pod.stop("KILL")
-    assert "cannot check" in str(scale(namespace, 2))
-    assert scale(namespace, 3) is None
+        release.kubelet.unschedulable = {f"ringlog-{n}" for n in range(3)}
+        for name in release.kubelet.unschedulable:
+            release.namespace.delete(f"pods/{name}")
+        release.until("the cluster is down", lambda: not release.kubelet.unschedulable & release.pods.keys())
+        assert "cannot check" in str(release.try_upgrade("replicas=2"))
 
 
 def test_one_broker_with_a_node_port_grows_to_three() -> None:
-    namespace, client = Namespace("single"), Container("client")
-    options = "-b ringlog-peers.single.svc"
-    install(namespace, {"replicas": 1, "outside": {"type": "NodePort", "allowInsecure": True}})
-    pods = start_brokers(namespace, [0])
-    client.round_trip(options)
-    assert scale(namespace, 3) is None
-    pods += start_brokers(namespace, [1, 2])
-    client.shell(f"ringlog cluster add-voter 1 {options}; ringlog cluster add-voter 2 {options}")
-    client.round_trip(options, 3)
-    metadata = run("kcat", "-L", "-b", f"{pods[2].address}:9094")
-    for n, pod in enumerate(pods):
-        [port] = namespace.get(f"services/ringlog-{n}-outside")["spec"]["ports"]
-        assert f"broker {n} at {pod.address}:{port['nodePort']}" in metadata, metadata
+    with Release("single") as release:
+        client, options = release.client, release.options
+        release.install({"replicas": 1, "outside": {"type": "NodePort", "allowInsecure": True}})
+        release.await_brokers()
+        client.round_trip(options)
+        release.upgrade("replicas=3")
+        release.await_brokers()
+        client.shell(f"ringlog cluster add-voter 1 {options}; ringlog cluster add-voter 2 {options}")
+        client.round_trip(options, 3)
+        metadata = run("kcat", "-L", "-b", f"{release.broker(2).sandbox.address}:9094")
+        for n in range(3):
+            [port] = release.namespace.get(f"services/ringlog-{n}-outside")["spec"]["ports"]
+            assert f"broker {n} at {release.broker(n).sandbox.address}:{port['nodePort']}" in metadata, metadata
+
+
+def test_cert_manager_provides_for_a_new_broker() -> None:
+    with Release("issued") as release:
+        client = release.client
+        release.run_cert_manager()
+        release.namespace.create("secrets", "users", stringData={"users": "admin=a-long-secret\n"})
+        values = {"tls": {"certManager": {"enabled": True}}, "sasl": {"secret": "users"}}
+        release.install(values | {"registry": {"enabled": True, "replicas": 1}})
+        release.await_brokers()
+        before = release.uids(0, 1, 2)
+        assert secret(release, "ringlog-server-tls", "ca.crt") != peer_files(release, 0)["ca.crt"]
+        # The stand-in issues another certificate, as at a renewal.
+        old = peer_files(release, 0)
+        release.namespace.delete("secrets/ringlog-0-peer-tls")
+
+        release.upgrade("replicas=4")
+        release.await_brokers()
+        assert peer_files(release, 3)["3.key"] == secret(release, "ringlog-3-peer-tls", "tls.key")
+        client.write("/ca", secret(release, "ringlog-server-tls", "ca.crt"))
+        client.write("/password", "a-long-secret")
+        client.round_trip(f"{release.options} --tls-ca /ca --sasl-user admin --sasl-password-file /password", 4)
+
+        release.await_pod("registry")
+        register = f"curl -fsS --cacert /ca https://ringlog-registry.issued.svc:8081/subjects/a/versions {SCHEMA}"
+        assert "401" in client.shell(register, fails=True)
+        assert client.shell(f"{register} -u admin:a-long-secret") == '{"id":1}'
+        key = release.broker(0).volumes["peer-tls"] / "0.key"
+        release.until("broker 0 has its new key", lambda: key.read_text() != old["0.key"])
+        assert peer_files(release, 0)["0.crt"] == secret(release, "ringlog-0-peer-tls", "tls.crt")
+        assert release.uids(0, 1, 2) == before
 
 
 def test_all_features() -> None:
-    namespace, client, tls = Namespace("full"), Container("client"), WORK / "chart-tls"
-    domain = "ringlog-peers.full.svc"
+    with Release("full") as release:
+        use_all_features(release)
+
+
+def use_all_features(release: Release) -> None:
+    namespace, client, domain, tls = release.namespace, release.client, release.domain, WORK / "chart-tls"
     nodes = [f"--node=0={domain},*.{domain},*.kafka.example", "--node=1=ringlog-1", "--node=2=ringlog-2"]
     run(BINARY, "tls", "init", "--dir", tls, *nodes)
     peers = {f"{n}.{a}": f"node-{n}/peer.{b}" for n in range(3) for a, b in (("crt", "pem"), ("key", "key"))}
@@ -137,8 +220,10 @@ def test_all_features() -> None:
         "monitoring": {"podMonitor": True, "rules": rules, "dashboard": dashboard},
         "seccompProfile": "ringlog.json",
     }
-    install(namespace, values)
-    pods = start_brokers(namespace, range(3))
+    release.install(values)
+    release.await_brokers()
+    assert peer_files(release, 1)["1.key"] == (tls / "node-1/peer.key").read_text()
+    api(namespace.path("secrets/peers"), {"stringData": {"ca.crt": (tls / "peer-ca.pem").read_text() * 2}}, "PATCH")
 
     client.write("/ca", (tls / "ca.pem").read_text())
     client.write("/password", (tls / "users").read_text().split("admin=")[1])
@@ -150,17 +235,19 @@ def test_all_features() -> None:
     assert "enforce" in client.shell(f"ringlog acl mode {outside}")
     found = [(member["rack"], member["endpoint"]) for member in client.members(outside)]
     assert found == [(f"zone-{n}", f"b{n}.kafka.example:9094") for n in range(3)], found
-    assert (pods[0].root / "mnt/data1/data/VERSION").exists()
-    assert "decommission 2" in str(scale(namespace, 2))
+    assert (release.broker(0).volumes["data1"] / "data/VERSION").exists()
+    assert "decommission 2" in str(release.try_upgrade("replicas=2"))
 
-    address = start_console(namespace).wait_for(console).address
+    address = release.await_pod("console").sandbox.address
     client.shell(f"curl -fsS --cacert /ca --resolve {console}:{address} https://{console}/")
     container = namespace.get("deployments/ringlog-console", "apps")["spec"]["template"]["spec"]["containers"][0]
     for probe in (container["livenessProbe"]["httpGet"], container["readinessProbe"]["httpGet"]):
         client.shell(f"curl -fsSk {probe['scheme']}://{address}:9680{probe['path']}")
     monitor = namespace.get("podmonitors/ringlog", "monitoring.coreos.com")["spec"]
-    assert monitor["selector"] == brokers(namespace)["spec"]["selector"]
+    assert monitor["selector"] == release.stateful_set()["spec"]["selector"]
     assert "ringlog_raft_state" in client.shell("curl -fsS http://ringlog-0:9640/metrics")
     groups = namespace.get("prometheusrules/ringlog", "monitoring.coreos.com")["spec"]["groups"]
     assert sum("alert" in rule for group in groups for rule in group["rules"]) == rules.count("- alert:")
     assert namespace.get("configmaps/ringlog-dashboard")["data"]["ringlog.json"] == dashboard
+    ca = release.broker(1).volumes["peer-tls"] / "ca.crt"
+    release.until("broker 1 has the changed CA file", lambda: ca.read_text().count("BEGIN") == 2)
