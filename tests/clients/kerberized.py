@@ -14,7 +14,7 @@ from kdc import Kdc
 from secured import BINARY
 
 # Each listener with Kerberos, and its service name.
-SERVICES = {"MAIN": "kafka", "REAUTH": "kafka", "MAPPED": "kafka", "ROTATED": "rotated"}
+SERVICES = {"MAIN": "kafka", "REAUTH": "kafka", "MAPPED": "kafka", "ROTATED": "rotated", "RENUMBERED": "renumbered"}
 # Each may use only the topic of its name, and the groups with that prefix.
 USERS = ["alice", "bob"]
 RULES = "sasl.kerberos.principal.to.local.rules"
@@ -101,7 +101,7 @@ class Broker:
 @contextlib.contextmanager
 def kerberized_broker() -> Iterator[Broker]:
     with tempfile.TemporaryDirectory(prefix="ringlog-kerberos-") as name, Kdc(Path(name)).running() as kdc:
-        for principal in [*USERS, "admin", "kafka/localhost", "rotated/localhost", "other/localhost"]:
+        for principal in [*USERS, "admin", "other/localhost", *{f"{it}/localhost" for it in SERVICES.values()}]:
             kdc.add(principal)
         # A host's keytab often has the keys of several services.
         kdc.export("other/localhost", kdc.keytab("kafka"))

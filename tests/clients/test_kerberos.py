@@ -205,6 +205,18 @@ def key_changes(t: Case, broker: Broker) -> None:
 
 
 @kerberized
+def key_under_another_version(t: Case, broker: Broker) -> None:
+    """As in Java, the newest key serves a ticket whose key version is not in the keytab, but only once."""
+    kdc, service = broker.kdc, "renumbered/localhost"
+    for version in ("7", "300"):
+        kdc.admin("modprinc", "-kvno", version, service)
+        kdc.kinit("alice")
+        login = gss.Login("renumbered")
+        same(log_in(broker, login, "RENUMBERED"), ["alice"])
+        assert_refused(t, broker, login.token, "replay", "RENUMBERED")
+
+
+@kerberized
 def start_errors(t: Case, broker: Broker) -> None:
     """A broker that could accept no ticket does not start, and names the cause."""
     kdc, jaas = broker.kdc, "listener.name.main.gssapi.sasl.jaas.config"

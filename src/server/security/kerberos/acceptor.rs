@@ -2,6 +2,7 @@
 
 use super::gssapi::{self, Context, Credential, Name, Usage};
 use super::rules::Rules;
+use super::ticket::with_any_key_version;
 use crate::security::admission::Problem;
 use ringlog_machine::config::security::kerberos::{KerberosConfig, RULES};
 use ringlog_machine::security::sasl::{Failure, KerberosStep, NO_SECURITY_LAYER, allows_no_security_layer};
@@ -78,8 +79,7 @@ impl Acceptor {
         let keys = self
             .keys()
             .map_err(|error| (Problem::Keytab, Failure::kerberos("", WRONG_KEYTAB, &error.text)))?;
-        let mut context = Context::new();
-        let (principal, reply) = context.accept(&keys, token).map_err(|error| explain("", &error))?;
+        let (context, (principal, reply)) = accept(&keys, token).map_err(|error| explain("", &error))?;
         let user = self.rules.apply(&principal).map_err(|why| {
             let cause = format!("{RULES} gives the principal no user name");
             (Problem::Credentials, Failure::kerberos(&principal, &cause, &why))
@@ -96,6 +96,26 @@ impl Exchange {
             return Err((Problem::Credentials, Failure::kerberos(&self.user, cause, "use SASL_SSL")));
         }
         Ok(KerberosStep::Done { user: self.user })
+    }
+}
+
+/// Checks a client's first token. If the keytab lacks the ticket's key version, the newest key is tried, as in Java:
+/// `ktutil` and `ktpass` write the version that the operator gives them, which often is not the KDC's.
+fn accept(keys: &Credential, token: &[u8]) -> gssapi::Result<(Context, (String, Vec<u8>))> {
+    let attempt = |token: &[u8]| {
+        let mut context = Context::new();
+        context.accept(keys, token).map(|accepted| (context, accepted))
+    };
+    let has_code = |error: &gssapi::Error, code| error.code.wrapping_sub(ERROR_BASE) == code;
+    match attempt(token) {
+        Err(first) if has_code(&first, BAD_KEY_VERSION) => {
+            match with_any_key_version(token).map(|it| attempt(&it)) {
+                // With a wrong key, the missing version is the better explanation.
+                Some(Err(second)) if has_code(&second, BAD_INTEGRITY) => Err(first),
+                second => second.unwrap_or(Err(first)),
+            }
+        }
+        result => result,
     }
 }
 

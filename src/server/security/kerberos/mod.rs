@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `gssapi` | loads and calls the library |
 //! | `acceptor` | the broker's side |
+//! | `ticket` | the key version in a client's first token |
 //! | `initiator` | a command's side |
 //! | `rules` | `sasl.kerberos.principal.to.local.rules` |
 
@@ -20,6 +21,7 @@ pub(crate) mod acceptor;
 mod gssapi;
 pub mod initiator;
 mod rules;
+mod ticket;
 
 pub use rules::map_principal;
 
