@@ -174,7 +174,8 @@ impl<C> Changes<C> {
     }
 
     /// Refuses the commands that fail a check, so that the metadata machine does not see them.
-    pub(super) fn refuse(&mut self, check: impl Fn(&ConfigResource, &C) -> Result<(), ApiError>) {
+    #[doc(hidden)]
+    pub fn refuse(&mut self, check: impl Fn(&ConfigResource, &C) -> Result<(), ApiError>) {
         let mut open = self.resources.iter_mut().map(|(_, _, known)| known).filter(|known| known.is_none());
         self.commands.retain(|(resource, change)| {
             let known = open.next().expect("each command has its resource");

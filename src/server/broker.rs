@@ -144,10 +144,11 @@ impl Broker {
         let quorum = resolve_quorum(&options)?;
         security.audit =
             AuditLog::start(&security.config, &directories.audit_path(), options.node_id, metrics);
+        let reloader = security::start_reloader(&security)?;
+        security.reloads = reloader.requests();
         let settings = StaticSettings { file: settings(&options), broker: config, quorum };
         let node = make_node(&options, disk, security, peer_address, settings, sizing.shards);
         let node = Arc::new(NodeState { remote, ..node });
-        let reloader = security::start_reloader(&node.security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
         let metrics = Arc::new(all_metrics(&node));

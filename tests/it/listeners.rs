@@ -100,7 +100,7 @@ fn clients_neither_read_secrets_nor_change_security_settings() {
         MAP,
         "listeners",
         "super.users",
-        "ssl.keystore.location",
+        "ssl.client.auth",
         "listener.name.ssl.ssl.keystore.password",
         "sasl.oauthbearer.jwks.endpoint.url",
         "ringlog.bootstrap.user.file",

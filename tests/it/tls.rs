@@ -1,17 +1,20 @@
 //! TLS on client listeners and the HTTP port.
 
-use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest};
+use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::{AlterConfigsRequest, ApiVersionsRequest, FetchRequest, MetadataRequest};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::{Client, frame};
 use ringlog_tests::files::{contents, files, partition_folder};
-use ringlog_tests::requests::{fetch, produce, record};
+use ringlog_tests::requests::{Resource, fetch, produce, record};
 use ringlog_tests::tls::{Ca, Identity, connect, params};
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+const INVALID_CONFIG: i16 = 40;
+const INVALID_REQUEST: i16 = 42;
 const STORAGE_ERROR: i16 = 56;
 
 fn start(data: &Path, server: &Identity) -> Start {
@@ -155,6 +158,58 @@ fn changed_files_are_reloaded_unless_they_are_invalid() {
     assert!(!is_served(connect(&broker.address, &old, None)));
     assert_eq!(broker.metric("ringlog_tls_certificate_expiry_seconds"), 4_102_444_800.0);
     established.ping();
+}
+
+#[test]
+fn setting_the_unchanged_path_of_a_store_reloads_it() {
+    const KEYSTORE: &str = "listener.name.ssl.ssl.keystore.location";
+    const TRUSTSTORE: &str = "listener.name.ssl.ssl.truststore.location";
+    let (data, stores, old, new) = (folder(), folder(), Ca::new(), Ca::new());
+    let [keys, trust] = ["keys", "trust"].map(|name| stores.path().join(name).display().to_string());
+    let write_keys = |server: Identity| {
+        fs::write(&keys, [server.key, server.certificate].map(|path| fs::read(path).unwrap()).concat())
+            .unwrap();
+    };
+    write_keys(old.server());
+    fs::copy(old.path(), &trust).unwrap();
+    let broker = Start::new(data.path())
+        .args(&["--listen", "127.0.0.1:0", "--listen", "SSL://127.0.0.1:0"])
+        .set("ssl.keystore.location", &keys)
+        .set("ssl.truststore.location", &trust)
+        .set("ssl.client.auth", "required")
+        .set("ringlog.tls.reload.interval.ms", i32::MAX)
+        .ready();
+    let serves = |server: &Ca, client: &Ca| {
+        is_served(connect(&broker.listener("SSL"), server, Some(&client.client("a"))))
+    };
+    let set = |name: &str, path: &str| broker.client().alter(Resource::Broker, "1", &[(name, Some(path))]);
+    let replace = |validate_only: bool| {
+        let config =
+            AlterableConfig::default().with_name(TRUSTSTORE.into()).with_value(Some(trust.clone().into()));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(Resource::Broker as i8)
+            .with_resource_name("1".into())
+            .with_configs(vec![config]);
+        let request =
+            AlterConfigsRequest::default().with_resources(vec![resource]).with_validate_only(validate_only);
+        broker.client().call(&request, 2).responses[0].error_code
+    };
+
+    write_keys(new.server());
+    assert!(serves(&old, &old));
+    assert_eq!(set(KEYSTORE, &keys), 0);
+    assert!(serves(&new, &old) && !serves(&old, &old));
+
+    fs::copy(new.path(), &trust).unwrap();
+    assert_eq!(replace(true), 0);
+    assert!(!serves(&new, &new));
+    assert_eq!(replace(false), 0);
+    assert!(serves(&new, &new) && !serves(&new, &old));
+
+    fs::write(&trust, "damaged").unwrap();
+    assert_eq!([replace(true), set(TRUSTSTORE, &trust)], [INVALID_CONFIG; 2]);
+    assert_eq!(set(KEYSTORE, &trust), INVALID_REQUEST);
+    assert!(serves(&new, &new));
 }
 
 #[test]

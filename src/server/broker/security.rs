@@ -5,7 +5,7 @@ use super::listen::Taken;
 use super::peering;
 use crate::logging;
 use crate::security::Security;
-use crate::tls::{ReloadEvent, Reloader};
+use crate::tls::{PEER_PORT, ReloadEvent, Reloader};
 use ringlog_machine::config::Settings;
 use ringlog_machine::config::security::{
     ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive, kerberos,
@@ -140,7 +140,7 @@ fn default_advertised_host(listener: &ListenerConfig, bound: SocketAddr) -> Stri
 pub(super) fn start_reloader(security: &Security) -> Result<Reloader, String> {
     let clients =
         security.listeners.iter().filter_map(|l| Some((l.name.to_string(), l.tls.as_ref()?.certificates())));
-    let peer = security.peer_tls.iter().map(|tls| ("peer".to_owned(), tls.certificates()));
+    let peer = security.peer_tls.iter().map(|tls| (PEER_PORT.to_owned(), tls.certificates()));
     let http = security.http_tls.iter().map(|tls| ("http".to_owned(), tls.certificates()));
     let ports = clients.chain(peer).chain(http).collect();
     let metrics = Arc::clone(&security.metrics);

@@ -23,7 +23,7 @@ pub(crate) use listener::Listener;
 use crate::clock::monotonic_ns;
 use crate::runtime::pool::CryptoPool;
 use crate::telemetry::security::SecurityMetrics;
-use crate::tls::{PeerTls, ServerTls};
+use crate::tls::{PeerTls, ReloadRequests, ServerTls};
 use ringlog_machine::config::security::SecurityConfig;
 use ringlog_machine::config::{BrokerConfig, Layers, listener_limit};
 use std::sync::Arc;
@@ -35,6 +35,7 @@ pub(crate) struct Security {
     pub listeners: Vec<Arc<Listener>>,
     pub peer_tls: Option<Arc<PeerTls>>,
     pub http_tls: Option<Arc<ServerTls>>,
+    pub reloads: ReloadRequests,
     pub pool: CryptoPool,
     pub admission: admission::Admission,
     pub connection_rates: connection_rates::ConnectionRates,
@@ -55,6 +56,7 @@ impl Security {
         let peer_tls = config.peer_tls.as_ref().map(|peer| PeerTls::load(peer, node_id)).transpose()?;
         Ok(Security {
             http_tls: config.http_tls.as_ref().map(ServerTls::load).transpose()?,
+            reloads: ReloadRequests::default(),
             pool: CryptoPool::for_clients(),
             admission: admission::Admission::new(config.login_connections_max),
             connection_rates: connection_rates::ConnectionRates::new(config.quota_windows),

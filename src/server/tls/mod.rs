@@ -9,10 +9,12 @@
 //! | `https` | the HTTP client for everything except object stores |
 //! | `server`, `peer`, `client` | the configuration of a listener, of mutual TLS between brokers, and of a client |
 //! | `reload` | replaces a configuration when its files change |
+//! | `alter` | which ports an AlterConfigs request reloads |
 //! | `principal` | the subject of a client certificate, and `ssl.principal.mapping.rules` |
 //! | `stream` | the records of one connection |
 //! | `testing` | configurations for tests |
 
+pub(crate) mod alter;
 mod certificate;
 mod client;
 mod https;
@@ -31,6 +33,7 @@ pub use client::{client_config, trust_anchor_pem};
 pub(crate) use https::store_config;
 pub use https::{http_agent, http_agent_with};
 pub use peer::{PeerTls, node_uri};
+pub(crate) use reload::ReloadRequests;
 pub use reload::{ReloadEvent, Reloader};
 pub use server::ServerTls;
 pub use store::parse_jks;
@@ -46,6 +49,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// The name of the peer port's certificates. Those of client listeners are in upper case.
+pub(crate) const PEER_PORT: &str = "peer";
 /// The shortest time between two warnings of a [`FailureLog`].
 const WARNING_INTERVAL_MS: u64 = 10_000;
 /// The first byte of a TLS connection. No Kafka request, peer frame or HTTP request starts with it.

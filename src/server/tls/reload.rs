@@ -3,14 +3,20 @@
 use super::identity::Identity;
 use super::store::read_trusted;
 use super::trust::Trust;
+use crate::clock::monotonic_ms;
 use crate::logging;
+use crate::runtime::oneshot;
 use ringlog_machine::config::security::PemSource;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
+use std::collections::BTreeSet;
 use std::io;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+
+/// Requests that may wait for the thread. Further ones fail.
+const REQUESTS_MAX: usize = 64;
 
 /// Where the certificates and the key of a port are.
 pub(super) struct Sources {
@@ -87,6 +93,8 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
 trait Reload: Send + Sync {
     /// Returns whether the configuration has changed. After an error the old one stays.
     fn reload(&self) -> Result<bool, String>;
+    /// Returns the error that a reload would have.
+    fn validate(&self) -> Result<(), String>;
     fn expiry_s(&self) -> i64;
 }
 
@@ -99,6 +107,10 @@ impl<T: Clone + Send + 'static> Reload for Reloadable<T> {
         let config = (self.build)(self.sources.check(&contents)?)?;
         *self.lock() = (contents, config);
         Ok(true)
+    }
+
+    fn validate(&self) -> Result<(), String> {
+        (self.build)(self.sources.check(&self.sources.read()?)?).map(drop)
     }
 
     fn expiry_s(&self) -> i64 {
@@ -119,7 +131,30 @@ pub enum ReloadEvent<'a> {
 
 /// A thread that reloads certificates until this value is dropped.
 pub struct Reloader {
-    _stop: mpsc::Sender<()>,
+    requests: Arc<SyncSender<Request>>,
+}
+
+/// Requests reloads from a [`Reloader`], without keeping its thread alive.
+#[derive(Default)]
+pub(crate) struct ReloadRequests(Weak<SyncSender<Request>>);
+
+struct Request {
+    ports: BTreeSet<String>,
+    validate_only: bool,
+    result: oneshot::Sender<Result<(), String>>,
+}
+
+impl ReloadRequests {
+    /// Reloads these ports now, and returns the first error. Returns `None` if the reloader is busy or has stopped.
+    pub(crate) async fn reload(
+        &self,
+        ports: BTreeSet<String>,
+        validate_only: bool,
+    ) -> Option<Result<(), String>> {
+        let (result, received) = oneshot::channel();
+        self.0.upgrade()?.try_send(Request { ports, validate_only, result }).ok()?;
+        received.await.ok()
+    }
 }
 
 impl Reloader {
@@ -129,23 +164,56 @@ impl Reloader {
         interval_ms: u64,
         report: impl Fn(ReloadEvent<'_>) + Send + 'static,
     ) -> io::Result<Reloader> {
-        let (stop, stopped) = mpsc::channel();
+        let (requests, received) = mpsc::sync_channel(REQUESTS_MAX);
         for (name, certificates) in &ports {
             report(ReloadEvent::Loaded { port: name, expiry_s: certificates.0.expiry_s() });
         }
         if !ports.is_empty() {
-            std::thread::Builder::new().name("tls-reload".to_owned()).spawn(move || {
-                let mut errors = vec![None; ports.len()];
-                while stopped.recv_timeout(Duration::from_millis(interval_ms))
-                    == Err(RecvTimeoutError::Timeout)
-                {
-                    for ((name, certificates), last_error) in ports.iter().zip(&mut errors) {
-                        *last_error = reload(name, certificates, last_error.as_ref(), &report);
-                    }
-                }
-            })?;
+            let run = move || run(&ports, interval_ms, &received, &report);
+            std::thread::Builder::new().name("tls-reload".to_owned()).spawn(run)?;
         }
-        Ok(Reloader { _stop: stop })
+        Ok(Reloader { requests: Arc::new(requests) })
+    }
+
+    pub(crate) fn requests(&self) -> ReloadRequests {
+        ReloadRequests(Arc::downgrade(&self.requests))
+    }
+}
+
+/// Reloads all ports at each interval, and some of them on request.
+fn run(
+    ports: &[(String, Certificates)],
+    interval_ms: u64,
+    requests: &Receiver<Request>,
+    report: &impl Fn(ReloadEvent<'_>),
+) {
+    let (mut errors, mut checked_ms) = (vec![None; ports.len()], monotonic_ms());
+    loop {
+        let wait_ms = interval_ms.saturating_sub(monotonic_ms() - checked_ms);
+        let request = match requests.recv_timeout(Duration::from_millis(wait_ms)) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            received => received.ok(),
+        };
+        let is_due = request.is_none() || wait_ms == 0;
+        let mut result = Ok(());
+        for ((name, certificates), last_error) in ports.iter().zip(&mut errors) {
+            let requested = request.as_ref().filter(|request| request.ports.contains(name));
+            if is_due || requested.is_some_and(|request| !request.validate_only) {
+                *last_error = reload(name, certificates, last_error.as_ref(), report);
+            }
+            result = result.and(match requested {
+                Some(Request { validate_only: true, .. }) => certificates.0.validate(),
+                Some(_) => last_error.clone().map_or(Ok(()), Err),
+                None => Ok(()),
+            });
+        }
+        if is_due {
+            checked_ms = monotonic_ms();
+        }
+        if let Some(request) = request {
+            // The client may have disconnected.
+            let _ = request.result.send(result);
+        }
     }
 }
 

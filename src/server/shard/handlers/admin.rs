@@ -6,6 +6,7 @@ use crate::runtime::task;
 use crate::shard::memory::Held;
 use crate::shard::{PROPOSAL_MS, access, controller, quotas};
 use crate::telemetry::levels;
+use crate::tls::alter::{Given, Receiver};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::alter_configs::Changes;
@@ -15,7 +16,10 @@ use ringlog_api::{
 };
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::directories::DirectoryState;
-use ringlog_machine::metadata::{ApiError, Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply};
+use ringlog_machine::metadata::{
+    AlterOp, ApiError, Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply,
+};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The least time that a metadata change gets, in ms: a client that sends a timeout of 0 still wants the change made.
@@ -149,6 +153,8 @@ pub(super) async fn alter_configs(
         &mut changes,
         (call.shard.shared.node_id, &data_paths(call, &call.shard.image())),
     );
+    reload_certificates(call, &mut changes, request.validate_only, |(name, value)| (name, value.as_deref()))
+        .await;
     let command = alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
     alter_groups(call, changes.group_command(true, request.validate_only), &mut changes).await;
@@ -166,10 +172,43 @@ pub(super) async fn incremental_alter_configs(
         &mut changes,
         (call.shard.shared.node_id, &data_paths(call, &call.shard.image())),
     );
+    reload_certificates(call, &mut changes, request.validate_only, |change| {
+        (&change.name, change.value.as_deref().filter(|_| change.op == AlterOp::Set))
+    })
+    .await;
     let command = incremental_alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
     alter_groups(call, changes.group_command(false, request.validate_only), &mut changes).await;
     incremental_alter_configs::reply(changes, results)
+}
+
+/// Reloads the stores whose paths the request sets, and takes those settings out of `changes`.
+async fn reload_certificates<C>(
+    call: &Call,
+    changes: &mut Changes<Vec<C>>,
+    validate_only: bool,
+    view: fn(&C) -> Given<'_>,
+) {
+    let node = &call.shard.shared;
+    let receiver =
+        Receiver { node_id: node.node_id, security: &node.security.config, settings: &node.settings.file };
+    let (mut ports, mut errors) = (BTreeSet::new(), BTreeMap::new());
+    for (resource, settings) in &mut changes.commands {
+        match receiver.take_reloads(resource, settings, view) {
+            Ok(named) => ports.extend(named),
+            Err(error) => _ = errors.insert(resource.clone(), error),
+        }
+    }
+    if !ports.is_empty() {
+        let error = match node.security.reloads.reload(ports, validate_only).await {
+            Some(result) => result.err().map(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why)),
+            None => {
+                Some(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, "Too many reloads are waiting; try again."))
+            }
+        };
+        errors.extend(error.map(|error| (ConfigResource::Broker(node.node_id), error)));
+    }
+    changes.refuse(|resource, _| errors.get(resource).cloned().map_or(Ok(()), Err));
 }
 
 /// The result for each resource of the command. There is no command if planning refused every resource.
