@@ -65,6 +65,14 @@ fn page_bytes() -> u64 {
     system_value(libc::_SC_PAGESIZE).expect("every system has a page size")
 }
 
+/// The size of a transparent huge page: 2 MiB with pages of 4 KiB, 32 MiB with 16 KiB, and 512 MiB with 64 KiB.
+fn huge_page_bytes() -> u64 {
+    let reported = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size").ok();
+    let reported = reported.and_then(|text| text.trim().parse().ok()).filter(|bytes| *bytes > 0);
+    // It replaces one page of page table entries, which have 8 bytes each.
+    reported.unwrap_or_else(|| page_bytes() / 8 * page_bytes())
+}
+
 /// The host's physical memory; unlimited if the kernel does not report it.
 fn ram_bytes() -> u64 {
     let pages = system_value(libc::_SC_PHYS_PAGES).filter(|pages| *pages > 0);

@@ -5,7 +5,7 @@ use crate::control::start::{DataFolder, Peering};
 use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::backend::Backend;
-use crate::host::locked::{self, Reserved};
+use crate::host::locked::{self, REGISTERED_BYTES, Reserved};
 use crate::host::sizing::Sizing;
 use crate::host::topology::{PINNED_CPUS_MIN, Topology, stored_shards};
 use crate::host::write_lock;
@@ -26,8 +26,6 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use uuid::Uuid;
 
-/// Memory of each executor that the kernel knows beforehand, for WAL commits.
-const REGISTERED_BYTES: usize = 8 << 20;
 /// Bytes of one WAL file at most.
 const WAL_FILE_BYTES: u64 = 64 << 20;
 /// The WALs of one directory take at most this many times `wal.max.bytes`, because one drive has to replay them all.

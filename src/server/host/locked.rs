@@ -8,16 +8,31 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// glommio starts no executor under a lower limit, not even for root.
 pub(super) const LIMIT_BYTES_MIN: u64 = 512 << 10;
-/// Pages for one executor's rings. glommio's three use four pages each; the rest is for a shard's own ring, or short-lived probes.
-const RING_PAGES: u64 = 16;
-/// The most that one executor registers: 8 MiB in up to five huge pages, charged once for each ring.
-const REGISTERED_BYTES_MAX: u64 = 3 * (10 << 20);
+/// Memory of each executor that the kernel knows beforehand, for WAL commits.
+pub(crate) const REGISTERED_BYTES: usize = 8 << 20;
+/// The rings that glommio creates for an executor. The kernel charges the registered buffers once for each.
+const GLOMMIO_RINGS: u64 = 3;
+/// The two mappings of one of those: the submission entries, and the queues with the completion entries.
+const GLOMMIO_RING_BYTES: [u64; 2] = [8 << 10, 5 << 10];
+/// The same for a shard's own ring.
+const OWN_RING_BYTES: [u64; 2] = [4 << 10, 5 << 10];
 /// How to raise the limit.
 pub(crate) const FIX: &str = "raise it with `ulimit -l` or LimitMEMLOCK= in the service unit";
 
 /// The locked memory for the rings of so many executors.
 pub(super) fn ring_bytes(executors: u64) -> u64 {
-    executors.saturating_mul(RING_PAGES * super::page_bytes())
+    executors.saturating_mul(executor_ring_bytes(super::page_bytes()))
+}
+
+/// The kernel charges each mapping in whole pages. One more page is for short-lived probes.
+fn executor_ring_bytes(page_bytes: u64) -> u64 {
+    let pages = |mappings: [u64; 2]| mappings.iter().map(|bytes| bytes.div_ceil(page_bytes)).sum::<u64>();
+    (GLOMMIO_RINGS * pages(GLOMMIO_RING_BYTES) + pages(OWN_RING_BYTES) + 1) * page_bytes
+}
+
+/// The most that one executor is charged for its registered buffers: every huge page that they touch, in full.
+fn registered_bytes_max(huge_page_bytes: u64) -> u64 {
+    GLOMMIO_RINGS * ((REGISTERED_BYTES as u64).div_ceil(huge_page_bytes) + 1) * huge_page_bytes
 }
 
 /// The hard limit, to which the broker raises the soft one.
@@ -45,7 +60,7 @@ impl Reserved {
     /// everything, or cannot be changed.
     pub(crate) fn for_rings(later: usize, executors: usize) -> Option<Reserved> {
         let hard = limit();
-        if hard / executors as u64 >= REGISTERED_BYTES_MAX + ring_bytes(1) {
+        if hard / executors as u64 >= registered_bytes_max(super::huge_page_bytes()) + ring_bytes(1) {
             return None;
         }
         let soft = hard.saturating_sub(ring_bytes(later as u64)).max(LIMIT_BYTES_MIN);
@@ -70,5 +85,16 @@ pub(crate) fn exhausted() -> String {
             "the locked memory limit of {} KiB, which all processes of this user share, is exhausted: {FIX}",
             limit / 1024
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_charges_follow_the_page_size() {
+        assert_eq!([4, 16, 64].map(|kib| executor_ring_bytes(kib << 10) >> 10), [64, 144, 576]);
+        assert_eq!([2, 32, 512].map(|mib| registered_bytes_max(mib << 20) >> 20), [30, 192, 3072]);
     }
 }

@@ -35,9 +35,9 @@ const SHARD_BYTES: u64 = 28 * MIB;
 /// The default shard count gives each shard at least this much. Smaller shards would mostly wait for their budgets.
 const SHARD_BYTES_WANTED: u64 = 128 * MIB;
 
-/// Shards with less memory than this run without transparent huge pages. Partly used huge pages added 40 % to the resident
-/// memory of two small shards under load.
-const HUGE_PAGES_FROM_BYTES: u64 = 512 * MIB;
+/// Shards whose memory holds fewer huge pages than this run without them. Partly used huge pages of 2 MiB added 40 % to the
+/// resident memory of two small shards under load.
+const HUGE_PAGES_PER_SHARD_MIN: u64 = 256;
 
 /// A cache or budget of each shard.
 struct Part {
@@ -302,8 +302,8 @@ impl Plan {
             .saturating_add(self.shared)
     }
 
-    pub(super) fn affords_huge_pages(&self) -> bool {
-        self.total.room_for_each(self.shards, self.shared) >= HUGE_PAGES_FROM_BYTES
+    pub(super) fn affords_huge_pages(&self, huge_page_bytes: u64) -> bool {
+        self.total.room_for_each(self.shards, self.shared) / huge_page_bytes >= HUGE_PAGES_PER_SHARD_MIN
     }
 
     /// A warning if the plan leaves less than a quarter of the total free, with its fix.
@@ -358,7 +358,7 @@ mod tests {
             let mut settings = Settings::new();
             assert!(total(mib).shards_max(&settings) >= shards as u64);
             let plan = Plan::new(total(mib), shards, &settings).unwrap();
-            assert!(plan.affords_huge_pages());
+            assert!(plan.affords_huge_pages(2 * MIB) && !plan.affords_huge_pages(32 * MIB));
             plan.apply(&mut settings);
             assert_eq!(settings.keys().collect::<Vec<_>>(), [BACKLOG_CACHE, TOTAL], "{mib} MiB");
         }

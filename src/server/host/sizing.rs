@@ -79,7 +79,7 @@ impl Sizing {
     /// No thread can be started.
     pub(crate) fn apply(&self, settings: &mut Settings) -> Result<(), String> {
         self.memory.apply(settings);
-        if !self.memory.affords_huge_pages() {
+        if !self.memory.affords_huge_pages(super::huge_page_bytes()) {
             // If the kernel refuses, the free quarter of the total has to cover them.
             let _ = rustix::thread::disable_transparent_huge_pages(true);
         }
