@@ -29,7 +29,7 @@ use std::sync::{Arc, mpsc};
 /// Runs a broker until it receives a signal to stop.
 pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     let Resolved { command: StartCommand { args, ephemeral, console, registry, .. }, settings, notices } =
-        resolve(command, std::env::vars_os(), addresses::host_name).map_err(report)?;
+        resolve(command, std::env::vars_os(), host::name::HostNames::look_up).map_err(report)?;
     if let Some(cores) = &args.cores {
         // Before any thread starts: those that are not pinned stay there too.
         host::stay_on(&cores.0).map_err(|e| Failure::usage(format!("--cores: {e}")))?;

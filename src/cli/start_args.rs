@@ -17,7 +17,7 @@ pub struct StartArgs {
     #[arg(long, value_name = "[NAME://]HOST:PORT", default_value = "127.0.0.1:9092")]
     #[arg(action = ArgAction::Append, value_parser = listeners)]
     pub listen: String,
-    /// Address advertised to a listener's clients; repeatable [default: the listen address, or the host name with --listen :PORT]
+    /// Address advertised to a listener's clients; repeatable [default: the listen address, or for a wildcard the canonical host name]
     #[arg(long, value_name = "[NAME://]HOST:PORT", action = ArgAction::Append, value_parser = listeners)]
     pub advertise: Option<String>,
     /// Listener for metrics and health checks, or `off`

@@ -290,14 +290,14 @@ fn all_metrics(node: &Arc<NodeState>) -> Metrics {
 }
 
 fn start_http(
-    listener: TcpListener,
+    (listener, address): (TcpListener, SocketAddr),
     node: &Arc<NodeState>,
     metrics: &Arc<Metrics>,
 ) -> Result<HttpServer, String> {
     let metrics = Arc::clone(metrics);
     let source: Arc<dyn Source> =
         Arc::new(health::Health { node: Arc::clone(node), metrics, has_synced: false.into() });
-    http::serve_with(listener, source, node.security.http_tls.clone())
+    http::serve_with(listener, address, source, node.security.http_tls.clone())
         .map_err(|e| format!("cannot start the HTTP server: {e}"))
 }
 

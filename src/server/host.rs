@@ -10,6 +10,8 @@ pub mod file_system;
 pub(crate) mod locked;
 pub(crate) mod memory;
 #[doc(hidden)]
+pub mod name;
+#[doc(hidden)]
 pub mod sizing;
 #[doc(hidden)]
 pub mod syscalls;

@@ -25,6 +25,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
+use crate::address::unmapped;
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::tls::{FailureLog, HANDSHAKE_RECORD, HandshakeError, ServerTls};
@@ -147,7 +148,9 @@ async fn accept(listener: tokio::net::TcpListener, shared: &Arc<Shared>) {
                 let shared = Arc::clone(shared);
                 tokio::spawn(async move {
                     let deadline = Deadline::default();
-                    if let Err(error) = serve(stream, peer, &shared, &deadline).or(deadline.passed()).await {
+                    if let Err(error) =
+                        serve(stream, unmapped(peer), &shared, &deadline).or(deadline.passed()).await
+                    {
                         logging::debug!(%error, "HTTP connection ended early");
                     }
                     drop(slot);

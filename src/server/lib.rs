@@ -3,6 +3,8 @@
 // `eprintln!` panics where standard error cannot be written; `telemetry::stderr` does not.
 #![deny(clippy::print_stderr)]
 
+#[doc(hidden)]
+pub mod address;
 pub mod broker;
 pub mod clock;
 pub mod config;

@@ -5,6 +5,7 @@ import sys
 import time
 import traceback
 
+import addresses
 import chart
 import containers
 import disruptions
@@ -15,7 +16,7 @@ import kafka_tools
 assert os.getpid() == 1, "start this with tests/deploy/run"
 containers.prepare()
 passed = failed = 0
-for module in (image, image_hosts, kafka_tools, chart, disruptions):
+for module in (image, image_hosts, kafka_tools, addresses, chart, disruptions):
     for function, test in vars(module).items():
         name = f"{module.__name__}.{function}"
         if not function.startswith("test_") or not any(part in name for part in sys.argv[1:] or [""]):

@@ -308,8 +308,11 @@ fn options_that_do_not_fit_together() {
     );
     let twice = format!("{other},{other}");
     misused(Start::new(&path).args(&port).args(&["--voters", &twice]), "--voters lists a node id twice");
-    misused(Start::new(&path).args(&["--listen", "0.0.0.0:0"]), "with --advertise HOST:PORT");
-    misused(Start::new(&path).args(&["--peer-listen", "[::]:0"]), "with --peer-advertise HOST:PORT");
+    misused(Start::new(&path).args(&["--advertise", "0.0.0.0:0"]), "with --advertise HOST:PORT");
+    misused(
+        Start::new(&path).args(&port).args(&["--peer-advertise", "[::]:0"]),
+        "with --peer-advertise HOST:PORT",
+    );
     assert!(!path.exists(), "nothing was written");
 }
 

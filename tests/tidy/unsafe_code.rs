@@ -16,6 +16,7 @@ const MAY: &[(&str, &str)] = &[
     ("storage/src/prefetch.rs", "the prefetch instruction has no safe form"),
     ("src/cli/bench/sweep/process.rs", "signals child processes, also when their parent dies"),
     ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
+    ("src/server/host/name.rs", "std's getaddrinfo does not return the canonical name"),
     (
         "src/server/host/syscalls.rs",
         "tries system calls in a forked child, to find those that seccomp blocks; sets time slices",

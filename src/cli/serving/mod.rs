@@ -11,7 +11,7 @@ pub(crate) mod bodies;
 pub(crate) mod headers;
 pub(crate) mod logins;
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,6 +31,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{print_json, print_line};
 use ringlog_client::stop;
 use ringlog_machine::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
+use ringlog_server::address;
 use ringlog_server::tls::{Reloader, ServerTls};
 
 /// How often the certificate is checked for a change.
@@ -71,7 +72,7 @@ pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
     if address.starts_with(':') {
         address.insert_str(0, "0.0.0.0");
     }
-    let found = address.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
+    let found = address::resolve(&address).ok().and_then(|found| found.first().copied());
     found.ok_or_else(|| format!("the host name of `{text}` does not resolve"))
 }
 
@@ -90,7 +91,7 @@ impl ServeArgs {
         // Each session has connections of its own. If this fails, fewer sessions fit.
         let _ = getrlimit(RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(RLIMIT_NOFILE, hard, hard));
         let tls = self.server_tls().map_err(Failure::failed)?;
-        let listener = TcpListener::bind(listen).map_err(|error| {
+        let (listener, address) = address::listen(listen).map_err(|error| {
             let flag = if self.beside_broker { name } else { "listen" };
             Failure::failed(format!("cannot listen on {listen}: {error}; set another address with --{flag}"))
         })?;
@@ -103,7 +104,7 @@ impl ServeArgs {
         }
         let process = Process {
             name,
-            address: listener.local_addr().map_err(failed)?,
+            address,
             stop,
             stopped,
             _reloader: Reloader::start(certificates, RELOAD_MS, |_| ()).map_err(failed)?,

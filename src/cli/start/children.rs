@@ -1,7 +1,7 @@
 //! `ringlog start --console` and `--registry`. Each is a child process, so its bugs and its allocations stay out of the broker.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{ChildStdin, Command, Stdio};
 
 use crate::serving::{CHILD_ADVICE, listen_address};
@@ -9,6 +9,7 @@ use crate::start_args::LogFormat;
 use crate::{console, registry};
 use ringlog_client::client::bracketed;
 use ringlog_machine::config::security::{ListenerConfig, Mechanism, Protocol};
+use ringlog_server::address::listen;
 use ringlog_server::broker::Broker;
 use ringlog_server::logging;
 use ringlog_server::tls::trust_anchor_pem;
@@ -85,12 +86,11 @@ impl Parent<'_> {
             ));
         }
         // The console needs the port now, and must not send passwords to another program that has it.
-        let mut address =
-            TcpListener::bind(address).and_then(|probe| probe.local_addr()).map_err(|error| {
-                io::Error::other(format!(
-                    "cannot listen on {address}: {error}; set another address with --registry"
-                ))
-            })?;
+        let mut address = listen(address).map(|(_probe, bound)| bound).map_err(|error| {
+            io::Error::other(format!(
+                "cannot listen on {address}: {error}; set another address with --registry"
+            ))
+        })?;
         let mut command = self.command(&["registry", "serve"], address)?;
         command.args(is_exposed.then_some("--allow-anonymous"));
         if let Some(sasl) = self.listener.sasl.as_ref().filter(|_| !self.has_properties) {
@@ -107,11 +107,7 @@ impl Parent<'_> {
         }
         self.spawn("registry", command)?;
         if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() {
-                Ipv4Addr::LOCALHOST.into()
-            } else {
-                Ipv6Addr::LOCALHOST.into()
-            });
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
         Ok(address)
     }

@@ -12,7 +12,7 @@ const UNNAMED: &str = "PLAINTEXT";
 #[derive(Debug)]
 pub(super) struct Listener {
     /// In upper case.
-    name: String,
+    pub(super) name: String,
     pub(super) bind: String,
     pub(super) advertised: Option<String>,
 }

@@ -9,7 +9,7 @@
 //! | `process.roles` and no quorum | is a cluster of its own, with a warning |
 //! | `zookeeper.connect` and no quorum | is a cluster of its own; refused unless ZooKeeper is on this host |
 
-use super::addresses::{HostName, is_localhost, split};
+use super::addresses::{HostName, is_localhost, is_wildcard, split};
 use super::flags::Chosen;
 use super::notice::Notice;
 use crate::start_args::StartArgs;
@@ -114,11 +114,11 @@ fn is_own(args: &StartArgs, address: &str, host_name: HostName) -> bool {
     if args.peer_advertise.as_deref().map(split).is_some_and(|own| is_host(own.0) && own.1 == port) {
         return true;
     }
-    let is_wildcard = ["", "0.0.0.0", "[::]"].contains(&bound);
+    let is_wildcard = args.peer_listen.as_deref().is_some_and(is_wildcard);
     let is_this_machine = || {
         is_localhost(host)
             || args.advertise.as_deref().is_some_and(|own| is_host(split(own).0))
-            || host_name().is_some_and(|name| is_host(&name))
+            || host_name().is_some_and(|names| is_host(&names.short) || is_host(&names.canonical))
     };
     port == bound_port && (is_host(bound) || (is_wildcard && is_this_machine()))
 }

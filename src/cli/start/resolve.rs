@@ -78,7 +78,7 @@ pub(super) fn resolve(
         let args = &mut command.args;
         let mut clients = listeners::pair(args, &chosen, &mut flag_problems);
         notices.extend(quorum::translate(args, &chosen, &entries, host_name, &mut flag_problems));
-        addresses::complete(args, &mut clients, host_name, &mut notices);
+        addresses::complete(args, &mut clients, &checked.settings, host_name, &mut notices);
         notices.extend(loopback_only(&command, &chosen));
         checked.settings.extend(listeners::settings(&clients));
     }
@@ -196,8 +196,6 @@ fn locate(chosen: &Chosen, message: String) -> Problem {
     let Some((_, flag, kafka)) = named else { return Origin::CommandLine.problem(message) };
     // If the flag is not set, these made it necessary.
     let causes: &[&str] = match flag {
-        "advertise" => &["listen"],
-        "peer-advertise" => &["peer-listen"],
         "peer-listen" => &["voters", "join"],
         _ => &[],
     };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::start_args::{LogFormat, StartArgs};
 use clap::{Args, FromArgMatches};
+use ringlog_server::host::name::HostNames;
 
 /// The single-node file that Kafka 4 ships, shortened.
 const SINGLE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
@@ -26,7 +27,7 @@ fn run(file: &str, variables: &str, flags: &str) -> Result<Resolved, Refused> {
     let variables = variables.split_whitespace().filter_map(|pair| pair.split_once('='));
     let variables = variables.map(|(name, value)| (format!("RINGLOG_{name}").into(), value.into()));
     let variables = variables.chain([("RINGLOG_CONFIG".into(), path.into())]);
-    resolve(command(flags), variables, || Some("b".to_owned()))
+    resolve(command(flags), variables, || Some(HostNames::new("b", "b")))
 }
 
 fn args(file: &str, variables: &str, flags: &str) -> StartArgs {
@@ -163,7 +164,11 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     assert_refused("config.providers=env\nlog.dirs=${env:DATA}", 2, "set config.providers.env.class");
     assert_refused("node.id=${env:ID}", 1, "names no provider");
     assert_refused("log.dirs=/a\t# data", 1, "no trailing comments");
-    assert_refused("listeners=PLAINTEXT://0.0.0.0:9092", 1, "--advertise is advertised.listeners in a file");
+    assert_refused(
+        "advertised.listeners=PLAINTEXT://0.0.0.0:9092",
+        1,
+        "--advertise is advertised.listeners in a file",
+    );
     assert_refused("listeners=PLAINTEXT://h", 1, "HOST:PORT");
     assert_refused("zookeeper.connect=zk1:2181,zk2:2181/kafka", 1, "does not use ZooKeeper");
     assert_refused("retention.ms=7d", 1, "its default for all topics is log.retention.ms");
@@ -241,7 +246,11 @@ fn listeners_repeat_and_pair_by_name() {
     let only = run(&format!("{map}listeners=IN://:1"), "ADVERTISE=x:4", "").unwrap();
     assert_eq!(only.settings["advertised.listeners"], "IN://x:4");
     assert_refused("advertised.listeners=SSL://x:4", 1, "there is no listener SSL");
-    assert_refused(&format!("{map}listeners=IN://h:1,OUT://0.0.0.0:2"), 2, "cannot connect to 0.0.0.0");
+    assert_refused(
+        &format!("{map}advertised.listeners=OUT://0.0.0.0:2\nlisteners=IN://h:1,OUT://0.0.0.0:2"),
+        2,
+        "cannot connect to 0.0.0.0",
+    );
     assert_refused("\nlisteners=SSL://h:1", 2, "has no certificate");
 }
 
@@ -297,6 +306,26 @@ fn an_address_without_a_host_listens_everywhere_and_advertises_the_host_name() {
     let nameless = resolve(command("--listen :9092"), [], || None).unwrap();
     assert_eq!(nameless.command.args.advertise.as_deref(), Some("localhost:9092"));
     assert_eq!(nameless.notices, [Notice::NoHostName { flag: "--advertise" }]);
+}
+
+#[test]
+fn every_wildcard_advertises_the_canonical_name_unless_the_principal_has_the_short_one() {
+    let advertised = |flags: &str, jaas: Option<String>| {
+        let variables = jaas.map(|jaas| ("RINGLOG_SASL_JAAS_CONFIG".into(), jaas.into()));
+        let args =
+            resolve(command(flags), variables, || Some(HostNames::new("b", "b.test"))).unwrap().command.args;
+        [args.advertise, args.peer_advertise].map(Option::unwrap_or_default)
+    };
+    for host in ["", "0.0.0.0", "[::]"] {
+        let flags = format!("--listen {host}:1 --peer-listen {host}:2");
+        assert_eq!(advertised(&flags, None), ["b.test:1", "b.test:2"]);
+    }
+    for host in ["b", "b.test"] {
+        let module = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab=k";
+        let jaas = format!("{module} principal=\"kafka/{host}@TEST\";");
+        let flags = "--listen SASL_PLAINTEXT://:1 --set sasl.enabled.mechanisms=GSSAPI";
+        assert_eq!(advertised(flags, Some(jaas))[0], format!("{host}:1"));
+    }
 }
 
 #[test]

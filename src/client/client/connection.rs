@@ -4,7 +4,7 @@ pub mod raw;
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use super::{login, mismatch};
 use ringlog_api::table::SPECS;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::features::METADATA_LEVEL;
+use ringlog_server::address;
 use ringlog_server::clock::monotonic_ms;
 
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
@@ -383,7 +384,7 @@ fn limit(ms: u64) -> Duration {
 pub fn dial(peer: &str, timeout_ms: u64) -> Result<TcpStream> {
     let io = |source| ClientError::Io { peer: peer.to_owned(), source };
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    for address in peer.to_socket_addrs().map_err(io)? {
+    for address in address::resolve(peer).map_err(io)? {
         match TcpStream::connect_timeout(&address, limit(timeout_ms)) {
             Ok(stream) => {
                 stream.set_nodelay(true).map_err(io)?;

@@ -1,6 +1,7 @@
 //! The threads that accept clients, one for each listener: glommio's own listener shares its port, which would hide that it is in use.
 
 use super::listen::Taken;
+use crate::address::unmapped;
 use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::logging;
 use crate::security::Listener;
@@ -47,7 +48,7 @@ fn start_acceptor(
             match accepted {
                 Ok((socket, peer)) => {
                     turn += 1;
-                    deal(&node, &listener, socket, peer, turn);
+                    deal(&node, &listener, socket, unmapped(peer), turn);
                 }
                 Err(error) => {
                     // Out of descriptors, or the client went away: wait a little, not for ever.

@@ -1,24 +1,22 @@
 //! Addresses of this process: taken early, so that nothing is begun where one is in use, and listened at as soon as there is
 //! somebody to answer.
 
+use crate::address::{Bound, Families, resolve};
 use crate::clock::monotonic_ms;
-use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 /// How long an address that is in use is waited for, in milliseconds.
 const IN_USE_MS: u64 = 3_000;
 /// Between two attempts to take it.
 const IN_USE_LOOK: Duration = Duration::from_millis(20);
-/// Connections that wait to be accepted; the kernel has a limit of its own.
-const WAITING_MAX: i32 = 4_096;
 
 /// An address that is this process' own. Nobody can connect yet: who tries is refused at once, and can go elsewhere.
 pub(super) struct Taken {
     address: String,
     option: &'static str,
-    socket: Socket,
+    socket: Bound,
 }
 
 impl Taken {
@@ -28,10 +26,10 @@ impl Taken {
     ///
     /// # Errors
     /// One line that says why it cannot be had.
-    pub(super) fn new(address: &str, option: &'static str) -> Result<Taken, String> {
+    pub(super) fn new(address: &str, families: Families, option: &'static str) -> Result<Taken, String> {
         let deadline_ms = monotonic_ms() + IN_USE_MS;
         loop {
-            match take(address) {
+            match take(address, families) {
                 Err(e) if e.kind() == io::ErrorKind::AddrInUse && monotonic_ms() < deadline_ms => {
                     std::thread::sleep(IN_USE_LOOK);
                 }
@@ -44,11 +42,8 @@ impl Taken {
     }
 
     /// The address, with the port that the kernel chose.
-    ///
-    /// # Errors
-    /// What the kernel says.
-    pub(super) fn address(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()?.as_socket().ok_or_else(|| io::ErrorKind::Unsupported.into())
+    pub(super) fn address(&self) -> SocketAddr {
+        self.socket.address
     }
 
     /// Listens there.
@@ -56,8 +51,7 @@ impl Taken {
     /// # Errors
     /// Another process that took the address at the same moment was faster.
     pub(super) fn listen(self) -> Result<TcpListener, String> {
-        self.socket.listen(WAITING_MAX).map_err(|e| cannot(&self.address, self.option, &e))?;
-        Ok(self.socket.into())
+        self.socket.listen().map_err(|e| cannot(&self.address, self.option, &e))
     }
 }
 
@@ -65,15 +59,17 @@ impl Taken {
 ///
 /// # Errors
 /// One line that says why that cannot be.
-pub(super) fn listen(address: &str, option: &'static str) -> Result<TcpListener, String> {
-    Taken::new(address, option)?.listen()
+pub(super) fn listen(address: &str, option: &'static str) -> Result<(TcpListener, SocketAddr), String> {
+    let taken = Taken::new(address, Families::Both, option)?;
+    let bound = taken.address();
+    Ok((taken.listen()?, bound))
 }
 
 /// Listens where `/metrics` and `/health` are to be. Whoever named no address may not know that there is one.
 ///
 /// # Errors
 /// Those of [`listen`].
-pub(super) fn http(address: &str) -> Result<TcpListener, String> {
+pub(super) fn http(address: &str) -> Result<(TcpListener, SocketAddr), String> {
     listen(address, "--http or ringlog.http (`off` disables it)")
 }
 
@@ -86,24 +82,17 @@ fn cannot(address: &str, option: &str, error: &io::Error) -> String {
     }
 }
 
-/// The first of the addresses behind a name that can be had.
-fn take(address: &str) -> io::Result<Socket> {
+/// Binds the first address of a name that this host has. If that is in use, another one would hide the conflict: clients
+/// of the name would reach the other process.
+fn take(address: &str, families: Families) -> io::Result<Bound> {
     let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve"));
-    for at in address.to_socket_addrs()? {
-        outcome = take_one(at);
-        if outcome.is_ok() {
+    for at in resolve(address)? {
+        outcome = Bound::new(at, families);
+        if !outcome.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::AddrInUse) {
             break;
         }
     }
     outcome
-}
-
-fn take_one(at: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
-    // Connections of an earlier process that linger do not keep it; one that listens does.
-    socket.set_reuse_address(true)?;
-    socket.bind(&at.into())?;
-    Ok(socket)
 }
 
 #[cfg(test)]
@@ -113,12 +102,12 @@ mod tests {
 
     #[test]
     fn nobody_connects_before_there_is_somebody_to_answer() {
-        let taken = Taken::new("localhost:0", "--listen").unwrap();
-        let address = taken.address().unwrap();
+        let taken = Taken::new("localhost:0", Families::Both, "--listen").unwrap();
+        let address = taken.address();
         assert_eq!(TcpStream::connect(address).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         let listener = taken.listen().unwrap();
         assert!(TcpStream::connect(address).is_ok());
-        assert_eq!(take(&address.to_string()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(take(&address.to_string(), Families::Both).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         drop(listener);
     }
 

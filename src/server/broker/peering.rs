@@ -103,8 +103,7 @@ pub(super) fn bind(options: &Options) -> Result<Option<(Peering, Address)>, Stri
         (true, true) => BTreeSet::from([options.node_id]),
         _ => voters,
     };
-    let listener = listen(address, "--peer-listen")?;
-    let bound = listener.local_addr().map_err(|e| e.to_string())?;
+    let (listener, bound) = listen(address, "--peer-listen")?;
     let told = match options.peer_told() {
         Some(text) => split(text)?,
         None => {

@@ -3,6 +3,7 @@
 use super::Options;
 use super::listen::Taken;
 use super::peering;
+use crate::address::Families;
 use crate::logging;
 use crate::security::Security;
 use crate::tls::{PEER_PORT, ReloadEvent, Reloader};
@@ -107,8 +108,10 @@ pub(super) fn publish(settings: &mut Settings, config: &SecurityConfig) {
 pub(super) fn bind(security: &mut Security) -> Result<Vec<(Taken, SocketAddr)>, String> {
     let (mut sockets, mut advertised) = (Vec::new(), Vec::new());
     for listener in &security.config.listeners {
-        let socket = Taken::new(&listener.bind, "--listen or listeners")?;
-        let bound = socket.address().map_err(|e| e.to_string())?;
+        let all = security.config.listeners.iter().map(|other| other.bind.as_str());
+        let socket =
+            Taken::new(&listener.bind, Families::among(&listener.bind, all), "--listen or listeners")?;
+        let bound = socket.address();
         advertised.push(match &listener.advertised {
             Some(text) => {
                 let (host, port) = peering::split(text).map_err(|why| format!("--advertise {why}"))?;

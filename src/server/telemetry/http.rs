@@ -87,16 +87,17 @@ pub struct HttpServer {
 /// # Errors
 /// If a thread cannot be started or the listener has no address.
 pub fn serve(listener: TcpListener, source: Arc<dyn Source>) -> io::Result<HttpServer> {
-    serve_with(listener, source, None)
+    let address = listener.local_addr()?;
+    serve_with(listener, address, source, None)
 }
 
-/// As [`serve`], but only over TLS if `tls` is set.
+/// As [`serve`], but only over TLS if `tls` is set. The server reports `address` as its own.
 pub(crate) fn serve_with(
     listener: TcpListener,
+    address: SocketAddr,
     source: Arc<dyn Source>,
     tls: Option<Arc<ServerTls>>,
 ) -> io::Result<HttpServer> {
-    let address = listener.local_addr()?;
     let router = Router::new().fallback(handle).with_state(source);
     Ok(HttpServer { address, server: Server::start(CONFIG, listener, tls, router)? })
 }

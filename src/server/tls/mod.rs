@@ -35,7 +35,7 @@ pub use https::{http_agent, http_agent_with};
 pub use peer::{PeerTls, node_uri};
 pub(crate) use reload::ReloadRequests;
 pub use reload::{ReloadEvent, Reloader};
-pub use server::ServerTls;
+pub use server::{ServerTls, is_valid_for_host};
 pub use store::parse_jks;
 pub(crate) use stream::Stream;
 pub use trust::{explain, explain_io};

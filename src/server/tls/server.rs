@@ -1,13 +1,17 @@
 //! The server side of TLS on a client listener or the HTTP port.
 
+use super::certificate::common_name_matches;
+use super::identity::Identity;
 use super::principal::{Rules, subject};
 use super::reload::{Certificates, Parts, Reloadable, Sources};
 use super::trust::ClientVerifier;
 use super::{HandshakeError, Stream, suite_name};
 use ringlog_machine::config::security::{ClientAuth, TlsConfig};
+use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::ServerName;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, SupportedProtocolVersion};
 use std::io;
@@ -74,6 +78,18 @@ impl ServerTls {
             ))),
         }
     }
+}
+
+/// Whether the port's certificate can be read, and passes a client's check of this host name.
+pub fn is_valid_for_host(config: &TlsConfig, host: &str) -> bool {
+    let (Ok(identity), Ok(name)) =
+        (Identity::read(&config.certificate, &config.key), ServerName::try_from(host))
+    else {
+        return false;
+    };
+    let leaf = &identity.chain[0];
+    common_name_matches(leaf, &name)
+        || ParsedCertificate::try_from(leaf).is_ok_and(|parsed| verify_server_name(&parsed, &name).is_ok())
 }
 
 /// The provider with the suites of `ssl.cipher.suites`, in that order. A list for Java may also name suites that rustls lacks.

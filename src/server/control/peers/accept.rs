@@ -8,6 +8,7 @@ use super::inbox::{Account, Event, UNREAD_BYTES_MAX};
 use super::shell::Shell;
 use super::socket;
 use super::wire::{End, Reader, Wire};
+use crate::address::unmapped;
 use crate::logging;
 use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::task;
@@ -113,7 +114,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
             match accepted {
                 Ok((stream, address)) => {
                     is_failing = false;
-                    task::spawn(serve(Rc::clone(&shell), stream, address));
+                    task::spawn(serve(Rc::clone(&shell), stream, unmapped(address)));
                 }
                 Err(error) => {
                     // Out of descriptors, or the peer went away again.
