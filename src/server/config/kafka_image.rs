@@ -105,6 +105,8 @@ pub fn read(
     if has_data_dir {
         entries.take("log.dirs");
     } else {
+        // An empty value, as from an unset variable of a Compose file, must not replace the choice.
+        given.take("log.dirs");
         warnings.extend(volumes::choose(files, entries, is_for_kafka));
     }
     entries.extend(given.iter().cloned());

@@ -119,6 +119,7 @@ fn a_volume_at_a_default_of_kafka_is_used_unless_the_data_is_elsewhere() {
         let result = translate(&[], &files);
         assert_eq!(result.get("log.dirs"), expected, "{mounts:?}");
         assert_eq!(result.warnings.contains("is not used"), data == own);
+        assert_eq!(translate(&[("KAFKA_LOG_DIRS", "")], &files).get("log.dirs"), expected);
         assert_eq!(translate(&[("KAFKA_LOG_DIRS", "/d")], &files).get("log.dirs"), "/d");
     }
 }
