@@ -146,6 +146,19 @@ fn a_broker_may_stop_only_once_a_new_disk_has_its_vote() {
 }
 
 #[test]
+fn a_broker_that_the_quorum_or_a_partition_needs_may_stop_only_by_force() {
+    let cluster = Cluster::start(3);
+    let cli = |line: &str| cluster.broker(1).cli(&line.split(' ').collect::<Vec<_>>());
+    let _ = cli("topic create t --partitions 3 --replication-factor 2 --config min.insync.replicas=2").done();
+    eventually("the partitions are named", || {
+        cli("cluster can-stop 1 --wait").err.contains("for their min ISR: 2, such as t-")
+    });
+    let _ = cli("cluster remove-voter 3").done();
+    assert!(cli("cluster can-stop --wait").failed().contains("the metadata quorum needs it, with 2 voters"));
+    assert_eq!(cli("cluster can-stop 1 --wait --force").done().out, "broker 1 may stop\n");
+}
+
+#[test]
 fn a_broker_with_a_stuck_shard_gives_way_until_it_runs_again() {
     let cluster = Cluster::start_sharded(&[2, 2, 2]);
     replicated(&mut cluster.client(1), "t", 1);

@@ -17,7 +17,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::{ClientError, Result as ClientResult};
 use ringlog_client::client::{Client, TopicPartition};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{print_json, print_line};
+use ringlog_client::output::{counted, print_json, print_line};
 
 #[derive(Args, Debug)]
 pub(super) struct CanStopArgs {
@@ -27,6 +27,9 @@ pub(super) struct CanStopArgs {
     /// Wait until it may stop
     #[arg(long)]
     wait: bool,
+    /// Accept that partitions or the metadata quorum have too few replicas to be available without the broker
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Serialize)]
@@ -34,12 +37,15 @@ struct Broker {
     node: i32,
     is_stable: bool,
     reason: Option<String>,
+    /// What is unavailable without this broker, even if all others are stable.
+    needed_for: Option<String>,
 }
 
-/// The part of a latency sample that is needed here.
-#[derive(Deserialize)]
+/// The part of a latency sample that is needed here. Kafka and earlier releases report none of it.
+#[derive(Default, Deserialize)]
 struct Sample {
     stability: Option<Result<(), String>>,
+    redundancy: Option<Result<(), String>>,
 }
 
 pub(super) fn can_stop(connect: &ConnectArgs, args: &CanStopArgs) -> Result<(), Failure> {
@@ -58,12 +64,21 @@ pub(super) fn can_stop(connect: &ConnectArgs, args: &CanStopArgs) -> Result<(), 
             )));
         }
         let others = brokers.iter().filter(|broker| Some(broker.node) != args.node);
-        let reasons: Vec<String> =
+        let mut reasons: Vec<String> =
             others.filter_map(|it| Some(format!("broker {}: {}", it.node, it.reason.as_ref()?))).collect();
         if args.wait && !reasons.is_empty() {
             wait.pause(0, reasons.join("; "))?;
             continue;
         }
+        let mut stopping =
+            brokers.iter().filter(|it| !args.force && args.node.is_none_or(|node| node == it.node));
+        reasons.extend(stopping.find_map(|it| {
+            Some(format!(
+                "broker {}: {}; add replicas or voters, or use --force",
+                it.node,
+                it.needed_for.as_ref()?
+            ))
+        }));
         drop(wait);
         let subject = args.node.map_or("a broker".to_owned(), |node| format!("broker {node}"));
         if connect.json {
@@ -83,39 +98,40 @@ fn survey(client: &mut Client) -> ClientResult<Vec<Broker>> {
     // The quorum comes first: it may wait for an election, which would outdate the other responses.
     let voters: Vec<i32> = client.retry(quorum)?.current_voters.iter().map(|it| it.replica_id.0).collect();
     let (registered, out_of_sync) = (client.retry(brokers)?.brokers, out_of_sync(client)?);
-    let mut reasons: BTreeMap<i32, Option<String>> = voters
-        .iter()
-        .map(|node| (*node, Some("it is a voter, but not a registered broker".to_owned())))
-        .collect();
-    let mut serving = Vec::new();
-    for broker in registered {
-        let node = broker.broker_id.0;
-        if !broker.is_fenced {
-            serving.push(node);
-        }
-        reasons.insert(node, Some("it is stopped, starting or cut off".to_owned()));
-    }
-    for (node, response) in client.on_each(&serving, stability) {
-        let reason = match response {
-            Ok(Some(stability)) => stability.err(),
-            // Kafka and earlier releases do not report it.
-            Ok(None) | Err(ClientError::Unsupported { .. }) => {
-                out_of_sync.get(&node).map(|count| format!("replicas out of sync: {count}"))
+    let unstable = |node: i32, reason: &str| {
+        let is_needed = voters.contains(&node) && voters.len() - 1 <= voters.len() / 2;
+        let needed_for = is_needed
+            .then(|| format!("the metadata quorum needs it, with {}", counted(voters.len(), "voter")));
+        (node, Broker { node, is_stable: false, reason: Some(reason.to_owned()), needed_for })
+    };
+    let mut all: BTreeMap<i32, Broker> =
+        voters.iter().map(|node| unstable(*node, "it is a voter, but not a registered broker")).collect();
+    all.extend(registered.iter().map(|it| unstable(it.broker_id.0, "it is stopped, starting or cut off")));
+    let serving: Vec<i32> = registered.iter().filter(|it| !it.is_fenced).map(|it| it.broker_id.0).collect();
+    for (node, response) in client.on_each(&serving, sample) {
+        let Sample { stability, redundancy } = match response {
+            Ok(sample) => sample,
+            Err(ClientError::Unsupported { .. }) => Sample::default(),
+            Err(error) if error.is_retriable() => {
+                Sample { stability: Some(Err(error.problem())), redundancy: None }
             }
-            Err(error) if error.is_retriable() => Some(error.problem()),
             Err(error) => return Err(error),
         };
-        reasons.insert(node, reason);
+        let broker = all.get_mut(&node).expect("it is registered");
+        let by_metadata = || out_of_sync.get(&node).map(|count| format!("replicas out of sync: {count}"));
+        broker.reason = stability.map_or_else(by_metadata, Result::err);
+        broker.is_stable = broker.reason.is_none();
+        broker.needed_for = broker.needed_for.take().or(redundancy.and_then(Result::err));
     }
-    Ok(reasons
-        .into_iter()
-        .map(|(node, reason)| Broker { node, is_stable: reason.is_none(), reason })
-        .collect())
+    Ok(all.into_values().collect())
 }
 
-fn stability(client: &mut Client, node: i32) -> ClientResult<Option<Result<(), String>>> {
-    let request = DescribeLatencyRequest { with_stability: true, ..DescribeLatencyRequest::default() };
-    describe_broker(client, node, request).map(|sample: Sample| sample.stability)
+fn sample(client: &mut Client, node: i32) -> ClientResult<Sample> {
+    describe_broker(
+        client,
+        node,
+        DescribeLatencyRequest { with_stability: true, ..DescribeLatencyRequest::default() },
+    )
 }
 
 /// The number of each broker's replicas that should be in an ISR, and are not.

@@ -6,7 +6,7 @@ use crate::node::ControlMessage;
 use crate::node::probes::{Probes, ShardState};
 use crate::telemetry::probe::Probe;
 use ringlog_machine::control::Isolation;
-use ringlog_machine::metadata::Partition;
+use ringlog_machine::metadata::{Image, Partition};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -89,6 +89,27 @@ pub(crate) fn stable(node: &NodeState) -> Result<(), Unhealthy> {
     }
 }
 
+/// Whether every partition of this broker can meet its min ISR without it, once all other replicas are in sync.
+pub(crate) fn redundant(node: i32, image: &Image) -> Result<(), Unhealthy> {
+    let dependent = image.partitions().filter(|(topic, _, partition)| {
+        let replicas = || partition.replicas.iter().filter(|id| !partition.adding.contains(id));
+        replicas().any(|id| *id == node) && replicas().count() <= image.min_insync(topic, partition)
+    });
+    none_of(
+        "partitions that need it for their min ISR",
+        dependent.map(|(topic, index, _)| (&*topic.name, index)),
+    )
+}
+
+/// Fails with the number of these partitions, and the first.
+fn none_of<'a>(what: &str, mut partitions: impl Iterator<Item = (&'a str, i32)>) -> Result<(), Unhealthy> {
+    let Some((topic, index)) = partitions.next() else { return Ok(()) };
+    Err(Unhealthy {
+        cause: format!("{what}: {}", 1 + partitions.count()),
+        example: Some((topic.to_owned(), index)),
+    })
+}
+
 fn check_replicas(
     node: &NodeState,
     probes: &mut Vec<Probe<ShardState>>,
@@ -126,13 +147,11 @@ fn is_in_all_isrs<'a>(
     node: i32,
     partitions: impl Iterator<Item = (&'a str, i32, &'a Partition)>,
 ) -> Result<(), Unhealthy> {
-    let mut behind = partitions.filter(|(_, _, partition)| {
+    let behind = partitions.filter(|(_, _, partition)| {
         let is_expected = partition.replicas.contains(&node) && !partition.adding.contains(&node);
         is_expected && partition.leader.is_some() && !partition.isr.contains(&node)
     });
-    let Some((topic, index, _)) = behind.next() else { return Ok(()) };
-    let cause = format!("replicas out of sync: {}", 1 + behind.count());
-    Err(Unhealthy { cause, example: Some((topic.to_owned(), index)) })
+    none_of("replicas out of sync", behind.map(|(topic, index, _)| (topic, index)))
 }
 
 fn has_space(disk_is_low: bool, mut stores_full: impl Iterator<Item = bool>) -> Result<(), String> {

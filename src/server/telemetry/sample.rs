@@ -50,6 +50,9 @@ pub struct Sample {
     /// The result of `/health/stable`, on the same condition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stability: Option<Result<(), String>>,
+    /// Comes with it: whether the broker's partitions can meet their min ISR without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redundancy: Option<Result<(), String>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -42,17 +42,18 @@ async fn sample(call: &Call, request: DescribeLatencyRequest) -> Box<RawValue> {
         let (recorder, oldest_ms) = (Arc::clone(&node.recorder), monotonic_ms().saturating_sub(reuse_ms));
         sample.readings = blocking_in_pool(&node.recorder.pool, move || recorder.readings(oldest_ms)).await;
     }
-    let mut stability = None;
+    let mut checks = [None, None];
     if with_stability {
-        let node = Arc::clone(&call.shard.shared);
-        stability = Some(blocking(move || health::stable(&node)).await);
+        let (node, image) = (Arc::clone(&call.shard.shared), call.shard.image());
+        checks = blocking(move || [health::stable(&node), health::redundant(node.node_id, &image)].map(Some))
+            .await;
     }
     let image = call.shard.image();
     let access = access::of(call, &image);
     let is_visible = |kind, name: &str| access.permits(Operation::Describe, kind, name);
     sample.hide_topics(|topic| is_visible(ResourceType::Topic, topic));
-    sample.stability =
-        stability.map(|it| it.map_err(|cause| cause.text(|topic| is_visible(ResourceType::Topic, topic))));
+    let text = |cause: health::Unhealthy| cause.text(|topic| is_visible(ResourceType::Topic, topic));
+    [sample.stability, sample.redundancy] = checks.map(|check| check.map(|result| result.map_err(text)));
     if let Some(readings) = &mut sample.readings {
         readings.hide_lags(|group, topic| {
             is_visible(ResourceType::Group, group) && is_visible(ResourceType::Topic, topic)
