@@ -109,6 +109,7 @@ def test_an_upgrade_beside_a_pending_pod_is_refused() -> None:
         assert "ringlog-0: the broker is not running: 0/4 nodes are available" in refusal, refusal
         write(release)
         assert release.uids(1, 2) == before
+        assert "update is paused" in str(release.try_upgrade("upgradeCheck.enabled=false"))
 
         release.kubelet.unschedulable.clear()
         release.upgrade("podLabels.round=two")

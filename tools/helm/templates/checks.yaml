@@ -35,3 +35,7 @@
   {{- end }}
 {{- end }}
 {{- end }}
+{{- $paused := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "metadata" "annotations" "ringlog/paused-update-strategy" "" }}
+{{- if and $paused (eq ((.Values.upgradeCheck).enabled | toString) "false") }}
+  {{- fail "the rolling update is paused, and only upgradeCheck resumes it: keep that enabled, or see `Drains and upgrades` in the manual" }}
+{{- end }}
