@@ -4,7 +4,7 @@ import json
 import sys
 from collections.abc import Sequence
 
-from containers import Container, eventually
+from containers import Container, eventually, run
 
 READY = "ringlog ready: "
 HTTP, CONSOLE, REGISTRY = 9640, 9680, 8081
@@ -102,7 +102,8 @@ def test_a_cluster_with_only_ipv6() -> None:
     for n, broker in enumerate(brokers, 1):
         lines = [f"fd00::{other} pod-{other}.test {broker.name * (other == n)}\n" for other in (1, 2)]
         broker.write("/etc/hosts", "".join(lines))
-        broker.shell(f"ip -4 addr flush dev eth0; ip addr add fd00::{n}/64 dev eth0 nodad")
+        run("ip", "-n", broker.network, "-4", "addr", "flush", "dev", "eth0")
+        run("ip", "-n", broker.network, "addr", "add", f"fd00::{n}/64", "dev", "eth0", "nodad")
         start(broker, f"--node-id {n} --listen :9092 --peer-listen :7000" + " --join pod-1.test:7000" * (n == 2))
     eventually("broker 1 knows broker 2", lambda: len(brokers[0].members("-b pod-1.test")) == 2)
     brokers[0].round_trip("-b pod-1.test", replicas=2)

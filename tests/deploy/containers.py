@@ -111,6 +111,7 @@ class Container:
         number = next(NUMBERS)
         self.name, self.names, self.address = name, [name, *aliases], f"192.0.2.{number}"
         self.root, network = WORK / f"c{number}", f"c{number}"
+        self.network = network
         self.process: subprocess.Popen[bytes] | None = None
         self.volumes: list[Path] = []
         self.prefix = ["nsenter", f"--net=/run/netns/{network}"]
