@@ -56,7 +56,7 @@ const TIME_SLICE: [Call; 2] =
     [("sched_getattr", libc::SYS_sched_getattr, [0; 3]), ("sched_setattr", libc::SYS_sched_setattr, [0; 3])];
 
 /// The scheduling attributes of the calling thread, unless a filter blocks them.
-pub(crate) fn scheduling() -> Option<libc::sched_attr> {
+pub(super) fn scheduling() -> Option<libc::sched_attr> {
     static IS_ALLOWED: OnceLock<bool> = OnceLock::new();
     if !*IS_ALLOWED.get_or_init(|| check_calls("a system call", &TIME_SLICE).is_ok()) {
         return None;
@@ -71,7 +71,7 @@ pub(crate) fn scheduling() -> Option<libc::sched_attr> {
 }
 
 /// Sets the time slice of the calling thread, which keeps its share of the CPU. Since Linux 6.12, a thread with a shorter
-/// slice preempts it on waking. Earlier kernels ignore the slice.
+/// slice preempts it on waking. Earlier kernels ignore the slice. 0 restores the default.
 pub(super) fn set_time_slice(slice_ns: u64) {
     let Some(mut attributes) = scheduling().filter(|it| it.sched_policy == libc::SCHED_OTHER as u32) else {
         return;

@@ -30,14 +30,23 @@ const DIRECT_THREADS_MAX: usize = 2 * DIRECT_WRITES_MAX;
 /// A worker ends after it has been idle for this long, unless it is the last of its pool.
 const IDLE_MS: u64 = 5_000;
 
-/// The time slice of preemptible workers. It only has to be well above the kernel's default, which is at most 3 ms.
-pub(crate) const LONG_SLICE_NS: u64 = 20_000_000;
+/// The time slice of a preemptible worker. It only has to be well above the kernel's default, which is at most 3 ms.
+const LONG_SLICE_NS: u64 = 20_000_000;
 
 type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
     /// The CPUs for the workers of the pools that this thread creates.
     static WORKER_CPUS: Cell<Option<CpuSet>> = const { Cell::new(None) };
+    static IS_PREEMPTIBLE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether the calling worker gives its core to a thread that wakes, such as a shard, or the kernel's worker that completes
+/// a commit.
+pub(crate) fn set_preemptible(is_preemptible: bool) {
+    if IS_PREEMPTIBLE.replace(is_preemptible) != is_preemptible {
+        super::syscalls::set_time_slice(if is_preemptible { LONG_SLICE_NS } else { 0 });
+    }
 }
 
 /// Keeps the workers of this thread's future pools on these CPUs.
@@ -152,7 +161,6 @@ struct Shared {
     own_max: usize,
     allowance: &'static Allowance,
     cpus: Option<CpuSet>,
-    is_preemptible: bool,
     state: Mutex<State>,
 }
 
@@ -178,20 +186,15 @@ impl Pool {
         Pool::within(name, &DIRECT_ALLOWANCE)
     }
 
-    /// As [`new`](Self::new), for long jobs that must not keep a core from a shard, or from the kernel's worker that
-    /// completes a commit.
-    pub(crate) fn preemptible(name: &'static str) -> Pool {
-        Pool(Arc::new(Shared { is_preemptible: true, ..Shared::new(name, &ALLOWANCE) }))
-    }
-
     /// A pool of at most so many threads, which borrows none.
     pub(crate) fn limited(name: &'static str, own_max: usize) -> Pool {
         static NONE: Allowance = Allowance::new(0, 0);
-        Pool(Arc::new(Shared { own_max, cpus: None, ..Shared::new(name, &NONE) }))
+        Pool(Arc::new(Shared { name, own_max, allowance: &NONE, cpus: None, state: Mutex::default() }))
     }
 
     fn within(name: &'static str, allowance: &'static Allowance) -> Pool {
-        Pool(Arc::new(Shared::new(name, allowance)))
+        let own_max = allowance.own_max.load(Ordering::Relaxed);
+        Pool(Arc::new(Shared { name, own_max, allowance, cpus: WORKER_CPUS.get(), state: Mutex::default() }))
     }
 
     pub(crate) fn submit(&self, job: impl FnOnce() + Send + 'static) {
@@ -218,11 +221,6 @@ impl Drop for Pool {
 }
 
 impl Shared {
-    fn new(name: &'static str, allowance: &'static Allowance) -> Shared {
-        let (own_max, cpus) = (allowance.own_max.load(Ordering::Relaxed), WORKER_CPUS.get());
-        Shared { name, own_max, allowance, cpus, is_preemptible: false, state: Mutex::default() }
-    }
-
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -237,9 +235,6 @@ impl Shared {
     /// The loop of a worker.
     fn work(&self) {
         self.cpus.iter().for_each(move_to);
-        if self.is_preemptible {
-            super::syscalls::set_time_slice(LONG_SLICE_NS);
-        }
         let me = thread::current();
         let mut is_expired = false;
         loop {
@@ -273,6 +268,18 @@ mod tests {
     use super::*;
     use ringlog_tests::broker::{PATIENCE, eventually};
     use std::sync::RwLock;
+
+    #[test]
+    fn a_preemptible_worker_has_a_longer_time_slice_where_the_kernel_has_slices() {
+        let slice_ns = |is_preemptible| {
+            set_preemptible(is_preemptible);
+            crate::host::syscalls::scheduling().unwrap().sched_runtime
+        };
+        let [default, long, restored] =
+            thread::spawn(move || [false, true, false].map(slice_ns)).join().unwrap();
+        assert_eq!((long, restored), (if default == 0 { 0 } else { LONG_SLICE_NS }, default));
+        assert!(default < LONG_SLICE_NS);
+    }
 
     #[test]
     fn pools_grow_on_demand_within_the_allowance_and_shrink_when_idle() {

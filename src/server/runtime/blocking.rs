@@ -108,7 +108,6 @@ pub(crate) async fn blocking_in_pool<T: Send + 'static>(
 fn new_set() -> [Pool; THREAD_NAMES.len()] {
     let mut pools = THREAD_NAMES.map(Pool::new);
     pools[Lane::Direct as usize] = Pool::for_direct_writes(THREAD_NAMES[Lane::Direct as usize]);
-    pools[Lane::Read as usize] = Pool::preemptible(THREAD_NAMES[Lane::Read as usize]);
     pools
 }
 
@@ -182,18 +181,6 @@ mod tests {
             for barrier in std::iter::repeat_n(barrier, DIRECT_WRITES_MAX) {
                 spawn(blocking_in(Lane::Direct, move || _ = barrier.wait()));
             }
-            finish().await;
-        };
-        executor::run(run());
-    }
-
-    #[test]
-    fn readers_have_a_longer_time_slice_where_the_kernel_has_slices() {
-        let slice_ns = || crate::host::syscalls::scheduling().unwrap().sched_runtime;
-        let run = || async {
-            let (reader, other) = (blocking_in(Lane::Read, slice_ns).await, blocking(slice_ns).await);
-            assert_eq!(reader, if other == 0 { 0 } else { workers::LONG_SLICE_NS });
-            assert!(other < workers::LONG_SLICE_NS);
             finish().await;
         };
         executor::run(run());

@@ -4,7 +4,7 @@ use super::Shard;
 use super::archive::UploadLoad;
 use super::storage_io::blocking_on;
 use crate::device::with_class;
-use crate::host::syscalls;
+use crate::host::{syscalls, workers};
 use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
@@ -162,7 +162,9 @@ pub(super) async fn read(
     let in_progress = InProgress::new(&reads.in_progress);
     let _permit = reads.readers[reader as usize].acquire().await;
     while is_wanted() {
+        let is_loaded = is_loaded(shard, volume);
         let step = move |segments: &Segments, disk: &dyn Disk| match with_class(reader.class(), || {
+            workers::set_preemptible(is_loaded);
             segments.read_on(disk, &mut reading, usize::MAX)
         })
         .transpose()
@@ -182,6 +184,11 @@ pub(super) async fn read(
     None
 }
 
+/// Whether producers' latency comes before the readers' use of the cores.
+fn is_loaded(shard: &Shard, volume: VolumeIx) -> bool {
+    !shard.shared.data_dirs[volume].device.is_moderate(shard.timing.now_ns())
+}
+
 /// Reads ahead if the drive would otherwise be idle until the reader's next request.
 fn read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader, ahead: ReadAhead) {
     let reads = shard.file_reads.of(volume);
@@ -191,7 +198,12 @@ fn read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader, ahead: ReadAh
     reads.reads_ahead.update(|count| count + 1);
     let shard = Rc::clone(shard);
     begin_later(async move {
-        blocking_on(&shard, volume, Lane::Read, move || with_class(reader.class(), || ahead.run())).await;
+        let is_loaded = is_loaded(&shard, volume);
+        let run = move || {
+            workers::set_preemptible(is_loaded);
+            with_class(reader.class(), || ahead.run());
+        };
+        blocking_on(&shard, volume, Lane::Read, run).await;
         shard.file_reads.of(volume).reads_ahead.update(|count| count - 1);
     });
 }
