@@ -100,7 +100,7 @@ pub fn parse_file(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
                 _ => return Err((line(after), format!("an option is not NAME=VALUE: {FORM}"))),
             };
             let words: Vec<&str> = places[index(rest)..index(after)].iter().map(|(_, word)| *word).collect();
-            let value = Secret::new(&words.join(" "));
+            let value = Secret::new(words.join(" "));
             entries.push(FileEntry {
                 section: section.clone(),
                 module: jaas.module,
