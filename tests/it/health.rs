@@ -109,6 +109,13 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
     eventually("it has caught up", || synced(&cluster).0 == 200);
     whole(&cluster, "t");
 
+    // The leader's throttle, because the paused follower's connection stays open with its whole window.
+    let throttle = |cluster: &Cluster, rate| {
+        let setting = [("leader.replication.throttled.rate", rate)];
+        assert_eq!(cluster.client(leader).alter(Resource::Broker, &leader.to_string(), &setting), 0);
+    };
+    let listed = [("leader.replication.throttled.replicas", Some("*"))];
+    assert_eq!(cluster.client(leader).alter(Resource::Topic, "t", &listed), 0);
     throttle(&cluster, Some("1"));
     cluster.broker(late).signal("STOP");
     eventually("it leaves the ISR", || !state(&cluster, leader, "t").1.contains(&late));
