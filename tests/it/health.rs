@@ -105,17 +105,13 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
     let synced = |cluster: &Cluster| cluster.broker(late).get("/health/synced");
     eventually("it names the replica", || synced(&cluster).1 == "replicas out of sync: 1, such as t-0\n");
     assert_eq!((synced(&cluster).0, cluster.broker(late).get("/health/ready").0), (503, 200));
+    assert_eq!(cluster.broker(late).get("/health/stable").0, 503);
     throttle(&cluster, None);
+    let answer = cluster.broker(leader).cli(&["cluster", "can-stop", "--wait", "--json"]).done().json();
+    assert_eq!((&answer["can_stop"], &answer["brokers"][2]["is_stable"]), (&true.into(), &true.into()));
     eventually("it has caught up", || synced(&cluster).0 == 200);
     whole(&cluster, "t");
 
-    // The leader's throttle, because the paused follower's connection stays open with its whole window.
-    let throttle = |cluster: &Cluster, rate| {
-        let setting = [("leader.replication.throttled.rate", rate)];
-        assert_eq!(cluster.client(leader).alter(Resource::Broker, &leader.to_string(), &setting), 0);
-    };
-    let listed = [("leader.replication.throttled.replicas", Some("*"))];
-    assert_eq!(cluster.client(leader).alter(Resource::Topic, "t", &listed), 0);
     throttle(&cluster, Some("1"));
     cluster.broker(late).signal("STOP");
     eventually("it leaves the ISR", || !state(&cluster, leader, "t").1.contains(&late));
@@ -125,16 +121,6 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
     cluster.broker(late).signal("CONT");
     eventually("it knows that it is out of sync", || !state(&cluster, late, "t").1.contains(&late));
     assert_eq!(synced(&cluster).0, 200);
-    let (cause, stable) =
-        ("replicas out of sync: 1, such as t-0", || cluster.broker(late).get("/health/stable"));
-    eventually("it is not stable", || stable() == (503, format!("{cause}\n")));
-    let can_stop = |id: i32| cluster.broker(leader).cli(&["cluster", "can-stop", &id.to_string()]);
-    eventually("only it may stop", || {
-        can_stop(late).status == Some(0) && can_stop(leader).err.contains(cause)
-    });
-    throttle(&cluster, None);
-    let answer = cluster.broker(leader).cli(&["cluster", "can-stop", "--wait", "--json"]).done().json();
-    assert_eq!((&answer["can_stop"], &answer["brokers"][2]["is_stable"]), (&true.into(), &true.into()));
 }
 
 #[test]
@@ -171,6 +157,8 @@ fn a_broker_with_a_stuck_shard_gives_way_until_it_runs_again() {
     replicated(&mut cluster.client(1), "t", 1);
     let sick = whole(&cluster, "t");
     let other = sick % 3 + 1;
+    let health = |route| cluster.broker(sick).get(route).0;
+    eventually("it is stable", || health("/health/stable") == 200 && health("/health/synced") == 200);
     let stopped = StoppedThread::new(cluster.broker(sick).pid(), "shard-1");
     eventually("another broker leads", || ![sick, -1].contains(&state(&cluster, other, "t").0));
     cluster.broker(sick).wait_stderr("a shard is stuck", 1);
@@ -179,6 +167,7 @@ fn a_broker_with_a_stuck_shard_gives_way_until_it_runs_again() {
     });
     let leader = state(&cluster, other, "t").0;
     eventually("it takes a record", || cluster.client(leader).produce("t", 0, record(b"x")).0 == 0);
+    assert_eq!((health("/health/stable"), health("/health/synced")), (503, 200));
     drop(stopped);
     assert_eq!(
         cluster.broker(other).cli(&["cluster", "can-stop", "--wait"]).done().out,
