@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::format::{self, Format};
+use ringlog_schema::Format;
 
 /// A hash of the format, the references and the text without its layout.
 pub(crate) type Fingerprint = [u8; 32];
@@ -68,7 +68,7 @@ impl Content {
     pub fn fingerprint(&self) -> Fingerprint {
         let mut references: Vec<_> = self.references.iter().collect();
         references.sort();
-        let identity = format::identity(self.format, &self.text);
+        let identity = ringlog_schema::identity(self.format, &self.text);
         let text = format!("{}{}{identity}", self.format.name(), json!(references));
         digest(&SHA256, text.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
     }

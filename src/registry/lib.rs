@@ -1,10 +1,9 @@
 //! A schema registry with Confluent's REST API. It is a client of the brokers, and keeps its state in a compacted topic.
 //!
-//! Only the last three rows do I/O. The HTTP server and the logins are in `ringlog-cli`.
+//! Only the last three rows do I/O. The HTTP server and the logins are in `ringlog-cli`, and the formats in `ringlog-schema`.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `format/` | parsing, identity and compatibility of Avro, Protobuf and JSON Schema |
 //! | `error`, `subject`, `content`, `record` | error codes, names, what an id stands for, and the topic's records |
 //! | `state`, `follower` | apply records; decide what to fetch |
 //! | `command`, `register`, `references`, `settings` | decide on a request |
@@ -24,7 +23,6 @@ mod content;
 #[doc(hidden)]
 pub mod error;
 mod follower;
-mod format;
 mod record;
 mod references;
 mod register;
@@ -40,4 +38,4 @@ pub mod topic;
 mod write;
 
 #[doc(hidden)]
-pub use format::exercise_schemas;
+pub use ringlog_schema::exercise_schemas;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::content::{Content, Reference};
 use crate::error::{Code, Error, Result};
-use crate::format::{REFERENCES_MAX, SOURCE_BYTES_MAX, Schema};
 use crate::record::Version;
 use crate::state::State;
 use crate::subject;
+use ringlog_schema::{REFERENCES_MAX, SOURCE_BYTES_MAX, Schema};
 
 pub(crate) fn invalid(why: impl std::fmt::Display) -> Error {
     Code::InvalidSchema.error(format!("Invalid schema: {why}"))

@@ -6,11 +6,11 @@ use uuid::Uuid;
 use crate::command::Decision;
 use crate::content::{Content, Fingerprint};
 use crate::error::{Code, Result};
-use crate::format::{REFERENCES_MAX, SCHEMA_BYTES_MAX, Schema};
 use crate::record::{Setting, Version, integer};
 use crate::references::{self, invalid};
 use crate::state::State;
 use crate::{settings, subject};
+use ringlog_schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX, Schema};
 
 /// The most incompatibilities in a response.
 const MESSAGES_MAX: usize = 20;

@@ -12,7 +12,7 @@ struct Rule {
 }
 
 /// The crates of pure state machines.
-const MACHINES: &[&str] = &["src/machine", "src/transfer"];
+const MACHINES: &[&str] = &["src/machine", "src/schema", "src/transfer"];
 
 const RULES: &[Rule] = &[
     Rule {
@@ -179,11 +179,12 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 const CLOCK: &str = "src/server/clock.rs";
 
 /// The source directory of each library, and its name.
-const CRATES: [(&str, &str); 10] = [
+const CRATES: [(&str, &str); 11] = [
     ("src/api/", "ringlog_api"),
     ("src/cli/", "ringlog_cli"),
     ("src/client/", "ringlog_client"),
     ("src/registry/", "ringlog_registry"),
+    ("src/schema/", "ringlog_schema"),
     ("src/server/", "ringlog_server"),
     ("src/transfer/", "ringlog_transfer"),
     ("src/machine/", "ringlog_machine"),

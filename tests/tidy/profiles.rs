@@ -9,8 +9,7 @@ const FULLY_OPTIMIZED: &[&str] =
     &["glommio-ng", "ringlog", "ringlog-machine", "ringlog-net", "ringlog-server", "ringlog-storage"];
 
 /// Packages below level 2 that may call unoptimized code, because no request to a broker runs them.
-const OFF_THE_REQUEST_PATH: &[&str] =
-    &["apache-avro", "p12-keystore", "prost-reflect", "ringlog-registry", "x509-parser"];
+const OFF_THE_REQUEST_PATH: &[&str] = &["p12-keystore", "prost-reflect", "ringlog-registry", "x509-parser"];
 
 fn problems(profile: &Value) -> Vec<String> {
     let overrides = profile["package"].as_table().expect("the overrides are a table");

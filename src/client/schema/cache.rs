@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::{DecodeError, Schema, SchemaId};
+use ringlog_schema::{Format, Schema};
+
+use super::{DecodeError, SchemaId};
 
 /// How long a failure is reused. A schema never changes, so it does not expire.
 pub(super) const FAILURE_MS: u64 = 30_000;
@@ -14,7 +16,7 @@ const ENTRY_BYTES: usize = 4 << 10;
 /// Each descriptor pool has its own copy of the well-known types.
 const POOL_BYTES: usize = 512 << 10;
 /// The estimated size of a compiled schema, per byte of its text.
-const BYTES_PER_TEXT_BYTE: usize = 32;
+const BYTES_PER_TEXT_BYTE: usize = 64;
 
 /// A result and its time. Only the callers that need this schema wait while it loads.
 type Entry = Arc<OnceLock<(Result<Arc<Schema>, DecodeError>, u64)>>;
@@ -36,12 +38,11 @@ impl Cache {
         Cache { state: Mutex::default(), bytes_max }
     }
 
-    /// `load` returns the schema and the size of its text.
     pub(super) fn get(
         &self,
         id: SchemaId,
         now_ms: impl Fn() -> u64,
-        load: impl FnOnce() -> Result<(Schema, usize), DecodeError>,
+        load: impl FnOnce() -> Result<Schema, DecodeError>,
     ) -> Result<Arc<Schema>, DecodeError> {
         let entry = {
             let mut state = self.lock();
@@ -53,13 +54,12 @@ impl Cache {
         };
         let (result, _) = entry.get_or_init(|| {
             let loaded = load();
-            let schema_bytes = match &loaded {
-                Ok((Schema::Avro(_), text)) => text * BYTES_PER_TEXT_BYTE,
-                Ok((Schema::Protobuf(_), text)) => text * BYTES_PER_TEXT_BYTE + POOL_BYTES,
-                Ok((Schema::Json, _)) | Err(_) => 0,
-            };
+            let schema_bytes = loaded.as_ref().map_or(0, |schema| {
+                let pool_bytes = if schema.format() == Format::Protobuf { POOL_BYTES } else { 0 };
+                schema.source_bytes * BYTES_PER_TEXT_BYTE + pool_bytes
+            });
             self.charge(id, ENTRY_BYTES + schema_bytes);
-            (loaded.map(|(schema, _)| Arc::new(schema)), now_ms())
+            (loaded.map(Arc::new), now_ms())
         });
         result.clone()
     }
@@ -84,13 +84,13 @@ mod tests {
 
     const ID: SchemaId = SchemaId::Number(1);
 
-    fn unknown() -> Result<(Schema, usize), DecodeError> {
+    fn unknown() -> Result<Schema, DecodeError> {
         Err(DecodeError::UnknownSchema(ID))
     }
 
     #[test]
     fn failures_expire_and_schemas_do_not() {
-        let (cache, found) = (Cache::new(BYTES_MAX), || Ok((Schema::Json, 2)));
+        let (cache, found) = (Cache::new(BYTES_MAX), || Ok(Schema::parse(Format::Json, "{}", &[]).unwrap()));
         assert!(cache.get(ID, || 0, unknown).is_err());
         assert!(cache.get(ID, || FAILURE_MS - 1, found).is_err());
         assert!(cache.get(ID, || FAILURE_MS, found).is_ok());

@@ -134,3 +134,16 @@ pub(super) fn write(record: &mut Record, part: Part, id: SchemaId, indexes: &[u8
     }
     part.set(record, Some(if has_header { payload } else { [prefix, payload].concat() }.into()));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_and_small_integers_have_no_schema_id() {
+        assert_eq!(SchemaId::split(b"\0\0\0\x01\x02x"), Some((SchemaId::Number(258), &b"x"[..])));
+        for bytes in [&b""[..], b"plain text", &7i32.to_be_bytes(), &7i64.to_be_bytes(), b"\0\xff\0\0\0"] {
+            assert_eq!(SchemaId::split(bytes), None);
+        }
+    }
+}

@@ -19,13 +19,13 @@ use serde_json::{Value, json};
 use crate::acl::Caller;
 use crate::command::Command;
 use crate::error::{Code, Error, Result};
-use crate::format::Format;
 use crate::record::{Setting, Version};
 use crate::state::State;
 use crate::store::Store;
 use crate::{references, settings};
 use request::Request;
 use ringlog_machine::security::acl::Operation;
+use ringlog_schema::Format;
 
 /// A response with status 200.
 pub struct Reply {

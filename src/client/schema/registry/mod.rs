@@ -25,7 +25,6 @@ use crate::secret;
 pub use args::RegistryArgs;
 use ringlog_machine::security::Secret;
 pub use source::Lookup;
-pub use source::Source;
 
 /// Enough for the names of several hundred thousand subjects.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;

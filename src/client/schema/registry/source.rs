@@ -8,11 +8,10 @@ use uuid::Uuid;
 
 use super::{Document, Reference, Registry, RegistryError, percent_encoded};
 use crate::schema::cache::FAILURE_MS;
-use crate::schema::check_name_length;
+use ringlog_schema::{NAME_BYTES_MAX, SOURCE_BYTES_MAX};
 use ringlog_server::clock::monotonic_ms;
 
 /// The limits for one schema together with all that it references.
-const SOURCE_BYTES_MAX: usize = 4 << 20;
 const REFERENCES_MAX: usize = 500;
 const FETCH_MS_MAX: u64 = 60_000;
 
@@ -22,20 +21,6 @@ pub enum Lookup<'a> {
     Guid(Uuid),
     /// The latest version of this subject.
     Latest(&'a str),
-}
-
-/// The text of a schema.
-pub struct Source {
-    pub schema_type: String,
-    pub text: String,
-    /// The name and text of every direct or indirect reference, each after its own references.
-    pub references: Vec<(String, String)>,
-}
-
-impl Source {
-    pub(crate) fn bytes(&self) -> usize {
-        self.text.len() + self.references.iter().map(|(_, text)| text.len()).sum::<usize>()
-    }
 }
 
 impl Registry {
@@ -51,8 +36,8 @@ impl Registry {
         Ok(self.document(&path)?.map(|document| Document { id: id.or(document.id), ..document }))
     }
 
-    /// Fetches the direct and indirect references.
-    pub(crate) fn resolve(&self, root: Document) -> Result<Source, RegistryError> {
+    /// The name and text of every direct or indirect reference, each after its own references.
+    pub(crate) fn references(&self, root: &Document) -> Result<Vec<(String, String)>, RegistryError> {
         let mut fetch = Fetch {
             registry: self,
             deadline_ms: monotonic_ms() + FETCH_MS_MAX,
@@ -60,8 +45,8 @@ impl Registry {
             seen: HashSet::new(),
             references: Vec::new(),
         };
-        fetch.resolve(&root)?;
-        Ok(Source { schema_type: root.schema_type, text: root.schema, references: fetch.references })
+        fetch.resolve(root)?;
+        Ok(fetch.references)
     }
 
     fn document(&self, path: &str) -> Result<Option<Document>, RegistryError> {
@@ -101,7 +86,9 @@ impl Fetch<'_> {
             if monotonic_ms() > self.deadline_ms {
                 return Err(format!("its references took more than {} s", FETCH_MS_MAX / 1000).into());
             }
-            check_name_length(subject.len())?;
+            if subject.len() > NAME_BYTES_MAX {
+                return Err(format!("a name is longer than {NAME_BYTES_MAX} bytes").into());
+            }
             // Records outlive the soft deletion of their schemas.
             let path = format!("subjects/{}/versions/{version}?deleted=true", percent_encoded(subject));
             let missing = || format!("the registry has no version {version} of the subject {subject}");

@@ -1,0 +1,59 @@
+//! Encodes JSON with a registered schema, for `ringlog produce` and the console. It never registers a schema.
+
+use ringlog_schema::Schema;
+
+use super::registry::{Document, Lookup, Registry};
+use super::{DecodeError, Notation, Part, SchemaId, compile, frame};
+use crate::client::records::Record;
+
+/// One compiled schema.
+pub struct Encoder {
+    id: SchemaId,
+    schema: Schema,
+}
+
+impl Encoder {
+    pub fn by_id(registry: &Registry, id: SchemaId) -> Result<Encoder, String> {
+        let found =
+            registry.find(id.lookup()).map_err(|error| format!("cannot fetch schema {id}: {error}"))?;
+        Encoder::load(registry, id, found.ok_or_else(|| DecodeError::UnknownSchema(id).to_string())?)
+    }
+
+    /// The latest version of a subject, or `None` if the registry has no such subject.
+    pub fn latest(registry: &Registry, subject: &str) -> Result<Option<Encoder>, String> {
+        let found = registry.find(Lookup::Latest(subject));
+        let found = found.map_err(|error| format!("cannot fetch the subject {subject}: {error}"))?;
+        let Some(document) = found else { return Ok(None) };
+        let id =
+            document.id.ok_or_else(|| format!("the registry returned no id for the subject {subject}"))?;
+        Encoder::load(registry, SchemaId::Number(id), document).map(Some)
+    }
+
+    fn load(registry: &Registry, id: SchemaId, document: Document) -> Result<Encoder, String> {
+        Ok(Encoder { id, schema: compile(registry, id, &document).map_err(|error| error.to_string())? })
+    }
+
+    /// Such as `avro, schema 3`.
+    pub fn label(&self) -> String {
+        format!("{}, schema {}", self.schema.format().label(), self.id)
+    }
+
+    /// Whether a part is a payload of this schema already.
+    pub(crate) fn has_encoded(&self, record: &Record, part: Part) -> bool {
+        let Ok(Some(frame)) = frame::Frame::read(record, part) else { return false };
+        self.schema.decode(&frame.body, Notation::Text).is_ok()
+    }
+
+    /// Replaces the JSON in a part with its encoding. A null part stays null. `message` selects a Protobuf type.
+    pub fn encode(&self, record: &mut Record, part: Part, message: Option<&str>) -> Result<(), String> {
+        let Some(bytes) = part.of(record) else { return Ok(()) };
+        let text = str::from_utf8(bytes)
+            .map_err(|_| format!("the {} is not UTF-8; convert the input", part.name()))?;
+        let (indexes, payload) = self
+            .schema
+            .encode(text, message)
+            .map_err(|mismatch| format!("the {} does not fit schema {}: {mismatch}", part.name(), self.id))?;
+        frame::write(record, part, self.id, &indexes, payload);
+        Ok(())
+    }
+}
