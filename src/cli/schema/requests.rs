@@ -58,8 +58,9 @@ pub(crate) struct Level {
     pub inherited: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, PartialEq)]
 struct Stored {
+    subject: Option<String>,
     id: u32,
     version: Option<i32>,
 }
@@ -171,15 +172,18 @@ impl<'a> Subject<'a> {
             let path = format!("subjects/{}{end}?{}", self.segment, candidate.query);
             self.registry.request::<Stored>(Method::POST, &path, Some(&candidate.body))
         };
-        match post("") {
-            Ok(Stored { id, version }) => return Ok(Registration { id, version, unchanged: true }),
+        let found = match post("") {
+            Ok(Stored { subject, id, version }) if subject.as_ref().is_none_or(|it| it == self.name) => {
+                return Ok(Registration { id, version, unchanged: true });
+            }
             Err(error @ RegistryError { status: None | Some(401), .. }) => return Err(error),
-            // The registration explains any other refusal better.
-            Err(_) => {}
-        }
-        let Stored { id, version } = post("/versions")?;
+            // The registration explains any other refusal better. Another subject is an alias's target, or is in another context.
+            other => other.ok(),
+        };
+        let stored = post("/versions")?;
+        let (unchanged, Stored { id, version, .. }) = (found.as_ref() == Some(&stored), stored);
         // Older registries return only the id.
-        Ok(Registration { id, version: version.or_else(|| post("").ok()?.version), unchanged: false })
+        Ok(Registration { id, version: version.or_else(|| post("").ok()?.version), unchanged })
     }
 
     /// Compares with one version, or with those that a registration would.
@@ -213,7 +217,12 @@ impl<'a> Subject<'a> {
         if let Version::Number(number) = version {
             return Ok(number);
         }
-        Ok(self.get(version, false)?.version.ok_or_else(|| "the registry returned no version".to_owned())?)
+        // Unlike the list, `latest` can be a version of another context.
+        Ok(self
+            .versions(false)?
+            .into_keys()
+            .next_back()
+            .ok_or_else(|| "the registry returned no version".to_owned())?)
     }
 }
 
