@@ -15,6 +15,8 @@ pub(crate) enum Command {
     SetConfig { scope: String, request: Value },
     SetMode { scope: String, mode: &'static str, is_forced: bool },
     Reset { scope: String, setting: Setting },
+    // The caller was authorized for `subject`, so the command runs only while `name` resolves to it.
+    Resolved { name: String, subject: String, command: Box<Command> },
 }
 
 /// Changes that are written atomically, and the response once they are committed.
@@ -35,6 +37,14 @@ impl Command {
             Command::SetConfig { scope, request } => settings::set_config(state, scope, request),
             Command::SetMode { scope, mode, is_forced } => settings::set_mode(state, scope, mode, *is_forced),
             Command::Reset { scope, setting } => settings::reset(state, *setting, scope),
+            Command::Resolved { name, subject, command } => {
+                match settings::resolve(state, name) == *subject {
+                    true => command.decide(state),
+                    false => {
+                        Err(Code::Store.error(format!("The alias '{name}' has just changed; try again")))
+                    }
+                }
+            }
         }?;
         if !decision.changes.is_empty() {
             state.check_complete()?;

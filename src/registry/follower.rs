@@ -42,8 +42,8 @@ pub(crate) struct End {
 
 /// The response to a fetch.
 pub(crate) struct Fetched {
-    /// The committed records, with their offsets.
-    pub records: Vec<(i64, Record)>,
+    /// The committed records, with their offsets and timestamps.
+    pub records: Vec<(i64, i64, Record)>,
     /// Above the requested offset if the log starts later.
     pub from: i64,
     pub next_offset: i64,
@@ -132,7 +132,9 @@ impl Follower {
             return;
         }
         let replica = self.loading.as_mut().unwrap_or(&mut self.current);
-        fetched.records.iter().for_each(|(offset, record)| replica.state.apply(*offset, record));
+        for (offset, timestamp_ms, record) in &fetched.records {
+            replica.state.apply(*offset, *timestamp_ms, record);
+        }
         replica.state.is_trimmed |= fetched.from > replica.position;
         replica.position = fetched.next_offset;
         replica.complete_at = replica.complete_at.max(fetched.superseded_below.unwrap_or(0));

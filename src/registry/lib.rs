@@ -6,7 +6,8 @@
 //! |---|---|
 //! | `error`, `subject`, `content`, `record` | error codes, names, what an id stands for, and the topic's records |
 //! | `state`, `follower` | apply records; decide what to fetch |
-//! | `command`, `register`, `references`, `settings` | decide on a request |
+//! | `command`, `register`, `contract`, `references`, `settings` | decide on a request |
+//! | `inherited` | what another registry's topic has that this one cannot serve |
 //! | `write` | the protocol that commits a decision |
 //! | `topic`, `store` | the requests to the brokers, and the shell that runs them |
 //! | `acl` | ACLs by subject |
@@ -20,9 +21,11 @@ pub mod acl;
 pub mod api;
 mod command;
 mod content;
+mod contract;
 #[doc(hidden)]
 pub mod error;
 mod follower;
+mod inherited;
 mod record;
 mod references;
 mod register;

@@ -55,6 +55,12 @@ impl Key {
         })
     }
 
+    /// The `keytype` of a record that belongs to a feature which this registry lacks.
+    pub fn unknown_type(bytes: &[u8]) -> Option<String> {
+        let key: Value = serde_json::from_slice(bytes).ok()?;
+        key["keytype"].as_str().filter(|it| !["NOOP", "CONTEXT"].contains(it)).map(str::to_owned)
+    }
+
     /// Compaction compares bytes, so the order of the fields matters.
     pub fn encode(&self) -> Bytes {
         let (kind, subject) = match self {
@@ -88,6 +94,8 @@ pub(crate) struct Version {
     pub content: Content,
     pub fingerprint: Fingerprint,
     pub is_deleted: bool,
+    /// The timestamp of its record, once that has been read.
+    pub timestamp_ms: Option<i64>,
     /// The fields that only other registries use.
     pub other_fields: Map<String, Value>,
 }
@@ -105,6 +113,7 @@ impl Version {
             fingerprint: content.fingerprint(),
             content,
             is_deleted: deleted == true,
+            timestamp_ms: None,
             // An emptied map keeps its memory.
             other_fields: fields.into_iter().collect(),
         })
@@ -119,6 +128,13 @@ impl Version {
     }
 
     /// The version as the REST API returns it.
+    pub fn to_response(&self) -> Value {
+        let mut fields = self.to_json();
+        fields["ts"] = json!(self.timestamp_ms);
+        fields
+    }
+
+    /// The fields that the API and the record share.
     pub fn to_json(&self) -> Value {
         let mut fields = self.content.to_json();
         fields["subject"] = json!(self.subject);

@@ -8,22 +8,29 @@ use crate::content::{Content, Fingerprint};
 use crate::error::{Code, Result};
 use crate::record::{Setting, Version, integer};
 use crate::references::{self, invalid};
-use crate::state::State;
-use crate::{settings, subject};
+use crate::state::{LATEST, State};
+use crate::{contract, settings, subject};
 use ringlog_schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX, Schema};
 
 /// The most incompatibilities in a response.
 const MESSAGES_MAX: usize = 20;
 /// The work of one check over all versions. Parsing a byte counts as a step.
 const STEPS_MAX: usize = 20_000_000;
-/// The size of the metadata and the rule set as JSON.
-const CONTRACT_BYTES_MAX: usize = 64 << 10;
+/// The fields of a request that edit the tags inside a schema.
+const TAG_FIELDS: [&str; 3] = ["schemaTagsToAdd", "schemaTagsToRemove", "propagateSchemaTags"];
 
+#[derive(Clone)]
 pub(crate) struct Candidate {
     pub subject: String,
     pub content: Content,
     pub steps_max: usize,
+    /// Whether the request has only metadata or rules, for the schema of the latest version.
+    pub keeps_schema: bool,
     normalizes: bool,
+    /// Whether the request demands the version -1: a new version, unless the latest one is equal.
+    must_be_latest: bool,
+    /// Whether a new version records its number in its metadata.
+    records_number: bool,
     /// The id and the version that the request demands.
     id: Option<i32>,
     number: Option<i32>,
@@ -33,12 +40,21 @@ pub(crate) struct Candidate {
 
 impl Candidate {
     pub fn new(subject: &str, mut fields: Map<String, Value>, normalizes: bool) -> Result<Candidate> {
+        let has = |name: &str| fields.get(name).is_some_and(settings::is_set);
+        if let Some(name) = TAG_FIELDS.into_iter().find(|name| has(name)) {
+            let message =
+                format!("`{name}` is not supported; write the tags into the schema or its metadata");
+            return Err(Code::NotPermitted.error(message));
+        }
+        let keeps_schema = !has("schema") && !has("references") && (has("metadata") || has("ruleSet"));
+        if keeps_schema {
+            fields.insert("schema".to_owned(), "".into());
+        }
         let content = Content::take(&mut fields).map_err(invalid)?;
-        let contract_bytes = content.metadata.to_string().len() + content.rules.to_string().len();
+        contract::check_size(&[&content.metadata, &content.rules])?;
         for (size, limit, unit) in [
             (content.text.len(), SCHEMA_BYTES_MAX, "bytes"),
             (content.references.len(), REFERENCES_MAX, "references"),
-            (contract_bytes, CONTRACT_BYTES_MAX, "bytes of metadata and rules"),
         ] {
             if size > limit {
                 return Err(
@@ -46,18 +62,22 @@ impl Candidate {
                 );
             }
         }
-        // Clients send 0 or -1 for a value that is not set.
+        // 0 and -1 demand no particular number.
         let demanded = |name: &str| match fields.get(name).filter(|it| !it.is_null()).map(integer) {
             Some(None) => Err(invalid(format!("`{name}` must be a 32-bit integer"))),
             given => Ok(given.flatten().filter(|it| *it > 0)),
         };
         let (id, number) = (demanded("id")?, demanded("version")?);
         let guid = id.and_then(|_| fields.get("guid")?.as_str()?.parse().ok());
+        let must_be_latest = fields.get("version").and_then(integer) == Some(LATEST);
         Ok(Candidate {
             subject: subject.to_owned(),
             content,
             steps_max: STEPS_MAX,
+            keeps_schema,
             normalizes,
+            must_be_latest,
+            records_number: must_be_latest || number.is_some(),
             id,
             number,
             guid,
@@ -70,6 +90,32 @@ impl Candidate {
 
     fn config(&self, state: &State) -> Value {
         settings::effective(state, Setting::Config, &self.subject)
+    }
+
+    /// Adds what a registration takes from the latest version and from the config. An import is stored as it is.
+    pub fn complete(&self, state: &State) -> Result<Candidate> {
+        if settings::is_importing(state, &self.subject) {
+            return Ok(Candidate { must_be_latest: false, records_number: false, ..self.clone() });
+        }
+        let mut complete = self.clone();
+        let latest = state.versions(&self.subject, false).next_back().map(|it| &it.content);
+        if self.keeps_schema {
+            let latest = latest.ok_or_else(|| invalid("the first version of a subject needs `schema`"))?;
+            let Content { metadata, rules, .. } = complete.content;
+            complete.content = Content { metadata, rules, ..latest.clone() };
+        }
+        complete.records_number |= contract::complete(&mut complete.content, latest, &self.config(state))?;
+        Ok(complete)
+    }
+
+    /// Also finds a version whose metadata or rules the config has extended.
+    pub fn look_up<'a>(&self, state: &'a State, with_deleted: bool) -> Result<Option<&'a Version>> {
+        match self.find(state, with_deleted)? {
+            None if contract::is_configured(&self.config(state)) => {
+                self.complete(state)?.find(state, with_deleted)
+            }
+            found => Ok(found),
+        }
     }
 
     /// Returns the content as it would be stored. Only a new schema is validated fully, and needs live references.
@@ -93,13 +139,11 @@ impl Candidate {
 
     /// The subject's latest version with this schema. Metadata and rules count only if the request has them.
     pub fn find<'a>(&self, state: &'a State, with_deleted: bool) -> Result<Option<&'a Version>> {
-        let accepts = |wanted: &Value, stored: &Value| wanted.is_null() || wanted == stored;
         let find = |fingerprint: Fingerprint| {
             state.versions(&self.subject, with_deleted).rfind(|it| {
                 it.fingerprint == fingerprint
                     && self.number.is_none_or(|number| number == it.number)
-                    && accepts(&self.content.metadata, &it.content.metadata)
-                    && accepts(&self.content.rules, &it.content.rules)
+                    && contract::accepts(&self.content, &it.content)
             })
         };
         match find(self.content.fingerprint()) {
@@ -122,7 +166,10 @@ impl Candidate {
             _ => 1,
         };
         let mut steps = 0;
-        let is_selected = |it: &&Version| only.is_none_or(|only| only.number == it.number);
+        let group = contract::group(&config, &self.content);
+        let is_selected = |it: &&Version| {
+            only.is_none_or(|only| only.number == it.number) && contract::group(&config, &it.content) == group
+        };
         for version in state.versions(&self.subject, false).rev().filter(is_selected).take(count) {
             let (number, format) = (version.number, version.content.format);
             if format != self.content.format {
@@ -155,7 +202,11 @@ impl Candidate {
 
     pub fn register(&self, state: &State) -> Result<Decision> {
         let is_import = settings::is_importing(state, &self.subject);
-        match self.find(state, false)? {
+        let (complete, config) = (self.complete(state)?, self.config(state));
+        // A version that lacks the config's metadata or rules is not the result of this request.
+        let wanted = if self.keeps_schema || contract::is_configured(&config) { &complete } else { self };
+        let latest = state.versions(&self.subject, false).next_back().map(|it| it.number);
+        match wanted.find(state, false)?.filter(|it| !complete.must_be_latest || Some(it.number) == latest) {
             Some(found) if self.id.is_none_or(|id| id == found.id) => {
                 return Ok(Decision { changes: Vec::new(), reply: found.to_json() });
             }
@@ -166,23 +217,23 @@ impl Candidate {
         }
         subject::check_not_reserved(&self.subject)?;
         settings::check_writable(state, &self.subject)?;
-        settings::check_supported(&self.config(state))?;
+        settings::check_supported(&config)?;
         if is_import != self.id.is_some() {
             return Err(
                 Code::NotPermitted.error("A schema must have an id in the mode IMPORT, and only there")
             );
         }
-        let (mut content, schema) = self.parse(state, !is_import)?;
+        let (mut content, schema) = complete.parse(state, !is_import && !self.keeps_schema)?;
         let number = self.next_number(state, is_import)?;
         if !is_import {
-            let causes = self.compare(state, &schema, None)?.join("; ");
+            let causes = complete.compare(state, &schema, None)?.join("; ");
             if !causes.is_empty() {
                 let message = format!("The schema is incompatible with subject '{}': {causes}", self.subject);
                 return Err(Code::Incompatible.error(message));
             }
-            if let Some(latest) = state.versions(&self.subject, false).next_back() {
-                inherit(&mut content, &latest.content, number);
-            }
+        }
+        if complete.records_number {
+            contract::record_number(&mut content.metadata, number);
         }
         let version = self.identify(state, content, number)?;
         Ok(Decision { changes: vec![version.to_change()], reply: version.to_json() })
@@ -241,20 +292,8 @@ impl Candidate {
             content,
             fingerprint,
             is_deleted: false,
+            timestamp_ms: None,
             other_fields: Map::new(),
         })
-    }
-}
-
-/// A version without metadata or rules keeps those of its predecessor.
-fn inherit(content: &mut Content, previous: &Content, number: i32) {
-    if content.metadata.is_null() {
-        content.metadata = previous.metadata.clone();
-        if let Some(property) = content.metadata.pointer_mut("/properties/confluent:version") {
-            *property = number.to_string().into();
-        }
-    }
-    if content.rules.is_null() {
-        content.rules = previous.rules.clone();
     }
 }

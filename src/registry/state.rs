@@ -46,25 +46,33 @@ pub(crate) struct State {
     pub is_trimmed: bool,
     /// The contexts with a record of their highest id, which also covers the deleted records.
     recorded_contexts: BTreeSet<String>,
-    settings: BTreeMap<(Setting, String), Value>,
+    pub settings: BTreeMap<(Setting, String), Value>,
     /// How older registries have encoded a key. Each spelling needs a tombstone, or its record would outlive ours.
     spellings: BTreeMap<Key, BTreeSet<Bytes>>,
     /// What is wrong with the last record of a key.
-    unreadable: BTreeMap<Key, String>,
+    pub unreadable: BTreeMap<Key, String>,
+    /// The type of each record that only other registries understand, by its key.
+    pub unknown_types: BTreeMap<Vec<u8>, String>,
     /// The offset after the last record with an effect.
     pub revision: i64,
 }
 
 impl State {
-    pub fn apply(&mut self, offset: i64, (spelling, value): &Record) {
-        let Some(key) = Key::decode(spelling) else { return };
+    pub fn apply(&mut self, offset: i64, timestamp_ms: i64, (spelling, value): &Record) {
+        let Some(key) = Key::decode(spelling) else {
+            match Key::unknown_type(spelling).filter(|_| value.is_some()) {
+                Some(kind) => self.unknown_types.insert(spelling.to_vec(), kind),
+                None => self.unknown_types.remove(&spelling[..]),
+            };
+            return;
+        };
         assert!(offset >= self.revision, "records are applied in order");
         self.revision = offset + 1;
         if key.encode() != spelling {
             self.spellings.entry(key.clone()).or_default().insert(spelling.clone());
         }
         let fields = value.as_deref().map(serde_json::from_slice).transpose().map_err(|it| it.to_string());
-        match fields.and_then(|fields| self.apply_fields(offset, &key, fields)) {
+        match fields.and_then(|fields| self.apply_fields(offset, timestamp_ms, &key, fields)) {
             Ok(()) => self.unreadable.remove(&key),
             Err(why) => {
                 self.unreadable.insert(key, format!("The record at offset {offset} is invalid: {why}"))
@@ -75,12 +83,14 @@ impl State {
     fn apply_fields(
         &mut self,
         offset: i64,
+        timestamp_ms: i64,
         key: &Key,
         fields: Option<Map<String, Value>>,
     ) -> std::result::Result<(), String> {
         match (key, fields) {
             (Key::Schema(subject, number), Some(fields)) => {
-                self.insert(offset, Version::decode(subject, *number, fields)?);
+                let version = Version::decode(subject, *number, fields)?;
+                self.insert(offset, Version { timestamp_ms: Some(timestamp_ms), ..version });
             }
             (Key::Schema(subject, number), None) => self.remove(subject, *number),
             (Key::Setting(setting, scope), Some(mut fields)) => {
@@ -198,6 +208,16 @@ impl State {
 
     pub fn contexts(&self) -> impl Iterator<Item = &str> {
         self.highest_ids.keys().map(String::as_str)
+    }
+
+    /// A consumer sends an unqualified subject, which selects the first context in which that subject has the id.
+    pub fn context_of<'a>(&'a self, id: i32, hint: &'a str) -> Option<&'a str> {
+        let has_id =
+            |context: &&str| self.versions(&subject::qualify(context, hint), true).any(|it| it.id == id);
+        match subject::split(hint) {
+            ("", name) if !name.is_empty() => self.contexts().find(has_id),
+            (context, _) => Some(context),
+        }
     }
 
     /// If another registry has assigned an id twice, the later record counts, as it did there.

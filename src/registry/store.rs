@@ -11,6 +11,7 @@ use uuid::Uuid;
 use crate::command::Command;
 use crate::error::{Code, Error, Result};
 use crate::follower::{Fault, Follower};
+use crate::inherited;
 use crate::topic::{Reader, Writer};
 use crate::write::{Call, Write, backoff_ms};
 use ringlog_client::client::Client;
@@ -21,6 +22,14 @@ use ringlog_server::logging;
 const UNPOISONED: &str = "a panic ends the process";
 /// The pause between the attempts of the first load.
 const LOAD_PAUSE: Duration = Duration::from_millis(200);
+/// The most problems of an inherited topic that the log describes.
+const PROBLEMS_MAX: usize = 100;
+
+/// Ringlog's version and commit.
+pub(crate) fn version() -> (&'static str, &'static str) {
+    let text = ringlog_server::version::get();
+    text.trim_end_matches(')').split_once(" (").unwrap_or((text, "unknown"))
+}
 
 /// The schemas of one topic.
 pub struct Store {
@@ -64,6 +73,22 @@ impl Store {
             logging::warn!(topic, reason = error.message, "the registry refuses changes");
         }
         Ok(Some(store))
+    }
+
+    /// Logs what another registry has written that this one cannot serve. It parses every schema, and holds no lock.
+    pub fn report_inherited(&self) {
+        if !self.reads.lock().expect(UNPOISONED).reader.has_foreign_records {
+            return;
+        }
+        let problems = inherited::problems(self.snapshot().state());
+        for problem in problems.iter().take(PROBLEMS_MAX) {
+            logging::warn!(problem, "the topic has content that the registry cannot serve");
+        }
+        logging::info!(problems = problems.len(), "checked the records of another registry");
+    }
+
+    pub(crate) fn cluster_id(&self) -> Result<String> {
+        Ok(self.reads.lock().expect(UNPOISONED).reader.cluster_id()?)
     }
 
     /// Afterwards the state has every write that any instance had acknowledged before.

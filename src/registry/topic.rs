@@ -6,7 +6,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, CreateTopicsRequest, DescribeGroupsRequest, EndTxnRequest, FetchRequest,
-    InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
+    InitProducerIdRequest, MetadataRequest, ProduceRequest, ProducerId, TransactionalId,
 };
 
 use crate::error::Code;
@@ -24,7 +24,7 @@ use ringlog_storage::batch::BatchBuilder;
 
 pub const DEFAULT_TOPIC: &str = "_schemas";
 /// The group in which Confluent's registries elect their writer, by default.
-const CONFLUENT_GROUP: &str = "schema-registry";
+pub(crate) const CONFLUENT_GROUP: &str = "schema-registry";
 /// The header that distinguishes our records from those of other registries.
 const HEADER: &str = "ringlog";
 /// The last versions with the classic transaction protocol, which all brokers serve.
@@ -92,6 +92,12 @@ impl Reader {
         Reader { client, at: TopicPartition::new(topic, 0), has_foreign_records: false }
     }
 
+    pub fn cluster_id(&mut self) -> Result<String> {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let response = self.client.retry(|client| client.call_any(&request, caps::ANY))?;
+        Ok(response.cluster_id.unwrap_or_default().to_string())
+    }
+
     /// Returns `None` if the topic does not exist.
     pub fn end(&mut self) -> Result<Option<End>> {
         let at = &self.at;
@@ -147,7 +153,11 @@ impl Reader {
         for record in batches.records(from) {
             let record = record.map_err(corrupt)?;
             self.has_foreign_records |= !record.headers.iter().any(|(name, _)| name == HEADER);
-            records.push((record.offset, (record.key.unwrap_or_default(), record.value)));
+            records.push((
+                record.offset,
+                record.timestamp_ms,
+                (record.key.unwrap_or_default(), record.value),
+            ));
         }
         let superseded_below = (batches.record_count < next_offset - from).then_some(data.last_stable_offset);
         Ok(Fetched { records, from, next_offset, superseded_below })

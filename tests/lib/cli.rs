@@ -83,6 +83,16 @@ impl Running {
         assert!(found, "{}: {what:?} was due: {}{}", self.line, self.out.text(), self.err.text());
     }
 
+    /// The same for standard error.
+    ///
+    /// # Panics
+    /// When it does not come.
+    #[track_caller]
+    pub fn wait_err(&self, what: &str) {
+        let found = self.err.wait(|text| text.contains(what));
+        assert!(found, "{}: {what:?} was due: {}", self.line, self.err.text());
+    }
+
     /// Its standard output so far.
     pub fn out(&self) -> String {
         self.out.text()

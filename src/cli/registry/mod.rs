@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use clap::Subcommand;
+use clap::builder::BoolishValueParser;
 
 use crate::serving::logins::Logins;
 use crate::serving::{ServeArgs, listen_address};
@@ -68,6 +69,9 @@ struct Options {
     /// A reverse proxy serves HTTPS and sets X-Forwarded-For
     #[arg(long)]
     behind_proxy: bool,
+    /// Leave out the response fields on which Java clients up to 6.0 fail; schema ids in record headers need them
+    #[arg(long, env = "RINGLOG_REGISTRY_LEGACY_RESPONSES", value_parser = BoolishValueParser::new())]
+    legacy_responses: bool,
     #[command(flatten)]
     serve: ServeArgs,
 }
@@ -105,6 +109,7 @@ pub(super) fn run(Args { connect, command: Command::Serve(options) }: &Args) -> 
     let url = format!("{}://{}", if tls.is_some() { "https" } else { "http" }, process.address);
     let registry =
         Registry::new(store, users, options).serve(listener, tls).map_err(|it| process.cannot_start(&it))?;
+    registry.report_inherited().map_err(|it| process.cannot_start(&it))?;
     process.announce(&url, connect.json)?;
     while !process.stops_within(REFRESH_MS) {
         registry.housekeeping();

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
+use std::thread;
 
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -44,6 +45,8 @@ pub(super) struct Registry {
     /// Whether the loopback address is the only protection.
     is_local: bool,
     is_behind_proxy: bool,
+    /// Whether only the clients that ask for them get the newer response fields.
+    is_legacy: bool,
     bodies: Bodies,
     logins: Arc<Semaphore>,
     reads: Arc<Semaphore>,
@@ -54,7 +57,8 @@ impl Registry {
     pub fn new(store: Store, users: Option<Users>, options: &Options) -> Registry {
         let [logins, reads, writes] = [TURNS_MAX; 3].map(Semaphore::new).map(Arc::new);
         let (is_local, is_behind_proxy) = (!options.login && !options.allow_anonymous, options.behind_proxy);
-        Registry { store, users, is_local, is_behind_proxy, bodies: Bodies::new(), logins, reads, writes }
+        let (is_legacy, bodies) = (options.legacy_responses, Bodies::new());
+        Registry { store, users, is_local, is_behind_proxy, is_legacy, bodies, logins, reads, writes }
     }
 
     /// Serves `listener` until the process ends.
@@ -62,6 +66,12 @@ impl Registry {
         let registry = Arc::new(self);
         let router = Router::new().fallback(handle).with_state(Arc::clone(&registry));
         Server::start(CONFIG, listener, tls, router).map(|_| registry)
+    }
+
+    /// Checks the topic on a thread of its own, because parsing a large one would delay the start.
+    pub fn report_inherited(self: &Arc<Self>) -> io::Result<()> {
+        let (registry, thread) = (Arc::clone(self), thread::Builder::new().name("inherited".to_owned()));
+        thread.spawn(move || registry.store.report_inherited()).map(drop)
     }
 
     pub fn housekeeping(&self) {
@@ -86,7 +96,8 @@ impl Registry {
         let method = if head.method == Method::HEAD { "GET" } else { head.method.as_str() };
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
         let caller = user.map_or(&Anonymous as &dyn Caller, |user| user);
-        let has_new_fields = header(&head.headers, api::NEW_FIELDS_HEADER).eq_ignore_ascii_case("true");
+        let has_new_fields =
+            !self.is_legacy || header(&head.headers, api::NEW_FIELDS_HEADER).eq_ignore_ascii_case("true");
         let result = api::handle(&self.store, caller, method, path, body, has_new_fields);
         let user = user.and_then(|user| user.name.as_deref());
         match &result {

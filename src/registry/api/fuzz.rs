@@ -20,10 +20,10 @@ pub fn exercise_history(lines: &str) -> bool {
         if let Some(key) = Key::decode(head.as_bytes()) {
             assert_eq!(Key::decode(&key.encode()), Some(key));
             let value = (!body.is_empty()).then(|| body.to_owned().into());
-            state.apply(state.revision, &(head.to_owned().into(), value));
+            state.apply(state.revision, 0, &(head.to_owned().into(), value));
         } else if let Ok(decision) = command(head, body).and_then(|command| command.decide(&state)) {
             for record in state.encode(&decision.changes) {
-                state.apply(state.revision, &record);
+                state.apply(state.revision, 0, &record);
                 assert!(Key::decode(&record.0).is_some() && state.check_complete().is_ok(), "{record:?}");
             }
         } else {

@@ -21,7 +21,8 @@ use crate::command::Command;
 use crate::error::{Code, Error, Result};
 use crate::record::{Setting, Version};
 use crate::state::State;
-use crate::store::Store;
+use crate::store::{self, Store};
+use crate::topic::CONFLUENT_GROUP;
 use crate::{references, settings};
 use request::Request;
 use ringlog_machine::security::acl::Operation;
@@ -34,7 +35,7 @@ pub struct Reply {
     pub is_change: bool,
 }
 
-/// With this header set to `true`, responses have the fields on which old Java clients fail.
+/// With this header set to `true`, a client declares that it accepts the fields on which Java clients up to 6.0 fail.
 pub const NEW_FIELDS_HEADER: &str = "confluent-accept-unknown-properties";
 
 /// Handles a request, and blocks. `target` is the path with the query.
@@ -77,10 +78,19 @@ impl Handler<'_> {
             ("GET", ["schemas"]) => schemas::list(self),
             ("GET", ["subjects"]) => schemas::subjects(self),
             ("GET", ["contexts"]) => schemas::contexts(self),
-            (_, ["subjects", name, rest @ ..]) => subjects::route(self, subject(name)?, rest),
-            ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) if rest.len() <= 1 => {
-                subjects::check(self, &subject(name)?, rest.first().copied())
+            ("GET", ["v1", "metadata", "id"]) => {
+                let clusters = json!({"kafka-cluster": self.store.cluster_id()?, "schema-registry-cluster": CONFLUENT_GROUP});
+                Ok(json!({"id": "", "scope": {"path": [], "clusters": clusters}}))
             }
+            ("GET", ["v1", "metadata", "version"]) => {
+                let (version, commit) = store::version();
+                Ok(json!({"version": version, "commitId": commit}))
+            }
+            (_, ["subjects", name, rest @ ..]) => subjects::route(self, &subject(name)?, rest),
+            ("POST", ["compatibility", "subjects", name, "versions", rest @ ..]) if rest.len() <= 1 => self
+                .through_alias(Operation::Read, &subject(name)?, &|subject| {
+                    subjects::check(self, subject, rest.first().copied())
+                }),
             (_, ["config"]) => self.setting(Setting::Config, subject("")?),
             (_, ["config", name]) => self.setting(Setting::Config, subject(name)?),
             (_, ["mode"]) => self.setting(Setting::Mode, subject("")?),
@@ -99,7 +109,14 @@ impl Handler<'_> {
         self.require(Operation::Alter, &scope)?;
         self.write(match (self.method, setting) {
             ("DELETE", _) => Command::Reset { scope, setting },
-            ("PUT", Setting::Config) => Command::SetConfig { scope, request: self.request.fields()?.into() },
+            ("PUT", Setting::Config) => {
+                let request = self.request.fields()?.into();
+                if let Some(target) = settings::alias(&scope, &request) {
+                    // An alias sends the changes of other users to its target.
+                    self.require(Operation::Alter, &target)?;
+                }
+                Command::SetConfig { scope, request }
+            }
             ("PUT", Setting::Mode) => {
                 let mode = settings::parse_mode(&Value::from(self.request.fields()?)["mode"])?;
                 if mode == "IMPORT" {
@@ -137,6 +154,42 @@ impl Handler<'_> {
         )))
     }
 
+    /// Runs a request on the subject that `name` resolves to. The caller needs the permission on both.
+    ///
+    /// The alias is read from the known state, which saves a request to the brokers. `run` refreshes that state, and runs
+    /// again if the alias was outdated. It has changed nothing then, because [`Command::Resolved`] is refused.
+    fn through_alias(
+        &self,
+        operation: Operation,
+        name: &str,
+        run: &dyn Fn(&str) -> Result<Value>,
+    ) -> Result<Value> {
+        self.require(operation, name)?;
+        let resolve = || settings::resolve(self.store.follower().state(), name);
+        let attempt = |subject: &str| {
+            if subject != name {
+                self.require(operation, subject).inspect_err(|_| _ = self.store.refresh())?;
+            }
+            run(subject)
+        };
+        let subject = resolve();
+        let result = attempt(&subject);
+        let may_have_changed =
+            self.is_change.get() || result.as_ref().is_err_and(|it| it.code == Code::Timeout);
+        match resolve() {
+            current if current != subject && !may_have_changed => attempt(&current),
+            _ => result,
+        }
+    }
+
+    /// The items on whose subject the operation is allowed.
+    fn allowed<T>(&self, operation: Operation, mut items: Vec<(String, T)>) -> Result<Vec<(String, T)>> {
+        let subjects: Vec<_> = items.iter().map(|(subject, _)| subject.as_str()).collect();
+        let mut results = self.caller.allows(operation, &subjects)?.into_iter();
+        items.retain(|_| results.next() == Some(true));
+        Ok(items)
+    }
+
     /// Runs a query on the latest state.
     fn read<T>(&self, query: &dyn Fn(&State) -> Result<T>) -> Result<T> {
         self.store.refresh()?;
@@ -158,7 +211,11 @@ impl Handler<'_> {
 
     /// A version, with its schema in the requested format.
     fn show(&self, state: &State, version: &Version) -> Result<Value> {
-        let mut document = version.to_json();
+        let mut document = version.to_response();
+        if self.request.text("format") == "resolved" && !version.content.references.is_empty() {
+            let message = "`format=resolved` is not supported; remove it, and fetch the schema's references";
+            return Err(Code::NotPermitted.error(message));
+        }
         if self.request.text("format") == "serialized" && version.content.format == Format::Protobuf {
             document["schema"] = references::parse_version(state, version)?.serialized().into();
         }
@@ -167,7 +224,7 @@ impl Handler<'_> {
 
     fn encode(&self, mut document: Value) -> String {
         if let Some(fields) = document.as_object_mut().filter(|_| !self.has_new_fields) {
-            fields.retain(|name, _| name != "guid" && name != "deleted");
+            fields.retain(|name, _| !["guid", "ts", "deleted"].contains(&name.as_str()));
         }
         document.to_string()
     }

@@ -6,6 +6,10 @@ use crate::error::{Code, Result};
 use crate::state::LATEST;
 use crate::subject;
 
+/// Confluent's parameters that would change a response or a change.
+const UNSUPPORTED: [&str; 7] =
+    ["aliases", "contextPrefix", "deletedAsNegative", "findTags", "recursive", "referenceFormat", "ruleType"];
+
 pub(super) struct Request<'a> {
     /// The decoded segments, without a leading `/contexts/NAME`.
     pub path: Vec<String>,
@@ -28,7 +32,18 @@ impl Request<'_> {
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let query =
             pairs.map(|(name, value)| Ok((unescape(name)?, unescape(value)?))).collect::<Result<_>>()?;
-        Ok(Request { path, context, query, body })
+        let request = Request { path, context, query, body };
+        request.check_supported().map(|()| request)
+    }
+
+    fn check_supported(&self) -> Result<()> {
+        let is_refused = |(name, value): &&(String, String)| match &*value.to_ascii_lowercase() {
+            "" | "false" | "default" => false,
+            _ if name == "format" => !["serialized", "resolved"].contains(&value.as_str()),
+            _ => UNSUPPORTED.contains(&name.as_str()),
+        };
+        let Some((name, value)) = self.query.iter().find(is_refused) else { return Ok(()) };
+        Err(Code::NotPermitted.error(format!("`{name}={value}` is not supported; remove it from the URL")))
     }
 
     pub fn all(&self, name: &'static str) -> impl Iterator<Item = &str> {

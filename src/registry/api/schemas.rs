@@ -10,7 +10,7 @@ use super::{Handler, no_route, no_schema};
 use crate::error::{Code, Result};
 use crate::record::Version;
 use crate::state::{LATEST, State};
-use crate::subject;
+use crate::{settings, subject};
 use ringlog_machine::security::acl::Operation;
 
 /// The versions that have an id or a guid. The first one defines the schema.
@@ -19,14 +19,14 @@ type Uses<'q> = &'q dyn for<'a> Fn(&'a State) -> Box<dyn Iterator<Item = &'a Ver
 pub(super) fn by_id(handler: &Handler<'_>, id: &str, path: &[&str]) -> Result<Value> {
     let id = id.parse().map_err(|_| no_schema())?;
     let hint = handler.request.subject(handler.request.text("subject"))?;
+    let context_of =
+        |state: &State| state.context_of(id, &settings::resolve(state, &hint)).map(str::to_owned);
     // A record that has not been read yet could select another context.
-    if handler.read_cached(&|state| {
-        Ok(state.contexts().nth(1).is_some() && context_of(state, id, &hint).is_none())
-    })? {
+    if handler.read_cached(&|state| Ok(state.contexts().nth(1).is_some() && context_of(state).is_none()))? {
         let _ = handler.store.refresh();
     }
     let uses: Uses<'_> = &|state| {
-        let context = context_of(state, id, &hint).unwrap_or_default().to_owned();
+        let context = context_of(state).unwrap_or_default();
         let defined = state.schema(&context, id).map(|it| it.fingerprint);
         Box::new(
             state
@@ -37,21 +37,11 @@ pub(super) fn by_id(handler: &Handler<'_>, id: &str, path: &[&str]) -> Result<Va
         )
     };
     match path {
-        [] => get(handler, uses),
-        ["schema"] => Ok(get(handler, uses)?["schema"].take()),
+        [] => get(handler, uses, Some(&hint)),
+        ["schema"] => Ok(get(handler, uses, None)?["schema"].take()),
         ["subjects"] => list_uses(handler, uses, |it| json!(it.subject)),
         ["versions"] => list_uses(handler, uses, |it| json!({"subject": it.subject, "version": it.number})),
         _ => Err(no_route()),
-    }
-}
-
-/// A consumer sends an unqualified subject, which selects the first context in which that subject has the id.
-fn context_of<'a>(state: &'a State, id: i32, hint: &'a str) -> Option<&'a str> {
-    let has_id =
-        |context: &&str| state.versions(&subject::qualify(context, hint), true).any(|it| it.id == id);
-    match subject::split(hint) {
-        ("", name) if !name.is_empty() => state.contexts().find(has_id),
-        (context, _) => Some(context),
     }
 }
 
@@ -59,14 +49,27 @@ pub(super) fn by_guid(handler: &Handler<'_>, guid: &str, path: &[&str]) -> Resul
     let guid = guid.parse().map_err(|_| no_schema())?;
     let uses: Uses<'_> = &|state| Box::new(state.by_guid.get(guid));
     match path {
-        [] => get(handler, uses),
+        [] => get(handler, uses, None),
         ["ids"] => list_uses(handler, uses, |it| json!({"context": context_name(it.context()), "id": it.id})),
         _ => Err(no_route()),
     }
 }
 
 /// An id never changes its schema, so a known one needs no request to the brokers. Any of its subjects grants access.
-fn get(handler: &Handler<'_>, uses: Uses<'_>) -> Result<Value> {
+///
+/// The response describes a version that the caller may read, if possible one of the subject `hint` that is not deleted.
+fn get(handler: &Handler<'_>, uses: Uses<'_>, hint: Option<&str>) -> Result<Value> {
+    let describe = |it: &Version| {
+        let mut fields = vec![("ts", json!(it.timestamp_ms)), ("deleted", json!(it.is_deleted))];
+        if hint.is_some() && handler.has_new_fields {
+            fields.extend([("subject", json!(it.subject)), ("version", json!(it.number))]);
+        }
+        (it.subject.clone(), fields)
+    };
+    let rank = |state: &State| {
+        let hint = settings::resolve(state, hint.unwrap_or_default());
+        move |it: &&Version| (subject::split(&it.subject).1 != subject::split(&hint).1, it.is_deleted)
+    };
     let query = |state: &State| {
         let version = uses(state).next().ok_or_else(no_schema)?;
         let mut document = version.content.to_json();
@@ -75,20 +78,28 @@ fn get(handler: &Handler<'_>, uses: Uses<'_>) -> Result<Value> {
         if handler.request.flag("fetchMaxId") {
             document["maxId"] = state.highest_id(version.context()).into();
         }
-        Ok((version.subject.clone(), document))
+        Ok((describe(uses(state).min_by_key(rank(state)).unwrap_or(version)), document))
     };
     if handler.request.flag("fetchMaxId") {
         handler.store.refresh()?;
     }
-    let (first, document) = handler.read_cached(&query).or_else(|_| handler.read(&query))?;
-    if handler.caller.allows(Operation::Read, &[&first])? == [true] {
-        return Ok(document);
+    let (best, mut document) = handler.read_cached(&query).or_else(|_| handler.read(&query))?;
+    let mut readable = handler.allowed(Operation::Read, vec![best])?;
+    if readable.is_empty() {
+        let refreshed = handler.store.refresh();
+        let all = handler.read_cached(&|state| {
+            let mut all: Vec<_> = uses(state).collect();
+            all.sort_by_key(rank(state));
+            Ok(all.into_iter().map(describe).collect())
+        })?;
+        readable = handler.allowed(Operation::Read, all)?;
+        if readable.is_empty() {
+            refreshed?;
+            return Err(Code::Forbidden.error("The ACLs do not allow Read on any subject with this schema"));
+        }
     }
-    let refreshed = handler.store.refresh();
-    let all = handler.read_cached(&|state| Ok(uses(state).map(|it| (it.subject.clone(), ())).collect()))?;
-    if allowed(handler, Operation::Read, all)?.is_empty() {
-        refreshed?;
-        return Err(Code::Forbidden.error("The ACLs do not allow Read on any subject with this schema"));
+    for (name, value) in readable.swap_remove(0).1 {
+        document[name] = value;
     }
     Ok(document)
 }
@@ -101,21 +112,9 @@ fn list_uses(handler: &Handler<'_>, uses: Uses<'_>, show: fn(&Version) -> Value)
         Ok(listed.into_iter().map(|it| (it.subject.clone(), show(it))).collect())
     })?;
     let mut items: Vec<_> =
-        allowed(handler, Operation::Describe, all)?.into_iter().map(|(_, it)| it).collect();
+        handler.allowed(Operation::Describe, all)?.into_iter().map(|(_, it)| it).collect();
     items.dedup();
     Ok(handler.request.page(items)?.collect())
-}
-
-/// The items on whose subject the operation is allowed.
-fn allowed<T>(
-    handler: &Handler<'_>,
-    operation: Operation,
-    mut items: Vec<(String, T)>,
-) -> Result<Vec<(String, T)>> {
-    let subjects: Vec<_> = items.iter().map(|(subject, _)| subject.as_str()).collect();
-    let mut results = handler.caller.allows(operation, &subjects)?.into_iter();
-    items.retain(|_| results.next() == Some(true));
-    Ok(items)
 }
 
 /// The allowed subjects that `subjectPrefix` selects, and whether each is soft-deleted. `:*:` stands for all contexts.
@@ -135,7 +134,7 @@ fn selected(handler: &Handler<'_>, operation: Operation) -> Result<Vec<(String, 
         }
         Ok(subjects.into_iter().collect())
     })?;
-    allowed(handler, operation, all)
+    handler.allowed(operation, all)
 }
 
 pub(super) fn subjects(handler: &Handler<'_>) -> Result<Value> {
@@ -163,7 +162,7 @@ pub(super) fn list(handler: &Handler<'_>) -> Result<Value> {
         let versions = subjects.iter().flat_map(|(subject, _)| state.versions(subject, with_deleted));
         let page = request.page(versions.filter(|it| !is_latest_only || is_latest(it)))?;
         // Text needs a fraction of the memory of a tree.
-        let documents: Vec<_> = page.map(|it| handler.encode(it.to_json())).collect();
+        let documents: Vec<_> = page.map(|it| handler.encode(it.to_response())).collect();
         Ok(format!("[{}]", documents.join(",")).into())
     })
 }

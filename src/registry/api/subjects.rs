@@ -8,37 +8,53 @@ use super::request::version_number;
 use super::{Handler, no_route, no_schema};
 use crate::command::Command;
 use crate::error::{Code, Result};
-use crate::record::Version;
+use crate::record::{Version, integer};
 use crate::register::Candidate;
 use crate::state::{LATEST, State};
 use crate::subject;
 use ringlog_machine::security::acl::Operation;
 
-pub(super) fn route(handler: &Handler<'_>, subject: String, path: &[&str]) -> Result<Value> {
-    let (request, method) = (&handler.request, handler.method);
-    let operation = match (method, path) {
+pub(super) fn route(handler: &Handler<'_>, name: &str, path: &[&str]) -> Result<Value> {
+    let operation = match (handler.method, path) {
         ("GET", ["versions"]) => Operation::Describe,
         ("POST", ["versions"]) => Operation::Write,
         ("DELETE", _) => Operation::Delete,
         _ => Operation::Read,
     };
-    handler.require(operation, &subject)?;
+    handler.through_alias(operation, name, &|subject| run(handler, name, subject.to_owned(), path))
+}
+
+/// `name` is in the request, and resolves to `subject`.
+fn run(handler: &Handler<'_>, name: &str, subject: String, path: &[&str]) -> Result<Value> {
+    let request = &handler.request;
     let (with_deleted, is_permanent) = (request.flag("deleted"), request.flag("permanent"));
-    match (method, path) {
-        ("POST", []) => {
-            let candidate = candidate(handler, &subject)?;
+    let write = |command| {
+        let (name, subject) = (name.to_owned(), subject.clone());
+        handler.write(Command::Resolved { name, subject, command: Box::new(command) })
+    };
+    match (handler.method, path) {
+        ("POST", []) => in_any_context(handler, &subject, &|subject| {
+            let candidate = candidate(handler, subject)?;
             handler.read(&|state| {
-                state.version(&subject, LATEST, with_deleted)?;
-                handler.show(state, candidate.find(state, with_deleted)?.ok_or_else(no_schema)?)
+                state.version(subject, LATEST, with_deleted)?;
+                handler.show(state, candidate.look_up(state, with_deleted)?.ok_or_else(no_schema)?)
             })
-        }
+        }),
         ("POST", ["versions"]) => {
-            let version = handler.write(Command::Register(candidate(handler, &subject)?))?;
-            Ok(if handler.has_new_fields { version } else { json!({"id": version["id"]}) })
+            let candidate = candidate(handler, &subject)?;
+            if candidate.keeps_schema {
+                // The response has the schema of the latest version.
+                handler.require(Operation::Read, &subject)?;
+            }
+            Ok(registered(handler, &subject, write(Command::Register(candidate))?))
         }
-        ("DELETE", []) => handler.write(Command::DeleteSubject { subject, is_permanent }),
+        ("POST", ["versions", _, "tags"]) => Err(Code::NotPermitted.error(
+            "Editing tags is not supported; register a version with the tags in its schema or metadata",
+        )),
+        ("DELETE", []) => write(Command::DeleteSubject { subject: subject.clone(), is_permanent }),
         ("DELETE", ["versions", number]) => {
-            handler.write(Command::DeleteVersion { subject, number: version_number(number)?, is_permanent })
+            let (subject, number) = (subject.clone(), version_number(number)?);
+            write(Command::DeleteVersion { subject, number, is_permanent })
         }
         ("GET", ["versions"]) => handler.read(&|state| {
             state.version(&subject, LATEST, handler.lists(true))?;
@@ -69,20 +85,62 @@ pub(super) fn route(handler: &Handler<'_>, subject: String, path: &[&str]) -> Re
     }
 }
 
+/// The response to a registration. Only the stored version has its timestamp.
+fn registered(handler: &Handler<'_>, subject: &str, reply: Value) -> Value {
+    if !handler.has_new_fields {
+        return json!({"id": reply["id"]});
+    }
+    let stored = handler.read_cached(&|state| {
+        let is_same = |it: &&Version| reply["version"] == it.number && reply["id"] == it.id;
+        handler.show(state, state.versions(subject, false).rfind(is_same).ok_or_else(no_schema)?)
+    });
+    stored.unwrap_or(reply)
+}
+
 /// Consumers fetch references by their number, so a known number is also served while the brokers are down.
 fn get(handler: &Handler<'_>, subject: &str, number: &str) -> Result<Value> {
     let (number, with_deleted) = (version_number(number)?, handler.request.flag("deleted"));
-    let query = |state: &State| handler.show(state, state.version(subject, number, with_deleted)?);
-    match handler.read(&query) {
-        Err(error) if error.code == Code::Store && number != LATEST => {
-            handler.read_cached(&query).or(Err(error))
+    in_any_context(handler, subject, &|subject| {
+        let query = |state: &State| handler.show(state, state.version(subject, number, with_deleted)?);
+        match handler.read(&query) {
+            Err(error) if error.code == Code::Store && number != LATEST => {
+                handler.read_cached(&query).or(Err(error))
+            }
+            result => result,
         }
-        result => result,
+    })
+}
+
+/// If the default context lacks a version, looks for it under the same name in each context where the caller may read that.
+///
+/// A consumer sends this name with the id. So a version is skipped if that request would return another context's schema.
+fn in_any_context(handler: &Handler<'_>, name: &str, find: &dyn Fn(&str) -> Result<Value>) -> Result<Value> {
+    let missing = match find(name) {
+        Err(error) if error.code.status() == 404 && subject::context(name).is_empty() => error,
+        result => return result,
+    };
+    let others = handler.read_cached(&|state| {
+        let all = state.contexts().map(|context| subject::qualify(context, name));
+        Ok(all
+            .filter(|it| it != name && state.versions(it, true).next().is_some())
+            .map(|it| (it, ()))
+            .collect())
+    })?;
+    for (other, ()) in handler.allowed(Operation::Read, others)? {
+        let found = match find(&other) {
+            Ok(found) => found,
+            Err(error) if error.code == Code::Store => return Err(error),
+            Err(_) => continue,
+        };
+        let id = integer(&found["id"]).expect("a version has an id");
+        if handler.store.follower().state().context_of(id, name) == Some(subject::context(&other)) {
+            return Ok(found);
+        }
     }
+    Err(missing)
 }
 
 pub(super) fn check(handler: &Handler<'_>, subject: &str, number: Option<&str>) -> Result<Value> {
-    handler.require(Operation::Read, subject)?;
     let (number, candidate) = (number.map(version_number).transpose()?, candidate(handler, subject)?);
     handler.read(&|state| {
         let version = match number {
@@ -95,7 +153,7 @@ pub(super) fn check(handler: &Handler<'_>, subject: &str, number: Option<&str>) 
                     .map_err(|it| Code::VersionNotFound.error(it.message))?,
             ),
         };
-        let messages = candidate.check(state, version)?;
+        let messages = candidate.complete(state)?.check(state, version)?;
         let mut reply = json!({"is_compatible": messages.is_empty()});
         if handler.request.flag("verbose") {
             reply["messages"] = messages.into();

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::register;
 use crate::command::Command;
 use crate::error::{Code, Result};
+use crate::inherited::problems;
 use crate::record::Record;
 use crate::state::State;
 
@@ -13,7 +14,7 @@ fn load(lines: &str) -> State {
     let mut state = State::default();
     for (offset, line) in (0..).zip(lines.trim().lines().map(str::trim)) {
         let mut parts = line.splitn(2, ' ').map(|part| part.to_owned().into());
-        state.apply(offset, &(parts.next().unwrap(), parts.next()));
+        state.apply(offset, 0, &(parts.next().unwrap(), parts.next()));
     }
     state
 }
@@ -21,7 +22,7 @@ fn load(lines: &str) -> State {
 fn run(state: &mut State, command: &Command) -> Result<(Value, Vec<Record>)> {
     let decision = command.decide(state)?;
     let records = state.encode(&decision.changes);
-    records.iter().for_each(|record| state.apply(state.revision, record));
+    records.iter().for_each(|record| state.apply(state.revision, 0, record));
     Ok((decision.reply, records))
 }
 
@@ -102,14 +103,46 @@ fn what_cannot_be_honoured_blocks_new_versions_until_it_is_removed() {
         ),
         (
             r#"{"keytype":"CONFIG","subject":"a"}"#,
-            r#"{"defaultRuleSet":{}}"#,
+            r#"{"validateFields":true}"#,
             Code::NotPermitted,
-            "defaultRuleSet",
+            "validateFields",
         ),
     ] {
         let error = run(&mut load(&format!("{key} {value}")), &command).unwrap_err();
         assert!(error.code == code && error.message.contains(cause), "{error:?}");
         run(&mut load(&format!("{key} {value}\n{key}")), &command).unwrap();
+    }
+}
+
+#[test]
+fn the_report_names_what_cannot_be_served() {
+    let schema = |subject, rest| {
+        format!(r#"{{"keytype":"SCHEMA","subject":"{subject}","version":1}} {{"id":1,{rest}}}"#)
+    };
+    let int = |rest| schema("a", format!(r#""schema":"\"int\""{rest}"#));
+    let served = r#"{"keytype":"NOOP"}
+        {"keytype":"CONTEXT","context":".eu"} {}
+        {"keytype":"ASSOC","resourceName":"gone"} {}
+        {"keytype":"ASSOC","resourceName":"gone"}
+        {"keytype":"MODE"} {"mode":"READONLY"}
+        {"keytype":"CONFIG","subject":"b"} {"subject":"b","alias":"a","validateFields":false,"defaultRuleSet":{}}"#;
+    assert_eq!(problems(&load(&format!("{served}\n{}", int("")))), [""; 0]);
+    for (lines, expected) in [
+        (schema("a", r#""schemaType":"XML""#.to_owned()), "offset 0 is invalid"),
+        (r#"{"keytype":"ASSOC"} {}"#.to_owned(), "type ASSOC are ignored: 1"),
+        (r#"{"keytype":"CONFIG"} {"validateFields":true}"#.to_owned(), "validateFields, which blocks"),
+        (r#"{"keytype":"CONFIG"} {"compatibilityPolicy":"LENIENT"}"#.to_owned(), "Policy, which is ignored"),
+        (
+            r#"{"keytype":"MODE","subject":"a"} {"mode":"FORWARD"}"#.to_owned(),
+            r#"'a' has the mode "FORWARD""#,
+        ),
+        (int(r#","references":[{"name":"n","subject":"lost","version":1}]"#), "'lost' not found"),
+        (int(r#","metadata":{"properties":{"__enc__":"true"}}"#), "encrypted metadata"),
+        (int(r#","ruleSet":{"domainRules":[{"type":"ENCRYPT"}]}"#), "key registry"),
+        (format!("{}\n{}", int(""), schema("b", r#""schema":"\"long\"""#.to_owned())), "a schema of 'b'"),
+    ] {
+        let found = problems(&load(&lines));
+        assert!(found.len() == 1 && found[0].contains(expected), "{expected}: {found:?}");
     }
 }
 

@@ -1,5 +1,5 @@
 //! Instances write to a model of a transactional, compacted partition. They are killed, their requests and responses are
-//! lost or late, and they read from deposed leaders. `RINGLOG_SIM_SEEDS` sets the number of runs.
+//! lost or late, and they read from deposed leaders. Aliases and overriding metadata change meanwhile. `RINGLOG_SIM_SEEDS` sets the number of runs.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use uuid::Uuid;
 use super::register;
 use crate::command::Command;
 use crate::follower::{End, Fault, Fetched, Follower};
-use crate::record::{Key, Record};
+use crate::record::{Key, Record, Setting};
+use crate::settings;
 use crate::state::{LATEST, State};
 use crate::write::{Call, Write};
 use ringlog_tests::rng::Rng;
@@ -25,6 +26,7 @@ enum Removed {
     AppendCheck,
     HighestId,
     Reload,
+    AliasCheck,
 }
 
 #[derive(Default)]
@@ -36,7 +38,7 @@ struct Partition {
     epoch: u32,
     /// The result of all committed records, without compaction.
     truth: State,
-    /// Every id that was ever committed, with its schema.
+    /// Every id that was ever committed, with its schema and metadata.
     ids: BTreeMap<i64, Value>,
     violation: Option<String>,
 }
@@ -48,7 +50,7 @@ impl Partition {
         for record in records.into_iter().map(|record| commits.then_some(record)).chain(marker) {
             if let Some(record) = &record {
                 self.check(record);
-                self.truth.apply(self.stable_end, record);
+                self.truth.apply(self.stable_end, 0, record);
             }
             self.stable.insert(self.stable_end, record);
             self.stable_end += 1;
@@ -59,11 +61,20 @@ impl Partition {
         let (Some(Key::Schema(subject, number)), Some(value)) = (Key::decode(key), value) else { return };
         let value: Value = serde_json::from_slice(value).unwrap();
         let id = value["id"].as_i64().unwrap();
-        if *self.ids.entry(id).or_insert_with(|| value["schema"].clone()) != value["schema"] {
+        if *self.ids.entry(id).or_insert_with(|| content(&value)) != content(&value) {
             self.violation = Some(format!("id {id} was assigned twice"));
         }
         if self.truth.version(&subject, number, true).is_ok_and(|it| i64::from(it.id) != id) {
             self.violation = Some(format!("version {number} of {subject} has changed its id"));
+        }
+        if settings::resolve(&self.truth, &subject) != subject {
+            self.violation = Some(format!("the alias {subject} was written instead of its target"));
+        }
+        let owner = &settings::effective(&self.truth, Setting::Config, &subject)["overrideMetadata"]["properties"]
+            ["owner"];
+        if value["deleted"] == false && !owner.is_null() && value["metadata"]["properties"]["owner"] != *owner
+        {
+            self.violation = Some(format!("version {number} of {subject} lacks the overriding metadata"));
         }
     }
 
@@ -81,7 +92,7 @@ impl Partition {
         let next_offset = self.stable_end.min(from + count);
         let range = self.stable.range(from..next_offset);
         let has_gap = (range.clone().count() as i64) < next_offset - from && removed != Removed::Reload;
-        let records = range.filter_map(|(at, it)| Some((*at, it.clone()?))).collect();
+        let records = range.filter_map(|(at, it)| Some((*at, 0, it.clone()?))).collect();
         Fetched { records, from, next_offset, superseded_below: has_gap.then_some(self.stable_end) }
     }
 
@@ -99,6 +110,10 @@ impl Partition {
         }
         Ok(offset)
     }
+}
+
+fn content(version: &Value) -> Value {
+    json!([version["schema"], version["metadata"]])
 }
 
 fn lost() -> Fault {
@@ -124,15 +139,26 @@ struct World {
 }
 
 impl World {
-    fn command(&mut self) -> Command {
-        let (subject, is_permanent) = (format!("s{}", self.rng.below(2)), self.rng.below(2) == 0);
-        match self.rng.below(5) {
-            0 => Command::DeleteVersion { subject, number: LATEST, is_permanent },
-            1 | 2 => Command::DeleteSubject { subject, is_permanent },
+    /// `known` is the instance's state, which may be outdated.
+    fn command(&mut self, known: &State) -> Command {
+        let (name, is_heads) = (format!("s{}", self.rng.below(2)), self.rng.below(2) == 0);
+        let (subject, is_permanent) = (settings::resolve(known, &name), is_heads);
+        let metadata = json!({"properties": {"owner": self.rng.below(2).to_string()}});
+        let configure = |scope: &str, request| Command::SetConfig { scope: scope.to_owned(), request };
+        let command = match self.rng.below(18) {
+            0 => return configure("s0", json!({"alias": is_heads.then_some("s1")})),
+            1 => return configure("", json!({"overrideMetadata": is_heads.then_some(metadata)})),
+            2 => register(&subject, &json!({"metadata": metadata})),
+            3..6 => Command::DeleteVersion { subject: subject.clone(), number: LATEST, is_permanent },
+            6..12 => Command::DeleteSubject { subject: subject.clone(), is_permanent },
             _ => register(
                 &subject,
                 &json!({"schema": format!(r#"{{"type":"int","doc":"{}"}}"#, self.rng.below(12))}),
             ),
+        };
+        match self.removed {
+            Removed::AliasCheck => command,
+            _ => Command::Resolved { name, subject, command: Box::new(command) },
         }
     }
 
@@ -159,8 +185,10 @@ impl World {
     }
 
     fn step(&mut self, instance: &mut Instance) {
-        let (mut write, call) =
-            instance.write.take().unwrap_or_else(|| (Write::new(self.command()), Call::Read));
+        let (mut write, call) = instance
+            .write
+            .take()
+            .unwrap_or_else(|| (Write::new(self.command(instance.follower.state())), Call::Read));
         let result = match (call, self.rng.below(20)) {
             (Call::Respond(reply), _) => return self.check_reply(&reply.unwrap_or_default()),
             (Call::Read, _) => self.read(instance),
@@ -183,7 +211,7 @@ impl World {
     fn check_reply(&mut self, reply: &Value) {
         let Some(id) = reply["id"].as_i64() else { return };
         self.acknowledged += 1;
-        if self.partition.ids.get(&id) != Some(&reply["schema"]) {
+        if self.partition.ids.get(&id) != Some(&content(reply)) {
             self.partition.violation = Some(format!("id {id} was acknowledged but not committed"));
         }
     }
@@ -231,7 +259,9 @@ fn no_id_is_assigned_twice_changed_or_lost() {
 
 #[test]
 fn each_removed_safeguard_is_caught() {
-    for removed in [Removed::Fence, Removed::AppendCheck, Removed::HighestId, Removed::Reload] {
+    for removed in
+        [Removed::Fence, Removed::AppendCheck, Removed::HighestId, Removed::Reload, Removed::AliasCheck]
+    {
         assert!((0..100).any(|seed| run(seed, removed).is_err()), "{removed:?}");
     }
 }

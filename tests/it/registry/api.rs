@@ -1,12 +1,12 @@
 //! The routes and their error codes.
 
-use super::{NO_BODY, assert_error, expect, numbered, record, register, script, start};
+use super::{NO_BODY, assert_error, cli, expect, numbered, record, register, script, start};
 use ringlog_tests::broker::folder;
 use ringlog_tests::registry::Registry;
 use serde_json::json;
 use std::cell::Cell;
 
-fn with_registry(test: impl FnOnce(&Registry)) {
+pub(super) fn with_registry(test: impl FnOnce(&Registry)) {
     let dir = folder();
     let broker = start(dir.path()).ready();
     test(&Registry::start(&broker.address, &[]));
@@ -198,7 +198,7 @@ fn bad_requests_and_web_pages_change_nothing() {
             GET /subjects?limit=x => !400
             GET /schemas/ids/99999999999 => !40403
             PUT /config {"compatibility":"SOME"} => !42203
-            PUT /config {"alias":"b"} => !42205
+            PUT /config {"alias":"b"} => !42203
             PUT /mode {} => !42204
             PUT /subjects/a => !405
             GET /associations/resources/-/t => !404
@@ -209,15 +209,79 @@ fn bad_requests_and_web_pages_change_nothing() {
 }
 
 #[test]
-fn old_clients_get_only_the_fields_that_they_know() {
+fn responses_have_all_fields_unless_the_flag_for_old_clients_is_set() {
+    let dir = folder();
+    let broker = start(dir.path()).ready();
+    let [current, legacy] =
+        [&[][..], &["--legacy-responses"]].map(|flags| Registry::start(&broker.address, flags));
+    let (schema, no_header) = (numbered(1), ["confluent-accept-unknown-properties:"]);
+    let call = |request, body| current.call_with(request, &no_header, body);
+    let stored = call("POST /subjects/a/versions", &schema);
+    assert!(
+        stored["guid"].is_string() && stored["ts"].as_i64() > Some(0) && stored["deleted"] == false,
+        "{stored}"
+    );
+    assert_eq!(call("POST /subjects/a", &schema), stored);
+    assert_eq!(call("GET /schemas", NO_BODY), json!([stored]));
+    for name in ["subject", "version", "guid", "ts", "deleted"] {
+        assert_eq!(call("GET /schemas/ids/1", NO_BODY)[name], stored[name], "{name}");
+    }
+
+    let call = |request, body| legacy.call_with(request, &no_header, body);
+    assert_eq!(call("POST /subjects/a/versions", &schema), json!({"id": 1}));
+    assert_eq!(call("GET /schemas/ids/1", NO_BODY), schema);
+    let version = json!({"subject": "a", "version": 1, "id": 1, "schema": schema["schema"]});
+    assert_eq!(call("POST /subjects/a", &schema), version);
+    assert_eq!(call("GET /schemas", NO_BODY), json!([version]));
+    assert_eq!(legacy.call("POST /subjects/a/versions", &schema), stored, "a client can still ask for them");
+
+    script(
+        &current,
+        r#"POST /subjects/b/versions 1 => {"id":1}
+        GET /schemas/ids/1?subject=a => {"subject":"a"}
+        DELETE /subjects/b => [1]
+        GET /schemas/ids/1 => {"subject":"a","deleted":false}
+        GET /schemas/ids/1?subject=b => {"subject":"b","deleted":true}"#,
+    );
+}
+
+#[test]
+fn the_server_describes_itself() {
+    let dir = folder();
+    let broker = start(dir.path()).ready();
+    let registry = Registry::start(&broker.address, &[]);
+    let scope = registry.call("GET /v1/metadata/id", NO_BODY)["scope"].take();
+    let cluster = &scope["clusters"]["kafka-cluster"];
+    assert!(
+        cluster.is_string() && cli(&broker, "cluster status --json").contains(&cluster.to_string()),
+        "{scope}"
+    );
+    assert_eq!(registry.call("GET /v1/metadata/version", NO_BODY)["version"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
+fn what_is_not_supported_is_refused() {
     with_registry(|registry| {
-        let call =
-            |request, body| registry.call_with(request, &["confluent-accept-unknown-properties:"], body);
-        let schema = numbered(1);
-        assert_eq!(call("POST /subjects/a/versions", &schema), json!({"id": 1}));
-        assert_eq!(call("GET /schemas/ids/1", NO_BODY), schema);
-        let version = json!({"subject": "a", "version": 1, "id": 1, "schema": schema["schema"]});
-        assert_eq!(call("POST /subjects/a", &schema), version);
-        assert_eq!(call("GET /schemas", NO_BODY), json!([version]));
+        script(
+            registry,
+            r#"POST /subjects/a/versions {"schema":"\"int\"","schemaTagsToAdd":[{"tags":["PII"]}]} => !42205
+            POST /subjects/a/versions {"schema":"\"int\"","propagateSchemaTags":true} => !42205
+            POST /subjects/a/versions {"schema":"\"int\"","schemaTagsToRemove":[],"propagateSchemaTags":false} => {"id":1}
+            POST /subjects/a/versions/1/tags {} => !42205
+            GET /subjects/a/versions/1?findTags=PII => !42205
+            GET /schemas?ruleType=CEL => !42205
+            GET /schemas?aliases=true => !42205
+            GET /subjects?aliases=false&ruleType= => ["a"]
+            GET /schemas/ids/1?format=ignore_extensions => !42205
+            GET /schemas/ids/1?format=resolved => {}
+            POST /subjects/b/versions {"schema":"\"long\"","references":[{"name":"n","subject":"a","version":1}]} => {"id":2}
+            GET /schemas/ids/2?format=resolved => !42205
+            PUT /config {"compatibility":"NONE","validateFields":true} => !42205
+            PUT /config {"compatibility":"NONE","compatibilityPolicy":"LENIENT"} => !42205
+            PUT /config {"compatibility":"NONE","normalize":"yes"} => !42203
+            PUT /config {} => !42203
+            PUT /config {"validateFields":false} => {"validateFields":false}
+            GET /config => {"compatibilityLevel":"BACKWARD"}"#,
+        );
     });
 }

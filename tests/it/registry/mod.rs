@@ -1,7 +1,9 @@
 //! The schema registry.
 
 mod api;
+mod contracts;
 mod faults;
+mod names;
 mod secured;
 mod topic;
 

@@ -68,6 +68,34 @@ fn the_brokers_users_and_acls_decide() {
         PUT /mode/b-1?force=true {"mode":"IMPORT"} => !40301
         PUT /config {"compatibility":"NONE"} => !40301"#,
     );
+    admin("acl add --user bob --operation read --subject :.us:b-3");
+    admin("acl add --user bob --operation write --subject blind");
+    expect(
+        &as_admin,
+        r#"PUT /config/b-alias {"alias":"hidden"} => {}
+        PUT /config/hidden-alias {"alias":"b-1"} => {}
+        PUT /config/b-own {"alias":"b-1"} => {}
+        POST /subjects/:.eu:b-3/versions 1 => {"id":1}
+        POST /subjects/:.eu:b-4/versions 1 => {"id":1}
+        POST /subjects/:.us:other/versions 1 => {"id":1}
+        POST /subjects/:.us:b-3/versions 2 => {"id":2}
+        POST /subjects/blind/versions 4 => {}"#,
+    );
+    expect(
+        &as_bob,
+        r#"GET /schemas/ids/2?subject=hidden => {"subject":"b-1"}
+        GET /subjects/b-own/versions/1 => {"subject":"b-1"}
+        GET /subjects/b-alias/versions/1 => !40301
+        POST /subjects/b-alias/versions 3 => !40301
+        POST /compatibility/subjects/b-alias/versions 3 => !40301
+        GET /schemas/ids/1?subject=b-alias => !40301
+        GET /subjects/hidden-alias/versions/1 => !40301
+        PUT /config/b-1 {"alias":"hidden"} => !40301
+        GET /subjects/b-3/versions/1 => {"subject":":.us:b-3"}
+        GET /subjects/b-4/versions/1 => !40401
+        POST /subjects/b-4 1 => !40401
+        POST /subjects/blind/versions {"metadata":{}} => !40301"#,
+    );
     admin("acl add --user bob --operation all --subject *");
     expect(&as_bob, "PUT /config {\"compatibility\":\"NONE\"} => {}\n GET /schemas/ids/1 => {}");
     admin("acl remove --user bob --operation all --subject *");

@@ -120,3 +120,20 @@ fn changes_wait_until_the_other_registry_has_stopped() {
     let _ = member.end();
     script(&registry, r#"POST /subjects/b/versions 1 => {"id":41}"#);
 }
+
+#[test]
+fn the_start_reports_what_an_inherited_topic_has_that_cannot_be_served() {
+    let dir = folder();
+    let broker = start(dir.path()).ready();
+    cli(&broker, CREATE);
+    let line = r#"{"keytype":"CONFIG","subject":"a","magic":0}|{"validateFields":true}"#;
+    let _ = broker.cli_fed(&words("produce _schemas -K |"), line).done();
+    let registry = Registry::start(&broker.address, &[]);
+    registry.process.wait_err("'a' has the unsupported setting validateFields");
+    script(
+        &registry,
+        r#"POST /subjects/a/versions 1 => !42205
+        PUT /config/a {"validateFields":false} => {}
+        POST /subjects/a/versions 1 => {"id":1}"#,
+    );
+}

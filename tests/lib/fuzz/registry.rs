@@ -49,7 +49,9 @@ const HISTORIES: [&str; 4] = [
     r#"/contexts/.c/mode/a%2Fb?force=true&offset=0&limit=-1 {"mode":"IMPORT"}
 /subjects/:.c:a%2Fb/versions {"schema":"\"int\"","id":9,"version":3,"guid":"00000000-0000-0000-0000-000000000001"}
 {"keytype":"MODE","subject":":.c:a/b"}"#,
-    r#"/config/a {"compatibility":"FULL","normalize":true}"#,
+    r#"/config/a {"compatibility":"FULL","normalize":true,"compatibilityGroup":"k","defaultMetadata":{"sensitive":["k"]}}
+/subjects/a/versions {"schema":"\"int\"","version":-1}
+/subjects/a/versions {"metadata":{"properties":{"k":"v"}}}"#,
 ];
 
 /// The first byte selects one of the types, a Protobuf descriptor, or [`HISTORY`].
