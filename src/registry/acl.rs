@@ -35,7 +35,7 @@ impl Caller for Anonymous {
 
 /// Kafka's set of operations, with one bit for each code.
 #[derive(Clone, Copy, Default)]
-pub struct Operations(i32);
+pub struct Operations(pub i32);
 
 impl Operations {
     pub fn contains(self, operation: Operation) -> bool {

@@ -65,11 +65,24 @@ pub fn connect(address: &str) -> io::Result<TcpStream> {
 
 /// Sends one request, and checks that the status of the response fits its `error_code`. Text becomes a string.
 pub fn exchange(
-    mut stream: impl Read + Write,
+    stream: impl Read + Write,
     request: &str,
     headers: &[&str],
     body: &Value,
 ) -> io::Result<Value> {
+    let (status, body) = send(stream, request, headers, body)?;
+    let code = body["error_code"].as_u64().unwrap_or(200).to_string();
+    assert_eq!(status, code[..3], "{request}: {body}");
+    Ok(body)
+}
+
+/// Sends one request, and returns the status and the body of the response.
+pub fn send(
+    mut stream: impl Read + Write,
+    request: &str,
+    headers: &[&str],
+    body: &Value,
+) -> io::Result<(String, Value)> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let is_unset =
         |default: &&&str| headers.iter().all(|line| line.split(':').next() != default.split(':').next());
@@ -84,7 +97,5 @@ pub fn exchange(
     let mut body = vec![0; length.ok_or(io::ErrorKind::UnexpectedEof)?];
     reader.read_exact(&mut body)?;
     let body: Value = serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into());
-    let code = body["error_code"].as_u64().unwrap_or(200).to_string();
-    assert_eq!(head.split(' ').nth(1), Some(&code[..3]), "{request}: {body}");
-    Ok(body)
+    Ok((head.split(' ').nth(1).unwrap_or_default().to_owned(), body))
 }

@@ -1,5 +1,6 @@
 //! The names and the health of all topics, without their healthy partitions.
 
+use super::guard;
 use ringlog_client::client::error::Result;
 use ringlog_client::client::{Client, TopicInfo};
 
@@ -15,6 +16,7 @@ impl Catalog {
     pub fn fetch(client: &mut Client) -> Result<Catalog> {
         let (mut topics, mut partitions) = (client.retry(Client::all_topics)?, 0);
         for topic in &mut topics {
+            topic.internal = guard::is_internal(topic);
             partitions += topic.partitions.len();
             topic.partitions.retain(|partition| partition.leader < 0 || partition.is_under_replicated(&[]));
             topic.partitions.shrink_to_fit();

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
-use super::{AlterArgs, CreateArgs, DeleteArgs, TrimArgs};
+use super::{AlterArgs, CreateArgs, DeleteArgs, TrimArgs, guard};
 use crate::move_progress::wait;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::{ClientError, Result};
@@ -170,16 +170,22 @@ fn no_answer(topic: &str) -> ClientError {
 pub fn delete(connect: &ConnectArgs, args: &DeleteArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
     let excused = args.if_exists.then_some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "does not exist"));
+    let delete = if args.force { force_delete } else { delete_topic };
     let outcomes = args
         .topics
         .iter()
-        .map(|topic| Outcome::of(topic, delete_topic(&mut client, topic).map(|()| Value::Null), excused));
+        .map(|topic| Outcome::of(topic, delete(&mut client, topic).map(|()| Value::Null), excused));
     let outcomes = outcomes.collect();
     report(connect, "deleted", outcomes)
 }
 
-/// Deletes one topic.
+/// Deletes one topic, unless it is a schema registry's.
 pub fn delete_topic(client: &mut Client, topic: &str) -> Result<()> {
+    guard::check(client, topic, "delete")?;
+    force_delete(client, topic)
+}
+
+fn force_delete(client: &mut Client, topic: &str) -> Result<()> {
     retry_change(client, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |client| delete_one(client, topic)).map(drop)
 }
 
@@ -219,6 +225,9 @@ pub fn alter(connect: &ConnectArgs, args: &AlterArgs) -> std::result::Result<(),
 
 /// Changes one topic. It does not wait for a new replication factor.
 pub fn alter_topic(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
+    if !args.force {
+        check_alter(client, topic, args)?;
+    }
     if retry_change(client, ErrorCode::INVALID_PARTITIONS, |client| alter_one(client, topic, args))?.is_none()
     {
         has_partitions(client, topic, args)?;
@@ -227,6 +236,16 @@ pub fn alter_topic(client: &mut Client, topic: &str, args: &AlterArgs) -> Result
     let Some(factor) = args.replication_factor else { return Ok(()) };
     let change = Change::SetReplicationFactor { topic: topic.to_owned(), factor: factor as usize };
     client.change_balance(change, &format!("topic `{topic}`"))
+}
+
+fn check_alter(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
+    // A registry cannot use a topic with several partitions, and they cannot be removed again.
+    if args.partitions.is_some() {
+        return guard::check(client, topic, "alter");
+    }
+    let set = args.configs.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    let unset = args.delete_configs.iter().map(|name| (name.as_str(), None));
+    guard::check_settings(client, topic, &set.chain(unset).collect::<Vec<_>>())
 }
 
 /// Waits until the topics have this replication factor.
@@ -296,7 +315,8 @@ pub fn trim(connect: &ConnectArgs, args: &TrimArgs) -> std::result::Result<(), F
     partition::check_topics(&args.partitions, std::slice::from_ref(&args.topic))?;
     let mut client = connect.client()?;
     let offsets = trim_offsets(&mut client, &args.topic, &args.partitions, args.before)?;
-    let trimmed = client.retry(|client| trim_once(client, &offsets))?;
+    let trim = if args.force { force_trim } else { trim_once };
+    let trimmed = client.retry(|client| trim(client, &offsets))?;
     if connect.json {
         let list: Vec<Value> = trimmed
             .iter()
@@ -322,8 +342,16 @@ pub fn trim_offsets(
     client.retry(|client| client.resolve(&partitions, before))
 }
 
-/// Returns the new log start offsets.
+/// Returns the new log start offsets. It refuses a schema registry's topic.
 pub fn trim_once(client: &mut Client, offsets: &Offsets) -> Result<Offsets> {
+    offsets
+        .keys()
+        .filter(|at| at.partition == 0)
+        .try_for_each(|at| guard::check(client, &at.topic, "trim"))?;
+    force_trim(client, offsets)
+}
+
+fn force_trim(client: &mut Client, offsets: &Offsets) -> Result<Offsets> {
     let all: Vec<TopicPartition> = offsets.keys().cloned().collect();
     let mut trimmed = Offsets::new();
     for (leader, partitions) in client.by_leader(&all)? {

@@ -3,6 +3,7 @@
 mod catalog;
 mod change;
 mod compaction;
+mod guard;
 pub(super) mod import;
 mod show;
 mod tiers;
@@ -11,6 +12,7 @@ use clap::{Args, Subcommand};
 
 pub(super) use catalog::Catalog;
 pub(super) use change::{alter_topic, create_topic, delete_topic, trim_offsets, trim_once};
+pub(super) use guard::check_settings;
 pub(super) use show::{describe_document, list_document, partitions_document, summaries};
 
 use ringlog_client::failure::Failure;
@@ -68,7 +70,7 @@ pub(super) struct CreateArgs {
 /// Options of `ringlog topic list`.
 #[derive(Args, Debug)]
 struct ListArgs {
-    /// Include internal topics, such as __consumer_offsets
+    /// Include internal topics, such as __consumer_offsets and _schemas
     #[arg(long)]
     internal: bool,
 }
@@ -93,6 +95,9 @@ struct DeleteArgs {
     /// Succeed if a topic does not exist
     #[arg(long)]
     if_exists: bool,
+    /// Delete a schema registry's topic too, although its ids are then assigned again
+    #[arg(long)]
+    force: bool,
 }
 
 /// Options of `ringlog topic alter`.
@@ -116,6 +121,9 @@ pub(super) struct AlterArgs {
     /// Return once the change of the replication factor has started
     #[arg(long, requires = "replication_factor")]
     pub no_wait: bool,
+    /// Allow a change with which a schema registry's topic can lose ids
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// Options of `ringlog topic trim`.
@@ -132,6 +140,9 @@ struct TrimArgs {
     /// or a later one; if there is no such record, all are deleted
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = units::position)]
     before: units::Position,
+    /// Trim a schema registry's topic, although it loses ids
+    #[arg(long)]
+    force: bool,
 }
 
 /// Runs one of the subcommands.

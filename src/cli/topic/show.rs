@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::compaction::Compaction;
 use super::tiers::Tiers;
-use super::{DescribeArgs, ListArgs, import};
+use super::{DescribeArgs, ListArgs, guard, import};
 use crate::cluster::partial;
 use ringlog_client::client::error::Result;
 use ringlog_client::client::offsets::Offsets;
@@ -48,7 +48,7 @@ pub fn list_document(client: &mut Client, internal: bool) -> Result<Value> {
 
 fn listed(client: &mut Client, internal: bool) -> Result<Vec<TopicInfo>> {
     let mut topics = client.retry(Client::all_topics)?;
-    topics.retain(|topic| internal || !topic.internal);
+    topics.retain(|topic| internal || !guard::is_internal(topic));
     Ok(topics)
 }
 
@@ -80,7 +80,7 @@ fn summary(topic: &TopicInfo) -> Value {
     json!({
         "topic": topic.name,
         "id": shown_id(&topic.id),
-        "internal": topic.internal,
+        "internal": guard::is_internal(topic),
         "partitions": topic.partitions.len(),
         "replication_factor": replication_factor(topic),
     })

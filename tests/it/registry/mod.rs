@@ -4,6 +4,7 @@ mod api;
 mod contracts;
 mod faults;
 mod names;
+mod operations;
 mod secured;
 mod topic;
 

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Params, Result, Route, Session, lists};
+use crate::topic;
 use ringlog_client::settings::Resource;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -40,7 +41,11 @@ fn list(session: &Session, params: &Params) -> Result<Value> {
 
 /// Without a value, the setting returns to its default.
 fn change(session: &Session, params: &Params) -> Result<Value> {
-    resource(params)?
-        .alter(&mut session.client(), &[(params.text("name")?, params.optional_text("value")?)])?;
+    let (mut client, resource) = (session.client(), resource(params)?);
+    let changes = [(params.text("name")?, params.optional_text("value")?)];
+    if let Resource::Topic(name) = resource {
+        topic::check_settings(&mut client, name, &changes)?;
+    }
+    resource.alter(&mut client, &changes)?;
     Ok(json!({}))
 }

@@ -1,0 +1,76 @@
+//! The guard of the registry's topic.
+
+use super::{cli, numbered, register, script, start, words};
+use ringlog_tests::broker::folder;
+use ringlog_tests::cli::Running;
+use ringlog_tests::registry::{Registry, connect, send};
+use serde_json::{Value, json};
+
+const REFUSAL: &str = "schema registry's ids";
+
+#[test]
+fn a_change_that_can_lose_ids_needs_force() {
+    let dir = folder();
+    let broker = start(dir.path()).ready();
+    let console = Running::start(&["console", "--listen", "127.0.0.1:0", "-b", &broker.address]);
+    console.wait_out("#token=");
+    let link = console.out();
+    let (address, token) = link.trim().split_once("http://").unwrap().1.split_once("/#token=").unwrap();
+    let call = |route: &str, body: Value| {
+        let headers = [
+            &*format!("authorization: Bearer {token}"),
+            "origin: http://localhost",
+            "content-type: application/json",
+        ];
+        send(connect(address).unwrap(), &format!("POST /api/{route}"), &headers, &body).unwrap().1
+    };
+    for topic in ["_schemas", "renamed"] {
+        let registry = Registry::start(&broker.address, &["--topic", topic]);
+        register(&registry, "a", &numbered(1));
+        for change in [
+            "delete",
+            "trim --before end",
+            "alter --partitions 2",
+            "alter --config cleanup.policy=compact,delete",
+            "alter --delete-config cleanup.policy",
+            "alter --config unclean.leader.election.enable=TRUE",
+            "alter --config ringlog.durability=async",
+        ] {
+            let ran = broker.cli(&words(&format!("topic {change} {topic}")));
+            assert!(ran.failed().contains(REFUSAL) && ran.err.contains("--force"), "{change}: {}", ran.err);
+        }
+        for (route, body) in [
+            ("topics/delete", json!({"topic": topic})),
+            ("topics/alter", json!({"topic": topic, "partitions": 2})),
+            ("settings/change", json!({"topic": topic, "name": "cleanup.policy", "value": "delete"})),
+        ] {
+            let reply = call(route, body).to_string();
+            assert!(reply.contains(REFUSAL), "{route}: {reply}");
+        }
+        cli(
+            &broker,
+            &format!("topic alter {topic} --config cleanup.policy=compact --config segment.ms=60000"),
+        );
+        script(&registry, r#"POST /subjects/a/versions 2 => {"id":2}"#);
+    }
+    assert!(!cli(&broker, "topic list").contains("_schemas"));
+    let all = broker.cli(&words("topic list --internal --json")).json();
+    assert!(
+        all["topics"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["topic"] == "_schemas" && it["internal"] == true)
+    );
+    assert!(call("topics/list", json!({"show": "internal"})).to_string().contains("_schemas"));
+
+    cli(&broker, "topic create table --config cleanup.policy=compact");
+    let _ = broker.cli_fed(&words("produce table -k {}"), "1\n").done();
+    let several = broker.cli(&words("topic delete _schemas table"));
+    assert!(several.failed().contains(REFUSAL) && several.out.trim() == "deleted table", "{}", several.out);
+
+    cli(&broker, "topic alter _schemas --config cleanup.policy=delete --force");
+    cli(&broker, "topic trim _schemas --before end --force");
+    cli(&broker, "topic delete _schemas renamed --force");
+    assert!(cli(&broker, "topic delete _schemas --if-exists").contains("does not exist"));
+}
