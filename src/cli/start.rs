@@ -8,6 +8,7 @@ mod listeners;
 mod notice;
 mod quorum;
 mod resolve;
+mod supervisor;
 
 pub(super) use command::StartCommand;
 

@@ -40,6 +40,7 @@ use crate::security::audit::AuditLog;
 use crate::shard::bootstrap::{self, Bootstrap};
 use crate::shard::upload_reads::Logs;
 use crate::shard::{Message, NodeState};
+use crate::telemetry::children::ChildMetrics;
 use crate::telemetry::http::{self, HttpServer, Source};
 use crate::telemetry::metrics::Metrics;
 use crate::tls::Reloader;
@@ -105,6 +106,7 @@ pub struct Broker {
     listeners: Vec<TcpListener>,
     _reloader: Reloader,
     http: Option<HttpServer>,
+    child_metrics: Arc<ChildMetrics>,
     recording: Recording,
     shards: Vec<ExecutorJoinHandle<bool>>,
     control: ExecutorJoinHandle<()>,
@@ -151,7 +153,8 @@ impl Broker {
         let node = Arc::new(NodeState { remote, ..node });
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
-        let metrics = Arc::new(all_metrics(&node));
+        let child_metrics = Arc::new(ChildMetrics::default());
+        let metrics = Arc::new(all_metrics(&node).with_collector(Arc::clone(&child_metrics)));
         let http = http_listener.map(|listener| start_http(listener, &node, &metrics)).transpose()?;
         let identity = stored.version.directory_id;
         let (milestones, reached) = milestones();
@@ -179,6 +182,7 @@ impl Broker {
             listeners,
             _reloader: reloader,
             http,
+            child_metrics,
             recording,
             shards,
             control,
@@ -210,6 +214,12 @@ impl Broker {
     #[doc(hidden)]
     pub fn endpoints(&self) -> impl Iterator<Item = (&ListenerConfig, &(String, u16))> {
         self.node.security.listeners.iter().map(|listener| (&listener.config, &listener.advertised))
+    }
+
+    /// Where `ringlog start` records the state of its child processes.
+    #[doc(hidden)]
+    pub fn child_metrics(&self) -> &Arc<ChildMetrics> {
+        &self.child_metrics
     }
 
     /// A user of the bootstrap user file, preferably a super user, and its first password.

@@ -250,6 +250,15 @@ groups:
           summary: Broker {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.
           runbook: docs/operating/monitoring.md#file-descriptors-run-out
 
+      - alert: RinglogChildDown
+        expr: ringlog_child_up == 0 or increase(ringlog_child_restarts_total[15m]) > 3
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The {{ $labels.child }} of broker {{ $labels.instance }} is down or keeps restarting.
+          runbook: docs/operating/monitoring.md#the-registry-or-the-console-is-down
+
   - name: ringlog-clients
     rules:
       # The lag is large and old, and at the rate of the last 5 minutes it will not be gone in 15 minutes.

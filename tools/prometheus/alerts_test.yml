@@ -26,6 +26,8 @@ tests:
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 3x40}
+      - {series: 'ringlog_child_up{job="ringlog", instance="a", child="registry"}', values: 1x40}
+      - {series: 'ringlog_child_restarts_total{job="ringlog", instance="a", child="registry"}', values: 0x5 1x35}
       - {series: 'ringlog_corrupt_replicas{job="ringlog", instance="a"}', values: 0x40}
       - {series: 'ringlog_scrub_failures_total{job="ringlog", instance="a"}', values: 1x40}
       - {series: 'ringlog_scrub_lag_seconds{job="ringlog", instance="a"}', values: 600x40}
@@ -94,6 +96,8 @@ tests:
       - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 0+1x30}
+      - {series: 'ringlog_child_up{job="ringlog", instance="a", child="registry"}', values: 0x30}
+      - {series: 'ringlog_child_restarts_total{job="ringlog", instance="a", child="console"}', values: 0+1x30}
       - {series: 'ringlog_corrupt_replicas{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_scrub_lag_seconds{job="ringlog", instance="a"}', values: 200000x30}
       - {series: 'process_open_fds{job="ringlog", instance="a"}', values: 75x30}
@@ -148,6 +152,7 @@ tests:
           - {labels: '{alertname="RinglogDirectoryFilling"}', value: 1}
           - {labels: '{alertname="RinglogDamagedReplicas"}', value: 1}
           - {labels: '{alertname="RinglogFileDescriptors"}', value: 1}
+          - {labels: '{alertname="RinglogChildDown"}', value: 2}
           - {labels: '{alertname="RinglogConsumerLag"}', value: 1}
           - {labels: '{alertname="RinglogConsumerLagIncomplete"}', value: 1}
           - {labels: '{alertname="RinglogGroupRebalancing"}', value: 1}

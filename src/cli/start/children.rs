@@ -2,8 +2,10 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::{ChildStdin, Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 
+use super::supervisor::Supervisor;
 use crate::serving::{CHILD_ADVICE, listen_address};
 use crate::start_args::LogFormat;
 use crate::{console, registry};
@@ -36,13 +38,13 @@ pub(super) fn registry_address(text: &str) -> Result<Option<SocketAddr>, String>
     address(text, registry::DEFAULT_ADDRESS)
 }
 
-/// Starts the children. Each stops when its pipe closes, which also happens if the broker is killed.
+/// Starts the children. They run until the result is dropped.
 pub(super) fn start(
     broker: &Broker,
     console: Option<SocketAddr>,
     registry: Option<SocketAddr>,
     log_format: LogFormat,
-) -> Vec<ChildStdin> {
+) -> Vec<Supervisor> {
     // A listener without TLS needs no trust settings. One with only Kerberos cannot check passwords.
     let is_kerberos_only =
         |it: &ListenerConfig| it.sasl.as_ref().is_some_and(|sasl| sasl.mechanisms == [Mechanism::Gssapi]);
@@ -52,14 +54,17 @@ pub(super) fn start(
     let (listener, (host, port)) = endpoint.expect("a broker has a client listener");
     let bootstrap = format!("{}:{port}", bracketed(host));
     let has_properties = std::env::var_os("RINGLOG_COMMAND_CONFIG").is_some();
-    let mut parent = Parent { broker, listener, bootstrap, has_properties, log_format, pipes: Vec::new() };
-    let log = |name: &str, error: io::Error| logging::error!(%error, "cannot start the {name}; the broker keeps running");
+    let mut parent = Parent { broker, listener, bootstrap, has_properties, log_format, children: Vec::new() };
+    let log = |name: &'static str, error: io::Error| {
+        broker.child_metrics().set_up(name, false);
+        logging::error!(%error, "cannot start the {name}; the broker keeps running");
+    };
     let registry =
         registry.and_then(|address| parent.registry(address).map_err(|it| log("registry", it)).ok());
     if let Some(Err(error)) = console.map(|address| parent.console(address, registry)) {
         log("console", error);
     }
-    parent.pipes
+    parent.children
 }
 
 struct Parent<'a> {
@@ -70,7 +75,7 @@ struct Parent<'a> {
     /// Whether the children inherit client properties, which replace the derived trust and credentials.
     has_properties: bool,
     log_format: LogFormat,
-    pipes: Vec<ChildStdin>,
+    children: Vec<Supervisor>,
 }
 
 impl Parent<'_> {
@@ -134,15 +139,8 @@ impl Parent<'_> {
         Ok(command)
     }
 
-    fn spawn(&mut self, name: &'static str, mut command: Command) -> io::Result<()> {
-        let mut child = command.stdin(Stdio::piped()).spawn()?;
-        let pipe = child.stdin.take();
-        std::thread::Builder::new().name(name.into()).spawn(move || {
-            if let Some(status) = child.wait().ok().filter(|status| !status.success()) {
-                logging::error!(%status, "the {name} has failed; the broker keeps running");
-            }
-        })?;
-        self.pipes.extend(pipe);
+    fn spawn(&mut self, name: &'static str, command: Command) -> io::Result<()> {
+        self.children.push(Supervisor::start(name, command, Arc::clone(self.broker.child_metrics()))?);
         Ok(())
     }
 }

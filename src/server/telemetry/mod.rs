@@ -4,6 +4,8 @@
 
 pub(crate) mod archive;
 pub(crate) mod balance;
+#[doc(hidden)]
+pub mod children;
 pub mod cluster;
 pub(crate) mod compaction;
 mod compat;

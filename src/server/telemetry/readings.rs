@@ -23,6 +23,7 @@ pub const CURRENT: &[&str] = &[
     "ringlog_balance_repair_suspended",
     "ringlog_brokers_registered",
     "ringlog_brokers_unfenced",
+    "ringlog_child_up",
     "ringlog_compaction_uncleanable_partitions",
     "ringlog_compaction_undecodable_batches",
     CONSUMER_LAG_AGE,
@@ -54,6 +55,7 @@ pub const CURRENT: &[&str] = &[
 /// The metrics whose past values are kept too.
 pub const WITH_HISTORY: &[&str] = &[
     "ringlog_audit_dropped_lines_total",
+    "ringlog_child_restarts_total",
     "ringlog_compaction_due_partitions",
     "ringlog_compaction_read_bytes_total",
     CONSUMER_LAG,

@@ -1,10 +1,12 @@
-//! The guard of the registry's topic.
+//! The guard of the registry's topic, and the restart of the children of `ringlog start`.
 
 use super::{cli, numbered, register, script, start, words};
-use ringlog_tests::broker::folder;
+use ringlog_tests::broker::{Broker, eventually, folder};
 use ringlog_tests::cli::Running;
-use ringlog_tests::registry::{Registry, connect, send};
+use ringlog_tests::ports::free_address;
+use ringlog_tests::registry::{Registry, connect, exchange, send};
 use serde_json::{Value, json};
+use std::process::Command;
 
 const REFUSAL: &str = "schema registry's ids";
 
@@ -73,4 +75,53 @@ fn a_change_that_can_lose_ids_needs_force() {
     cli(&broker, "topic trim _schemas --before end --force");
     cli(&broker, "topic delete _schemas renamed --force");
     assert!(cli(&broker, "topic delete _schemas --if-exists").contains("does not exist"));
+}
+
+fn has_series(broker: &Broker, name: &str, child: &str, value: u32) -> bool {
+    let series = format!("ringlog_child_{name}{{child=\"{child}\"}} {value}");
+    broker.get("/metrics").1.lines().any(|line| line == series)
+}
+
+#[test]
+fn a_killed_child_returns_and_is_counted() {
+    let (dir, registry, console) = (folder(), free_address(), free_address());
+    let broker = start(dir.path()).args(&["--registry", &registry, "--console", &console]).ready();
+    let register = |number| {
+        let mut id = Value::Null;
+        eventually("the registry responds", || {
+            let reply = connect(&registry)
+                .and_then(|it| exchange(it, "POST /subjects/a/versions", &[], &numbered(number)));
+            id = reply.unwrap_or_default()["id"].take();
+            id.is_number()
+        });
+        id
+    };
+    assert_eq!(register(1), 1);
+    eventually("the console listens", || connect(&console).is_ok());
+    // After SIGTERM a child exits with 0.
+    for (child, signal) in [("registry", "-KILL"), ("console", "-TERM")] {
+        let started = format!("started the {child} pid=");
+        broker.wait_stderr(&started, 1);
+        assert!(has_series(&broker, "up", child, 1) && has_series(&broker, "restarts_total", child, 0));
+        let log = broker.stderr();
+        let pid = log.split_once(&started).unwrap().1.lines().next().unwrap();
+        assert!(Command::new("kill").args([signal, pid]).status().unwrap().success());
+        broker.wait_stderr(&started, 2);
+        assert!(has_series(&broker, "up", child, 1) && has_series(&broker, "restarts_total", child, 1));
+    }
+    assert_eq!(register(2), 2);
+    eventually("the console listens again", || connect(&console).is_ok());
+    broker.stop();
+    eventually("the children have ended", || connect(&registry).is_err() && connect(&console).is_err());
+}
+
+#[test]
+fn a_child_that_cannot_start_is_a_health_problem() {
+    let (dir, taken) = (folder(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = taken.local_addr().unwrap().to_string();
+    let broker = start(dir.path()).args(&["--registry", &address, "--console", &address]).ready();
+    for child in ["registry", "console"] {
+        eventually("the child is down", || has_series(&broker, "up", child, 0));
+    }
+    eventually("the alert", || broker.cli(&words("cluster status --json")).out.contains("RinglogChildDown"));
 }

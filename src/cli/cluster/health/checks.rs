@@ -252,6 +252,15 @@ pub(super) const CHECKS: &[Check] = &[
         runbook: "docs/operating/monitoring.md#file-descriptors-run-out",
     },
     Check {
+        alert: "RinglogChildDown",
+        severity: Warning,
+        expression: "ringlog_child_up == 0 or increase(ringlog_child_restarts_total[15m]) > 3",
+        lasts_minutes: 0,
+        title: "A registry or console is down or keeps restarting",
+        detail: "broker {instance}: {child}",
+        runbook: "docs/operating/monitoring.md#the-registry-or-the-console-is-down",
+    },
+    Check {
         alert: CONSUMER_LAG,
         severity: Warning,
         expression: "max by (job, group, topic) (ringlog_consumer_lag_records > 10000 and
