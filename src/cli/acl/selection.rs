@@ -32,7 +32,7 @@ pub(super) struct Selection {
     /// The cluster itself
     #[arg(long)]
     cluster: bool,
-    /// The names are prefixes
+    /// All names of topics, groups, transactional ids and subjects are prefixes
     #[arg(long)]
     prefixed: bool,
     /// all, read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action or

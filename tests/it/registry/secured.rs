@@ -112,6 +112,56 @@ fn the_brokers_users_and_acls_decide() {
 }
 
 #[test]
+fn the_manuals_acls_let_clients_use_a_schema_with_an_import_and_nothing_else() {
+    let dir = folder();
+    let users = ["admin", "registry", "alice", "bob", "ops"].map(|user| (user, "secret"));
+    let secured = start(&dir.path().join("data")).args(&["--listen", "SASL_PLAINTEXT://127.0.0.1:0"]);
+    let broker = with_users(secured, dir.path(), &users)
+        .set("ringlog.acl.mode", "enforce")
+        .set("super.users", "User:admin")
+        .set("group.initial.rebalance.delay.ms", 0)
+        .ready();
+    let run_as = |user: &str, line: &str, input: &str| {
+        broker.cli_fed(&words(&format!("{line} --sasl-user {user} -X sasl.password=secret")), input)
+    };
+    let manual =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/registry.md")).unwrap();
+    for line in manual.lines().filter(|line| line.starts_with("ringlog acl add")) {
+        let _ = run_as("admin", &line["ringlog".len()..].replace('\'', ""), "").done();
+    }
+    let _ = run_as("admin", "topic create orders orders-audit", "").done();
+    let registry =
+        Registry::start(&broker.address, &words("--login --sasl-user registry -X sasl.password=secret"));
+    let [as_alice, as_bob, as_ops] = ["alice", "bob", "ops"].map(|user| {
+        let registry = &registry;
+        move |request: &str, body: &Value| registry.call_with(request, &[&basic(user, "secret")], body)
+    });
+    expect(
+        &as_alice,
+        r#"POST /subjects/money.proto/versions {"schemaType":"PROTOBUF","schema":"syntax='proto3'; message Money { int32 cents = 1; }"} => {"id":1}
+        POST /subjects/orders-value/versions {"schemaType":"PROTOBUF","schema":"syntax='proto3'; import 'money.proto'; message Order { Money total = 1; }","references":[{"name":"money.proto","subject":"money.proto","version":1}]} => {"id":2}"#,
+    );
+    let with_registry = |user: &str, line: &str, input: &str| {
+        let file = dir.path().join(user);
+        fs::write(&file, format!("{user}:secret")).unwrap();
+        let flags =
+            format!("--schema-registry {} --schema-registry-auth-file {}", registry.url, file.display());
+        run_as(user, &format!("{line} {flags}"), input)
+    };
+    let order = r#"{"total":{"cents":7}}"#;
+    let _ = with_registry("alice", "produce orders", order).done();
+    let consume = "consume orders --from earliest --exit-at-end --group billing";
+    assert_eq!(with_registry("bob", consume, "").done().out.trim(), order);
+
+    assert!(
+        run_as("bob", "consume orders-audit --exit-at-end", "").err.contains("TOPIC_AUTHORIZATION_FAILED")
+    );
+    assert!(run_as("bob", &format!("{consume}-eu"), "").err.contains("GROUP_AUTHORIZATION_FAILED"));
+    expect(&as_ops, "POST /subjects/orders-audit-value/versions 1 => {}");
+    expect(&as_bob, r#"GET /subjects => ["money.proto","orders-value"]"#);
+}
+
+#[test]
 fn a_bearer_token_logs_in() {
     let (dir, issuer) = (folder(), Issuer::new("key"));
     let secured = start(&dir.path().join("data")).args(&["--listen", "SASL_PLAINTEXT://127.0.0.1:0"]);
