@@ -25,6 +25,22 @@ fn start(data: &Path, server: &Identity) -> Start {
         .set("ringlog.tls.key.file", server.key.display())
 }
 
+#[test]
+fn a_librarys_warning_is_logged_only_if_the_filter_names_the_library() {
+    let ca = Ca::new();
+    for (filter, is_logged) in [("debug", false), ("info,rustls=warn", true)] {
+        let data = folder();
+        let mut broker = start(data.path(), &ca.server()).args(&["--log", filter]).ready();
+        let mut stream = ringlog_tests::registry::connect(&broker.address).unwrap();
+        // A TLS record with ServerHelloDone, where a ClientHello is expected.
+        stream.write_all(&[22, 3, 3, 0, 4, 14, 0, 0, 0]).unwrap();
+        let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        broker.signal("TERM");
+        broker.wait();
+        assert_eq!(broker.stderr().contains("while expecting"), is_logged, "{filter}: {}", broker.stderr());
+    }
+}
+
 pub(crate) fn is_served(client: std::io::Result<Client>) -> bool {
     let request = frame(&ApiVersionsRequest::default(), 0, 1);
     client.is_ok_and(|mut client| client.send_raw(&request).is_ok() && client.read_frame().is_ok())

@@ -15,13 +15,19 @@ pub fn filter_of(directives: &str) -> Result<EnvFilter, String> {
             "`{word}` is not a log level; write error, warn, info, debug, trace or TARGET=LEVEL"
         ));
     }
-    let filter = EnvFilter::try_new(directives).map_err(|e| e.to_string())?;
-    if directives.contains("glommio") {
-        return Ok(filter);
+    // A level without a target is Ringlog's, and lets only the errors of libraries pass. Their warnings lack the context
+    // to act on, and a client can cause any number of them.
+    let (mut level, mut targets) = (None, Vec::new());
+    for word in directives.split(',').filter(|word| !word.is_empty()) {
+        match word.parse::<LevelFilter>() {
+            Ok(parsed) => level = Some(parsed),
+            Err(_) => targets.push(word.to_owned()),
+        }
     }
-    // The only warning of this module is that locked memory has no room for registered buffers. That is the normal case
-    // under the usual limit, and the executor works without them.
-    Ok(filter.add_directive("glommio_ng::sys::uring=off".parse().expect("the directive is valid")))
+    // The last directive for a target wins.
+    let defaults = level.map(|level| format!("{},ringlog={level}", level.min(LevelFilter::ERROR)));
+    let all: Vec<String> = defaults.into_iter().chain(targets).collect();
+    EnvFilter::try_new(all.join(",")).map_err(|e| e.to_string())
 }
 
 /// Installs the process's subscriber. `filter` is the [`filter_of`] the directives in `levels`.
