@@ -103,6 +103,53 @@ test('a topic leads to its schemas and their references', async ({ open }) => {
   await expectRow(page, 'typed', /^typed-value\|Avro\|2\|\d+\|1$/);
 });
 
+test('a record links to its schema, by id or by GUID', async ({ open }) => {
+  await run('topic create linked --partitions 1');
+  const { url, flags } = await registry();
+  const text = (...more) => avro('Linked', [{ name: 'first', type: 'int' }, ...more]);
+  const { id } = await register('linked-value', 'avro', text());
+  await register('linked-value', 'avro', text({ name: 'second', type: 'int', default: 0 }));
+  await register(':.eu:linked', 'avro', text());
+  const headers = { Authorization: `Basic ${btoa(`admin:${PASSWORD}`)}`, 'Confluent-Accept-Unknown-Properties': 'true' };
+  const { guid } = await (await fetch(`${url}/schemas/ids/${id}`, { headers })).json();
+  const values = [Buffer.of(0, 0, 0, 0, id, 14), Buffer.from(`01${guid.replaceAll('-', '')}0e`, 'hex')];
+  await cluster.produce('linked', values.map((value) => ({ value_base64: value.toString('base64') })));
+  const page = await open('/', { flags });
+  for (const [offset, name, versions] of [[0, id, ['linked-value']], [1, guid, ['linked-value', ':.eu:linked']]]) {
+    await page.visit(`/topics/linked/records?record=0-${offset}`);
+    await page.getByRole('dialog').getByRole('link', { name: `avro, schema ${name}` }).click();
+    await see(page.getByRole('group', { name: 'Definition' }), '"first"');
+    assert.deepEqual(await page.getByRole('cell').allTextContents(), versions.map((subject) => `${subject} version 1`));
+  }
+  await follow(page, 'linked-value');
+  await see(page, 'of version 1');
+  for (const [name, error] of [['999999', 'Not found'], [encodeURIComponent(MARKUP), 'must be a number or a GUID']]) {
+    await page.visit(`/schemas/ids/${name}`);
+    await see(page, error);
+  }
+});
+
+test('schemas of all formats are coloured, and keep their text', async ({ open }) => {
+  await register('colours-avro', 'avro', avro('Row', [{ name: 'long', type: ['null', 'long'], default: null }]));
+  await register('colours-json', 'json', JSON.stringify({ title: `// ${MARKUP}`, type: 'number', minimum: -1.5 }));
+  await register('colours-protobuf', 'protobuf', 'syntax = "proto3"; message Row { repeated string message = 1; }');
+  const page = await open('/', { flags: (await registry()).flags });
+  for (const [format, kinds] of Object.entries({
+    avro: { type: ['"record"', '"null"', '"long"'], string: ['"Row"', '"long"'], literal: ['null'] },
+    json: { key: ['"title"', '"type"', '"minimum"'], string: [JSON.stringify(`// ${MARKUP}`)], literal: ['-1.5'] },
+    protobuf: { key: ['syntax', 'message', 'repeated'], type: ['string'], string: ['"proto3"'], literal: ['1'] },
+  })) {
+    await page.visit(`/schemas/colours-${format}`);
+    for (const [kind, texts] of Object.entries(kinds)) {
+      await eventually(async () => assert.deepEqual((await page.locator(`.syntax-${kind}`).allTextContents()).sort(), texts.sort()));
+    }
+  }
+  const lines = ['/* a "comment', '', 'message */ option x = "/*\\""; // enum', '"unclosed', '/* too'];
+  const tokens = await page.evaluate(async (all) => (await import('/pages/schemas/colours.js')).colour(all, 'protobuf'), lines);
+  assert.deepEqual(tokens.map((line) => line.map(({ text }) => text).join('')), lines);
+  assert.deepEqual(tokens[2].map(({ kind }) => kind).filter(Boolean), ['comment', 'key', 'string', 'comment']);
+});
+
 test('a diff of schemas keeps both texts and the most common lines', async ({ open }) => {
   const page = await open('/schemas');
   await see(page, 'No schema registry');
@@ -131,8 +178,10 @@ test('a read-only console shows schemas and changes none', async ({ open }) => {
 test('with --schema-registry-login, pages and records follow the ACLs of each user', async ({ open, after }) => {
   await run('acl add --user reader --operation read --subject public.typed-value');
   await run('topic create public.typed --partitions 1');
+  const ids = {};
   for (const [subject, name] of [['public.typed-value', 'shown'], ['secret', 'hidden']]) {
     const { id } = await register(subject, 'avro', avro('Row', [{ name, type: 'int' }]));
+    ids[name] = id;
     await cluster.produce('public.typed', [{ value: String.fromCharCode(0, 0, 0, 0, id, 14) }]);
   }
   const logIn = await logins(after, ['--schema-registry', (await registry()).url, '--schema-registry-login']);
@@ -141,8 +190,10 @@ test('with --schema-registry-login, pages and records follow the ACLs of each us
   const page = await open('/topics/public.typed/records', { server });
   await see(page, '{"shown":7}');
   assert.equal(await page.getByText('{"hidden":7}').count(), 0);
-  await page.visit('/schemas/secret');
-  await see(page, 'Not authorized');
+  for (const [path, text] of [[`ids/${ids.hidden}`, 'Not authorized'], [`ids/${ids.shown}`, '"shown"'], ['secret', 'Not authorized']]) {
+    await page.visit(`/schemas/${path}`);
+    await see(page, text);
+  }
   await page.visit('/schemas');
   await expectRow(page, 'Avro', /^public.typed-value\|Avro\|1\|\d+\|0$/);
   await follow(page, 'public.typed-value');

@@ -2,16 +2,18 @@
 
 use clap::ValueEnum;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::schema::input::{self, Format, Version};
 use crate::schema::requests::{self, Candidate, Subject};
-use ringlog_client::schema::registry::{Registry, RegistryError};
+use ringlog_client::schema::registry::{Document, Registry, RegistryError, percent_encoded};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("schemas/list", list),
     Route::read("schemas/versions", versions),
     Route::read("schemas/get", get),
+    Route::read("schemas/by-id", by_id),
     Route::read("schemas/referenced-by", referenced_by),
     Route::read("schemas/level", level),
     Route::read("schemas/check", check),
@@ -95,9 +97,37 @@ fn versions(session: &Session, params: &Params) -> Result<Value> {
 }
 
 fn get(session: &Session, params: &Params) -> Result<Value> {
-    let document = subject(registry(session)?, params)?.get(params.number("version")?, true)?;
+    Ok(with_text(subject(registry(session)?, params)?.get(params.number("version")?, true)?))
+}
+
+fn with_text(document: Document) -> Value {
     let mut row = requests::summary(&document);
     row["schema"] = document.schema.into();
+    row
+}
+
+/// The schema with the `id` of a record, which is a number or a GUID, and the `versions` that have it.
+fn by_id(session: &Session, params: &Params) -> Result<Value> {
+    let (registry, id) = (registry(session)?, params.text("id")?);
+    let (document, ids): (Document, Vec<Value>) = match (id.parse::<u32>(), id.parse::<Uuid>()) {
+        (Ok(id), _) => (registry.get(&format!("schemas/ids/{id}"))?, vec![json!({ "id": id })]),
+        (_, Ok(guid)) => (
+            registry.get(&format!("schemas/guids/{guid}"))?,
+            if_readable(registry.get(&format!("schemas/guids/{guid}/ids")))?.unwrap_or_default(),
+        ),
+        _ => return Err(ApiError::invalid("a schema id must be a number or a GUID")),
+    };
+    let mut versions: Vec<Value> = Vec::new();
+    // A GUID has an id in each context that has its schema.
+    for it in params.page(&ids)? {
+        let mut path = format!("schemas/ids/{}/versions?deleted=true", it["id"].as_u64().unwrap_or_default());
+        if let Some(context) = it["context"].as_str().filter(|context| *context != ".") {
+            path = format!("{path}&subject={}", percent_encoded(&format!(":{context}:")));
+        }
+        versions.extend(if_readable(registry.get::<Vec<Value>>(&path))?.unwrap_or_default());
+    }
+    let mut row = with_text(document);
+    row["versions"] = json!({ "rows": params.page(&versions)?, "total": versions.len() });
     Ok(row)
 }
 

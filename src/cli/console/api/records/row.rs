@@ -47,6 +47,7 @@ fn data(bytes: &[u8], decoded: Option<Result<Decoded, DecodeError>>, limit: usiz
     let error = decoded.as_ref().and_then(|it| it.as_ref().err()).map(ToString::to_string);
     let decoded = decoded.and_then(Result::ok);
     let schema = decoded.as_ref().map(|it| format!("{}, schema {}", it.format, it.schema_id));
+    let schema_id = decoded.as_ref().map(|it| it.schema_id.to_string());
     let decoded = decoded.map(Decoded::into_text);
     let text = decoded.as_deref().or_else(|| std::str::from_utf8(bytes).ok());
     let raw =
@@ -57,6 +58,7 @@ fn data(bytes: &[u8], decoded: Option<Result<Decoded, DecodeError>>, limit: usiz
         "base64": raw,
         "truncated": bytes.len().max(text.map_or(0, str::len)) > limit,
         "schema": schema,
+        "schema_id": schema_id,
         "error": error,
     })
 }

@@ -1,7 +1,7 @@
 // Shows keys, values and headers: on one line in the table, and as text, JSON or hex in a drawer.
 
 import { indent, isJson, readable } from '../json.js';
-import { badge, button, changeButton, dialog, facts, fill, format, h, multiline, notice, segmented, table, toast } from '../ui.js';
+import { badge, button, changeButton, dialog, facts, fill, format, h, href, multiline, notice, segmented, table, toast } from '../ui.js';
 import { download } from './records-dialogs.js';
 import { produceDialog } from './records-produce.js';
 
@@ -12,10 +12,11 @@ import { produceDialog } from './records-produce.js';
  * @property {string | null} base64 The bytes, unless `text` holds them.
  * @property {boolean} truncated
  * @property {string | null} schema
+ * @property {string} schema_id A number or a GUID, if there is a schema.
  * @property {string | null} error
  */
 
-const PREVIEW_CHARACTERS = 240;
+export const PREVIEW_CHARACTERS = 240;
 const CHARACTERS_BEFORE_MATCH = 24;
 // Laying out more than this freezes the tab for seconds.
 const TEXT_CHARACTERS_MAX = 1 << 20;
@@ -64,7 +65,7 @@ export function preview(data, { text: contains = '', ignore_case: ignoresCase },
 function coloured(json) {
   const tokens = indent(readable(json));
   if (tokens.length > COLOURED_TOKENS_MAX) return multiline(tokens.map(({ text }) => text).join(''));
-  return tokens.map(({ text, kind }) => (kind ? h('span', { class: `json-${kind}` }, text) : multiline(text)));
+  return tokens.map(({ text, kind }) => (kind ? h('span', { class: `syntax-${kind}` }, text) : multiline(text)));
 }
 
 /**
@@ -99,7 +100,7 @@ function viewer(title, data, fileName) {
   fill(section,
     h('div', { class: 'row' },
       h('h3', null, title),
-      data.schema && badge(data.schema, 'info'),
+      data.schema && h('a', { class: 'badge info', href: href(['schemas', 'ids', data.schema_id]) }, data.schema),
       h('span', { class: 'grow muted small nowrap' }, format.bytes(data.size)),
       segmented('Format', modes, initial, show),
       button('Copy', copy, { icon: 'copy', ...look }),

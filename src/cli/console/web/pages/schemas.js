@@ -1,4 +1,4 @@
-// The subjects of the schema registry, their versions, and the subjects of a topic.
+// The subjects of the schema registry, their versions, the subjects of a topic, and the schema of a record.
 
 import {
   badge, button, card, changeButton, empty, field, format, h, link, navigate, notice, page, pagedTable, select, session, stat, stats,
@@ -21,6 +21,10 @@ const schemaButton = (...args) => (session.schema_changes ? changeButton(...args
 /** @param {{ subject: string, version: number }} target */
 const versionLink = ({ subject, version }) =>
   h('div', null, link(subject, ['schemas', subject], { version }), h('span', { class: 'muted nowrap' }, ` version ${version}`));
+
+/** @param {import('./schemas/text.js').Schema} schema */
+const copyButton = (schema) =>
+  button('Copy', () => navigator.clipboard.writeText(lines(schema).join('\n')).then(() => toast('Copied')), { icon: 'copy' });
 
 /** @type {import('../table.js').TableOptions & { everyMs: number }} */
 const SUBJECTS = {
@@ -104,19 +108,22 @@ function versionCard(view, { subject, versions, active, schema, other }) {
       field('Show', select('version', choices, { value: version, onchange })),
       versions.length > 1 && field('Changes since', select('compare', [['', 'No comparison'], ...choices], { value: other?.version, onchange })),
       h('div', { class: 'row' },
-        button('Copy', () => navigator.clipboard.writeText(lines(schema).join('\n')).then(() => toast('Copied')), { icon: 'copy' }),
+        copyButton(schema),
         schemaButton('Delete version', () => deleteSchema(subject, { version, deleted, isLast: versions.length === 1 }), { icon: 'trash' }))),
     deleted && notice('warn', 'This version is soft-deleted', 'Its records stay readable. New versions are not compared with it.'),
     other ? differences(other, schema) : source(schema));
 }
 
+/** @param {import('./schemas/text.js').Schema} schema */
+const referencesCard = ({ references }) => references.length > 0 && card({ title: 'References' }, table({
+  label: 'References',
+  columns: [{ title: 'Name', cell: (row) => h('code', null, row.name) }, { title: 'Subject', cell: versionLink }],
+}, references));
+
 /** @param {Subject} data */
-function referenceCards({ schema: { references }, referrers: { rows, total } }) {
+function referenceCards({ schema, referrers: { rows, total } }) {
   return [
-    references.length > 0 && card({ title: 'References' }, table({
-      label: 'References',
-      columns: [{ title: 'Name', cell: (row) => h('code', null, row.name) }, { title: 'Subject', cell: versionLink }],
-    }, references)),
+    referencesCard(schema),
     total > 0 && card({ title: 'Referenced by', subtitle: total > rows.length && `The first ${rows.length} of ${format.number(total)} schemas` }, table({
       label: 'Referenced by',
       columns: [{ title: 'Subject', cell: (row) => row.versions.map(versionLink) }, { title: 'Schema id', numeric: true, cell: (row) => row.id }],
@@ -147,5 +154,26 @@ function subjectPage(view) {
   }, POLL_MS));
 }
 
+/**
+ * A record names its schema by an id, which any number of subjects can have.
+ * @param {View} view
+ */
+function idPage(view) {
+  return page({ title: `Schema ${view.params.id}`, crumbs: [link('Schemas', ['schemas'])] }, view.live(() => view.get('schemas/by-id', view.params), (schema) => {
+    const { rows, total } = schema.versions;
+    return [
+      card({ title: FORMATS[schema.format] ?? schema.format, actions: copyButton(schema) }, source(schema)),
+      total > 0 && card({ title: 'Registered as', subtitle: total > rows.length && `The first ${rows.length} of ${format.number(total)} versions` },
+        table({ label: 'Registered as', columns: [{ title: 'Subject', cell: versionLink }] }, rows)),
+      referencesCard(schema),
+    ];
+  }, POLL_MS));
+}
+
 /** @type {import('../ui.js').Routes} */
-export const routes = { '/schemas': listPage, '/schemas/:subject': subjectPage, '/topics/:topic/schemas': topicSchemas };
+export const routes = {
+  '/schemas': listPage,
+  '/schemas/:subject': subjectPage,
+  '/schemas/ids/:id': idPage,
+  '/topics/:topic/schemas': topicSchemas,
+};

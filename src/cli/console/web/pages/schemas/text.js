@@ -2,6 +2,7 @@
 
 import { indent, isJson } from '../../json.js';
 import { badge, empty, format, h, multiline, notice } from '../../ui.js';
+import { colour } from './colours.js';
 import { diff } from './diff.js';
 
 /** @typedef {{ name: string, subject: string, version: number }} Reference */
@@ -40,11 +41,12 @@ export function lines({ schema }) {
 /**
  * @param {'div' | 'ins' | 'del'} tag
  * @param {(number | undefined)[]} indexes
- * @param {string} text
+ * @param {import('./colours.js').Token[]} tokens
  */
-function row(tag, indexes, text) {
+function row(tag, indexes, tokens) {
   const numbers = indexes.map((index) => h('i', { 'data-number': index === undefined ? '' : index + 1 }));
-  return h(tag, null, numbers, h('code', null, multiline(text)));
+  const parts = tokens.map(({ text, kind }) => (kind ? h('span', { class: `syntax-${kind}` }, multiline(text)) : multiline(text)));
+  return h(tag, null, numbers, h('code', null, parts));
 }
 
 /**
@@ -61,16 +63,18 @@ function listing(label, items, draw) {
 }
 
 /** @param {Schema} schema */
-export const source = (schema) => listing('Definition', lines(schema), (text, index) => row('div', [index], text));
+export const source = (schema) => listing('Definition', colour(lines(schema), schema.format), (tokens, index) => row('div', [index], tokens));
 
 /**
  * Includes the references, since two versions may differ only in those.
  * @param {Schema[]} schemas The version before and the version after.
  */
 export function differences(...schemas) {
-  const [old, current] = schemas.map((it) => [...lines(it), ...it.references.map((reference) => `reference ${referenceLine(reference)}`)]);
+  const [old, current] = schemas.map((it) => [
+    ...colour(lines(it), it.format), ...it.references.map((reference) => [{ text: `reference ${referenceLine(reference)}` }]),
+  ]);
   // A field is not changed by the comma that precedes a new one.
-  const [left, right] = [old, current].map((texts) => texts.map((text) => text.replace(/,$/, '')));
+  const [left, right] = [old, current].map((all) => all.map((tokens) => tokens.map(({ text }) => text).join('').replace(/,$/, '')));
   const pairs = diff(left, right);
   const [added, removed] = [pairs.length - old.length, pairs.length - current.length];
   if (!added && !removed) return empty('No differences', 'The text and the references are the same.', { icon: 'check' });
