@@ -30,7 +30,6 @@ test('the keyboard alone finds a topic and opens a record', async ({ open }) => 
   await see(page, 'a-keyboard');
   assert(await hasFocus(link('keyboard')), 'the focus follows its row');
   await page.keyboard.press('Enter');
-  await activate(link('Records'));
   const offset = page.getByTitle('Show the record');
   await activate(offset);
   await see(page.getByRole('dialog'), 'typed');

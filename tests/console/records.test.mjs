@@ -5,13 +5,13 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 
-import { attempt, submit } from './actions.mjs';
+import { attempt, expectRow, submit } from './actions.mjs';
 import { MARKUP, cluster, eventually, press, see, test, testWithDeadBroker } from './harness.mjs';
 
 async function createTopic(name, records, ...flags) {
   await cluster.cli(['topic', 'create', name, ...flags]);
   if (records.length) await cluster.produce(name, records);
-  return `/topics/${name}/records`;
+  return `/topics/${name}`;
 }
 
 const numbered = (length, record) => Array.from({ length }, (_, index) => record(index));
@@ -78,7 +78,7 @@ test('records are paged newest first, and searched by every condition', async ({
     await seeKeys(page, found);
     await type(page, label, '');
   }
-  assert.match(page.url(), /records\?since=[^&]+$/);
+  assert.match(page.url(), /records-search\?since=[^&]+$/);
   await page.visit(`${path}?text=NOTE-6&ignore_case=on&partitions=1&from=33&order=oldest`);
   await seeKeys(page, ['k67', 'k69']);
   assert.deepEqual(await page.locator('mark').allTextContents(), ['Note-6', 'Note-6']);
@@ -127,6 +127,36 @@ test('record data stays exact and stays text, in exports too', async ({ open }) 
   assert.equal(rows.length, 6);
   assert.match(rows[3], /,"\/wBB"$/);
   assert.match(rows[5], /^"records-data",0,4,\d+,"'=1\+1","a;'@b\\n""c""",/);
+});
+
+test('fields are chosen as columns, which stay through a reload, a search and a tail', async ({ open }) => {
+  const path = await createTopic('records-columns', [
+    { key: 'exact', value: `{"id":9007199254740993,"a/b":{"c":${JSON.stringify(MARKUP)}},"items":[{"n":1},{"n":[2, 3]}]}` },
+    { key: 'sparse', value: { id: null } },
+    { key: 'plain', value: '{"id":1' },
+    { key: 'long', value: { id: 4, filler: 'x'.repeat(5000), 'a/b': { c: 'late' } } },
+  ], '--partitions', 1);
+  const page = await open(`${path}?order=oldest`);
+  const seeFields = (rows) => eventually(async () => assert.deepEqual(await page.locator('td.record-field').allTextContents(), rows.flat()));
+  await see(page, '4 records');
+  await press(page, 'Columns');
+  assert.deepEqual(await page.getByRole('dialog').locator('.checkbox').allTextContents(), ['/id', '/a~1b/c', '/items/0/n', '/items']);
+  for (const name of ['/id', '/a~1b/c']) await page.getByLabel(name).check();
+  await submit(page, 'Apply', { 'Another field': 'items/1/n' });
+  const rows = [['9007199254740993', MARKUP, '[2,3]'], ['null', '–', '–'], ['–', '–', '–'], ['4', 'late', '–']];
+  await seeFields(rows);
+  await page.reload();
+  await seeFields(rows);
+  await type(page, 'Exact key', 'long');
+  await press(page, 'Search');
+  await seeFields([rows[3]]);
+  await press(page, 'Live tail');
+  await see(page, 'Waiting for records');
+  await press(page, 'Columns');
+  await page.getByLabel('/a~1b/c').uncheck();
+  await submit(page, 'Apply');
+  await cluster.produce('records-columns', [{ key: 'long', value: { id: 5 } }]);
+  await expectRow(page, 'long', /\|long\|5\|–\|\{"id":5\}\|/);
 });
 
 test('produced records appear in the tail, which is bounded and reports what it skipped', async ({ open }) => {

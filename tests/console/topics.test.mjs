@@ -10,7 +10,9 @@ test('a topic is created, resized, configured and deleted', async ({ open }) => 
   await attempt(page, 'Create', { Name: MARKUP });
   await see(page, 'INVALID_TOPIC');
   await submit(page, 'Create', { Name: 'stock', Partitions: 1, 'Replication factor': 2, Settings: 'cleanup.policy = compact\n' });
+  await see(page, 'This topic has no records');
   await cluster.produce('stock', records(7));
+  await follow(page, 'Partitions');
   await expectRow(page, 'dirty', /^0\|\d\|\d\d\|0\|7\|/);
 
   await press(page, 'Resize');
@@ -36,6 +38,37 @@ test('a topic is created, resized, configured and deleted', async ({ open }) => 
   assert(!(await run('topic list')).topics.some((it) => it.topic === 'stock'), 'browsing must not create it');
 });
 
+test('a topic opens on its records, and shows its retention and cleanup policy', async ({ open }) => {
+  await run('topic create kept --partitions 1');
+  await cluster.produce('kept', records(2));
+  const page = await open('/topics?filter=kept');
+  await follow(page, 'kept');
+  await see(page, '2 records');
+  const policy = page.getByRole('group', { name: 'Retention and cleanup policy' });
+  await see(policy, 'Retention 7 d Cleanup policy delete');
+  const topics = [
+    [['retention.ms=-1'], 'Retention unlimited Cleanup policy delete'],
+    [['cleanup.policy=compact'], 'Retention the last record of each key Cleanup policy compact'],
+    [['cleanup.policy=compact,delete', 'retention.bytes=1073741824'], 'Retention 7 d or 1 GiB per partition Cleanup policy compact, delete'],
+    [['remote.storage.enable=true', 'local.retention.ms=3600000'], 'Retention 7 d Local retention 1 h Cleanup policy delete'],
+  ];
+  for (const [index, [settings, text]] of topics.entries()) {
+    await run(`topic create kept-${index} --partitions 1`, ...settings.flatMap((setting) => ['--config', setting]));
+    await page.visit(`/topics/kept-${index}/consumers`);
+    await see(policy, text);
+  }
+  for (const [bookmark, text] of [['/topics/kept?sort=end_offset', 'End offset'], ['/topics/kept/records?key=k1', '1 record']]) {
+    await page.visit(bookmark);
+    await see(page, text);
+  }
+
+  await run('acl add --user reader --operation describe --topic kept');
+  const reader = await open('/topics/kept', { user: 'reader' });
+  await see(reader, 'Not authorized');
+  await follow(reader, 'Partitions');
+  await see(reader, 'End offset');
+});
+
 test('the topic list has pages, sorts across them, and shows a reader only its own topics', async ({ open, after }) => {
   const topics = [...Array.from({ length: 52 }, (_, index) => `public-paged-${index + 10}`), 'secret-paged'];
   const admin = cluster.kafka().admin();
@@ -50,7 +83,8 @@ test('the topic list has pages, sorts across them, and shows a reader only its o
   await expectRow(page, 'public-paged-61', /\|In sync\|1\|1\|3\|–$/);
   assert.equal(await row(page, 'paged').count(), 2);
   await follow(page, 'public-paged-61');
-  await see(page, 'End offset');
+  await see(page, '3 records');
+  await see(page, 'require DescribeConfigs on the topic');
   await press(page, 'Delete topic');
   await attempt(page, 'Delete', typed('public-paged-61'));
   await see(page, 'TOPIC_AUTHORIZATION_FAILED');
@@ -67,7 +101,7 @@ test('the topic list has pages, sorts across them, and shows a reader only its o
 test('a tiered topic shows its ranges and upload lag', async ({ open }) => {
   await run('topic create history --partitions 1 --config remote.storage.enable=true');
   await cluster.produce('history', records(7));
-  await expectRow(await open('/topics/history'), '0 to 6', /\|0 to 6.+ B\|0 to 6\|None/);
+  await expectRow(await open('/topics/history/partitions'), '0 to 6', /\|0 to 6.+ B\|0 to 6\|None/);
 });
 
 test('a topic lists its consumers with their lag in it, and the ACLs that apply', async ({ open }) => {
@@ -104,7 +138,7 @@ test('exactly the previewed records are deleted, after a confirmation', async ({
   const create = () => run('topic create trimmed --partitions 2').then(fill);
   const starts = async () => (await run('topic describe trimmed')).topics[0].partitions.map((it) => it.log_start_offset);
   await create();
-  const page = await open('/topics/trimmed');
+  const page = await open('/topics/trimmed/partitions');
   await sortBy(page, 'Size', '1');
   await press(page, 'Delete records');
   await page.getByLabel('Range').selectOption('offset');

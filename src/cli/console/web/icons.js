@@ -9,6 +9,7 @@ const PATHS = {
   check: `${RING}M8 12.5l3 3 5-6.5`,
   close: 'M6 6l12 12M18 6 6 18',
   cluster: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h0M8 17h0',
+  columns: 'M4 5h16v14H4zM9.5 5v14M14.5 5v14',
   copy: 'M9 9h11v11H9zM5 15H4V4h11v1',
   down: 'M12 5v14M6 13l6 6 6-6',
   download: 'M12 4v11M7 10l5 5 5-5M5 20h14',

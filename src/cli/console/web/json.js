@@ -2,6 +2,9 @@
 
 /** Deeper levels get no more indentation, which would make the output quadratic. */
 const INDENTS_MAX = 24;
+/** The same for the fields that `fields` finds. */
+const FIELD_DEPTH_MAX = 16;
+const POINTER_CHARACTERS_MAX = 1000;
 
 /** @param {string} text */
 export function isJson(text) {
@@ -79,4 +82,34 @@ export function members(text) {
     else groups[groups.length - 1].push(token);
   }
   return new Map(groups.map(([name, , ...value]) => [JSON.parse(name), value.join('')]));
+}
+
+/**
+ * Returns the JSON text of each member and element by its JSON pointer, such as `/items/0/price`. Other text has none.
+ * @param {string} text
+ * @param {boolean} isTruncated Only the fields that end before the last token are returned.
+ */
+export function fields(text, isTruncated) {
+  /** @type {Map<string, string>} */
+  const found = new Map();
+  if (!/^\s*[[{]/.test(text) || !(isTruncated || isJson(text))) return found;
+  const tokens = tokenize(text).slice(0, isTruncated ? -1 : undefined);
+  /** @type {{ pointer: string | null, start: number, count: number }[]} The open objects and arrays. */
+  const parents = [];
+  /** @param {number} at The first token of a value. */
+  const pointerOf = (at) => {
+    const parent = parents.at(-1);
+    if (!parent) return '';
+    if (parent.pointer === null || parent.pointer.length > POINTER_CHARACTERS_MAX || parents.length > FIELD_DEPTH_MAX) return null;
+    if (tokens[parent.start] === '[') return `${parent.pointer}/${parent.count++}`;
+    if (tokens[at - 1] !== ':' || !isJson(tokens[at - 2])) return null;
+    return `${parent.pointer}/${String(JSON.parse(tokens[at - 2])).replaceAll('~', '~0').replaceAll('/', '~1')}`;
+  };
+  tokens.forEach((token, at) => {
+    if (token === ',' || token === ':') return;
+    const value = closes(token) ? parents.pop() : { pointer: pointerOf(at), start: at, count: 0 };
+    if (value && opens(token)) parents.push(value);
+    else if (value?.pointer) found.set(value.pointer, tokens.slice(value.start, at + 1).join(''));
+  });
+  return found;
 }

@@ -3,6 +3,7 @@
 import {
   ApiError, badge, button, empty, failure, fill, format, get, h, loading, meter, notice, table, tableRow,
 } from '../ui.js';
+import { fieldColumns } from './records-columns.js';
 import { openRecord, preview } from './records-detail.js';
 
 /** @typedef {import('../ui.js').View} View */
@@ -26,6 +27,7 @@ function layout(view) {
   const onrow = (row) => openRecord(view, row);
   /** @param {any} row */
   const opener = (row) => h('button', { onclick: () => onrow(row), title: 'Show the record' }, row.offset);
+  const fields = fieldColumns(view);
   return {
     label: 'Records',
     onrow,
@@ -34,7 +36,8 @@ function layout(view) {
       { title: 'Partition', optional: true, numeric: true, cell: (row) => row.partition },
       { title: 'Offset', numeric: true, cell: opener },
       { title: 'Key', class: 'record-key', cell: (row) => preview(row.key, view.query) },
-      { title: 'Value', class: 'record-value', cell: (row) => preview(row.value, view.query) },
+      ...fields,
+      { title: 'Value', optional: fields.length > 0, class: 'record-value', cell: (row) => preview(row.value, view.query) },
       { title: 'Size', optional: true, numeric: true, class: 'muted', cell: (row) => format.bytes(row.value?.size) },
     ],
   };
@@ -61,6 +64,7 @@ export class Results {
    * @param {HTMLElement} status Receives the progress and the summary.
    */
   constructor(view, parameters, isFiltered, status) {
+    this.view = view;
     this.scope = view.until(this.#closed.signal);
     this.layout = layout(view);
     this.parameters = parameters;
@@ -70,6 +74,12 @@ export class Results {
 
   close() {
     this.#closed.abort();
+  }
+
+  /** Shows the same records with the columns of the URL. */
+  updateColumns() {
+    this.layout = layout(this.view);
+    if (this.records.length) fill(this.list, table(this.layout, this.records));
   }
 
   /** Loads the next page. */

@@ -3,11 +3,12 @@
 import {
   button, card, changeButton, checkbox, field, fill, formValues, h, input, link, notice, searchBox, select, session, textarea,
 } from '../ui.js';
+import { columnsDialog } from './records-columns.js';
 import { openRecord } from './records-detail.js';
 import { exportDialog } from './records-dialogs.js';
 import { produceDialog } from './records-produce.js';
 import { Results } from './records-results.js';
-import { topicPage } from './topics.js';
+import { partitionsPage, topicPage } from './topics.js';
 
 /** @typedef {import('../ui.js').View} View */
 
@@ -111,7 +112,7 @@ function decodingNotice({ params, query }) {
   const needsDecoding = query.text || query.regex || query.fields || (query.key && !query.key_is_base64);
   if (!session.schema_registry || query.raw || !needsDecoding) return null;
   return notice('info', 'This search downloads the records to decode them',
-    link('Search the stored bytes', ['topics', params.topic, 'records'], { ...query, record: null, raw: 'on' }),
+    link('Search the stored bytes', ['topics', params.topic], { ...query, record: null, raw: 'on' }),
     ' if the data has no schema. That runs in the brokers, and is much faster.');
 }
 
@@ -127,6 +128,7 @@ function recordsPage(view) {
   const tail = button('Live tail', toggleTail, { icon: 'play' });
   const actions = h('div', { class: 'row' },
     tail,
+    button('Columns', () => columnsDialog(view, results?.records ?? [], () => results?.updateColumns()), { icon: 'columns' }),
     button('Export', () => exportDialog(view, results?.records ?? []), { icon: 'download' }),
     changeButton('Produce', () => produceDialog(view), { icon: 'plus' }));
   const status = h('div', { class: 'row record-status' });
@@ -147,4 +149,8 @@ function recordsPage(view) {
 }
 
 /** @type {import('../ui.js').Routes} */
-export const routes = { '/topics/:topic/records': recordsPage };
+export const routes = {
+  // A sorted or paged URL is a bookmark of the partitions, which older releases show at this path.
+  '/topics/:topic': (view) => (view.query.sort || view.query.page ? partitionsPage(view) : recordsPage(view)),
+  '/topics/:topic/records': recordsPage,
+};

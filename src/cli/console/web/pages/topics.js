@@ -1,10 +1,10 @@
 // The list of topics, and a topic's tabs and actions.
 
 import {
-  card, change, changeButton, confirmByName, empty, field, format, formDialog, h, href, input, link, navigate, notice, page,
-  pagedTable, session, stat, stats, tabs, textarea,
+  ApiError, card, change, changeButton, confirmByName, empty, field, fill, format, formDialog, h, href, input, link, navigate,
+  notice, page, pagedTable, session, stat, stats, tabs, textarea,
 } from '../ui.js';
-import { choice, detail, settingsCard, tag, topicLink } from './common.js';
+import { choice, detail, settingsCard, tag } from './common.js';
 import { topicConsumers } from './groups.js';
 import { partitionsField, positionFields, previewDialog } from './preview.js';
 import { topicAcls } from './security.js';
@@ -12,6 +12,9 @@ import { topicTransactions } from './transactions.js';
 
 /** @typedef {import('../ui.js').View} View */
 /** @typedef {import('../ui.js').Column} Column */
+
+/** Settings rarely change, and a change in the console shows at once. */
+const POLICY_POLL_MS = 30_000;
 
 /** @param {any} topic */
 function health({ offline, out_of_sync: behind }) {
@@ -101,6 +104,8 @@ function deleteRecords(view) {
 /** @param {View} view */
 function listPage(view) {
   const actions = changeButton('Create topic', createTopic, { kind: 'primary', icon: 'plus' });
+  /** @param {any} row */
+  const path = ({ topic }) => (view.query.show === 'unhealthy' ? ['topics', topic, 'partitions'] : ['topics', topic]);
   return page({ title: 'Topics', actions }, card({}, pagedTable(view, {
     label: 'Topics',
     filter: 'Filter topics',
@@ -110,9 +115,9 @@ function listPage(view) {
       if (view.query.show === 'unhealthy') return empty('No unhealthy topics', 'Every partition has a leader and a full ISR.', { icon: 'check' });
       return empty('No topics', 'Topics appear here if you have permission to describe them.', { icon: 'topics' });
     },
-    onrow: (row) => navigate(['topics', row.topic]),
+    onrow: (row) => navigate(path(row)),
     columns: [
-      { title: 'Topic', sort: 'topic', cell: (row) => topicLink(row.topic) },
+      { title: 'Topic', sort: 'topic', cell: (row) => link(row.topic, path(row)) },
       { title: 'Health', cell: health },
       { title: 'Partitions', sort: 'partitions', numeric: true, optional: true, cell: (row) => format.number(row.partitions) },
       { title: 'Replicas', sort: 'replication_factor', numeric: true, optional: true, cell: (row) => row.replication_factor },
@@ -120,6 +125,46 @@ function listPage(view) {
       { title: 'Size', sort: 'size_bytes', numeric: true, cell: (row) => format.bytes(row.size_bytes) },
     ],
   })));
+}
+
+/**
+ * The limits of a retention. A negative value is no limit.
+ * @param {string} ms
+ * @param {string} bytes
+ */
+function retention(ms, bytes) {
+  /** @param {string} value */
+  const isLimit = (value) => Number(value) >= 0 && Number(value) < 2 ** 63;
+  return [isLimit(ms) && format.duration(ms), isLimit(bytes) && `${format.bytes(bytes)} per partition`].filter(Boolean).join(' or ') || 'unlimited';
+}
+
+/** @param {Record<string, string>} settings */
+function policyFacts(settings) {
+  const policies = settings['cleanup.policy']?.match(/\w+/g)?.map(String) ?? [];
+  const names = ['retention.ms', 'retention.bytes'];
+  const [ms, bytes] = names.map((name) => settings[name]);
+  const [localMs, localBytes] = names.map((name) => (settings[`local.${name}`] === '-2' ? settings[name] : settings[`local.${name}`]));
+  const withoutDeletion = policies.includes('compact') ? 'the last record of each key' : 'unlimited';
+  return Object.entries({
+    Retention: policies.includes('delete') ? retention(ms, bytes) : withoutDeletion,
+    ...(settings['remote.storage.enable'] === 'true' && { 'Local retention': retention(localMs, localBytes) }),
+    'Cleanup policy': policies.join(', ') || 'none',
+  });
+}
+
+/**
+ * A topic's retention and cleanup policy. The open tab reports a missing topic or an outage.
+ * @param {View} view
+ */
+function policy(view) {
+  const line = h('div', { class: 'topic-policy', role: 'group', 'aria-label': 'Retention and cleanup policy' });
+  view.poll(() => view.get('settings/list', { topic: view.params.topic, limit: 500 }), ({ rows }) => {
+    const settings = Object.fromEntries(rows.map((/** @type {any} */ row) => [row.name, row.value]));
+    fill(line, policyFacts(settings).map(([name, value]) => [h('span', null, `${name} `, h('strong', null, value)), ' ']));
+  }, (error) => {
+    if (error instanceof ApiError && error.status === 403) fill(line, 'Retention and cleanup policy require DescribeConfigs on the topic.');
+  }, POLICY_POLL_MS);
+  return line;
 }
 
 /**
@@ -136,8 +181,8 @@ export function topicPage(view, tab, ...children) {
     changeButton('Delete topic', () => deleteTopic(topic), { kind: 'danger', icon: 'trash' }),
   ];
   const url = href(['topics', topic]);
-  const names = ['Partitions', 'Records', 'Consumers', ...session.schema_registry ? ['Schemas'] : [], 'Settings', 'ACLs', 'Transactions'];
-  return page({ title: topic, crumbs: [link('Topics', ['topics'])], actions },
+  const names = ['Records', 'Partitions', 'Consumers', ...session.schema_registry ? ['Schemas'] : [], 'Settings', 'ACLs', 'Transactions'];
+  return page({ title: topic, subtitle: policy(view), crumbs: [link('Topics', ['topics'])], actions },
     tabs(names.map((name, index) => [name, index ? `${url}/${name.toLowerCase()}` : url]), tab),
     children);
 }
@@ -207,7 +252,7 @@ function importNotice({ kind, source_cluster_id: source, halted }) {
 }
 
 /** @param {View} view */
-function partitionsPage(view) {
+export function partitionsPage(view) {
   let isCompacted = false;
   let isTiered = false;
   const partitions = card({ title: 'Partitions' }, pagedTable(view, {
@@ -221,7 +266,7 @@ function partitionsPage(view) {
     above: (data) => data.import && importNotice(data.import),
     get columns() {
       if (isTiered) return [...PARTITION_COLUMNS, ...TIER_COLUMNS];
-      return isCompacted ? [...PARTITION_COLUMNS, { title: 'Compaction', cell: compaction }] : PARTITION_COLUMNS;
+      return isCompacted ? [...PARTITION_COLUMNS, { title: 'Compaction', class: 'topic-compaction', cell: compaction }] : PARTITION_COLUMNS;
     },
   }));
   return topicPage(view, 'Partitions', view.live(() => view.get('topics/summary', view.params), (topic) => [
@@ -237,7 +282,7 @@ function partitionsPage(view) {
 /** @type {import('../ui.js').Routes} */
 export const routes = {
   '/topics': listPage,
-  '/topics/:topic': partitionsPage,
+  '/topics/:topic/partitions': partitionsPage,
   '/topics/:topic/consumers': (view) => topicPage(view, 'Consumers', topicConsumers(view)),
   '/topics/:topic/acls': (view) => topicPage(view, 'ACLs', topicAcls(view)),
   '/topics/:topic/settings': (view) => topicPage(view, 'Settings', settingsCard(view)),

@@ -34,7 +34,7 @@ function requestStages({ request }) {
 
 /** @param {{ request: { partition: string | null } }} row */
 function partition({ request: { partition: name } }) {
-  return name && link(name, ['topics', name.slice(0, name.lastIndexOf('/'))]);
+  return name && link(name, ['topics', name.slice(0, name.lastIndexOf('/')), 'partitions']);
 }
 
 /** @type {Column} */
