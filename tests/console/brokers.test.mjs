@@ -36,6 +36,24 @@ test('a setting is changed and reset for one broker and for all', async ({ open 
   await see(page, 'is not a number');
 });
 
+test('a broker shows its address, disk use and traffic, and to a user without rights its address', async ({ open, after }) => {
+  await run('topic create busy --partitions 1');
+  const [{ leader }] = (await run('topic describe busy')).topics[0].partitions;
+  const producer = cluster.spawn(['produce', 'busy']);
+  const timer = setInterval(() => producer.stdin.write(`${'x'.repeat(1000)}\n`), 200);
+  after(() => clearInterval(timer));
+  after(() => producer.stop().then(() => run('topic delete busy')));
+  const page = await open(`/brokers/${leader}`);
+  await see(page, cluster.address(leader));
+  await expectRow(page.getByRole('table', { name: 'Disks' }), 'used', new RegExp(`^${cluster.directory}/${leader}[^|]*\\|[^|]*B used, [^|]*B free$`));
+  for (const name of ['Received', 'Sent']) await see(page.getByRole('group', { name }), /^[1-9].*B\/s/);
+
+  const denied = await open('/brokers/2', { user: 'nobody' });
+  await see(denied, cluster.address(2));
+  await see(denied, 'require Describe on the cluster');
+  assert.deepEqual(await denied.getByRole('main').locator('button, table').allTextContents(), []);
+});
+
 test('a broker goes through maintenance and a decommission', async ({ open, after }) => {
   await run('topic create drained --partitions 1 --replication-factor 1 --config leader.replication.throttled.replicas=*');
   after(() => run('topic delete drained'));

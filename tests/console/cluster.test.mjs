@@ -38,7 +38,7 @@ test('a user without rights sees the brokers and nothing else', async ({ open })
   await see(page, cluster.address(1));
   const denied = ['/topics/hidden', '/topics/hidden/settings', '/groups/hidden', '/security', '/security/acls', '/security/quotas'];
   const empty = [['/topics', 'No topics'], ['/groups', 'No groups'], ['/transactions?show=all', 'No open transactions']];
-  denied.push('/topics/hidden/consumers', '/topics/hidden/acls', '/brokers/1', '/brokers/1/settings');
+  denied.push('/topics/hidden/consumers', '/topics/hidden/acls', '/brokers/1/settings');
   for (const [path, text] of [...empty, ...denied.map((path) => [path, 'Not authorized'])]) {
     await page.visit(path);
     await see(page, text);
@@ -57,6 +57,9 @@ testWithDeadBroker('the administration pages name what a dead broker took with i
   await expectRow(page, 'fragile', /^fragile\|1 offline\|3\|1\|–\|–$/);
   await follow(page, 'fragile');
   await expectRow(page, 'none', new RegExp(`^${lost.partition}\\|None\\|`));
+  await page.visit('/brokers/3');
+  await see(page.getByRole('group', { name: 'State' }), 'Fenced');
+  await see(page, cluster.address(3));
   await page.visit('/groups?filter=fragile');
   await expectRow(page, 'fragile', new RegExp(`\\|≥ ${30 - lost.end_offset}\\|`));
   await follow(page, 'fragile');

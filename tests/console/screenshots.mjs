@@ -11,13 +11,22 @@ import { avro, register, registry } from './registry.mjs';
 
 const [directory, only] = process.argv.slice(2);
 const TOPICS = { orders: 6, payments: 3, shipments: 3, clickstream: 6, 'inventory.updates': 3, 'public.prices': 1 };
+const SHIPMENT = `syntax = "proto3";
+package shop;
+
+// One per order and warehouse.
+message Shipment {
+  int64 order = 1;
+  repeated string parcels = 2;
+  map<string, string> labels = 3 [deprecated = true];
+}`;
 const LOOKS = [['light', 'light', 1360], ['dark', 'dark', 1360], ['narrow', 'light', 400]];
 
 // Name, path, and what to do there. The latency history fills while the other pages are visited.
 const VIEWS = [
   ['topics', '/topics'],
   ['topic-create', '/topics?', (page) => press(page, 'Create topic')],
-  ['topic', '/topics/orders'],
+  ['topic-partitions', '/topics/orders/partitions'],
   ['topic-settings', '/topics/orders/settings'],
   ['topics-sorted', '/topics?sort=size_bytes&descending=true'],
   ['topic-consumers', '/topics/orders/consumers', (page) => page.getByLabel('Lag is rising').first().waitFor({ state: 'attached' })],
@@ -27,14 +36,19 @@ const VIEWS = [
     await page.getByLabel('Range').selectOption('back');
     await attempt(page, 'Preview', { Records: 100 });
   }],
-  ['topic-compacted', '/topics/customers'],
+  ['topic-compacted', '/topics/customers/partitions'],
   ['topic-transactions', '/topics/payments/transactions'],
-  ['records', '/topics/orders/records'],
+  ['records', '/topics/orders'],
+  ['records-columns', '/topics/orders?columns=/status%0A/customer/country%0A/total'],
+  ['records-choose-columns', '/topics/orders?columns=/status', (page) => page.getByText('50 records').waitFor().then(() => press(page, 'Columns'))],
   ['records-search', '/topics/orders/records?text=refunded&since=2h'],
   ['record', '/topics/orders/records?record=0-3'],
+  ['record-with-schema', '/topics/shipments?record=0-0'],
   ['records-produce', '/topics/shipments/records', (page) => press(page, 'Produce')],
   ['schemas', '/schemas'],
   ['schema', '/schemas/refunds-value'],
+  ['schema-of-record', '/schemas/ids/4'],
+  ['schema-json', '/schemas/public.prices-value'],
   ['schema-changes', '/schemas/refunds-value?compare=1'],
   ['schema-check', '/schemas/money', async (page) => {
     await press(page, 'New version');
@@ -56,6 +70,7 @@ const VIEWS = [
   ['security-add-quota', '/security/quotas', (page) => press(page, 'Add quota')],
   ['latency', '/latency'],
   ['cluster', '/'],
+  ['broker', '/brokers/1', () => sleep(10_000)],
   ['broker-settings', '/brokers/3/settings'],
   ['broker-decommission', '/brokers/3', (page) => press(page, 'Decommission')],
   ['broker-maintenance', '/brokers/3?', (page) => press(page, 'Start maintenance').then(() => submit(page, 'Start'))],
@@ -100,8 +115,10 @@ async function registerSchemas() {
   for (const more of [[{ name: 'items', type: 'int' }], [{ name: 'items', type: 'long' }, { name: 'reason', type: ['null', 'string'], default: null }]]) {
     await register('refunds-value', 'avro', avro('Refund', [...fields, ...more]), '--reference', 'Money=money');
   }
-  await register('shipments-value', 'protobuf', 'syntax = "proto3";\n\nmessage Shipment {\n  int64 order = 1;\n}');
-  await register('public.prices-value', 'json', '{"type": "number"}');
+  await register('shipments-value', 'protobuf', SHIPMENT);
+  const properties = { sku: { type: 'string', pattern: '^SKU-' }, price: { type: 'number', minimum: 0 } };
+  await register('public.prices-value', 'json', JSON.stringify({ type: 'object', properties, required: ['sku'], additionalProperties: false }));
+  await cluster.cli(['produce', 'shipments', '--partition', 0, ...(await registry()).flags], { input: '{"order":48001,"parcels":["P-17"]}\n' });
 }
 
 async function capture(page, name) {

@@ -23,7 +23,6 @@ fn describe(session: &Session, params: &Params) -> Result<Value> {
     let broker = status.brokers.iter().find(|broker| broker.node == node);
     Ok(json!({
         "broker": broker,
-        "is_controller": status.controller == node,
         "is_vacated": broker.is_some_and(|broker| is_vacated(&status, broker)),
         "balance": balance_document(&status),
     }))

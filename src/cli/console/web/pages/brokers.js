@@ -1,12 +1,15 @@
-// One broker: its maintenance and decommission with their progress, and its settings.
+// One broker: its address, traffic and disks, its maintenance and decommission with their progress, and its settings.
 
 import {
-  card, change, changeButton, checkbox, confirmByName, empty, format, formDialog, h, href, link, meter, notice, page, stat, stats, table, tabs,
+  card, change, changeButton, checkbox, confirmByName, empty, facts, format, formDialog, h, href, link, meter, notice, page, sparkline, stat,
+  stats, table, tabs,
 } from '../ui.js';
-import { MOVE_COLUMNS } from './cluster.js';
+import { DISK_COLUMNS, DRIVE_COLUMNS, MOVE_COLUMNS, isServing, rate } from './cluster.js';
 import { messages, settingsCard, tag } from './common.js';
 
 /** @typedef {import('../ui.js').View} View */
+
+const TRAFFIC_SAMPLES = 40;
 
 /**
  * @param {string} action
@@ -71,29 +74,82 @@ function brokerPage({ params: { broker } }, tab, content) {
   return page({ title: `Broker ${broker}`, crumbs: [link('Cluster', [])] }, tabs([['Overview', url], ['Settings', `${url}/settings`]], tab), content);
 }
 
+/**
+ * @param {any} state
+ * @param {{ replicas: number, leaders: number }} most
+ */
+function maintenanceCards(state, most) {
+  const { broker: { node, mode }, balance } = state;
+  const actions = [
+    mode === 'active' ? changeButton('Start maintenance', () => startMaintenance(node)) : changeButton('Return to service', () => recommission(node)),
+    mode !== 'draining' && changeButton('Decommission', () => decommission(node), { kind: 'danger' }),
+  ];
+  return [
+    card({ title: 'Maintenance and decommission', actions: h('div', { class: 'row' }, actions) },
+      progress(state, most),
+      mode !== 'active' && balance.blocked.length > 0 && notice('warn', 'The balancer is blocked', messages(balance.blocked))),
+    balance.move_count > 0 && card({ title: 'Moves', subtitle: `${format.number(balance.move_count)} to or from this broker` },
+      table({ label: 'Moves', columns: MOVE_COLUMNS.filter(({ title }) => title) }, balance.moves)),
+  ];
+}
+
+/**
+ * Kafka has no balancer, and a user without Describe on the cluster sees only the state.
+ * @param {any} member A member of the cluster's status.
+ * @param {any} broker The same in the balancer's status.
+ */
+function figures(member, broker) {
+  const { state, role, mode } = member;
+  const isUp = isServing(member);
+  return stats(
+    stat('State', (isUp && 'Serving') || (state === 'serving' ? 'Unreachable' : 'Fenced'),
+      { detail: mode && tag(mode, mode === 'active' ? 'neutral' : 'warn'), tone: isUp ? undefined : 'bad' }),
+    role !== 'none' && stat('Quorum role', role === 'learner' ? 'Learner' : 'Voter', { detail: role === 'leader' && tag('controller', 'info') }),
+    broker && [stat('Leaders', format.number(broker.leaders)), stat('Replicas', format.number(broker.replicas))]);
+}
+
+/** @param {any[]} samples The member in the last polls. Null while it did not serve. */
+function traffic(samples) {
+  return stats([['Received', 'received_bytes_per_s', 'from producers'], ['Sent', 'sent_bytes_per_s', 'to consumers and followers']]
+    .map(([label, key, detail]) => stat(label,
+      [rate(samples.at(-1)?.[key]), ' ', sparkline(samples.map((it) => it?.[key] ?? null), 'Recent traffic')], { detail })));
+}
+
+/**
+ * @param {string} title
+ * @param {import('../ui.js').Column[]} columns
+ * @param {any[]} rows
+ */
+const diskCard = (title, columns, rows) =>
+  rows.length > 0 && card({ title }, table({ label: title, columns: columns.filter((column) => column.title !== 'Broker') }, rows));
+
 /** @param {View} view */
 function overviewPage(view) {
   let most = { replicas: 0, leaders: 0 };
-  return brokerPage(view, 'Overview', view.live(() => view.get('brokers/describe', view.params), (state) => {
-    const { broker, balance } = state;
-    if (!broker) return card({}, empty('This broker is not registered', 'It was removed from the cluster, or never joined it.', { icon: 'cluster' }));
-    const { node, mode, replicas, leaders } = broker;
-    most = { replicas: Math.max(most.replicas, replicas), leaders: Math.max(most.leaders, leaders) };
-    const actions = [
-      mode === 'active' ? changeButton('Start maintenance', () => startMaintenance(node)) : changeButton('Return to service', () => recommission(node)),
-      mode !== 'draining' && changeButton('Decommission', () => decommission(node), { kind: 'danger' }),
-    ];
+  /** @type {any[]} */
+  let samples = [];
+  /** @param {any[]} [rows] */
+  const own = (rows = []) => rows.filter((row) => String(row.node) === view.params.broker);
+  const load = async () => {
+    const status = await view.get('cluster/status');
+    const state = status.balance && await view.get('brokers/describe', view.params);
+    const [member] = own(status.members);
+    samples = [...samples.slice(1 - TRAFFIC_SAMPLES), member && isServing(member) ? member : null];
+    return { status, state, member, samples };
+  };
+  return brokerPage(view, 'Overview', view.live(load, ({ status, state, member, samples: recent }) => {
+    if (!member?.endpoint) return card({}, empty('This broker is not registered', 'It was removed from the cluster, or never joined it.', { icon: 'cluster' }));
+    const broker = state?.broker;
+    if (broker) most = { replicas: Math.max(most.replicas, broker.replicas), leaders: Math.max(most.leaders, broker.leaders) };
     return [
-      stats(
-        stat('State', broker.is_fenced ? 'Fenced' : 'Serving', { detail: tag(mode, mode === 'active' ? 'neutral' : 'warn'), tone: broker.is_fenced && 'bad' }),
-        stat('Quorum role', broker.is_voter ? 'Voter' : 'Learner', { detail: state.is_controller && tag('controller', 'info') }),
-        stat('Leaders', format.number(leaders)),
-        stat('Replicas', format.number(replicas))),
-      card({ title: 'Maintenance and decommission', actions: h('div', { class: 'row' }, actions) },
-        progress(state, most),
-        mode !== 'active' && balance.blocked.length > 0 && notice('warn', 'The balancer is blocked', messages(balance.blocked))),
-      balance.move_count > 0 && card({ title: 'Moves', subtitle: `${format.number(balance.move_count)} to or from this broker` },
-        table({ label: 'Moves', columns: MOVE_COLUMNS.filter(({ title }) => title) }, balance.moves)),
+      status.quorum_error && notice('warn', 'This is the last known state', messages([status.quorum_error])),
+      card({}, facts({ Address: h('span', { class: 'mono' }, member.endpoint), Rack: member.rack, Version: member.version, 'I/O': member.io })),
+      figures(member, broker),
+      'sent_bytes_per_s' in member && traffic(recent),
+      status.is_denied && notice('info', 'Traffic, disks and maintenance require Describe on the cluster'),
+      diskCard('Disks', DISK_COLUMNS, own(status.directories)),
+      broker && maintenanceCards(state, most),
+      diskCard('Drive headroom', DRIVE_COLUMNS, own(status.drives)),
     ];
   }));
 }

@@ -10,13 +10,13 @@ import { latencyPanel } from './latency.js';
 const SEVERITIES = { critical: 'bad', warning: 'warn' };
 
 /** @param {number | undefined} bytes */
-const rate = (bytes) => (bytes === undefined ? format.MISSING : `${format.bytes(bytes)}/s`);
+export const rate = (bytes) => (bytes === undefined ? format.MISSING : `${format.bytes(bytes)}/s`);
 
 /** @param {any} directory */
 const usedShare = ({ free_bytes: free, total_bytes: total }) => (total ? 1 - free / total : 0);
 
 /** @param {any} member */
-const isServing = (member) => member.state === 'serving' && member.link?.is_up !== false;
+export const isServing = (member) => member.state === 'serving' && member.link?.is_up !== false;
 
 /** @param {{ state: string, problems: unknown[] }} health The server decides it, as for `ringlog cluster status`. */
 function healthBadge({ state, problems }) {
@@ -88,7 +88,7 @@ function brokers(status) {
   }
   const subtitle = status.is_denied
     ? 'Traffic, disks, moves and the quorum require Describe on the cluster.'
-    : 'Open a broker for its settings, maintenance and decommission.';
+    : 'Open a broker for its disks, settings, maintenance and decommission.';
   return card({ title: 'Brokers', subtitle }, table({ label: 'Brokers', columns, onrow: (row) => navigate(['brokers', row.node]) }, status.members));
 }
 
@@ -104,7 +104,7 @@ function cancelMoves({ topic, partition }) {
 
 /** @type {Column[]} */
 export const MOVE_COLUMNS = [
-  { title: 'Partition', cell: (row) => link(`${row.topic}-${row.partition}`, ['topics', row.topic]) },
+  { title: 'Partition', cell: (row) => link(`${row.topic}-${row.partition}`, ['topics', row.topic, 'partitions']) },
   { title: 'Replicas', optional: true, cell: (row) => `${row.from.join(', ')} → ${row.to.join(', ')}` },
   { title: 'Reason', optional: true, cell: (row) => tag(row.reason.replaceAll('_', ' ')) },
   {
@@ -129,7 +129,7 @@ function moves({ moves: rows, move_count: count, queued_steps: queued, queued_by
 }
 
 /** @type {Column[]} */
-const DISK_COLUMNS = [
+export const DISK_COLUMNS = [
   { title: 'Broker', cell: (row) => row.node },
   {
     title: 'Directory',
@@ -147,7 +147,7 @@ const DISK_COLUMNS = [
     cell: (row) => row.total_bytes && [
       meter(usedShare(row), 'Used', row.is_full ? 'bad' : 'info'),
       ` ${format.percent(usedShare(row))}`,
-      detail(`${format.bytes(row.free_bytes)} free`),
+      detail([h('span', { class: 'optional' }, `${format.bytes(row.total_bytes - row.free_bytes)} used, `), `${format.bytes(row.free_bytes)} free`]),
     ],
   },
 ];
@@ -161,7 +161,7 @@ function driveLoad({ produce_bytes_per_second: now, produce_bytes_per_second_max
 }
 
 /** @type {Column[]} */
-const DRIVE_COLUMNS = [
+export const DRIVE_COLUMNS = [
   { title: 'Broker', cell: (row) => row.node },
   { title: 'Directory', cell: (row) => [h('span', { class: 'mono' }, row.path), row.is_gathering && tag('gathering', 'info')] },
   { title: 'Load', numeric: true, cell: driveLoad },
