@@ -26,7 +26,7 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_batches", "test_kcat",
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
            "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
-           "test_authorization_groups", "test_groups", "test_group_tools", "test_schemas", "test_registry",
+           "test_authorization_groups", "test_groups", "test_group_tools", "test_schemas", "test_registry", "test_replay",
            "test_streams_groups", "test_kerberos", "test_together"]
 # These tests mostly wait for timers, so each counts as a part of a job.
 IDLE = ["protocol.consumer_pauses*", "kafka_python.*_assignor", "kcat", "librdkafka", "kafkajs.admin", "java_client.groups_*"]
