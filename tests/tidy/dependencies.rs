@@ -11,7 +11,8 @@ use super::licence;
 /// Packages of which the tree holds more than one version, each with who brings them.
 const TWICE: &[(&str, &str)] = &[
     ("base64", "hdrhistogram is on 0.22; jsonwebtoken, pem and ureq are on 0.23"),
-    ("bit-vec", "yasna (by way of rcgen) is on 0.9; proptest is on 0.10"),
+    ("bit-set", "fancy-regex is on 0.8; proptest is on 0.11"),
+    ("bit-vec", "fancy-regex is on 0.8; yasna (by way of rcgen) is on 0.9; proptest is on 0.10"),
     ("bitflags", "build time only: raft-proto's build script is on 1"),
     ("crypto-common", "as digest"),
     ("digest", "crc-fast is on 0.10; p12-keystore is on 0.11"),
@@ -20,7 +21,6 @@ const TWICE: &[(&str, &str)] = &[
         "ahash (by way of glommio) is on 0.3; rand, tempfile and uuid are on 0.4; raft's rand is on 0.2",
     ),
     ("hashbrown", "indexmap is on 0.17, which has no raw entries; ours is 0.16"),
-    ("heck", "build time only: ouroboros (by way of apache-avro) is on 0.4; clap is on 0.5"),
     ("lock_api", "as parking_lot"),
     ("miniz_oxide", "png (by way of plotters) is on 0.8; backtrace and flate2 are on 0.9"),
     ("nix", "tests only: fuser is on 0.31; glommio is on 0.30"),

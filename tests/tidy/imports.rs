@@ -172,6 +172,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "the default source of file ids; simulators pass their own",
     ),
     ("src/machine/files/version_file.rs", "std::sync::Mutex", "several shards can raise the format at once"),
+    ("src/schema/json/tests.rs", "std::net", "a test shows that a `$ref` causes no request"),
+    ("src/schema/json/tests.rs", "std::fs", "the same for a file"),
     ("tests/sim/seeds.rs", "std::thread", "seeds run side by side, each of them on one thread"),
 ];
 
