@@ -69,8 +69,7 @@ impl Content {
         let mut references: Vec<_> = self.references.iter().collect();
         references.sort();
         let identity = ringlog_schema::identity(self.format, &self.text);
-        let text = format!("{}{}{identity}", self.format.name(), json!(references));
-        digest(&SHA256, text.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
+        sha256(&format!("{}{}{identity}", self.format.name(), json!(references)))
     }
 
     pub fn has_same_contract(&self, other: &Content) -> bool {
@@ -104,6 +103,10 @@ impl Content {
         flatten(&json!([self.metadata.is_object(), metadata, self.rules.is_object(), rules]), &mut bytes);
         Uuid::from_bytes(Md5::digest(bytes).into())
     }
+}
+
+pub(crate) fn sha256(text: &str) -> Fingerprint {
+    digest(&SHA256, text.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 fn flatten(value: &Value, bytes: &mut Vec<u8>) {

@@ -8,6 +8,8 @@
 //! | `CLEAR_SUBJECT` | removes soft-deleted versions; only read |
 //! | `NOOP` with the subject `__highest_id` | the highest id of a context; other registries ignore it |
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
@@ -93,6 +95,8 @@ pub(crate) struct Version {
     pub guid: Uuid,
     pub content: Content,
     pub fingerprint: Fingerprint,
+    /// The hash of the resolved schema for each kind of `Indexes`, once a lookup has needed it.
+    pub resolved: [OnceLock<Option<Fingerprint>>; 2],
     pub is_deleted: bool,
     /// The timestamp of its record, once that has been read.
     pub timestamp_ms: Option<i64>,
@@ -106,6 +110,7 @@ impl Version {
         let [id, guid, deleted, ..] = ["id", "guid", "deleted", "subject", "version"]
             .map(|name| fields.remove(name).unwrap_or_default());
         Ok(Version {
+            resolved: Default::default(),
             subject: subject.to_owned(),
             number,
             id: integer(&id).ok_or("it has no id")?,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::content::{Content, Reference};
+use crate::content::{Content, Fingerprint, Reference, sha256};
 use crate::error::{Code, Error, Result};
 use crate::record::Version;
 use crate::state::State;
 use crate::subject;
-use ringlog_schema::{REFERENCES_MAX, SOURCE_BYTES_MAX, Schema};
+use ringlog_schema::{Indexes, REFERENCES_MAX, SOURCE_BYTES_MAX, Schema};
 
 pub(crate) fn invalid(why: impl std::fmt::Display) -> Error {
     Code::InvalidSchema.error(format!("Invalid schema: {why}"))
@@ -63,4 +63,14 @@ pub(crate) fn parse_version(state: &State, version: &Version) -> Result<Schema> 
     let content = &version.content;
     Schema::parse_stored(content.format, &content.text, &sources(state, version.context(), content)?)
         .map_err(|why| invalid(format!("the stored version {} cannot be parsed: {why}", version.number)))
+}
+
+pub(crate) fn resolved(schema: &Schema, indexes: Indexes) -> Option<Fingerprint> {
+    schema.resolved_identity(indexes).map(|identity| sha256(&identity))
+}
+
+/// Each version is parsed once, because neither it nor its references can change.
+pub(crate) fn resolved_version(state: &State, version: &Version, indexes: Indexes) -> Option<Fingerprint> {
+    *version.resolved[indexes as usize]
+        .get_or_init(|| resolved(&parse_version(state, version).ok()?, indexes))
 }

@@ -4,13 +4,13 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use crate::command::Decision;
-use crate::content::{Content, Fingerprint};
+use crate::content::Content;
 use crate::error::{Code, Result};
 use crate::record::{Setting, Version, integer};
 use crate::references::{self, invalid};
 use crate::state::{LATEST, State};
 use crate::{contract, settings, subject};
-use ringlog_schema::{REFERENCES_MAX, SCHEMA_BYTES_MAX, Schema};
+use ringlog_schema::{Format, Indexes, REFERENCES_MAX, SCHEMA_BYTES_MAX, Schema};
 
 /// The most incompatibilities in a response.
 const MESSAGES_MAX: usize = 20;
@@ -110,9 +110,11 @@ impl Candidate {
 
     /// Also finds a version whose metadata or rules the config has extended.
     pub fn look_up<'a>(&self, state: &'a State, with_deleted: bool) -> Result<Option<&'a Version>> {
-        match self.find(state, with_deleted)? {
+        // Java then numbers the messages by its own text, while consumers use the stored one.
+        let indexes = if self.normalizes { Indexes::Any } else { Indexes::Equal };
+        match self.find(state, with_deleted, indexes)? {
             None if contract::is_configured(&self.config(state)) => {
-                self.complete(state)?.find(state, with_deleted)
+                self.complete(state)?.find(state, with_deleted, indexes)
             }
             found => Ok(found),
         }
@@ -137,24 +139,67 @@ impl Candidate {
         Ok((content, schema))
     }
 
-    /// The subject's latest version with this schema. Metadata and rules count only if the request has them.
-    pub fn find<'a>(&self, state: &'a State, with_deleted: bool) -> Result<Option<&'a Version>> {
-        let find = |fingerprint: Fingerprint| {
+    /// The subject's latest version with this text, or else with this schema in another layout, or else with the same
+    /// resolved schema. Metadata and rules count only if the request has them.
+    fn find<'a>(
+        &self,
+        state: &'a State,
+        with_deleted: bool,
+        indexes: Indexes,
+    ) -> Result<Option<&'a Version>> {
+        let find = |is_match: &dyn Fn(&Version) -> bool| {
             state.versions(&self.subject, with_deleted).rfind(|it| {
-                it.fingerprint == fingerprint
+                it.content.format == self.content.format
                     && self.number.is_none_or(|number| number == it.number)
                     && contract::accepts(&self.content, &it.content)
+                    && is_match(it)
             })
         };
-        match find(self.content.fingerprint()) {
-            Some(found) => Ok(Some(found)),
-            None => Ok(find(self.parse(state, false)?.0.fingerprint())),
+        let find_text = |content: &Content| {
+            let fingerprint = content.fingerprint();
+            find(&|it| it.fingerprint == fingerprint && it.content.text == content.text)
+                .or_else(|| find(&|it| it.fingerprint == fingerprint))
+        };
+        if let Some(found) = find_text(&self.content) {
+            return Ok(Some(found));
         }
+        let (content, schema) = self.parse(state, false)?;
+        // Protobuf's serializers choose the versions of imports themselves. Other references are the user's choice.
+        let has_references = |it: &Version| {
+            content.references.is_empty()
+                || content.format == Format::Protobuf
+                || content.references == it.content.references
+        };
+        Ok(find_text(&content).or_else(|| {
+            let resolved = references::resolved(&schema, indexes)?;
+            find(&|it| {
+                has_references(it) && references::resolved_version(state, it, indexes) == Some(resolved)
+            })
+        }))
     }
 
     /// Why the schema is incompatible with `version`, or else with the versions that a registration checks.
     pub fn check(&self, state: &State, version: Option<&Version>) -> Result<Vec<String>> {
         self.compare(state, &self.parse(state, true)?.1, version)
+    }
+
+    /// The compatible changes since `version`, or else since the latest one, that give existing values another meaning.
+    pub fn warnings(&self, state: &State, version: Option<&Version>) -> Option<Vec<String>> {
+        let old = self.compared(state, version).next()?;
+        let warnings =
+            self.parse(state, false).ok()?.1.warnings(&references::parse_version(state, old).ok()?);
+        let warnings: Vec<_> =
+            warnings.iter().map(|it| format!("since version {}: {it}", old.number)).collect();
+        (!warnings.is_empty()).then_some(warnings)
+    }
+
+    /// The versions of this schema's compatibility group, from the latest on.
+    fn compared<'a>(&self, state: &'a State, only: Option<&Version>) -> impl Iterator<Item = &'a Version> {
+        let config = self.config(state);
+        state.versions(&self.subject, false).rev().filter(move |it| {
+            only.is_none_or(|only| only.number == it.number)
+                && contract::group(&config, &it.content) == contract::group(&config, &self.content)
+        })
     }
 
     fn compare(&self, state: &State, new: &Schema, only: Option<&Version>) -> Result<Vec<String>> {
@@ -166,11 +211,7 @@ impl Candidate {
             _ => 1,
         };
         let mut steps = 0;
-        let group = contract::group(&config, &self.content);
-        let is_selected = |it: &&Version| {
-            only.is_none_or(|only| only.number == it.number) && contract::group(&config, &it.content) == group
-        };
-        for version in state.versions(&self.subject, false).rev().filter(is_selected).take(count) {
+        for version in self.compared(state, only).take(count) {
             let (number, format) = (version.number, version.content.format);
             if format != self.content.format {
                 return Ok(vec![format!("{level}: version {number} has the schema type {}", format.name())]);
@@ -206,7 +247,10 @@ impl Candidate {
         // A version that lacks the config's metadata or rules is not the result of this request.
         let wanted = if self.keeps_schema || contract::is_configured(&config) { &complete } else { self };
         let latest = state.versions(&self.subject, false).next_back().map(|it| it.number);
-        match wanted.find(state, false)?.filter(|it| !complete.must_be_latest || Some(it.number) == latest) {
+        match wanted
+            .find(state, false, Indexes::Any)?
+            .filter(|it| !complete.must_be_latest || Some(it.number) == latest)
+        {
             Some(found) if self.id.is_none_or(|id| id == found.id) => {
                 return Ok(Decision { changes: Vec::new(), reply: found.to_json() });
             }
@@ -236,7 +280,11 @@ impl Candidate {
             contract::record_number(&mut content.metadata, number);
         }
         let version = self.identify(state, content, number)?;
-        Ok(Decision { changes: vec![version.to_change()], reply: version.to_json() })
+        let mut reply = version.to_json();
+        if let Some(warnings) = complete.warnings(state, None).filter(|_| !is_import) {
+            reply["warnings"] = warnings.into();
+        }
+        Ok(Decision { changes: vec![version.to_change()], reply })
     }
 
     fn next_number(&self, state: &State, is_import: bool) -> Result<i32> {
@@ -291,6 +339,7 @@ impl Candidate {
             guid,
             content,
             fingerprint,
+            resolved: Default::default(),
             is_deleted: false,
             timestamp_ms: None,
             other_fields: Map::new(),

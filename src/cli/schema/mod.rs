@@ -20,7 +20,7 @@ use args::{DeleteArgs, FileArgs, SchemaCommand};
 use input::{Format, Version};
 use requests::{Candidate, Subject};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, confirm, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, confirm, print_escaped, print_json, print_line, warn};
 use ringlog_client::schema::registry::{Document, Registry};
 
 pub(super) fn run(args: &SchemaArgs) -> Result<(), Failure> {
@@ -111,6 +111,7 @@ fn candidate(registry: &Registry, args: &FileArgs) -> Result<Candidate, Failure>
 
 fn register(subject: &Subject, candidate: &Candidate, json: bool) -> Result<(), Failure> {
     let (result, name) = (subject.register(candidate)?, subject.name);
+    print_warnings(&result.warnings);
     let (version, id) = (or_dash(result.version), result.id);
     match (json, result.unchanged) {
         (true, _) => print_with_subject(Some(name), &result),
@@ -128,6 +129,7 @@ fn check(
     json: bool,
 ) -> Result<(), Failure> {
     let (result, name) = (subject.check(candidate, version)?, subject.name);
+    print_warnings(&result.warnings);
     let printed = if json {
         print_with_subject(Some(name), &result)
     } else if !result.compatible {
@@ -143,6 +145,10 @@ fn check(
     } else {
         Err(Failure::failed(format!("the schema is not compatible with {name}")))
     }
+}
+
+fn print_warnings(warnings: &[String]) {
+    warnings.iter().for_each(warn);
 }
 
 fn delete(subject: &Subject, args: &DeleteArgs, json: bool) -> Result<(), Failure> {

@@ -36,6 +36,8 @@ pub(crate) struct Registration {
     /// Unknown if the user may write the subject but not read it.
     pub version: Option<i32>,
     pub unchanged: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -44,6 +46,8 @@ pub(crate) struct Check {
     pub compatible: bool,
     #[serde(default, alias = "messages")]
     pub problems: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The subject has no version to compare with.
     #[serde(skip_deserializing)]
     pub new_subject: bool,
@@ -63,6 +67,8 @@ struct Stored {
     subject: Option<String>,
     id: u32,
     version: Option<i32>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// Each subject, and whether it is soft-deleted.
@@ -173,17 +179,19 @@ impl<'a> Subject<'a> {
             self.registry.request::<Stored>(Method::POST, &path, Some(&candidate.body))
         };
         let found = match post("") {
-            Ok(Stored { subject, id, version }) if subject.as_ref().is_none_or(|it| it == self.name) => {
-                return Ok(Registration { id, version, unchanged: true });
+            Ok(Stored { subject, id, version, warnings })
+                if subject.as_ref().is_none_or(|it| it == self.name) =>
+            {
+                return Ok(Registration { id, version, unchanged: true, warnings });
             }
             Err(error @ RegistryError { status: None | Some(401), .. }) => return Err(error),
             // The registration explains any other refusal better. Another subject is an alias's target, or is in another context.
             other => other.ok(),
         };
         let stored = post("/versions")?;
-        let (unchanged, Stored { id, version, .. }) = (found.as_ref() == Some(&stored), stored);
+        let (unchanged, Stored { id, version, warnings, .. }) = (found.as_ref() == Some(&stored), stored);
         // Older registries return only the id.
-        Ok(Registration { id, version: version.or_else(|| post("").ok()?.version), unchanged })
+        Ok(Registration { id, version: version.or_else(|| post("").ok()?.version), unchanged, warnings })
     }
 
     /// Compares with one version, or with those that a registration would.

@@ -94,7 +94,11 @@ fn registered(handler: &Handler<'_>, subject: &str, reply: Value) -> Value {
         let is_same = |it: &&Version| reply["version"] == it.number && reply["id"] == it.id;
         handler.show(state, state.versions(subject, false).rfind(is_same).ok_or_else(no_schema)?)
     });
-    stored.unwrap_or(reply)
+    let Ok(mut stored) = stored else { return reply };
+    if let Some(warnings) = reply.get("warnings") {
+        stored["warnings"] = warnings.clone();
+    }
+    stored
 }
 
 /// Consumers fetch references by their number, so a known number is also served while the brokers are down.
@@ -153,8 +157,13 @@ pub(super) fn check(handler: &Handler<'_>, subject: &str, number: Option<&str>) 
                     .map_err(|it| Code::VersionNotFound.error(it.message))?,
             ),
         };
-        let messages = candidate.complete(state)?.check(state, version)?;
+        let candidate = candidate.complete(state)?;
+        let messages = candidate.check(state, version)?;
         let mut reply = json!({"is_compatible": messages.is_empty()});
+        // Clients take any entry of `messages` for a refusal.
+        if let Some(warnings) = candidate.warnings(state, version).filter(|_| handler.has_new_fields) {
+            reply["warnings"] = warnings.into();
+        }
         if handler.request.flag("verbose") {
             reply["messages"] = messages.into();
         }

@@ -20,9 +20,10 @@ const LEVELS = {
 /** @param {string} level */
 export const levelName = (level) => level[0] + level.slice(1).toLowerCase().replace('_', ' ');
 
-/** @param {{ compatible: boolean, new_subject: boolean, problems: string[] }} result */
-function checkNotice({ compatible, new_subject: isNew, problems }) {
+/** @param {{ compatible: boolean, new_subject: boolean, problems: string[], warnings?: string[] }} result */
+function checkNotice({ compatible, new_subject: isNew, problems, warnings }) {
   if (!compatible) return notice('bad', 'Not compatible', messages(problems));
+  if (warnings) return notice('warn', 'Compatible, but existing values change their meaning', messages(warnings));
   return isNew ? notice('info', 'The subject has no version to compare with') : notice('ok', 'Compatible at the subject’s level');
 }
 
@@ -47,9 +48,9 @@ export function registerSchema(subject, base) {
     onsubmit: async () => {
       const values = parameters();
       fill(outcome);
-      const { id, version, unchanged } = await change('schemas/register', values);
+      const { id, version, unchanged, warnings = [] } = await change('schemas/register', values);
       navigate(['schemas', values.subject], { version });
-      return unchanged ? `Version ${version} already has this schema` : `Registered schema ${id}`;
+      return unchanged ? `Version ${version} already has this schema` : [`Registered schema ${id}`, ...warnings.slice(0, 1)].join('. Warning, ');
     },
   },
   h('div', { class: 'fields' },
