@@ -27,7 +27,7 @@ pub fn to_decoded_line(at: &TopicPartition, record: &Record, decoder: &Decoder) 
         to_object(at, record).into_iter().map(|(name, value)| (name, value.to_string())).collect();
     for part in Part::BOTH {
         let name = part.name();
-        match decoder.decode(record, part) {
+        match decoder.decode(&at.topic, record, part) {
             Ok(None) => {}
             Ok(Some(decoded)) => {
                 let mut schema = match decoded.schema_id {

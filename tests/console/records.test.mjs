@@ -43,7 +43,7 @@ async function openAgain(page, offset) {
 async function registryFlags(after, field) {
   const schema = JSON.stringify({ type: 'record', name: 'Order', fields: [{ name: field, type: 'long' }] });
   const registry = createServer((request, response) => {
-    const isKnown = /\/ids\/1$|-value\/versions\/latest$/.test(request.url);
+    const isKnown = /\/ids\/1\?|-value\/versions\/latest$/.test(request.url);
     response.writeHead(isKnown ? 200 : 404).end(JSON.stringify(isKnown ? { id: 1, schema } : { error_code: 40401 }));
   }).listen(0, '127.0.0.1');
   after(() => registry.close());

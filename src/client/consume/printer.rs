@@ -136,7 +136,7 @@ fn decoded(at: &TopicPartition, record: &Record, decoder: &Decoder, warned: &mut
     let mut copy = record.clone();
     for part in Part::BOTH {
         let name = part.name();
-        match decoder.decode(record, part) {
+        match decoder.decode(&at.topic, record, part) {
             Ok(Some(decoded)) => part.set(&mut copy, Some(decoded.into_text().into())),
             Err(error) if warned.len() < WARNINGS_MAX && warned.insert(error.to_string()) => {
                 warn(format_args!("the {name} at offset {} of {at} is not decoded: {error}", record.offset));

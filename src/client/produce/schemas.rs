@@ -35,7 +35,7 @@ pub(super) struct Schemas {
     /// For the key and for the value.
     of_flags: [Option<Encoder>; 2],
     is_plain: [bool; 2],
-    named: HashMap<SchemaId, Encoder>,
+    named: [HashMap<SchemaId, Encoder>; 2],
     /// Fetched on first use: a user who sends no keys needs no access to their subject.
     of_topic: [Option<Option<Encoder>>; 2],
 }
@@ -43,15 +43,19 @@ pub(super) struct Schemas {
 impl Schemas {
     pub fn open(args: &SchemaArgs, topic: &str) -> Result<Option<Schemas>, Failure> {
         let Some(registry) = args.registry.registry()? else { return Ok(None) };
-        let load = |name: &String| match name.parse() {
-            Ok(id) => Encoder::by_id(&registry, SchemaId::Number(id)),
+        let load = |part: Part, name: &String| match name.parse() {
+            Ok(id) => Encoder::by_id(&registry, SchemaId::Number(id), &part.subject(topic)),
             Err(_) => Encoder::latest(&registry, name)?
                 .ok_or_else(|| format!("the registry has no subject {name}; see `ringlog schema list`")),
         };
-        let of_flag = |flag: &Option<String>| {
-            flag.as_ref().filter(|name| *name != PLAIN).map(load).transpose().map_err(Failure::failed)
+        let of_flag = |part: Part, flag: &Option<String>| {
+            flag.as_ref()
+                .filter(|name| *name != PLAIN)
+                .map(|name| load(part, name))
+                .transpose()
+                .map_err(Failure::failed)
         };
-        let of_flags = [of_flag(&args.key_schema)?, of_flag(&args.value_schema)?];
+        let of_flags = [of_flag(Part::Key, &args.key_schema)?, of_flag(Part::Value, &args.value_schema)?];
         let is_plain = [&args.key_schema, &args.value_schema].map(|flag| flag.as_deref() == Some(PLAIN));
         let (named, of_topic) = Default::default();
         Ok(Some(Schemas { registry, topic: topic.to_owned(), of_flags, is_plain, named, of_topic }))
@@ -68,7 +72,7 @@ impl Schemas {
                 Form::Text | Form::String => (part.schema_id(record), None),
             };
             if let (Form::String, Some(id)) = (form, id)
-                && self.named(id)?.has_encoded(record, part)
+                && self.named(part, id)?.has_encoded(record, part)
             {
                 continue;
             }
@@ -87,14 +91,15 @@ impl Schemas {
         Ok(())
     }
 
-    fn named(&mut self, id: SchemaId) -> Result<&Encoder, String> {
-        if !self.named.contains_key(&id) {
-            if self.named.len() == NAMED_MAX {
-                self.named.clear();
+    fn named(&mut self, part: Part, id: SchemaId) -> Result<&Encoder, String> {
+        let named = &mut self.named[part as usize];
+        if !named.contains_key(&id) {
+            if named.len() == NAMED_MAX {
+                named.clear();
             }
-            self.named.insert(id, Encoder::by_id(&self.registry, id)?);
+            named.insert(id, Encoder::by_id(&self.registry, id, &part.subject(&self.topic))?);
         }
-        Ok(&self.named[&id])
+        Ok(&named[&id])
     }
 
     fn encoder(&mut self, part: Part, id: Option<SchemaId>) -> Result<Option<&Encoder>, String> {
@@ -102,7 +107,7 @@ impl Schemas {
             return Ok(self.of_flags[part as usize].as_ref());
         }
         if let Some(id) = id {
-            return self.named(id).map(Some);
+            return self.named(part, id).map(Some);
         }
         let advise =
             |cause| format!("{cause}; if {0}s have no schema, add --{0}-schema {PLAIN}", part.name());

@@ -18,6 +18,9 @@ const POOL_BYTES: usize = 512 << 10;
 /// The estimated size of a compiled schema, per byte of its text.
 const BYTES_PER_TEXT_BYTE: usize = 64;
 
+/// An id and the subject of its records, which selects the context of the id.
+type Key = (SchemaId, String);
+
 /// A result and its time. Only the callers that need this schema wait while it loads.
 type Entry = Arc<OnceLock<(Result<Arc<Schema>, DecodeError>, u64)>>;
 
@@ -29,7 +32,7 @@ pub(super) struct Cache {
 
 #[derive(Debug, Default)]
 struct State {
-    entries: HashMap<SchemaId, Entry>,
+    entries: HashMap<Key, Entry>,
     bytes: usize,
 }
 
@@ -40,13 +43,13 @@ impl Cache {
 
     pub(super) fn get(
         &self,
-        id: SchemaId,
+        key: Key,
         now_ms: impl Fn() -> u64,
         load: impl FnOnce() -> Result<Schema, DecodeError>,
     ) -> Result<Arc<Schema>, DecodeError> {
         let entry = {
             let mut state = self.lock();
-            let entry = state.entries.entry(id).or_default();
+            let entry = state.entries.entry(key.clone()).or_default();
             if matches!(entry.get(), Some((Err(_), failed_ms)) if now_ms() >= failed_ms + FAILURE_MS) {
                 *entry = Entry::default();
             }
@@ -58,17 +61,17 @@ impl Cache {
                 let pool_bytes = if schema.format() == Format::Protobuf { POOL_BYTES } else { 0 };
                 schema.source_bytes * BYTES_PER_TEXT_BYTE + pool_bytes
             });
-            self.charge(id, ENTRY_BYTES + schema_bytes);
+            self.charge(&key, ENTRY_BYTES + schema_bytes);
             (loaded.map(Arc::new), now_ms())
         });
         result.clone()
     }
 
-    fn charge(&self, id: SchemaId, bytes: usize) {
+    fn charge(&self, key: &Key, bytes: usize) {
         let mut state = self.lock();
         state.bytes += bytes;
         if state.bytes > self.bytes_max {
-            state.entries.retain(|other, _| *other == id);
+            state.entries.retain(|other, _| other == key);
             state.bytes = bytes;
         }
     }
@@ -82,10 +85,10 @@ impl Cache {
 mod tests {
     use super::*;
 
-    const ID: SchemaId = SchemaId::Number(1);
+    const ID: Key = (SchemaId::Number(1), String::new());
 
     fn unknown() -> Result<Schema, DecodeError> {
-        Err(DecodeError::UnknownSchema(ID))
+        Err(DecodeError::UnknownSchema(ID.0))
     }
 
     #[test]
@@ -101,7 +104,7 @@ mod tests {
     fn a_full_cache_keeps_only_the_newest_entry() {
         let cache = Cache::new(BYTES_MAX);
         for id in 0..=BYTES_MAX / ENTRY_BYTES {
-            cache.get(SchemaId::Number(id as u32), || 0, unknown).unwrap_err();
+            cache.get((SchemaId::Number(id as u32), String::new()), || 0, unknown).unwrap_err();
         }
         assert_eq!(cache.lock().entries.len(), 1);
     }

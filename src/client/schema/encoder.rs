@@ -13,9 +13,11 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    pub fn by_id(registry: &Registry, id: SchemaId) -> Result<Encoder, String> {
-        let found =
-            registry.find(id.lookup()).map_err(|error| format!("cannot fetch schema {id}: {error}"))?;
+    /// `subject` selects the context of the id.
+    pub fn by_id(registry: &Registry, id: SchemaId, subject: &str) -> Result<Encoder, String> {
+        let found = registry
+            .find(id.lookup(subject))
+            .map_err(|error| format!("cannot fetch schema {id}: {error}"))?;
         Encoder::load(registry, id, found.ok_or_else(|| DecodeError::UnknownSchema(id).to_string())?)
     }
 

@@ -80,9 +80,9 @@ impl SchemaId {
         }
     }
 
-    pub(super) fn lookup(self) -> Lookup<'static> {
+    pub(super) fn lookup(self, subject: &str) -> Lookup<'_> {
         match self {
-            SchemaId::Number(id) => Lookup::Id(id),
+            SchemaId::Number(id) => Lookup::Id(id, subject),
             SchemaId::Guid(guid) => Lookup::Guid(guid),
         }
     }

@@ -100,12 +100,13 @@ impl Decoder {
     }
 
     /// Returns `None` for a part that is null or has no schema id.
-    pub fn decode(&self, record: &Record, part: Part) -> Result<Option<Decoded>, DecodeError> {
-        self.decode_as(record, part, Notation::Text)
+    pub fn decode(&self, topic: &str, record: &Record, part: Part) -> Result<Option<Decoded>, DecodeError> {
+        self.decode_as(topic, record, part, Notation::Text)
     }
 
     pub(crate) fn decode_as(
         &self,
+        topic: &str,
         record: &Record,
         part: Part,
         notation: Notation,
@@ -117,16 +118,16 @@ impl Decoder {
             let (json, message) = decoded.map_err(|cause| DecodeError::other("decode with", id, &cause))?;
             Ok(Decoded { json, format: schema.format().label(), schema_id: id, message })
         };
-        match self.schema(id) {
+        match self.schema(id, &part.subject(topic)) {
             Err(DecodeError::UnknownSchema(_)) if is_doubtful => Ok(None),
             Ok(schema) if is_doubtful && matches!(id, SchemaId::Number(_)) => Ok(decode(schema).ok()),
             schema => decode(schema?).map(Some),
         }
     }
 
-    fn schema(&self, id: SchemaId) -> Result<Arc<Schema>, DecodeError> {
-        self.cache.get(id, monotonic_ms, || {
-            let found = match (self.registry.find(id.lookup()), id) {
+    fn schema(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>, DecodeError> {
+        self.cache.get((id, subject.to_owned()), monotonic_ms, || {
+            let found = match (self.registry.find(id.lookup(subject)), id) {
                 // Older registries lack the route.
                 (Err(RegistryError { status: Some(404), .. }), SchemaId::Guid(_)) => None,
                 (found, _) => found.map_err(|error| DecodeError::other("fetch", id, &error.message))?,

@@ -177,7 +177,7 @@ impl Filter {
     }
 
     /// Applies the conditions that the broker has not. The error is the cause of a gap.
-    pub(super) fn test(&self, record: &Record) -> Result<Outcome, String> {
+    pub(super) fn test(&self, topic: &str, record: &Record) -> Result<Outcome, String> {
         if self.stored.since_ms.is_some_and(|ms| record.timestamp_ms < ms) {
             return Ok(Outcome::NoMatch);
         }
@@ -187,7 +187,7 @@ impl Filter {
         let mut outcomes = self
             .decoded
             .iter()
-            .map(|(matcher, decoder, notation)| apply_decoded(matcher, decoder, *notation, record));
+            .map(|(matcher, decoder, notation)| apply_decoded(matcher, decoder, *notation, topic, record));
         outcomes.find(|outcome| *outcome != Ok(Outcome::Match)).unwrap_or(Ok(Outcome::Match))
     }
 }
@@ -196,13 +196,14 @@ fn apply_decoded(
     matcher: &Matcher,
     decoder: &Decoder,
     notation: Notation,
+    topic: &str,
     record: &Record,
 ) -> Result<Outcome, String> {
     let wanted = matcher.conditions();
     let has_text = !wanted.contains.is_empty() || !wanted.regexes.is_empty();
     // A part that no condition examines is not decoded, so it cannot cause a gap.
     let decode = |part: Part, is_examined: bool| {
-        let decoded = if is_examined { decoder.decode_as(record, part, notation) } else { Ok(None) };
+        let decoded = if is_examined { decoder.decode_as(topic, record, part, notation) } else { Ok(None) };
         decoded.map_err(|error| format!("cannot decode the {}: {error}", part.name()))
     };
     let key = decode(Part::Key, has_text || wanted.key.is_some())?.map(Decoded::into_text);
@@ -265,7 +266,7 @@ mod tests {
         assert_eq!(sent(2, 1), both[..1]);
         for (n, outcome) in [(100, Outcome::Match), (9, Outcome::NoMatch)] {
             let value = Some(format!(r#"{{"n":{n},"s":"\u00fc"}}"#).into());
-            assert_eq!(filter.test(&Record { value, ..Record::default() }), Ok(outcome));
+            assert_eq!(filter.test("t", &Record { value, ..Record::default() }), Ok(outcome));
         }
     }
 

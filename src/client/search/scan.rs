@@ -27,6 +27,7 @@ const SILENCE_MS_MIN: u64 = 10_000;
 
 /// Applies the client's conditions to the records of one call.
 struct Collector<'a> {
+    topic: &'a str,
     query: &'a Query,
     scanned: Scanned<Record>,
     bytes: usize,
@@ -36,7 +37,7 @@ impl Collector<'_> {
     /// Returns whether there is room for more. Otherwise the result ends after this record.
     fn add(&mut self, record: Record) -> bool {
         let Record { offset, timestamp_ms, .. } = record;
-        match self.query.filter.test(&record) {
+        match self.query.filter.test(self.topic, &record) {
             Ok(Outcome::Match) => {
                 let bytes = record.size() + size_of::<Found<Record>>() + size_of_val(&record.headers[..]);
                 self.bytes += bytes;
@@ -60,7 +61,12 @@ impl Collector<'_> {
 }
 
 pub(super) fn run(client: &mut Client, query: &Query, scan: &Scan) -> Result<Scanned<Record>> {
-    let mut collector = Collector { query, scanned: Scanned::empty(scan.offsets.start), bytes: 0 };
+    let mut collector = Collector {
+        topic: &query.targets[scan.partition].at.topic,
+        query,
+        scanned: Scanned::empty(scan.offsets.start),
+        bytes: 0,
+    };
     let read = if query.uses_fetch { browse } else { search };
     read(client, scan, &mut collector)?;
     Ok(collector.scanned)

@@ -3,6 +3,7 @@
 mod api;
 mod contracts;
 mod faults;
+mod formats;
 mod names;
 mod operations;
 mod secured;

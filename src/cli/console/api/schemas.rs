@@ -106,11 +106,16 @@ fn with_text(document: Document) -> Value {
     row
 }
 
-/// The schema with the `id` of a record, which is a number or a GUID, and the `versions` that have it.
+/// The schema with the `id` of a record, which is a number or a GUID, and the `versions` that have it. The record's
+/// `subject` selects the context of a number.
 fn by_id(session: &Session, params: &Params) -> Result<Value> {
     let (registry, id) = (registry(session)?, params.text("id")?);
+    let hint = params.optional_text("subject")?.unwrap_or_default();
     let (document, ids): (Document, Vec<Value>) = match (id.parse::<u32>(), id.parse::<Uuid>()) {
-        (Ok(id), _) => (registry.get(&format!("schemas/ids/{id}"))?, vec![json!({ "id": id })]),
+        (Ok(id), _) => (
+            registry.get(&format!("schemas/ids/{id}?subject={}", percent_encoded(hint)))?,
+            vec![json!({ "id": id })],
+        ),
         (_, Ok(guid)) => (
             registry.get(&format!("schemas/guids/{guid}"))?,
             if_readable(registry.get(&format!("schemas/guids/{guid}/ids")))?.unwrap_or_default(),
@@ -120,10 +125,9 @@ fn by_id(session: &Session, params: &Params) -> Result<Value> {
     let mut versions: Vec<Value> = Vec::new();
     // A GUID has an id in each context that has its schema.
     for it in params.page(&ids)? {
-        let mut path = format!("schemas/ids/{}/versions?deleted=true", it["id"].as_u64().unwrap_or_default());
-        if let Some(context) = it["context"].as_str().filter(|context| *context != ".") {
-            path = format!("{path}&subject={}", percent_encoded(&format!(":{context}:")));
-        }
+        let subject = it["context"].as_str().map_or(hint.to_owned(), |context| format!(":{context}:"));
+        let id = it["id"].as_u64().unwrap_or_default();
+        let path = format!("schemas/ids/{id}/versions?deleted=true&subject={}", percent_encoded(&subject));
         versions.extend(if_readable(registry.get::<Vec<Value>>(&path))?.unwrap_or_default());
     }
     let mut row = with_text(document);

@@ -53,6 +53,7 @@ pub enum Credentials {
 /// A schema as a registry returns it.
 #[derive(Debug, Deserialize)]
 pub struct Document {
+    pub subject: Option<String>,
     pub id: Option<u32>,
     pub version: Option<i32>,
     #[serde(rename = "schemaType", default = "avro", deserialize_with = "or_avro")]

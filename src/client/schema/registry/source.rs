@@ -17,7 +17,8 @@ const FETCH_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Lookup<'a> {
-    Id(u32),
+    /// The subject of the record selects the context, as with Confluent's deserializers.
+    Id(u32, &'a str),
     Guid(Uuid),
     /// The latest version of this subject.
     Latest(&'a str),
@@ -27,7 +28,9 @@ impl Registry {
     /// Returns `None` if the registry has no such schema or subject.
     pub(crate) fn find(&self, lookup: Lookup) -> Result<Option<Document>, RegistryError> {
         let (path, id) = match lookup {
-            Lookup::Id(id) => (format!("schemas/ids/{id}"), Some(id)),
+            Lookup::Id(id, subject) => {
+                (format!("schemas/ids/{id}?subject={}", percent_encoded(subject)), Some(id))
+            }
             Lookup::Guid(guid) => (format!("schemas/guids/{guid}"), None),
             Lookup::Latest(subject) => {
                 (format!("subjects/{}/versions/latest", percent_encoded(subject)), None)
@@ -89,6 +92,12 @@ impl Fetch<'_> {
             if subject.len() > NAME_BYTES_MAX {
                 return Err(format!("a name is longer than {NAME_BYTES_MAX} bytes").into());
             }
+            // A plain name is in the context of the schema that has the reference.
+            let context = document.subject.as_deref().and_then(|it| it.strip_prefix(":.")?.split_once(':'));
+            let subject = &match context {
+                Some((context, _)) if !subject.starts_with(":.") => format!(":.{context}:{subject}"),
+                _ => subject.clone(),
+            };
             // Records outlive the soft deletion of their schemas.
             let path = format!("subjects/{}/versions/{version}?deleted=true", percent_encoded(subject));
             let missing = || format!("the registry has no version {version} of the subject {subject}");

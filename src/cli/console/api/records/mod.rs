@@ -50,7 +50,13 @@ fn existing(session: &Session, topic: &str, position: &Params) -> Result<Record>
 
 fn get(session: &Session, params: &Params) -> Result<Value> {
     let record = existing(session, params.text("topic")?, params)?;
-    Ok(row::build(params.number("partition")?, &record, session.decoder.as_deref(), row::WHOLE))
+    Ok(row::build(
+        params.text("topic")?,
+        params.number("partition")?,
+        &record,
+        session.decoder.as_deref(),
+        row::WHOLE,
+    ))
 }
 
 /// Returns a prefix of the requested records, whole and as `consume --json` prints them.

@@ -119,8 +119,11 @@ fn encode(
     record: &mut Record,
     part: Part,
 ) -> Result<()> {
-    let (encoder, message) = match source.and_then(|source| decoder.decode(source, part).ok()?) {
-        Some(decoded) => (Encoder::by_id(decoder.registry(), decoded.schema_id).map(Some), decoded.message),
+    let (encoder, message) = match source.and_then(|source| decoder.decode(topic, source, part).ok()?) {
+        Some(decoded) => (
+            Encoder::by_id(decoder.registry(), decoded.schema_id, &part.subject(topic)).map(Some),
+            decoded.message,
+        ),
         None => (Encoder::latest(decoder.registry(), &part.subject(topic)), None),
     };
     let Some(encoder) = encoder.map_err(ApiError::failed)? else { return Ok(()) };

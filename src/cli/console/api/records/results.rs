@@ -106,7 +106,7 @@ impl Results {
 
 impl Observer for &Results {
     fn record(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
-        let row = row::build(at.partition, record, self.decoder.as_deref(), row::PREVIEW);
+        let row = row::build(&at.topic, at.partition, record, self.decoder.as_deref(), row::PREVIEW);
         lock(&self.state).rows.push(row);
         Ok(())
     }

@@ -18,10 +18,20 @@ pub(super) struct Limits {
 pub(super) const PREVIEW: Limits = Limits { bytes: 2 << 10, headers: 16 };
 pub(super) const WHOLE: Limits = Limits { bytes: 16 << 20, headers: 10_000 };
 
-pub(super) fn build(partition: i32, record: &Record, decoder: Option<&Decoder>, limits: Limits) -> Value {
+pub(super) fn build(
+    topic: &str,
+    partition: i32,
+    record: &Record,
+    decoder: Option<&Decoder>,
+    limits: Limits,
+) -> Value {
     let [key, value] = Part::BOTH.map(|part| {
-        let decoded = decoder.and_then(|decoder| decoder.decode(record, part).transpose());
-        part.of(record).map(|bytes| data(bytes, decoded, limits.bytes))
+        let decoded = decoder.and_then(|decoder| decoder.decode(topic, record, part).transpose());
+        let mut data = data(part.of(record)?, decoded, limits.bytes);
+        if data.get("schema_id").is_some() {
+            data["schema_subject"] = part.subject(topic).into();
+        }
+        Some(data)
     });
     let mut is_truncated = key.iter().chain(&value).any(|it| it["truncated"] == true);
     let (mut headers, mut room) = (Vec::new(), limits.bytes);
@@ -76,7 +86,7 @@ mod tests {
             headers: vec![("name".into(), Some(vec![b'x'; 1_000].into())); 100],
             ..Record::default()
         };
-        let (preview, whole) = (build(0, &record, None, PREVIEW), build(0, &record, None, WHOLE));
+        let (preview, whole) = (build("t", 0, &record, None, PREVIEW), build("t", 0, &record, None, WHOLE));
         assert_eq!(preview["value"]["text"], "€".repeat(682));
         assert_eq!(preview["key"]["base64"], "/w==");
         assert_eq!(preview["offset"], "9223372036854775807");

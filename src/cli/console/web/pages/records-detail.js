@@ -100,7 +100,7 @@ function viewer(title, data, fileName) {
   fill(section,
     h('div', { class: 'row' },
       h('h3', null, title),
-      data.schema && h('a', { class: 'badge info', href: href(['schemas', 'ids', data.schema_id]) }, data.schema),
+      data.schema && h('a', { class: 'badge info', href: href(['schemas', 'ids', data.schema_id], { subject: data.schema_subject }) }, data.schema),
       h('span', { class: 'grow muted small nowrap' }, format.bytes(data.size)),
       segmented('Format', modes, initial, show),
       button('Copy', copy, { icon: 'copy', ...look }),

@@ -159,7 +159,7 @@ function subjectPage(view) {
  * @param {View} view
  */
 function idPage(view) {
-  return page({ title: `Schema ${view.params.id}`, crumbs: [link('Schemas', ['schemas'])] }, view.live(() => view.get('schemas/by-id', view.params), (schema) => {
+  return page({ title: `Schema ${view.params.id}`, crumbs: [link('Schemas', ['schemas'])] }, view.live(() => view.get('schemas/by-id', { ...view.params, subject: view.query.subject }), (schema) => {
     const { rows, total } = schema.versions;
     return [
       card({ title: FORMATS[schema.format] ?? schema.format, actions: copyButton(schema) }, source(schema)),
