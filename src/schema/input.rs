@@ -62,12 +62,16 @@ impl<'a> Json<'a> {
         Ok(Json { text, node })
     }
 
-    /// The nesting of objects and arrays.
-    pub fn depth(&self) -> usize {
+    /// Both include this value.
+    pub fn depth_and_values(&self) -> (usize, usize) {
+        let add = |(depth, values): (usize, usize), child: &Json| {
+            let inner = child.depth_and_values();
+            (depth.max(1 + inner.0), values + inner.1)
+        };
         match &self.node {
-            Node::Array(items) => 1 + items.iter().map(Json::depth).max().unwrap_or(0),
-            Node::Object(members) => 1 + members.values().map(Json::depth).max().unwrap_or(0),
-            _ => 0,
+            Node::Array(items) => items.iter().fold((1, 1), add),
+            Node::Object(members) => members.values().fold((1, 1), add),
+            _ => (1, 1),
         }
     }
 

@@ -38,35 +38,44 @@ pub(crate) fn parse(
         builder.nodes[index] = builder.node(schema).map_err(|error| format!("{}: {error}", builder.path))?;
     }
     let Builder { mut nodes, index, known, .. } = builder;
-    let depths = depths(&nodes);
-    for (node, _) in nodes.iter_mut().zip(&depths).filter(|(_, depth)| depth.is_none()) {
+    let (endless, extent) = measure(&nodes);
+    for index in endless {
         if origin == Origin::New {
             return Err("a `$ref` leads back to itself without passing a property or an item".to_owned());
         }
-        *node = Node::Unresolved("#".to_owned());
+        nodes[index] = Node::Unresolved("#".to_owned());
     }
-    let validator = Validator::new(&index, &known, &nodes, depths.into_iter().flatten().max().unwrap_or(0));
+    let validator = Validator::new(&index, &known, &nodes, extent);
     let documents = references.iter().cloned().chain([(String::new(), compact.clone())]).collect();
     Ok((JsonSchema { nodes, root, documents, validator }, compact))
 }
 
-/// For each node, the longest chain of nodes that apply to one value. A node that reaches a cycle has none. Such a
-/// cycle would be compatible with everything.
-fn depths(nodes: &[Node]) -> Vec<Option<usize>> {
+/// The nodes that can apply to one value: their longest chain, and their number.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    pub chain: usize,
+    pub width: usize,
+}
+
+/// Also returns the nodes that reach a cycle of references and combinations. Such a cycle would be compatible with everything.
+fn measure(nodes: &[Node]) -> (Vec<usize>, Extent) {
     let (mut parents, mut open) = (vec![Vec::new(); nodes.len()], Vec::new());
     for (index, node) in nodes.iter().enumerate() {
         open.push(node.parts().inspect(|part| parents[*part].push(index)).count());
     }
-    let mut depths = vec![1; nodes.len()];
+    let (mut chains, mut widths) = (vec![1; nodes.len()], vec![1; nodes.len()]);
     let mut finite: Vec<_> = (0..nodes.len()).filter(|index| open[*index] == 0).collect();
     while let Some(index) = finite.pop() {
         for &parent in &parents[index] {
-            depths[parent] = depths[parent].max(depths[index] + 1);
+            chains[parent] = chains[parent].max(chains[index] + 1);
+            // The library applies a shared node once.
+            widths[parent] = nodes.len().min(widths[parent] + widths[index]);
             open[parent] -= 1;
             finite.extend((open[parent] == 0).then_some(parent));
         }
     }
-    depths.into_iter().zip(open).map(|(depth, open)| (open == 0).then_some(depth)).collect()
+    let [chain, width] = [chains, widths].map(|it| it.into_iter().max().unwrap_or(1));
+    ((0..nodes.len()).filter(|index| open[*index] > 0).collect(), Extent { chain, width })
 }
 
 /// The schemas that the root reaches, by address, each with the index of its node.

@@ -1,6 +1,8 @@
 //! Compares the contents of objects and arrays. Each side has a schema for every property or position, declared or
 //! not: `true` in an open content model, and `false` in a closed one.
 
+use jsonschema::error::ValidationErrorKind;
+
 use super::compatibility::Graphs;
 use super::{ANYTHING, Constraints, NOTHING, pattern};
 use crate::check::Check;
@@ -42,8 +44,9 @@ fn property(
 ) -> bool {
     let (Some(schemas), Some(written)) = (schemas_of(check, reader, name), schemas_of(check, writer, name))
     else {
-        return check
-            .refuse(format_args!("a pattern in `patternProperties` is too large or has unsupported syntax"));
+        return check.refuse(format_args!(
+            "a pattern in `patternProperties` is too complex or has unsupported syntax"
+        ));
     };
     check.all(schemas, |check, schema| {
         if check.any(&written, |check, written| graphs.accepts(check, schema, *written)) {
@@ -76,9 +79,13 @@ fn schemas_of(check: &mut Check, object: &Constraints, name: &str) -> Option<Vec
 
 fn matches(check: &mut Check, pattern: &str, name: &str) -> Option<bool> {
     let compilation = if check.patterns.contains_key(pattern) { 0 } else { REGEX_STEPS };
-    check.spend(compilation + pattern.len() + name.len() * REGEX_STEPS_PER_BYTE).then_some(())?;
-    let compile = || pattern::compile(&pattern::options(0), pattern);
-    Some(check.patterns.entry(pattern.to_owned()).or_insert_with(compile).as_ref()?.is_valid(&name.into()))
+    let steps = compilation + pattern::NAME_BACKTRACKS_MAX / 20 + name.len() * REGEX_STEPS_PER_BYTE;
+    check.spend(steps + pattern.len()).then_some(())?;
+    let compile = || Some(pattern::compile(&pattern::options(0, pattern::NAME_BACKTRACKS_MAX), pattern)?.0);
+    match check.patterns.entry(pattern.to_owned()).or_insert_with(compile).as_ref()?.validate(&name.into()) {
+        Ok(()) => Some(true),
+        Err(error) => matches!(error.kind(), ValidationErrorKind::Pattern { .. }).then_some(false),
+    }
 }
 
 /// Patterns are paired by their text.

@@ -8,7 +8,9 @@ use serde_json::json;
 const COMPILED_BYTES_MAX: usize = 8 << 20;
 const ALL_COMPILED_BYTES_MAX: usize = 256 << 20;
 const TEXT_BYTES_MAX: usize = 16 << 10;
-const BACKTRACK_STEPS_MAX: usize = 100_000;
+/// The steps of one match with lookaround or backreferences.
+pub(super) const NAME_BACKTRACKS_MAX: usize = 5_000;
+pub(super) const VALUE_BACKTRACKS_MAX: usize = 1_000_000;
 
 /// Refuses only what no dialect accepts. Other patterns that cannot be compiled are left to the clients.
 pub(super) fn check(pattern: &str) -> Result<(), String> {
@@ -20,9 +22,8 @@ pub(super) fn check(pattern: &str) -> Result<(), String> {
             cause @ (ParseError::UnclosedOpenParen
             | ParseError::GeneralParseError(_)
             | ParseError::InvalidClass
-            | ParseError::TargetNotRepeatable
             | ParseError::TrailingBackslash),
-        ))) if compile(&options(0), pattern).is_none() => {
+        ))) if compile(&options(0, 1), pattern).is_none() => {
             Err(format!("the pattern {pattern:.100} is invalid: {cause}"))
         }
         _ => Ok(()),
@@ -30,12 +31,10 @@ pub(super) fn check(pattern: &str) -> Result<(), String> {
 }
 
 /// The library's options for a schema with this many patterns. It can fetch nothing.
-pub(super) fn options(patterns: usize) -> ValidationOptions<'static> {
+pub(super) fn options(patterns: usize, backtracks_max: usize) -> ValidationOptions<'static> {
     let bytes = COMPILED_BYTES_MAX.min(ALL_COMPILED_BYTES_MAX / patterns.max(1));
-    let limits = PatternOptions::fancy_regex()
-        .backtrack_limit(BACKTRACK_STEPS_MAX)
-        .size_limit(bytes)
-        .dfa_size_limit(bytes);
+    let limits =
+        PatternOptions::fancy_regex().backtrack_limit(backtracks_max).size_limit(bytes).dfa_size_limit(bytes);
     jsonschema::options()
         .offline()
         .with_draft(Draft::Draft202012)
@@ -44,7 +43,11 @@ pub(super) fn options(patterns: usize) -> ValidationOptions<'static> {
         .with_pattern_cache(PatternCache::new())
 }
 
-/// Returns `None` if the pattern is too large or has unsupported syntax.
-pub(super) fn compile(options: &ValidationOptions, pattern: &str) -> Option<Validator> {
-    (pattern.len() <= TEXT_BYTES_MAX).then(|| options.build(&json!({"pattern": pattern})).ok())?
+/// Also returns the pattern as the library accepts it. Returns `None` if it is too large or has unsupported syntax.
+pub(super) fn compile(options: &ValidationOptions, pattern: &str) -> Option<(Validator, String)> {
+    // The library refuses `[\w-.]`, in which the hyphen is a plain character.
+    let escape = |text: String, class| text.replace(&format!(r"\{class}-"), &format!(r"\{class}\-"));
+    let forms = [pattern.to_owned(), ['w', 'd', 's'].into_iter().fold(pattern.to_owned(), escape)];
+    let mut forms = forms.into_iter().filter(|it| it.len() <= TEXT_BYTES_MAX);
+    forms.find_map(|it| Some((options.build(&json!({"pattern": it})).ok()?, it)))
 }

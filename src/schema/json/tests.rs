@@ -20,11 +20,13 @@ fn compatibility_follows_the_specification() {
 fn an_invalid_keyword_is_named() {
     assert_refused(Json, "[]", "an object or a boolean");
     assert_refused(Json, r#"{"properties":{"a":{"type":"int"}}}"#, "#/properties/a: the type \"int\"");
-    for pattern in ["(", "a)", "[a", "*", "a\\"] {
+    for pattern in ["(", "a)", "[a", "a\\"] {
         assert_refused(Json, &json!({"pattern": pattern}).to_string(), "is invalid");
         assert_refused(Json, &json!({"patternProperties": {pattern: {}}}).to_string(), "is invalid");
     }
-    for pattern in [r"^[\w-.]++\p{Alnum}\z", r"\Q(\E", "(?i)[^]", r"\u00e9{,2}", r"[[a]", r"(?<n>a)\k<n>"] {
+    for pattern in
+        [r"^[\w-.]++\p{Alnum}\z", r"\Q(\E", "(?i)[^]", r"\u00e9{,2}", r"[[a]", "(?=a)?b", r"(?<n>a)\k<n>"]
+    {
         parse(Json, &json!({"pattern": pattern}).to_string());
     }
     assert_refused(Json, r#"{"required":"a"}"#, "`required` must be an array");
@@ -135,4 +137,18 @@ fn a_changed_format_is_a_warning() {
     let [old, new] = ["date", "date-time"]
         .map(|it| parse(Json, &json!({"items": {"type": "string", "format": it}}).to_string()));
     assert!(new.warnings(&old)[0].starts_with("/*: the format changes from date to date-time"));
+}
+
+#[test]
+fn a_name_that_exhausts_a_pattern_is_not_compatible() {
+    let schema = |properties: Value| {
+        let patterns = json!({r"^(a|a|aa)*(?=b)\1c": {"type": "integer"}});
+        parse(
+            Json,
+            &json!({"properties": properties, "patternProperties": patterns, "additionalProperties": false})
+                .to_string(),
+        )
+    };
+    let reasons = schema(json!({"a".repeat(22): {}})).incompatibilities(&schema(json!({})));
+    assert!(reasons[0].contains("too complex"), "{reasons:?}");
 }

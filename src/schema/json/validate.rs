@@ -11,7 +11,7 @@ use jsonschema::ValidationError;
 use jsonschema::error::ValidationErrorKind as Kind;
 use serde_json::{Map, Value, json};
 
-use super::build::{Known, bounds};
+use super::build::{Extent, Known, bounds};
 use super::references::{Index, reference};
 use super::{JsonSchema, Node, pattern};
 use crate::input::{Fit, Json, Mismatch};
@@ -19,19 +19,34 @@ use crate::json_text;
 
 /// The longest chain of nodes for one value, times the nesting of the document. The library recurses for each.
 const RECURSION_MAX: usize = 512;
+/// The most nodes that apply to one value, times the values of the document.
+const STEPS_MAX: usize = 64 << 20;
 const PATTERNS_MAX: usize = 1000;
 /// The alternatives that are tried to explain one failure.
 const EXPLAINED_BRANCHES_MAX: usize = 64;
 
+/// The keywords with one subschema that every draft spells alike.
+const APPLICATORS: [&str; 9] = [
+    "additionalProperties",
+    "unevaluatedProperties",
+    "unevaluatedItems",
+    "propertyNames",
+    "contains",
+    "if",
+    "then",
+    "else",
+    "not",
+];
+
 #[derive(Debug)]
 pub(super) struct Validator {
     schema: Value,
-    chain: usize,
+    extent: Extent,
     compiled: OnceLock<Result<jsonschema::Validator, String>>,
 }
 
 impl Validator {
-    pub(super) fn new(index: &Index, known: &Known, nodes: &[Node], chain: usize) -> Validator {
+    pub(super) fn new(index: &Index, known: &Known, nodes: &[Node], extent: Extent) -> Validator {
         let mut definitions = Map::from_iter([("0".to_owned(), true.into()), ("1".to_owned(), false.into())]);
         for (node, schema) in known.values() {
             let is_unresolved = matches!(nodes[*node], Node::Unresolved(_));
@@ -39,7 +54,7 @@ impl Validator {
             definitions.insert(node.to_string(), definition);
         }
         let schema = json!({"properties": definitions});
-        Validator { schema, chain, compiled: OnceLock::new() }
+        Validator { schema, extent, compiled: OnceLock::new() }
     }
 
     fn compile(&self) -> Result<jsonschema::Validator, String> {
@@ -49,17 +64,18 @@ impl Validator {
         if patterns.len() > PATTERNS_MAX {
             return Err(format!("the schema has more than {PATTERNS_MAX} patterns"));
         }
-        let options = pattern::options(patterns.len());
-        let unsupported: BTreeSet<_> =
-            patterns.iter().filter(|it| pattern::compile(&options, it).is_none()).collect();
+        let options = pattern::options(patterns.len(), pattern::VALUE_BACKTRACKS_MAX);
         // A pattern that cannot be compiled matches everything, and constrains nothing.
-        for definition in definitions.values_mut().filter_map(Value::as_object_mut) {
-            definition
-                .retain(|keyword, value| keyword != "pattern" || unsupported.iter().all(|it| value != *it));
-            if let Some(Value::Object(members)) = definition.get_mut("patternProperties")
-                && unsupported.iter().filter(|it| members.remove(**it).is_some()).count() > 0
-            {
-                members.entry("").or_insert(true.into());
+        let usable = |pattern: &str| pattern::compile(&options, pattern).map(|it| it.1);
+        for definition in definitions.values_mut() {
+            if let Some(Value::String(pattern)) = definition.get_mut("pattern") {
+                *pattern = usable(pattern).unwrap_or_default();
+            }
+            if let Some(Value::Object(members)) = definition.get_mut("patternProperties") {
+                let member = |(key, schema): (String, _)| {
+                    usable(&key).map_or((String::new(), true.into()), |it| (it, schema))
+                };
+                *members = std::mem::take(members).into_iter().map(member).collect();
             }
         }
         options.build(&schema).map_err(|error| format!("the schema is invalid: {error}"))
@@ -69,7 +85,8 @@ impl Validator {
 impl JsonSchema {
     pub(crate) fn validate(&self, json: &Json) -> Fit {
         let validator = &self.validator;
-        if validator.chain * (json.depth() + 1) > RECURSION_MAX {
+        let (Extent { chain, width }, (depth, values)) = (validator.extent, json.depth_and_values());
+        if chain * depth > RECURSION_MAX || width * values > STEPS_MAX {
             return Err("the schema is too complex for this document".to_owned().into());
         }
         let compiled =
@@ -143,25 +160,17 @@ fn definition(index: &Index, known: &Known, schema: &Value) -> Value {
                         link(member);
                 }
             }
-            (
-                "additionalProperties"
-                | "unevaluatedProperties"
-                | "unevaluatedItems"
-                | "propertyNames"
-                | "contains"
-                | "if"
-                | "then"
-                | "else"
-                | "not",
-                _,
-            ) => out[keyword] = link(value),
+            _ if APPLICATORS.contains(&keyword.as_str()) => out[keyword] = link(value),
             _ => {}
         }
     }
     for (keyword, bound) in
         bounds(schema).ok().filter(|_| index.applies_siblings(schema)).into_iter().flatten()
     {
-        out[keyword] = bound.into();
+        // The library refuses a count that is negative or a fraction.
+        if keyword.ends_with("imum") || bound.as_f64().is_some_and(|it| it >= 0.0 && it.fract() == 0.0) {
+            out[keyword] = bound.into();
+        }
     }
     if !all_of.is_empty() {
         out["allOf"] = all_of.into();

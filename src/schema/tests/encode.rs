@@ -142,6 +142,7 @@ fn json_is_validated() {
         {"pattern":"^(?!x)\\p{L}+$"} | "é" | "x" | does not match
         {"patternProperties":{"\\p{javaLowerCase}":false},"maxProperties":1} | {"A":1} | {"A":1,"B":1} | more than 1
         {"properties":{"a":{"type":"string","required":true}},"required":["a","a"]} | {"a":""} | {} | /a:
+        {"pattern":"^[\\w-.]+$","maxItems":-1} | "a-b" | "a b" | does not match
         {"items":{"$ref":"other.json"}} | [] | [1] | not among its references"##;
     for row in table.lines() {
         let [schema, valid, invalid, cause] = row.split(" | ").collect::<Vec<_>>()[..] else {
@@ -180,6 +181,8 @@ fn long_and_shared_chains_of_references_are_bounded() {
         1,
     );
     check("JSON", &after_diamond, "null !! the value");
+    let wide = serde_json::json!({"items": {"anyOf": vec![serde_json::json!({"const": 1}); 20_000]}});
+    check("JSON", &wide.to_string(), &format!("{:?} !! too complex", [1; 20_000]));
     check("JSON", &chain(20_000, "allOf", 1), "null !! too complex");
     for keyword in ["allOf", "anyOf"] {
         check("JSON", &chain(100, keyword, 2), "null\n1 !! the value");
