@@ -110,11 +110,9 @@ impl Candidate {
 
     /// Also finds a version whose metadata or rules the config has extended.
     pub fn look_up<'a>(&self, state: &'a State, with_deleted: bool) -> Result<Option<&'a Version>> {
-        // Java then numbers the messages by its own text, while consumers use the stored one.
-        let indexes = if self.normalizes { Indexes::Any } else { Indexes::Equal };
-        match self.find(state, with_deleted, indexes)? {
+        match self.find(state, with_deleted)? {
             None if contract::is_configured(&self.config(state)) => {
-                self.complete(state)?.find(state, with_deleted, indexes)
+                self.complete(state)?.find(state, with_deleted)
             }
             found => Ok(found),
         }
@@ -141,12 +139,7 @@ impl Candidate {
 
     /// The subject's latest version with this text, or else with this schema in another layout, or else with the same
     /// resolved schema. Metadata and rules count only if the request has them.
-    fn find<'a>(
-        &self,
-        state: &'a State,
-        with_deleted: bool,
-        indexes: Indexes,
-    ) -> Result<Option<&'a Version>> {
+    fn find<'a>(&self, state: &'a State, with_deleted: bool) -> Result<Option<&'a Version>> {
         let find = |is_match: &dyn Fn(&Version) -> bool| {
             state.versions(&self.subject, with_deleted).rfind(|it| {
                 it.content.format == self.content.format
@@ -170,6 +163,8 @@ impl Candidate {
                 || content.format == Format::Protobuf
                 || content.references == it.content.references
         };
+        // Unless a producer normalizes, it numbers the messages by its own text, while consumers use the stored one.
+        let indexes = if self.normalizes { Indexes::Any } else { Indexes::Equal };
         Ok(find_text(&content).or_else(|| {
             let resolved = references::resolved(&schema, indexes)?;
             find(&|it| {
@@ -247,10 +242,7 @@ impl Candidate {
         // A version that lacks the config's metadata or rules is not the result of this request.
         let wanted = if self.keeps_schema || contract::is_configured(&config) { &complete } else { self };
         let latest = state.versions(&self.subject, false).next_back().map(|it| it.number);
-        match wanted
-            .find(state, false, Indexes::Any)?
-            .filter(|it| !complete.must_be_latest || Some(it.number) == latest)
-        {
+        match wanted.find(state, false)?.filter(|it| !complete.must_be_latest || Some(it.number) == latest) {
             Some(found) if self.id.is_none_or(|id| id == found.id) => {
                 return Ok(Decision { changes: Vec::new(), reply: found.to_json() });
             }
