@@ -49,7 +49,7 @@ pub(super) fn by_guid(handler: &Handler<'_>, guid: &str, path: &[&str]) -> Resul
     let guid = guid.parse().map_err(|_| no_schema())?;
     let uses: Uses<'_> = &|state| Box::new(state.by_guid.get(guid));
     match path {
-        [] => get(handler, uses, None),
+        [] => get(handler, uses, Some("")),
         ["ids"] => list_uses(handler, uses, |it| json!({"context": context_name(it.context()), "id": it.id})),
         _ => Err(no_route()),
     }

@@ -34,6 +34,11 @@ fn produce_and_consume_resolve_references_and_contexts_as_the_registry_does() {
     let produce = |json| broker.cli_fed(&["produce", "orders", "--schema-registry", &registry.url], json);
     assert!(produce(r#"{"id":"x"}"#).failed().contains("/id: "));
     let _ = produce(r#"{"id":7}"#).done();
+    let guid = registry.call("GET /subjects/:.eu:orders-value/versions/1", super::NO_BODY)["guid"].take();
+    let by_guid = json!({"value": {"id": 8}, "value_schema": {"guid": guid}}).to_string();
+    let _ = broker
+        .cli_fed(&["produce", "orders", "--format=json", "--schema-registry", &registry.url], &by_guid)
+        .done();
     let consume = format!("consume orders --from-beginning --count 1 --schema-registry {}", registry.url);
     assert_eq!(broker.cli(&words(&consume)).done().out, "{\"id\":7}\n");
 }

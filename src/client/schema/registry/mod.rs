@@ -122,6 +122,7 @@ impl Registry {
         let authorization = self.credentials.as_ref().map(Credentials::header).transpose()?;
         let call = || {
             let mut request = Request::builder().method(method).uri(format!("{}/{path}", self.url));
+            request = request.header("Confluent-Accept-Unknown-Properties", "true");
             if let Some(value) = &authorization {
                 request = request.header("Authorization", value);
             }
@@ -129,7 +130,6 @@ impl Registry {
             self.run(
                 request
                     .header("Content-Type", "application/vnd.schemaregistry.v1+json")
-                    .header("Confluent-Accept-Unknown-Properties", "true")
                     .body(body.to_string())?,
             )
         };
