@@ -26,6 +26,7 @@ pub mod limits;
 mod msgpack;
 #[doc(hidden)]
 pub mod objects;
+mod pattern;
 pub mod rows;
 mod time;
 mod topics;

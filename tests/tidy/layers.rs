@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const LAYERS: &[(&str, &str)] = &[
     (
         "Basic types",
-        "error limits levels time backoff topics capacity rows deadlines awaited unsynced \
+        "error limits levels time backoff topics pattern capacity rows deadlines awaited unsynced \
          msgpack cold disk_space latency budget connection io objects archive",
     ),
     ("Configuration and metadata", "security config placement metadata"),

@@ -1,4 +1,4 @@
-//! The server-side assignors of consumer groups (KIP-848) and share groups (KIP-932), and subscription patterns.
+//! The server-side assignors of consumer groups (KIP-848) and share groups (KIP-932).
 //!
 //! | file | what it does |
 //! |---|---|
@@ -6,16 +6,14 @@
 //! | `pool` | groups the topics that have the same subscribers |
 //! | `spread` | spreads items evenly over bins, with few moves |
 //! | `sticky` | the task assignor of streams groups (KIP-1071) |
-//! | `pattern` | regular expressions over topic names |
 
-mod pattern;
 mod pool;
 mod spread;
 pub(crate) mod sticky;
 #[cfg(test)]
 mod tests;
 
-pub use pattern::{PATTERN_BYTES_MAX, Pattern, PatternError};
+pub use crate::pattern::{PATTERN_BYTES_MAX, Pattern, PatternError};
 
 use crate::cold::ColdSort;
 use pool::Pool;

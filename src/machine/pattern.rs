@@ -1,4 +1,4 @@
-//! Subscription patterns: regular expressions in RE2's syntax that match whole topic names, in linear time.
+//! Regular expressions in RE2's syntax that match whole topic names, in linear time.
 //!
 //! Topic names are ASCII, so patterns are compiled without Unicode tables, which would make them large and slow to parse.
 
