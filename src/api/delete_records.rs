@@ -14,7 +14,7 @@ use kafka_protocol::messages::delete_records_response::{
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ringlog_machine::config::CleanupPolicy;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Topic, is_internal};
+use ringlog_machine::metadata::{Image, Topic, is_internal};
 use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
@@ -29,7 +29,7 @@ pub fn plan_with(
         let name = topic.name.as_str();
         plan.topic(name);
         let known = view.image.topic_named(name);
-        let refused = known.and_then(|topic| refusal(topic, policy(topic)));
+        let refused = known.and_then(|topic| refusal(view.image, topic, policy(topic)));
         for partition in &topic.partitions {
             let index = partition.partition_index;
             let found = find(known, index).and_then(|key| refused.map_or(Ok(key), Err));
@@ -41,12 +41,13 @@ pub fn plan_with(
 }
 
 /// Why records of a topic are not deleted on request, if so.
-fn refusal(topic: &Topic, policy: CleanupPolicy) -> Option<ErrorCode> {
+fn refusal(image: &Image, topic: &Topic, policy: CleanupPolicy) -> Option<ErrorCode> {
     if is_internal(&topic.name) {
         return Some(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     // What is kept of a compacted topic is decided by keys, not by offsets.
-    (policy.compact && !policy.delete).then_some(ErrorCode::POLICY_VIOLATION)
+    let is_compacted = policy.compact && !policy.delete;
+    (is_compacted || image.is_protected(&topic.name)).then_some(ErrorCode::POLICY_VIOLATION)
 }
 
 /// The response; `answers` are the new log start offsets in the order of the plan's questions.

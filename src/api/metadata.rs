@@ -12,7 +12,7 @@ use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::find_coordinator::new_offsets_topic;
 use crate::wire::{broker_ids, some_text, text, topic_name};
-use crate::{Api, ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
+use crate::{Api, ClientView, OFFSETS_TOPIC, Outcomes, View, cluster, operations, transactions};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -287,6 +287,20 @@ impl Api for MetadataRequest {
 
     fn visit_error_codes(response: &MetadataResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: code topics [code partitions [code]]);
+    }
+}
+
+/// Reports the topics whose auto-creation a policy has refused. As unknown topics, they would be retried without a cause.
+#[doc(hidden)]
+pub fn mark_policy_violations<T>(response: &mut MetadataResponse, created: &Outcomes<String, T>) {
+    let refused: HashSet<&str> = (created.iter().flatten())
+        .filter(|(_, result)| result.as_ref().is_err_and(|error| error.code == ErrorCode::POLICY_VIOLATION))
+        .map(|(name, _)| name.as_str())
+        .collect();
+    for topic in response.topics.iter_mut().filter(|topic| topic.error_code != ErrorCode::NONE.0) {
+        if topic.name.as_ref().is_some_and(|name| refused.contains(name.as_str())) {
+            topic.error_code = ErrorCode::POLICY_VIOLATION.0;
+        }
     }
 }
 

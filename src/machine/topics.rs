@@ -6,8 +6,10 @@ use crate::limits::TOPIC_NAME_BYTES_MAX;
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that holds the transaction coordinators' state.
 pub const TRANSACTION_TOPIC: &str = "__transaction_state";
+/// The default topic of a schema registry. It is not internal, because the registry is a client.
+pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
 /// Topics of Kafka that hold state of groups, transactions and share groups.
-const INTERNAL: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC, "__share_group_state"];
+pub(crate) const INTERNAL: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC, "__share_group_state"];
 
 /// Whether a topic is the broker's own: listed as internal, not deleted by clients.
 #[must_use]

@@ -81,6 +81,7 @@
 //! | `tiered` | tiered storage |
 //! | `tls` | TLS on the client and HTTP ports, and `tls init` |
 //! | `certificates` | truststores, store formats, and certificates from OpenSSL and keytool |
+//! | `topic_policy` | the topic policy binds commands, auto-creation, restores and migrations |
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
 //! | `transactions` | commits, aborts and `read_committed` through kills and a full disk; the `transaction` command |
 //! | `tune` | `ringlog tune` against a fake `/sys` and `/proc` |
@@ -171,6 +172,7 @@ mod stuck_readers;
 mod throttles;
 mod tiered;
 mod tls;
+mod topic_policy;
 mod topic_settings;
 mod transactions;
 mod trash;

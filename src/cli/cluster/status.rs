@@ -297,11 +297,19 @@ impl Status {
         document["moving_partitions"] = moves::documents(&self.moving).into();
         document["tiered_storage"] = json!(self.tiers);
         document["warnings"] = json!(self.warnings);
+        let (violations, count) = policy_violations(self.balance.as_ref());
+        document["policy_violations"] = json!(violations);
+        document["policy_violation_count"] = json!(count);
         let survey = self.survey(client, catalog);
         document["drives"] = json!(survey.drives());
         document["health"] = json!(survey.report());
         document
     }
+}
+
+/// The violations of the topic policy that the controller lists, and the number of all.
+fn policy_violations(status: Option<&balance::Status>) -> (&[balance::Violation], usize) {
+    status.map_or((&[], 0), |it| (&it.policy_violations, it.policy_violation_count as usize))
 }
 
 /// The document of `cluster status`.
@@ -398,7 +406,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     let (status, catalog) = (Status::fetch(&mut client)?, Catalog::fetch(&mut client)?);
     let survey = status.survey(&mut client, &catalog);
     let (drives, health) = (survey.drives(), survey.report());
-    let Status { cluster_id, quorum, members, moving, warnings, tiers, .. } = status;
+    let Status { cluster_id, quorum, members, moving, warnings, tiers, balance } = status;
     let (without, under) = unhealthy(&catalog, &moving);
     let log: LogFigures = figures(&quorum.unknown_tagged_fields);
     print_escaped(&format!(
@@ -424,6 +432,9 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     print_names("without leader", &without)?;
     print_names("under-replicated", &under)?;
     print_names("moving", &moves::lines(&moving))?;
+    let (violations, count) = policy_violations(balance.as_ref());
+    let violations: Vec<String> = violations.iter().map(|it| it.message.clone()).collect();
+    print_first("topic policy violations", &violations, count)?;
     let warnings: Vec<String> = members.iter().flat_map(degraded_warnings).chain(warnings).collect();
     warnings.iter().try_for_each(|warning| print_escaped(&format!("warning: {warning}")))?;
     health.lines(&warnings).iter().try_for_each(|line| print_escaped(line))
@@ -431,6 +442,11 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
 
 /// The first of the partitions of which this is said, if there are any.
 fn print_names(what: &str, names: &[String]) -> Result<(), Failure> {
+    print_first(what, names, names.len())
+}
+
+/// The same for the first of `count` items.
+fn print_first(what: &str, names: &[String], count: usize) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
@@ -438,8 +454,8 @@ fn print_names(what: &str, names: &[String]) -> Result<(), Failure> {
     for name in names.iter().take(NAMED_MAX) {
         print_escaped(&format!("  {name}"))?;
     }
-    if names.len() > NAMED_MAX {
-        print_line(&format!("  and {} more", names.len() - NAMED_MAX))?;
+    if count > NAMED_MAX {
+        print_line(&format!("  and {} more", count - NAMED_MAX))?;
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
 use ringlog_client::units::Position;
 use ringlog_client::{partition, settings};
 use ringlog_machine::balance::Change;
+use ringlog_machine::config::PROTECTED_TOPICS;
 use ringlog_machine::error::ErrorCode;
 
 /// IncrementalAlterConfigs' operations.
@@ -370,7 +371,10 @@ fn force_trim(client: &mut Client, offsets: &Offsets) -> Result<Offsets> {
         for topic in client.call_node(leader, &request, caps::ANY)?.topics {
             for partition in topic.partitions {
                 let at = TopicPartition::new(&topic.name, partition.partition_index);
-                check(partition.error_code, || format!("trimming {at}"), None)?;
+                // The response has no message.
+                let why = (partition.error_code == ErrorCode::POLICY_VIOLATION.0)
+                    .then(|| format!("the topic is only compacted, or {PROTECTED_TOPICS} covers it").into());
+                check(partition.error_code, || format!("trimming {at}"), why.as_ref())?;
                 trimmed.insert(at, partition.low_watermark);
             }
         }

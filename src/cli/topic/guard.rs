@@ -1,7 +1,7 @@
 //! Refuses changes to a schema registry's topic that can lose its ids. A lost id is assigned again, and old records then
 //! decode with the wrong schema.
 //!
-//! The brokers treat the topic like any other, because the registry, backups, migrations and MirrorMaker are clients that
+//! The brokers do not protect the topic, because the registry, backups, migrations and MirrorMaker are clients that
 //! must write or list it.
 
 use std::collections::BTreeSet;

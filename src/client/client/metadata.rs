@@ -3,12 +3,13 @@
 use std::thread;
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 use uuid::Uuid;
 
 use super::error::{ClientError, Result};
-use super::{BACKOFF_MS, Client, bracketed, caps, topic_name};
+use super::{BACKOFF_MS, Client, bracketed, caps, check, topic_name};
 use crate::output::counted;
 use ringlog_machine::error::ErrorCode;
 use ringlog_server::clock::monotonic_ms;
@@ -120,8 +121,25 @@ impl Client {
         // Without a controller, a broker reports the topic as unknown instead of creating it.
         found.map_err(|error| match error.code() {
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => self.check_quorum(error),
+            Some(ErrorCode::POLICY_VIOLATION) => self.creation_refusal(name).unwrap_or(error),
             _ => error,
         })
+    }
+
+    /// Why a policy refuses a topic with default settings. A Metadata response has no message, but a dry run has.
+    fn creation_refusal(&mut self, name: &str) -> Option<ClientError> {
+        let topic = CreatableTopic::default()
+            .with_name(topic_name(name))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1);
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_validate_only(true)
+            .with_timeout_ms(self.timeout_i32());
+        let result = self.call_controller(&request, caps::ANY).ok()?.topics.pop()?;
+        let error =
+            check(result.error_code, || format!("topic `{name}`"), result.error_message.as_ref()).err();
+        error.filter(|error| error.code() == Some(ErrorCode::POLICY_VIOLATION))
     }
 
     /// The leader of a partition.

@@ -8,6 +8,7 @@ use crate::config::min_insync;
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
 use crate::metadata::features::{LEVEL_5, LEVEL_9};
+use crate::metadata::policy::Policy;
 use crate::metadata::{
     ApiError, Context, Image, METADATA_LEVEL, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
 };
@@ -278,6 +279,8 @@ fn set_factor(image: &Image, context: &Context<'_>, topic: &Topic, factor: usize
             "The replication factor must be between 1 and {brokers}, the number of brokers that can hold {name}."
         ));
     }
+    let most = topic.partitions.iter().map(|it| it.replication_factor()).max().unwrap_or(0);
+    Policy::of(image).check_factor(topic, image.layers(context.node_id, context.settings), most, factor)?;
     check_min_isr(image, topic, factor)?;
     if let Some(index) = topic.partitions.iter().position(|partition| partition.leader.is_none()) {
         return refuse(format!(

@@ -47,6 +47,7 @@ mod topology;
 
 pub use crate::config::BalanceMode;
 pub use crate::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
+pub use crate::metadata::policy::Violation;
 pub(crate) use directories::can_move_replicas;
 pub use loads::LogSample;
 pub(crate) use observations::Observations;

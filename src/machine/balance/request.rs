@@ -2,7 +2,7 @@
 //! field names are part of the protocol, and a field that is added later needs a default.
 
 use super::directories::DirectoryStep;
-use super::{BalanceMode, BrokerMode, Reason, Step};
+use super::{BalanceMode, BrokerMode, Reason, Step, Violation};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -178,6 +178,12 @@ pub struct Status {
     /// The moves between directories that are in progress or about to start, as of the last plan.
     #[serde(default)]
     pub directory_moves: u64,
+    /// The first violations of the topic policy.
+    #[serde(default)]
+    pub policy_violations: Vec<Violation>,
+    /// The number of all.
+    #[serde(default)]
+    pub policy_violation_count: u64,
 }
 
 /// One data directory.

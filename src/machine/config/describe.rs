@@ -268,6 +268,7 @@ mod tests {
         let entries = broker(layers, None);
         let nulls = entries.iter().filter(|entry| entry.value.is_none()).map(|entry| entry.name);
         let nulls = nulls.filter(|name| !crate::config::security::is_security_option(name));
+        let nulls = nulls.filter(|name| !name.starts_with("ringlog.topic.policy."));
         // Kafka's are null as well, but for the last, which goes by the cluster.
         let kafkas = [
             "broker.rack",

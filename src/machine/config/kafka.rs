@@ -112,15 +112,17 @@ pub const IGNORED: &[&str] = &[
 
 const NO_PLUGINS: &str =
     "Ringlog loads no Java classes, so nothing would be enforced. Remove it to run without that";
+const NO_POLICY: &str = "Ringlog loads no Java classes, so nothing would be enforced. Remove it, and set the rules as \
+                         ringlog.topic.policy.*, such as ringlog.topic.policy.min.replication.factor";
 const NO_VALIDATOR: &str = "Ringlog loads no Java classes, so its checks would not run. Remove it, and create users with \
                             `ringlog user` or set sasl.oauthbearer.jwks.endpoint.url";
 const NO_PROVIDER: &str = "Ringlog loads no Java classes. Remove it, and give the keys and CAs as PEM files";
 
 /// Refused settings: the name, the values that ask only for what Ringlog does anyway, and the reason with the fix.
 const REFUSED: &[(&str, &[&str], &str)] = &[
-    ("alter.config.policy.class.name", &[], NO_PLUGINS),
+    ("alter.config.policy.class.name", &[], NO_POLICY),
     ("client.quota.callback.class", &[], NO_PLUGINS),
-    ("create.topic.policy.class.name", &[], NO_PLUGINS),
+    ("create.topic.policy.class.name", &[], NO_POLICY),
     (
         "principal.builder.class",
         &["org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"],
@@ -189,6 +191,13 @@ mod tests {
             .chain(TRANSACTION_LOG_OPTIONS)
         {
             assert!(!is_ignored(def.name), "{}", def.name);
+        }
+    }
+
+    #[test]
+    fn policy_classes_point_to_the_topic_policy() {
+        for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
+            assert!(refusal(name, "a.B").unwrap().contains(crate::config::policy::MIN_FACTOR));
         }
     }
 

@@ -3,6 +3,7 @@
 use super::groups::{CONSUMER_GROUP_OPTIONS, DELIVERY_OPTIONS, SHARE_GROUP_OPTIONS, STREAMS_GROUP_OPTIONS};
 use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::policy::POLICY_OPTIONS;
 use super::security::SECURITY_OPTIONS;
 use super::security::kerberos::RULES_OPTION;
 use super::{
@@ -33,6 +34,7 @@ pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(TRANSACTION_OPTIONS)
         .chain(TRANSACTION_LOG_OPTIONS)
         .chain(COORDINATOR_OPTIONS)
+        .chain(POLICY_OPTIONS)
         .chain(CONSUMER_GROUP_OPTIONS)
         .chain(SHARE_GROUP_OPTIONS)
         .chain(DELIVERY_OPTIONS)

@@ -25,6 +25,7 @@ mod lookup;
 mod no_effect;
 mod option;
 pub(crate) mod peers;
+pub(crate) mod policy;
 mod quorum;
 mod remote;
 #[doc(hidden)]
@@ -57,6 +58,8 @@ pub use no_effect::UNLISTED_TOPIC_OPTIONS;
 #[doc(hidden)]
 pub use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
+#[doc(hidden)]
+pub use policy::PROTECTED_TOPICS;
 pub use quorum::QuorumConfig;
 #[doc(hidden)]
 pub use remote::{REMOTE_OPTIONS, RemoteConfig};

@@ -166,6 +166,7 @@ mod tests {
                 min_insync(topic, cluster, 3),
                 BalanceConfig::resolve(layers, true),
                 CleanerConfig::resolve(layers, 2),
+                crate::config::policy::PolicyConfig::of(cluster),
             )
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));

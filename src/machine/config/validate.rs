@@ -3,6 +3,7 @@
 use super::connections::{PER_IP, PER_IP_OVERRIDES, check_connection_overrides, check_lockout};
 use super::layers::{Layers, Settings, TopicLayers};
 use super::option::{OptionDef, Update};
+use super::policy::check_rule;
 use super::remote::{check_tiered, is_tiered};
 use super::security::{ACL_MODE, kerberos};
 use super::{
@@ -68,6 +69,7 @@ pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<()
 }
 
 pub(super) fn check_broker_value(def: &OptionDef, value: &str) -> Result<(), String> {
+    check_rule(def.name, value)?;
     if def.name == PER_IP_OVERRIDES { check_connection_overrides(value) } else { def.validate(value) }
 }
 

@@ -21,7 +21,7 @@ use crate::error::ErrorCode;
 use crate::levels::LEVEL_13;
 use crate::metadata::balancing::StoredMode;
 use crate::metadata::directories::DirectoryChange;
-use crate::metadata::{ApiError, Asked, Command, Image, Origin, Reply};
+use crate::metadata::{ApiError, Asked, Command, Image, Origin, Reply, policy};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -316,6 +316,8 @@ impl Balancer {
         let topics = image.target_factors().keys().filter_map(|id| image.topic(*id));
         let has_new_brokers = self.observations.brokers_that_are(cx.now_ms, Presence::New).next().is_some();
         let mode = self.observations.config().mode;
+        let (policy_violations, policy_violation_count) =
+            policy::violations(image, image.layers(cx.node_id(), &cx.config.settings));
         Status {
             mode,
             controller: cx.node_id(),
@@ -342,6 +344,8 @@ impl Balancer {
             .concat(),
             directories: balance::status::directories(image),
             directory_moves: outlook.directory_moves,
+            policy_violations,
+            policy_violation_count,
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use super::{Effect, Event};
-use crate::config::{BROKER_OPTIONS, Update};
+use crate::config::{Update, broker_options};
 use crate::metadata::features::LEVEL_7;
 use crate::metadata::{Cause, Delta, Image, Topic, is_internal};
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ impl Changes {
 }
 
 fn report_overridden_settings(cx: &mut Context, before: &Image, after: &Image) {
-    for name in BROKER_OPTIONS.iter().filter(|def| def.update == Update::Agreed).map(|def| def.name) {
+    for name in broker_options().filter(|def| def.update == Update::Agreed).map(|def| def.name) {
         if let (Some(local), Some(cluster)) =
             (cx.config.settings.get(name), after.cluster_settings().get(name))
             && local != cluster

@@ -27,6 +27,7 @@ use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
 use crate::cold::ColdSort;
+use crate::config::policy::PolicyConfig;
 use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
@@ -339,6 +340,12 @@ impl Image {
              that the cluster cannot be rolled back."
         );
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
+    }
+
+    /// Whether the topic policy forbids deleting a topic or its records.
+    #[doc(hidden)]
+    pub fn is_protected(&self, topic: &str) -> bool {
+        PolicyConfig::of(&self.cluster_settings).protection(topic).is_some()
     }
 
     /// A topic's import, whether or not it is finished.

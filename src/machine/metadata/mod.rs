@@ -46,6 +46,7 @@ pub mod leaderless;
 pub mod mutant;
 mod names;
 mod origin;
+pub(crate) mod policy;
 #[cfg(test)]
 mod props;
 #[cfg(test)]

@@ -16,6 +16,7 @@ use crate::metadata::balancing::manual_record;
 use crate::metadata::command::{ApiError, CreatedTopic, NewTopic};
 use crate::metadata::image::Image;
 use crate::metadata::names::fold;
+use crate::metadata::policy::{Policy, Shape};
 use crate::metadata::record::{Partition, Record};
 use crate::placement::Candidate;
 use crate::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, check_topic_name};
@@ -28,6 +29,7 @@ struct Progress<'a> {
     candidates: Vec<Candidate>,
     keys: KeyChooser<'a>,
     defaults: BrokerConfig,
+    policy: Policy,
 }
 
 pub(super) fn create_topics(
@@ -43,6 +45,7 @@ pub(super) fn create_topics(
         candidates: partitions::candidates(image),
         keys: KeyChooser::new(image),
         defaults: image.resolve_broker_config(context.node_id, context.settings),
+        policy: Policy::of(image),
     };
     topics
         .iter()
@@ -69,6 +72,12 @@ fn create_topic(
     } else {
         assigned(image, topic)?
     };
+    let layers = image.layers(context.node_id, context.settings);
+    progress.policy.admit(
+        &topic.name,
+        None,
+        Shape::new(replicas.len(), replicas[0].len(), &settings, layers),
+    )?;
     let id = (context.new_id)();
     assert!(image.topic(id).is_none(), "random ids do not repeat");
     progress.partitions += replicas.len();

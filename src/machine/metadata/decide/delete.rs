@@ -8,6 +8,7 @@ use super::{Context, repeated};
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, DeletedTopic, TopicRef};
 use crate::metadata::image::Image;
+use crate::metadata::policy::Policy;
 use crate::metadata::record::Record;
 use crate::topics::is_internal;
 
@@ -20,7 +21,7 @@ pub(super) fn delete_topics(
     let names = repeated(topics.iter().filter_map(|topic| topic.name.as_deref()));
     let ids = repeated(topics.iter().filter_map(|topic| topic.id.as_ref()));
     let enabled = image.resolve_broker_config(context.node_id, context.settings).delete_topics;
-    let mut gone = BTreeSet::new();
+    let (policy, mut gone) = (Policy::of(image), BTreeSet::new());
     topics
         .iter()
         .map(|topic| {
@@ -29,7 +30,7 @@ pub(super) fn delete_topics(
             } else if topic.id.as_ref().is_some_and(|id| ids.contains(id)) {
                 Err(invalid("Duplicate topic id."))
             } else {
-                find(image, topic).and_then(|id| delete(image, id, enabled, &mut gone, records))
+                find(image, topic).and_then(|id| delete(image, id, enabled, &policy, &mut gone, records))
             };
             let found = find(image, topic).ok().and_then(|id| image.topic(id));
             DeletedTopic {
@@ -63,6 +64,7 @@ fn delete(
     image: &Image,
     id: Uuid,
     enabled: bool,
+    policy: &Policy,
     gone: &mut BTreeSet<Uuid>,
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
@@ -73,6 +75,7 @@ fn delete(
     if is_internal(&topic.name) {
         return Err(invalid("Internal topics hold the broker's own state and cannot be deleted."));
     }
+    policy.check_delete(&topic.name)?;
     if !gone.insert(id) {
         return Err(invalid("The provided topic name maps to an ID that was already supplied."));
     }

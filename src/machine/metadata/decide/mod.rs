@@ -98,6 +98,7 @@ pub struct Decision {
 pub fn decide(image: &Image, context: &mut Context<'_>, command: &Command) -> Decision {
     let mut records = Vec::new();
     let reply = dispatch(image, context, command, &mut records);
+    settings::agree_at_new_level(image, context, &mut records);
     assign_new_replicas(image, &mut records);
     archives::follow_topics(image, context, &mut records);
     let made = records.len() + items_scanned(image, command, &records) / LOOKS_PER_RECORD;

@@ -10,6 +10,7 @@ use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::metadata::balancing::manual_record;
 use crate::metadata::command::{ApiError, MorePartitions};
 use crate::metadata::image::Image;
+use crate::metadata::policy::{Policy, Shape};
 use crate::metadata::record::{Broker, BrokerState, Record};
 use crate::placement::{self, Candidate};
 use crate::topics::is_internal;
@@ -148,6 +149,14 @@ pub(super) fn check_assignments(
     Ok(())
 }
 
+/// What the earlier topics of a command have used.
+struct Progress<'a> {
+    candidates: Vec<Candidate>,
+    keys: KeyChooser<'a>,
+    left: usize,
+    policy: Policy,
+}
+
 pub(super) fn create_partitions(
     image: &Image,
     context: &Context<'_>,
@@ -155,15 +164,18 @@ pub(super) fn create_partitions(
     records: &mut Vec<Record>,
 ) -> Vec<(String, Result<(), ApiError>)> {
     let twice = repeated(topics.iter().map(|topic| topic.name.as_str()));
-    let mut candidates = candidates(image);
-    let mut keys = KeyChooser::new(image);
-    let mut left = PARTITIONS_PER_COMMAND_MAX;
+    let mut progress = Progress {
+        candidates: candidates(image),
+        keys: KeyChooser::new(image),
+        left: PARTITIONS_PER_COMMAND_MAX,
+        policy: Policy::of(image),
+    };
     let mut results = Vec::with_capacity(topics.len());
     for topic in topics {
         let result = if twice.contains(topic.name.as_str()) {
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Duplicate topic name."))
         } else {
-            add_partitions(image, context, topic, &mut candidates, &mut keys, &mut left, records)
+            add_partitions(image, context, topic, &mut progress, records)
         };
         results.push((topic.name.clone(), result));
     }
@@ -174,9 +186,7 @@ fn add_partitions(
     image: &Image,
     context: &Context<'_>,
     more: &MorePartitions,
-    candidates: &mut [Candidate],
-    keys: &mut KeyChooser<'_>,
-    left: &mut usize,
+    Progress { candidates, keys, left, policy }: &mut Progress<'_>,
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
     let Some(topic) = image.topic_named(&more.name) else {
@@ -191,7 +201,7 @@ fn add_partitions(
     }
     let factor = topic.replication_factor();
     let placed = match &more.assignments {
-        None => place(image, context, candidates.to_vec(), added, factor)?,
+        None => place(image, context, candidates.clone(), added, factor)?,
         Some(assignments) if assignments.len() != added => {
             let message = format!(
                 "Attempted to add {added} additional partition(s), but only {} assignment(s) were specified.",
@@ -204,6 +214,9 @@ fn add_partitions(
             assignments.clone()
         }
     };
+    let layers = image.layers(context.node_id, context.settings);
+    let shape = |partitions| Shape::new(partitions, factor, &topic.settings, layers);
+    policy.admit(&more.name, Some(shape(have)), shape(have + added))?;
     *left -= added;
     charge(candidates, &placed);
     records.extend(keys.record(topic.id, &placed));

@@ -18,6 +18,7 @@ use crate::metadata::command::{ApiError, PartitionResult, Reassign};
 use crate::metadata::durability_mutant;
 use crate::metadata::election::elect;
 use crate::metadata::image::Image;
+use crate::metadata::policy::Policy;
 use crate::metadata::record::{Partition, Record, Topic};
 
 /// Starts, changes or gives up reassignments, each for itself.
@@ -57,6 +58,12 @@ pub(crate) fn reassign_one(
     let target = match &one.replicas {
         Some(target) => {
             check_target(image, partition, target, allow_factor_change)?;
+            // The balancer lowers a factor only on a request that has passed the policy.
+            let factor = original.len().min(partition.replication_factor());
+            if reason == Reason::Manual && target.len() < factor {
+                let layers = image.layers(context.node_id, context.settings);
+                Policy::of(image).check_factor(topic, layers, factor, target.len())?;
+            }
             target.clone()
         }
         None if !partition.is_reassigning() => {

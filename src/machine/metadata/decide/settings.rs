@@ -4,16 +4,18 @@ use super::held::each_where;
 use super::{Context, archives, repeated};
 use crate::cold::ColdCollect;
 use crate::config::{
-    BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
+    Kind, OptionDef, Settings, Update, broker_option, broker_options, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
 };
 use crate::error::ErrorCode;
 use crate::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
 use crate::metadata::features::METADATA_LEVEL;
 use crate::metadata::image::Image;
+use crate::metadata::policy::{self, Policy, Shape};
 use crate::metadata::record::{Partition, Record, Topic};
 use crate::security::acl::AclMode;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 /// Options by which partitions are judged: who is eligible to lead them, and who may for want of others.
 const JUDGED_BY: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
@@ -199,10 +201,16 @@ fn alter(
     match resource {
         ConfigResource::Topic(name) => {
             let topic = topic(image, name)?;
-            check_topic_settings(after, image.layers(context.node_id, context.settings))
+            let layers = image.layers(context.node_id, context.settings);
+            check_topic_settings(after, layers)
                 .map_err(|message| ApiError::new(ErrorCode::INVALID_CONFIG, message))?;
             archives::check_topic(image, context, name, after)?;
             level?;
+            Policy::of(image).check(
+                name,
+                Some(Shape::of(topic, before, layers)),
+                Shape::of(topic, after, layers),
+            )?;
             records.extend(changes.into_iter().map(|(name, value)| Record::TopicSetting {
                 topic: topic.id,
                 name,
@@ -228,9 +236,16 @@ fn alter(
             if mode.and_then(|mode| AclMode::from_name(mode)) == Some(AclMode::Enforce) {
                 image.check_peers_secured().map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
             }
-            records.extend(changes.into_iter().map(|(name, value)| {
-                // The next registration would bring it back: what counts then counts at once.
-                let value = value.or_else(|| own_value(context, &name));
+            // The next registration would restore a deleted setting from the controller's file, so that happens at once.
+            let deleted = changes.iter().filter(|(_, value)| value.is_none());
+            let mut stored = after.clone();
+            stored.extend(deleted.filter_map(|(name, _)| Some((name.clone(), own_value(context, name)?))));
+            let old = image.layers(broker.unwrap_or(context.node_id), context.settings);
+            let mut new = old;
+            *(if broker.is_some() { &mut new.broker } else { &mut new.cluster }) = &stored;
+            policy::check_defaults(image, old, new)?;
+            records.extend(changes.into_iter().map(|(name, _)| {
+                let value = stored.get(&name).cloned();
                 Record::BrokerSetting { broker, name, value }
             }));
         }
@@ -302,16 +317,36 @@ fn judge_anew(image: &Image, context: &Context<'_>, records: &mut Vec<Record>) {
 
 /// Gives the cluster what this controller was started with, where brokers must agree on an option and nobody has set it.
 pub(super) fn agree(image: &Image, context: &Context<'_>, records: &mut Vec<Record>) {
+    agree_on_levels(image, context, 0..=image.metadata_level(), records);
+    judge_anew(image, context, records);
+}
+
+/// The same for the options that the metadata can hold only once these records have raised its level.
+pub(super) fn agree_at_new_level(image: &Image, context: &Context<'_>, records: &mut Vec<Record>) {
+    let raised = records.iter().find_map(|record| match record {
+        Record::Feature { name, level } if name == METADATA_LEVEL => Some(*level),
+        _ => None,
+    });
+    if let Some(level) = raised {
+        agree_on_levels(image, context, image.metadata_level() + 1..=level, records);
+    }
+}
+
+fn agree_on_levels(
+    image: &Image,
+    context: &Context<'_>,
+    levels: RangeInclusive<i16>,
+    records: &mut Vec<Record>,
+) {
     let open =
         |def: &&OptionDef| def.update == Update::Agreed && !image.cluster_settings().contains_key(def.name);
-    for def in BROKER_OPTIONS.iter().filter(open) {
+    for def in broker_options().filter(open).filter(|def| levels.contains(&def.level)) {
         records.extend(context.settings.get(def.name).map(|value| Record::BrokerSetting {
             broker: None,
             name: def.name.to_owned(),
             value: Some(value.clone()),
         }));
     }
-    judge_anew(image, context, records);
 }
 
 #[cfg(test)]

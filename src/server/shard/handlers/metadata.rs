@@ -49,8 +49,10 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
     let mut image = call.shard.image();
     let denied = metadata::restrict(&mut wanted, &request, client_view(call, &image), &call.shard.config());
     let topics = metadata::missing_topics(&wanted, &request, call.view(&image), &call.shard.config());
+    let mut created = Ok(Vec::new());
     if !topics.is_empty() {
-        log_not_created(&auto_create(call, topics).await);
+        created = auto_create(call, topics).await;
+        log_not_created(&created);
         image = call.shard.image();
     }
     let is_large = is_large(&wanted, &image);
@@ -62,6 +64,7 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
     let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
     let build = move |view: ClientView<'_>| {
         let mut response = metadata::reply_to(version, &wanted, &request, view, &fenced);
+        metadata::mark_policy_violations(&mut response, &created);
         response.topics.extend(denied);
         response
     };
@@ -109,7 +112,7 @@ async fn encode_on_worker(
     call.encoded.set(Some(Box::new(frame.map(Response::Bytes).map_err(HandlerError::Unencodable))));
 }
 
-/// Logs why a topic was not created: a client learns only that it is unknown, and keeps retrying.
+/// Logs why a topic was not created: a Metadata response has no error message.
 pub(in crate::shard) fn log_not_created<T>(created: &Outcomes<String, T>) {
     static DUE_MS: AtomicU64 = AtomicU64::new(0);
     let refused = created.iter().flatten().find_map(|(name, result)| {
