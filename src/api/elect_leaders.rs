@@ -40,8 +40,7 @@ pub fn to_commands(
         }
     };
     let Some(named) = &request.topic_partitions else {
-        let needy = image.partitions().filter(|(_, _, partition)| partition.needs_election(unclean));
-        let mut needy: Vec<(&str, i32)> = needy.map(|(topic, index, _)| (&*topic.name, index)).collect();
+        let mut needy = image.needing_election(unclean);
         // Each step is answered by name. So the answers fit together where a topic takes several.
         needy.sort_unstable();
         return Ok(election_steps(unclean, &needy));

@@ -80,13 +80,26 @@ struct Given {
 /// # Panics
 /// If there are fewer candidates than replicas: the caller refuses that.
 #[must_use]
-pub fn place(mut candidates: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<i32>> {
+pub fn place(candidates: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<i32>> {
+    place_led_by(candidates, &[], partitions, factor)
+}
+
+/// The same with every first replica on one of `leaders`, unless none of them is a candidate.
+pub(crate) fn place_led_by(
+    mut candidates: Vec<Candidate>,
+    leaders: &[i32],
+    partitions: usize,
+    factor: usize,
+) -> Vec<Vec<i32>> {
     assert!(factor >= 1 && factor <= candidates.len(), "as many brokers as replicas at least");
     candidates.cold_sort_by_key(|candidate| candidate.id);
     let racks = rack_numbers(&candidates);
     let weights = weights(&candidates);
     let mut given = vec![Given::default(); candidates.len()];
-    (0..partitions).map(|_| place_one(&candidates, &racks, &weights, &mut given, factor)).collect()
+    let is_wanted: Vec<bool> = candidates.iter().map(|candidate| leaders.contains(&candidate.id)).collect();
+    (0..partitions)
+        .map(|_| place_one(&candidates, &racks, &weights, &is_wanted, &mut given, factor))
+        .collect()
 }
 
 /// A number for each candidate's rack.
@@ -105,6 +118,7 @@ fn place_one(
     candidates: &[Candidate],
     racks: &[usize],
     weights: &[u64],
+    is_wanted_leader: &[bool],
     given: &mut [Given],
     factor: usize,
 ) -> Vec<i32> {
@@ -113,7 +127,7 @@ fn place_one(
     let load =
         |at: usize| (share(candidates[at].leaders, weights[at]), share(candidates[at].replicas, weights[at]));
     let leader = (0..candidates.len())
-        .min_by_key(|at| (leaders(*at), replicas(*at), load(*at), *at))
+        .min_by_key(|at| (!is_wanted_leader[*at], leaders(*at), replicas(*at), load(*at), *at))
         .expect("there are as many brokers as replicas");
     let followed = |at: usize| given[leader].followers.get(at).copied().unwrap_or_default();
     // Small topics have no pairs of their own to go by, so ties rotate with all that the leader leads.

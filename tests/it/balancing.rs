@@ -120,6 +120,26 @@ fn a_new_broker_leads_its_share_of_every_topic() {
 }
 
 #[test]
+fn leaders_follow_their_racks_and_return_after_maintenance() {
+    let cluster = start();
+    let are_on = |id: i32| cluster.leaders(1, "t").iter().map(|(leader, _)| *leader).eq([id; 4]);
+    text(&cluster, &format!("topic create t --partitions 4 --config ringlog.leader.racks={}", rack(2)));
+    eventually("broker 2 leads", || are_on(2));
+    text(&cluster, &format!("topic alter t --config ringlog.leader.racks={},nowhere", rack(3)));
+    cluster.agreed();
+    text(&cluster, "cluster elect");
+    eventually("broker 3 leads", || are_on(3));
+    assert!(text(&cluster, "cluster status").contains("warning: no broker is in rack nowhere"));
+
+    text(&cluster, "cluster rebalance");
+    assert!(replicas(&cluster, "t").iter().all(|replicas| replicas[0] == 3));
+    text(&cluster, "cluster maintenance 3");
+    eventually("others lead", || cluster.leaders(1, "t").iter().all(|(leader, _)| *leader != 3));
+    text(&cluster, "cluster recommission 3");
+    eventually("broker 3 leads again", || are_on(3));
+}
+
+#[test]
 fn a_rolling_change_of_shards_waits_and_a_blocked_drain_names_its_cause() {
     let mut cluster = start();
     cluster.join(4);

@@ -76,7 +76,7 @@ pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failu
     let fix = if args.unclean {
         "start a broker that holds it"
     } else {
-        "its first replica must be active and in sync"
+        "its preferred leader must be active and in sync"
     };
     Err(Failure::failed(format!(
         "no election for {}, such as {first}: {error}; {fix}",

@@ -6,7 +6,7 @@ use super::mutant::{self, Mutant};
 use super::plan::{Blocked, Obstacle, Situation, Step};
 use super::presence::Presence;
 use super::{BrokerMode, Reason};
-use crate::metadata::{Image, Partition, Topic};
+use crate::metadata::{Image, LeaderRacks, Partition, Topic};
 use crate::placement::{self, Candidate};
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
@@ -95,6 +95,7 @@ pub(super) struct Part<'a> {
 pub(super) struct TopicParts<'a> {
     pub topic: &'a Topic,
     pub parts: Range<usize>,
+    pub leader_racks: LeaderRacks,
     /// See [`Model::surplus`]. Empty for a topic of one partition, which is even wherever it is.
     surpluses: Vec<[i32; 2]>,
 }
@@ -225,18 +226,30 @@ impl<'a> Model<'a> {
                 change: None,
             });
         }
-        let surpluses = self.surpluses(&self.parts[first..]);
-        self.topics.push(TopicParts { topic, parts: first..self.parts.len(), surpluses });
+        let leader_racks = LeaderRacks::of(image, &topic.settings);
+        let surpluses = self.surpluses(&self.parts[first..], &leader_racks);
+        self.topics.push(TopicParts { topic, parts: first..self.parts.len(), leader_racks, surpluses });
     }
 
-    fn surpluses(&self, parts: &[Part<'_>]) -> Vec<[i32; 2]> {
+    fn surpluses(&self, parts: &[Part<'_>], racks: &LeaderRacks) -> Vec<[i32; 2]> {
         if parts.len() == 1 {
             return Vec::new();
         }
-        let weight: f64 = self.nodes.iter().filter(|node| node.is_target).map(|node| node.weight).sum();
+        let has_share =
+            |node: &Node, kind: usize| kind == REPLICAS || racks.brokers().is_empty() || racks.has(node.id);
+        let weights: [f64; 2] = [REPLICAS, LEADERS].map(|kind| {
+            self.nodes
+                .iter()
+                .filter(|node| node.is_target && has_share(node, kind))
+                .map(|node| node.weight)
+                .sum()
+        });
         let totals = [parts.iter().map(|part| part.replicas.len()).sum(), parts.len()];
         let without_any = |node: &Node| {
-            totals.map(|total| -((total as f64 * node.weight / weight.max(node.weight)) as i32))
+            [REPLICAS, LEADERS].map(|kind| {
+                let total = if has_share(node, kind) { totals[kind] } else { 0 };
+                -((total as f64 * node.weight / weights[kind].max(node.weight)) as i32)
+            })
         };
         let mut surpluses: Vec<[i32; 2]> = self.nodes.iter().map(without_any).collect();
         for part in parts {
@@ -336,13 +349,38 @@ impl<'a> Model<'a> {
         self.parts[part].replicas.iter().filter(is_mate).count()
     }
 
-    /// Whether `to` can take the replica on `from` without reducing the partition's rack spread.
+    /// Whether `to` can take the replica on `from` without reducing the partition's rack spread, or taking its
+    /// preferred leader out of the leader racks.
     pub fn can_take(&self, part: usize, from: usize, to: usize) -> bool {
         !self.parts[part].replicas.contains(&to) && self.keeps_racks(part, from, to)
     }
 
     /// The same for any broker in the rack of `to` that has no replica of the partition.
     pub fn keeps_racks(&self, part: usize, from: usize, to: usize) -> bool {
+        self.keeps_spread(part, from, to) && self.keeps_leader_rack(part, from, to)
+    }
+
+    pub fn is_in_leader_rack(&self, part: usize, node: usize) -> bool {
+        self.topics[self.parts[part].topic].leader_racks.has(self.nodes[node].id)
+    }
+
+    /// The partition's first replica in a leader rack.
+    pub fn rack_leader(&self, part: usize) -> Option<usize> {
+        self.parts[part].replicas.iter().copied().find(|node| self.is_in_leader_rack(part, *node))
+    }
+
+    pub fn keeps_leader_rack(&self, part: usize, from: usize, to: usize) -> bool {
+        !self.is_in_leader_rack(part, from)
+            || self.is_in_leader_rack(part, to)
+            || self.rack_leader(part) != Some(from)
+    }
+
+    /// Whether the leader racks allow a replica to become the preferred leader.
+    pub fn may_prefer(&self, part: usize, node: usize) -> bool {
+        self.is_in_leader_rack(part, node) || self.rack_leader(part).is_none()
+    }
+
+    pub fn keeps_spread(&self, part: usize, from: usize, to: usize) -> bool {
         self.rack_mates(part, to, Some(from)) <= self.rack_mates(part, from, Some(from))
             || mutant::on(Mutant::IgnoresRacks)
     }

@@ -6,7 +6,7 @@
 //! | 1 | no replicas on dead brokers or directories, three replicas of internal topics | in the modes repair and full |
 //! | 2 | replicas on as many racks as possible | the same |
 //! | 3 | no disk over its limit | the same |
-//! | 4 | replica counts, then leader counts, in proportion to capacity: each in total, then per topic | in the mode full, while no broker comes or goes |
+//! | 4 | leaders in their racks; replica counts, then leader counts, in proportion to capacity: each in total, then per topic | in the mode full, while no broker comes or goes |
 //! | 5 | even bytes and traffic | the same, when nothing else moves |
 //! | 6 | even traffic on the shards of each broker | the same |
 //!
@@ -14,7 +14,7 @@
 //! none that comes before it, so under constant load the plan ends empty.
 
 use super::directories::{self, DirectoryStep, Timeouts};
-use super::goals::{counts, disk, leaders, load, repair};
+use super::goals::{counts, disk, leader_racks, leaders, load, repair};
 use super::loads::Loads;
 use super::model::{Freedom, Model, REPLICAS};
 use super::moves::Rest;
@@ -332,6 +332,9 @@ pub fn plan(situation: &Situation) -> Plan {
         disk::relieve(&mut model, &mut overloaded);
     }
     let optimizes = optimizes(&mut model, imbalance != [0, 0]);
+    if optimizes {
+        leader_racks::place_replicas(&mut model);
+    }
     let for_topics = if optimizes { counts::even_out(&mut model) } else { BTreeSet::new() };
     // Steps for a topic wait until those for the totals have started: by then, many are no longer needed.
     let (mut later, mut steps): (Vec<Step>, Vec<Step>) = model

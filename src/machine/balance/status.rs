@@ -1,8 +1,9 @@
 //! The parts of the status that follow from the image alone.
 
 use super::{BrokerMode, BrokerStatus, DirectoryStatus, directories, topology};
-use crate::metadata::Image;
+use crate::config::{Settings, leader_racks};
 use crate::metadata::directories::DirectoryState;
+use crate::metadata::{Image, LeaderRacks};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,6 +111,34 @@ pub(crate) fn warnings(image: &Image, voters: &BTreeSet<i32>) -> Vec<String> {
         warnings.push(format!("losing one more in-sync replica would stop acks=all writes: {names}"));
     }
     warnings
+}
+
+/// The values of `ringlog.leader.racks` that cannot be met, each with its fix.
+pub(crate) fn leader_rack_warnings(image: &Image) -> Vec<String> {
+    let known: BTreeSet<&str> = image.brokers().filter_map(|broker| broker.rack.as_deref()).collect();
+    let (none, mut unknown) = (Settings::new(), BTreeMap::<&str, BTreeSet<&str>>::new());
+    let topics = image.topics().map(|topic| (&*topic.name, &topic.settings));
+    for (name, settings) in topics.chain([("the cluster default", &none)]) {
+        for rack in leader_racks(settings, image.cluster_settings()).filter(|rack| !known.contains(rack)) {
+            unknown.entry(rack).or_default().insert(name);
+        }
+    }
+    let unknown = unknown.iter().take(NAMED_MAX).map(|(rack, topics)| {
+        format!(
+            "no broker is in rack {rack}, which ringlog.leader.racks names for {}; correct the setting, or add a broker",
+            named(topics)
+        )
+    });
+    let outside = LeaderRacks::partitions_where(image, |racks, _, _, partition| {
+        !racks.brokers().is_empty() && !partition.replicas.iter().any(|id| racks.has(*id))
+    });
+    let outside = (!outside.is_empty()).then(|| {
+        format!(
+            "partitions have no replica in their leader racks: {}; run `ringlog cluster rebalance`, or move them by hand",
+            named(&outside.iter().map(|(topic, _)| *topic).collect())
+        )
+    });
+    unknown.chain(outside).collect()
 }
 
 fn named(topics: &BTreeSet<&str>) -> String {

@@ -1,6 +1,7 @@
 //! The planner and the operator's changes, on real images. The cluster simulator adds faults.
 
 mod directories;
+mod leader_racks;
 mod topics;
 mod waits;
 

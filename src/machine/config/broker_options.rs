@@ -291,6 +291,7 @@ settings! {
     new("auto.leader.rebalance.enable", Boolean, "true",
         "Whether leadership returns to the preferred replica once it is in sync.")
         => auto_leader_rebalance: bool,
+    new("ringlog.leader.racks", List, "", "Default of the topic setting of this name.").agreed().since_level(14),
     new("leader.imbalance.check.interval.seconds", Long, "300", "Interval of the check for preferred leader elections.")
         .at_least(1)
         => leader_check_interval_ms: u64 = |value| value.get::<u64>().saturating_mul(1_000),

@@ -69,6 +69,7 @@ pub use remote::{REMOTE_STORAGE, is_tiered};
 pub use spelling::canonical;
 #[doc(hidden)]
 pub use topic::IndexMode;
+pub(crate) use topic::leader_racks;
 pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, min_insync};
 pub use topic_options::{TOPIC_OPTIONS, TopicConfig};
 #[doc(hidden)]

@@ -164,6 +164,7 @@ mod tests {
                 BrokerConfig::resolve(layers),
                 TopicConfig::resolve(topic, layers),
                 min_insync(topic, cluster, 3),
+                crate::config::leader_racks(topic, cluster).count(),
                 BalanceConfig::resolve(layers, true),
                 CleanerConfig::resolve(layers, 2),
                 crate::config::policy::PolicyConfig::of(cluster),

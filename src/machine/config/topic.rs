@@ -2,6 +2,7 @@
 
 use super::TopicConfig;
 use super::layers::{Layers, Settings, TopicLayers};
+use super::option::split_list;
 use super::table::Value;
 
 /// What happens to old records (`cleanup.policy`).
@@ -99,6 +100,13 @@ pub fn min_insync(topic: &Settings, cluster: &Settings, replicas: usize) -> usiz
     let set = TopicLayers { topic, broker: Layers::agreed(cluster) }.set("min.insync.replicas");
     let number = set.map(|value| value.parse().expect("the value passed its check"));
     number.unwrap_or(default_min_insync(replicas)).min(replicas)
+}
+
+/// The racks that should lead a topic: those that it sets, or else those of the cluster.
+pub(crate) fn leader_racks<'a>(topic: &'a Settings, cluster: &'a Settings) -> impl Iterator<Item = &'a str> {
+    split_list(
+        TopicLayers { topic, broker: Layers::agreed(cluster) }.set("ringlog.leader.racks").unwrap_or(""),
+    )
 }
 
 /// `min.insync.replicas` where nothing sets it.

@@ -145,6 +145,10 @@ settings! {
          that is the broker's default, and otherwise \"commit\".")
         .one_of(DURABILITIES).synonym("ringlog.durability")
         => durability: Durability = durability,
+    new("ringlog.leader.racks", List, "",
+        "Racks whose brokers should lead the topic's partitions, with equal preference; empty for any. Other replicas lead \
+         while those cannot.")
+        .synonym("ringlog.leader.racks").since_level(14),
     new("ringlog.search.index", Kind::String, "on_demand",
         "When keys are indexed for searches: \"on_demand\" as a search for a key scans them, \"always\" also in the \
          background on every replica. \"off\" deletes the index.")

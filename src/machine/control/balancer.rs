@@ -340,6 +340,7 @@ impl Balancer {
             warnings: [
                 balance::status::offline_directories(image),
                 balance::status::warnings(image, &voters),
+                balance::status::leader_rack_warnings(image),
             ]
             .concat(),
             directories: balance::status::directories(image),

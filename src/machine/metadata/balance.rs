@@ -1,29 +1,36 @@
 //! Preferred leaders: placement spreads the first replicas of all partitions evenly, failures move leaderships away from
 //! them, and this brings them back once those brokers have returned and caught up.
 
-use super::{Command, Image, Partition};
+use super::balancing::PartitionId;
+use super::{Command, Image, LeaderRacks, Partition};
 use std::collections::BTreeSet;
 
 /// Most partitions for which one command elects leaders. It becomes one entry of the log: while the controller makes that, and
 /// encodes it for each follower, it says nothing, and must not be taken for gone.
 const ELECTIONS_MAX: usize = 1_000;
 
-/// What takes all partitions back to the first of their replicas, where that may lead now: who is `behind` may not. The commands
+/// What takes all partitions back to their preferred leader, where that may lead now: who is `behind` may not. The commands
 /// are to be asked one after the other.
 #[must_use]
 pub fn restore_preferred_leaders(image: &Image, behind: &BTreeSet<i32>) -> Vec<Command> {
-    let may_go_back = |topic, index, partition: &Partition| {
-        let preferred = partition.replicas[0];
-        partition.leader.is_some_and(|leader| leader != preferred)
+    let named = LeaderRacks::partitions_where(image, |racks, topic, index, partition| {
+        let may_lead = |id| may_lead(image, behind, (topic.id, index), partition, id);
+        partition.leader.is_some()
             && partition.adding.is_empty()
-            && partition.isr.contains(&preferred)
-            && image.can_take_over(preferred, topic, index)
-            && !behind.contains(&preferred)
-    };
-    let partitions =
-        image.partitions().filter(|(topic, index, partition)| may_go_back(topic.id, *index, partition));
-    let named: Vec<(&str, i32)> = partitions.map(|(topic, index, _)| (&*topic.name, index)).collect();
+            && racks.better_leaders(partition).any(may_lead)
+    });
     election_steps(false, &named)
+}
+
+/// Whether a preferred leader may take over now.
+pub(super) fn may_lead(
+    image: &Image,
+    behind: &BTreeSet<i32>,
+    (topic, index): PartitionId,
+    partition: &Partition,
+    id: i32,
+) -> bool {
+    partition.isr.contains(&id) && image.can_take_over(id, topic, index) && !behind.contains(&id)
 }
 
 /// Elections for these partitions, each by its topic's name and its index: as many commands as it takes, to be asked one after

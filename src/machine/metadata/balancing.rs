@@ -68,7 +68,7 @@ pub enum Reason {
     Maintenance,
     /// The partition is to have another number of replicas.
     Factor,
-    /// Its replicas could be on more racks.
+    /// Its replicas could be on more racks, or none is in a leader rack.
     Rack,
     /// A replica is on a nearly full disk.
     Disk,

@@ -20,6 +20,7 @@ use super::durability::DurabilityState;
 use super::features::{LEVEL_10, LEVEL_11, LEVEL_13, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
+use super::leader_racks::LeaderRacks;
 use super::names::TopicNames;
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
@@ -189,6 +190,12 @@ impl Image {
     /// Those whose reassignment is under way.
     pub fn reassignments(&self) -> impl Iterator<Item = (&Arc<Topic>, i32, &Arc<Partition>)> {
         self.partitions().filter(|(_, _, partition)| partition.is_reassigning())
+    }
+
+    /// The partitions for which an election has something to do, by topic name and index.
+    #[doc(hidden)]
+    pub fn needing_election(&self, unclean: bool) -> Vec<(&str, i32)> {
+        LeaderRacks::partitions_where(self, |racks, _, _, partition| racks.needs_election(partition, unclean))
     }
 
     /// What a broker has been given.

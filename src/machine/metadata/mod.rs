@@ -40,6 +40,7 @@ mod groups;
 mod ids;
 mod image;
 mod imports;
+mod leader_racks;
 #[doc(hidden)]
 pub mod leaderless;
 #[doc(hidden)]
@@ -88,6 +89,7 @@ pub use features::BrokerFeatures;
 pub use features::{LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, supported_features};
 pub use ids::{id_text, is_usable_id};
 pub use image::{Image, Load};
+pub(crate) use leader_racks::LeaderRacks;
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 #[doc(hidden)]
 pub use record::{ArchiveRecord, TransferRecord};

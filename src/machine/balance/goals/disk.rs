@@ -62,7 +62,7 @@ fn relieve_one(model: &mut Model<'_>, from: usize) -> bool {
                 && target.disk_bytes > 0
                 && target.disk_usage(bytes)
                     <= (limit - DISK_MARGIN / 2.0).min(model.nodes[from].disk_usage(0))
-                && model.can_take(part, from, to)
+                && model.keeps_spread(part, from, to)
         };
         if let Some(to) = best_target(model, part, Some(from), has_room) {
             model.replace(part, from, to, Reason::Disk);

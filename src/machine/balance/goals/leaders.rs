@@ -1,6 +1,6 @@
 //! The goals that move only leaderships.
 
-use super::{lowest, topic_leaders};
+use super::{leader_racks, lowest, topic_leaders};
 use crate::balance::model::{Freedom, LEADERS, Model};
 use crate::balance::{BrokerMode, Reason};
 use std::collections::VecDeque;
@@ -23,7 +23,10 @@ pub(in crate::balance) fn leave_maintenance(model: &mut Model<'_>) {
             }
             let heirs =
                 state.isr.iter().map(|id| model.node_of(*id)).filter(|node| may_lead(model, part, *node));
-            if let Some(to) = lowest(heirs, |&node| leaders[node] as f64 / model.nodes[node].weight) {
+            let rank = |&node: &usize| {
+                (!model.is_in_leader_rack(part, node), leaders[node] as f64 / model.nodes[node].weight)
+            };
+            if let Some(to) = lowest(heirs, rank) {
                 leaders[to] += 1;
                 // A cancel keeps the replicas in place, not the leader.
                 model.parts[part].freedom = Freedom::Evacuation;
@@ -38,6 +41,7 @@ pub(in crate::balance) fn leave_maintenance(model: &mut Model<'_>) {
 pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
     let nodes: Vec<usize> = model.targets().into_iter().filter(|node| model.nodes[*node].may_lead).collect();
     let replica_counts = model.replica_counts();
+    leader_racks::prefer_replicas(model);
     let mut graph = None;
     let mut sources = nodes.clone();
     while let Some(from) = lowest(sources.iter().copied(), |&node| -model.nodes[node].level_below(LEADERS)) {
@@ -59,14 +63,15 @@ pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
     assert_eq!(model.replica_counts(), replica_counts, "the leader goal moves no replica");
 }
 
-fn may_lead(model: &Model<'_>, part: usize, node: usize) -> bool {
+pub(super) fn may_lead(model: &Model<'_>, part: usize, node: usize) -> bool {
     let node = &model.nodes[node];
     node.may_lead && !model.situation.image.health().is_last_resort(node.id, &model.key(part))
 }
 
 fn elect_preferred(model: &mut Model<'_>) {
     for part in 0..model.parts.len() {
-        let (state, preferred) = (model.parts[part].state, model.parts[part].replicas[0]);
+        let state = model.parts[part].state;
+        let preferred = model.rack_leader(part).unwrap_or(model.parts[part].replicas[0]);
         let node = &model.nodes[preferred];
         let is_due =
             state.leader != Some(node.id) && may_lead(model, part, preferred) && state.isr.contains(&node.id);
@@ -86,7 +91,8 @@ impl Graph {
     fn new(model: &Model<'_>, nodes: &[usize]) -> Graph {
         let mut edges = vec![vec![Vec::new(); model.nodes.len()]; model.nodes.len()];
         for (at, part) in model.parts.iter().enumerate().filter(|(_, part)| part.freedom >= Freedom::Counts) {
-            for follower in part.replicas[1..].iter().filter(|node| nodes.binary_search(node).is_ok()) {
+            let may_lead = |node: &&usize| nodes.binary_search(node).is_ok() && model.may_prefer(at, **node);
+            for follower in part.replicas[1..].iter().filter(may_lead) {
                 edges[part.replicas[0]][*follower].push(at);
             }
         }

@@ -55,7 +55,7 @@ impl Swap {
         model.nodes[from].held.iter().copied().filter(move |&at| {
             let part = &model.parts[at];
             let is_possible = match self {
-                Swap::Leadership => part.replicas.contains(&to),
+                Swap::Leadership => part.replicas.contains(&to) && model.may_prefer(at, to),
                 _ => model.can_take(at, from, to) && model.has_room_for_balance(from, to, part.bytes),
             };
             is_possible

@@ -2,6 +2,7 @@
 
 pub(super) mod counts;
 pub(super) mod disk;
+pub(super) mod leader_racks;
 pub(super) mod leaders;
 pub(super) mod load;
 pub(super) mod repair;

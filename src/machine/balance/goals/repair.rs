@@ -12,7 +12,7 @@ use uuid::Uuid;
 /// The replicas that an internal topic grows to, unless its replication factor is set.
 pub(in crate::balance) const INTERNAL_FACTOR: usize = 3;
 
-/// The best broker for a new replica, which may replace the one on `from`: by rack, by disk, and then the one with the
+/// The best broker for a new replica, which may replace the one on `from`: by rack, disk and leader racks, and then the one with the
 /// fewest replicas of the topic and in total.
 pub(super) fn best_target(
     model: &Model<'_>,
@@ -37,7 +37,8 @@ pub(super) fn best_target(
         let is_full = model.nodes[node].disk_usage(bytes) > model.disk_limit();
         let level = model.nodes[node].level_above(REPLICAS);
         let surplus = model.surplus(model.parts[part].topic, node, REPLICAS);
-        (model.rack_mates(part, node, from).max(fewest_mates), is_full, surplus, level)
+        let leaves_leader_rack = from.is_some_and(|from| !model.keeps_leader_rack(part, from, node));
+        (model.rack_mates(part, node, from).max(fewest_mates), is_full, leaves_leader_rack, surplus, level)
     })
 }
 

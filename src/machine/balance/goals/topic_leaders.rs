@@ -53,7 +53,9 @@ impl Handovers {
         let mut edges = vec![BTreeMap::<usize, Vec<usize>>::new(); model.nodes.len()];
         for part in parts {
             let replicas = &model.parts[part].replicas;
-            for follower in replicas[1..].iter().filter(|node| nodes.binary_search(node).is_ok()) {
+            let may_lead =
+                |node: &&usize| nodes.binary_search(node).is_ok() && model.may_prefer(part, **node);
+            for follower in replicas[1..].iter().filter(may_lead) {
                 edges[replicas[0]].entry(*follower).or_default().push(part);
             }
         }

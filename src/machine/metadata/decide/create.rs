@@ -12,6 +12,7 @@ use crate::config::{
 };
 use crate::error::ErrorCode;
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
+use crate::metadata::LeaderRacks;
 use crate::metadata::balancing::manual_record;
 use crate::metadata::command::{ApiError, CreatedTopic, NewTopic};
 use crate::metadata::image::Image;
@@ -67,8 +68,9 @@ fn create_topic(
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }
     let settings = check_settings(image, context, topic)?;
+    let racks = LeaderRacks::of(image, &settings);
     let replicas = if topic.assignments.is_empty() {
-        place(image, context, topic, progress)?
+        place(image, context, topic, &racks, progress)?
     } else {
         assigned(image, topic)?
     };
@@ -101,16 +103,21 @@ fn create_topic(
         records.push(manual_record(id, 0..created.partitions));
     }
     records.extend((0..).zip(replicas).map(|(index, replicas)| {
-        let partition = new_partition(image, context, replicas);
+        let partition = new_partition(image, context, &racks, replicas);
         Record::Partition { topic: id, index, partition }
     }));
     Ok(created)
 }
 
 /// A partition that holds nothing yet: whoever is in service is in sync.
-pub(super) fn new_partition(image: &Image, context: &Context<'_>, replicas: Vec<i32>) -> Partition {
+pub(super) fn new_partition(
+    image: &Image,
+    context: &Context<'_>,
+    racks: &LeaderRacks,
+    replicas: Vec<i32>,
+) -> Partition {
     let isr: Vec<i32> = replicas.iter().copied().filter(|id| image.is_unfenced(*id)).collect();
-    let leader = isr.iter().copied().min_by_key(|id| context.reports.behind.contains(id));
+    let leader = isr.iter().copied().min_by_key(|id| (context.reports.behind.contains(id), !racks.has(*id)));
     assert!(leader.is_some(), "placement and assignments leave a broker that can lead");
     Partition {
         replicas,
@@ -178,6 +185,7 @@ fn place(
     image: &Image,
     context: &Context<'_>,
     topic: &NewTopic,
+    racks: &LeaderRacks,
     progress: &Progress<'_>,
 ) -> Result<Vec<Vec<i32>>, ApiError> {
     let factor = match topic.replication_factor {
@@ -209,7 +217,7 @@ fn place(
         let message = format!("A topic may have at most {PARTITIONS_PER_TOPIC_MAX} partitions, not {count}.");
         return Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, message));
     }
-    partitions::place(image, context, progress.candidates.clone(), count as usize, factor as usize)
+    partitions::place(image, context, progress.candidates.clone(), racks, count as usize, factor as usize)
 }
 
 fn assigned(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<i32>>, ApiError> {

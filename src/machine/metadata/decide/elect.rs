@@ -7,6 +7,8 @@ use super::held::{has_lost, partition_record};
 use super::reassign::complete;
 use super::unclean::UncleanElection;
 use crate::error::ErrorCode;
+use crate::metadata::LeaderRacks;
+use crate::metadata::balance::may_lead;
 use crate::metadata::command::{ApiError, PartitionResult};
 use crate::metadata::image::Image;
 use crate::metadata::record::{Partition, Record, Topic};
@@ -25,10 +27,7 @@ pub(super) fn elect_leaders(
             .iter()
             .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.as_str(), *index)))
             .collect(),
-        None => {
-            let needy = image.partitions().filter(|(_, _, partition)| partition.needs_election(unclean));
-            needy.map(|(topic, index, _)| (&*topic.name, index)).collect()
-        }
+        None => image.needing_election(unclean).into_iter().collect(),
     };
     let results = pairs.into_iter().map(|(name, index)| {
         let result = find(image, name, index).and_then(|(topic, partition)| {
@@ -83,7 +82,8 @@ fn elect_one(
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
     let refuse = |code| Err(ApiError::bare(code));
-    if !partition.needs_election(unclean) {
+    let racks = LeaderRacks::of(image, &topic.settings);
+    if !racks.needs_election(partition, unclean) {
         return refuse(ErrorCode::ELECTION_NOT_NEEDED);
     }
     let mut after = partition.clone();
@@ -98,12 +98,12 @@ fn elect_one(
         }
         complete((image, topic), &mut after, behind, usable);
     } else {
-        let preferred = partition.replicas[0];
-        let may_lead = image.can_take_over(preferred, topic.id, index) && !behind.contains(&preferred);
-        if !(partition.isr.contains(&preferred) && may_lead) {
+        after.leader = racks
+            .better_leaders(partition)
+            .find(|id| may_lead(image, behind, (topic.id, index), partition, *id));
+        if after.leader.is_none() {
             return refuse(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
         }
-        after.leader = Some(preferred);
     }
     records.extend(partition_record(image, (topic, index), partition, after, false));
     Ok(())

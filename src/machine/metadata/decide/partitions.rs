@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use super::create::new_partition;
 use super::shard_keys::KeyChooser;
 use super::{Context, repeated};
+use crate::cold::ColdSort;
 use crate::error::ErrorCode;
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
+use crate::metadata::LeaderRacks;
 use crate::metadata::balancing::manual_record;
 use crate::metadata::command::{ApiError, MorePartitions};
 use crate::metadata::image::Image;
@@ -58,6 +60,7 @@ pub(super) fn place(
     image: &Image,
     context: &Context<'_>,
     mut candidates: Vec<Candidate>,
+    racks: &LeaderRacks,
     count: usize,
     factor: usize,
 ) -> Result<Vec<Vec<i32>>, ApiError> {
@@ -85,7 +88,7 @@ pub(super) fn place(
         candidates.retain(has_room);
     }
     let here = factor.min(candidates.len());
-    let mut placed = placement::place(candidates, count, here);
+    let mut placed = placement::place_led_by(candidates, racks.brokers(), count, here);
     if here < factor {
         let away = candidates_where(image, |broker| broker.state != BrokerState::Unfenced);
         for (index, away) in placement::place(away, count, factor - here).into_iter().enumerate() {
@@ -94,6 +97,8 @@ pub(super) fn place(
             placed[index].splice(at..at, away);
         }
     }
+    // A failover takes the next replica, so it stays in the leader racks if it can.
+    placed.iter_mut().for_each(|replicas| replicas.cold_sort_by_key(|id| !racks.has(*id)));
     Ok(placed)
 }
 
@@ -199,9 +204,9 @@ fn add_partitions(
         let message = "Excessively large number of partitions per request.";
         return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
     }
-    let factor = topic.replication_factor();
+    let (factor, racks) = (topic.replication_factor(), LeaderRacks::of(image, &topic.settings));
     let placed = match &more.assignments {
-        None => place(image, context, candidates.clone(), added, factor)?,
+        None => place(image, context, candidates.clone(), &racks, added, factor)?,
         Some(assignments) if assignments.len() != added => {
             let message = format!(
                 "Attempted to add {added} additional partition(s), but only {} assignment(s) were specified.",
@@ -226,7 +231,7 @@ fn add_partitions(
     records.extend((have..).zip(placed).map(|(index, replicas)| Record::Partition {
         topic: topic.id,
         index: i32::try_from(index).expect("bounded by the limit of a topic"),
-        partition: new_partition(image, context, replicas),
+        partition: new_partition(image, context, &racks, replicas),
     }));
     Ok(())
 }
