@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use super::args::ConsoleArgs;
 use ringlog_client::client::profile::Login;
-use ringlog_client::client::token::TokenSource;
 use ringlog_client::failure::Failure;
 use ringlog_client::schema::Decoder;
 use ringlog_client::schema::registry::{Credentials, Registry};
@@ -76,7 +75,7 @@ fn credentials(login: &Login) -> Option<Credentials> {
         Login::Plain { user, password } | Login::Scram { user, password, .. } if !user.contains(':') => {
             Some(Credentials::Basic(Secret::new(format!("{user}:{}", password.expose()))))
         }
-        Login::OAuthBearer(TokenSource::Fixed(token)) => Some(Credentials::Token(token.clone())),
+        Login::OAuthBearer(source) => Some(Credentials::Token(source.clone())),
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Tokens for OAUTHBEARER: given, read from a file, or requested with OAuth's client credentials grant.
+//! Tokens for OAUTHBEARER: given, read from a file, requested with OAuth's client credentials grant, or renewed by the caller.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,6 +21,13 @@ pub enum TokenSource {
     /// Read for each login, so that another program can renew it.
     File(PathBuf),
     Endpoint(Arc<Endpoint>),
+    Renewed(Arc<dyn RenewedToken>),
+}
+
+/// A token that its owner replaces before it expires.
+pub trait RenewedToken: std::fmt::Debug + Send + Sync {
+    /// The current token. It may block for a renewal.
+    fn current(&self) -> Result<Secret, String>;
 }
 
 /// An OAuth token endpoint, and this client's registration there.
@@ -46,8 +53,7 @@ struct Grant {
 impl TokenSource {
     /// The `sub` claim. It is not verified, so it counts only after a broker has accepted the token.
     pub fn subject(&self) -> Option<String> {
-        let claims = URL_SAFE_NO_PAD.decode(self.token().ok()?.expose().split('.').nth(1)?).ok()?;
-        serde_json::from_slice::<serde_json::Value>(&claims).ok()?["sub"].as_str().map(str::to_owned)
+        unverified_claims(self.token().ok()?.expose())?["sub"].as_str().map(str::to_owned)
     }
 
     /// The token for one login.
@@ -56,9 +62,15 @@ impl TokenSource {
             TokenSource::Fixed(token) => token.clone(),
             TokenSource::File(path) => secret::from_file(path)?,
             TokenSource::Endpoint(endpoint) => endpoint.token()?,
+            TokenSource::Renewed(token) => token.current()?,
         };
         Ok(Secret::new(token.expose().trim()))
     }
+}
+
+/// The claims of a JWT, without a check of its signature.
+pub fn unverified_claims(token: &str) -> Option<serde_json::Value> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
 }
 
 impl Endpoint {

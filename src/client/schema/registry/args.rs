@@ -7,6 +7,7 @@ use clap::Args;
 use ureq::http::Uri;
 
 use super::{Credentials, Registry};
+use crate::client::token::TokenSource;
 use crate::failure::Failure;
 use crate::schema::Decoder;
 use crate::secret;
@@ -58,7 +59,8 @@ impl RegistryArgs {
 
     fn credentials(&self) -> Result<Option<Credentials>, String> {
         if let Some(path) = &self.schema_registry_token_file {
-            return secret::from_file(path).map(|_| Some(Credentials::TokenFile(path.clone())));
+            return secret::from_file(path)
+                .map(|_| Some(Credentials::Token(TokenSource::File(path.clone()))));
         }
         let Some(path) = &self.schema_registry_auth_file else { return Ok(None) };
         let pair = secret::from_file(path)?;

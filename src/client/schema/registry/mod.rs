@@ -10,7 +10,6 @@ mod source;
 
 use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Mutex;
 
 use base64::Engine;
@@ -20,8 +19,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use ureq::http::{Method, Request, Response, StatusCode, Uri};
 
+use crate::client::token::TokenSource;
 use crate::failure::Failure;
-use crate::secret;
 pub use args::RegistryArgs;
 use ringlog_machine::security::Secret;
 pub use source::Lookup;
@@ -46,8 +45,7 @@ pub struct Registry {
 pub enum Credentials {
     /// `USER:PASSWORD`.
     Basic(Secret),
-    Token(Secret),
-    TokenFile(PathBuf),
+    Token(TokenSource),
 }
 
 /// A schema as a registry returns it.
@@ -190,8 +188,7 @@ impl Credentials {
     fn header(&self) -> Result<String, String> {
         Ok(match self {
             Credentials::Basic(pair) => format!("Basic {}", STANDARD.encode(pair.expose())),
-            Credentials::Token(token) => format!("Bearer {}", token.expose()),
-            Credentials::TokenFile(path) => format!("Bearer {}", secret::from_file(path)?.expose().trim()),
+            Credentials::Token(token) => format!("Bearer {}", token.token()?.expose()),
         })
     }
 }
