@@ -25,11 +25,12 @@ async function serveFromTree(route, prefix) {
 
 /**
  * Opens a view, such as `/topics?filter=a`, in a new browser profile. `user`, `flags` and `login` choose the console,
- * or `server` gives the `origin`, `prefix` and `token` of another. Other options, such as `viewport`, go to Playwright. The page
- * gets `problems`, and `visit(path)`, which opens another view and is much cheaper than a new page.
+ * or `server` gives the `origin`, `prefix` and `token` of another, and the origin of its identity `provider`.
+ * Other options, such as `viewport`, go to Playwright. The page gets `problems`, and `visit(path)`, which opens another
+ * view and is much cheaper than a new page.
  */
 export async function openPage(browser, path, { user, flags, login, server, ...options } = {}) {
-  const { origin, token, prefix = '' } = server ?? await cluster.console({ user, flags, login });
+  const { origin, token, provider, prefix = '' } = server ?? await cluster.console({ user, flags, login });
   const defaults = { viewport: { width: 1360, height: 860 }, reducedMotion: 'reduce', timezoneId: 'UTC' };
   const page = await browser.newPage({ ...defaults, ignoreHTTPSErrors: true, ...options });
   page.setDefaultTimeout(PATIENCE_MS);
@@ -38,10 +39,11 @@ export async function openPage(browser, path, { user, flags, login, server, ...o
   page.on('console', (message) => {
     // Chromium logs policy violations as errors, but also every request that the API refuses.
     const { url } = message.location();
+    if (provider && url.startsWith(`${provider}/`)) return;
     if (message.type() === 'error' && !url.startsWith(`${origin}${prefix}/api/`)) page.problems.push(`${url}: ${message.text()}`);
   });
-  page.on('request', (request) => new URL(request.url()).origin === origin || page.problems.push(`requested ${request.url()}`));
-  const isFile = ({ pathname }) => pathname !== prefix && !pathname.startsWith(`${prefix}/api/`);
+  page.on('request', (request) => [origin, provider].includes(new URL(request.url()).origin) || page.problems.push(`requested ${request.url()}`));
+  const isFile = ({ origin: site, pathname }) => site !== provider && pathname !== prefix && !pathname.startsWith(`${prefix}/api/`);
   if (process.env.CONSOLE_ASSETS === 'tree') await page.route(isFile, (route) => serveFromTree(route, prefix));
   const store = (given) => location.origin === given.origin && (localStorage.token ??= given.token);
   if (token) await page.addInitScript(store, { origin, token });

@@ -25,8 +25,8 @@ export const SPARE = 4;
 export const installed = createRequire(resolve(CACHE, 'browser/package.json'));
 
 /** Repeats `check` until it neither throws nor returns false or null, and returns its result. */
-export async function eventually(check, what = String(check)) {
-  const deadline = Date.now() + PATIENCE_MS;
+export async function eventually(check, what = String(check), patienceMs = PATIENCE_MS) {
+  const deadline = Date.now() + patienceMs;
   for (;;) {
     try {
       const result = await check();
@@ -64,7 +64,7 @@ export async function printed(child, pattern) {
 }
 
 /** Reserves consecutive loopback ports, and returns the first. */
-async function reservePorts(count) {
+export async function reservePorts(count) {
   const holder = launch(['python3', `${ROOT}/tests/clients/ports.py`, ...Array(count).keys()]);
   return Number((await printed(holder, /^\d+\n/))[0]);
 }

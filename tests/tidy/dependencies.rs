@@ -14,6 +14,8 @@ const TWICE: &[(&str, &str)] = &[
     ("bit-set", "fancy-regex is on 0.8; proptest is on 0.11"),
     ("bit-vec", "fancy-regex is on 0.8; yasna (by way of rcgen) is on 0.9; proptest is on 0.10"),
     ("bitflags", "build time only: raft-proto's build script is on 1"),
+    ("block-buffer", "as sha2"),
+    ("cpufeatures", "as sha2"),
     ("crypto-common", "as digest"),
     ("digest", "crc-fast is on 0.10; p12-keystore is on 0.11"),
     (
@@ -29,6 +31,7 @@ const TWICE: &[(&str, &str)] = &[
     ("parking_lot_core", "as parking_lot"),
     ("rand", "raft is on 0.8 (its draws are replaced by ours); proptest is newer"),
     ("rand_core", "as rand"),
+    ("sha2", "oauth2 is on 0.10; p12-keystore is on 0.11"),
     ("spin", "flume (by way of glommio) is on 0.9; crc-fast is on 0.10"),
     ("syn", "build time only: half of the derive macros have not moved to 3 yet"),
     ("thiserror", "raft is on 1; x509-parser is on 2"),

@@ -4,16 +4,19 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use axum::http::StatusCode;
+use serde_json::Value;
 
 use super::error::{ApiError, Result};
 use super::params::Params;
 use super::registry::RegistryAccess;
 use super::session::Session;
+use super::sso::{self, Sso};
 use super::tokens::{Entry, SESSIONS_MAX, Tokens};
 use super::{ConsoleArgs, lock};
 use crate::serving::logins::{self, LoginError, Logins};
 use ringlog_client::client::Client;
 use ringlog_client::client::profile::Login;
+use ringlog_client::client::token::TokenSource;
 use ringlog_client::failure::Failure;
 use ringlog_client::secret;
 use ringlog_machine::config::security::Mechanism;
@@ -26,6 +29,8 @@ pub(super) struct Access {
     tokens: Mutex<Tokens<Arc<Session>>>,
     /// Set with `--login`.
     logins: Option<Logins>,
+    /// Set with `--oidc-issuer`.
+    sso: Option<Sso>,
     /// For the sessions of users who log in.
     registry: Option<RegistryAccess>,
 }
@@ -46,25 +51,46 @@ impl Access {
         let (session, mut tokens) = (Arc::new(Session::new(client, registry)), Tokens::new());
         let inserted = tokens.insert(token, Entry { session, user: None, used_ms: 0, ends_ms: u64::MAX });
         assert!(inserted.is_ok(), "the table was empty");
-        Ok(Access { tokens: Mutex::new(tokens), logins: None, registry: None })
+        Ok(Access { tokens: Mutex::new(tokens), logins: None, sso: None, registry: None })
     }
 
-    /// Fails unless the listener requires SASL, since no other listener can check a password.
+    /// Fails unless the listener requires SASL, since no other listener can check a password. `url` is the start page.
     pub fn with_logins(
         args: &ConsoleArgs,
         registry: Option<RegistryAccess>,
+        url: &str,
     ) -> std::result::Result<Access, Failure> {
         let (settings, mechanisms) = args.connect.security.resolve_without_login()?;
         let logins = Logins::new(&args.connect, &args.serve, &settings, mechanisms)?;
-        Ok(Access { tokens: Mutex::new(Tokens::new()), logins: Some(logins), registry })
+        let sso = Sso::new(&args.sso, url)?;
+        if sso.is_some() && !logins.mechanisms.contains(&Mechanism::OAuthBearer) {
+            return Err(Failure::failed(
+                "single sign-on needs OAUTHBEARER; add it to the listener's sasl.enabled.mechanisms, choose no other \
+                 --sasl-mechanism, and add --tls or -X security.protocol=SASL_PLAINTEXT",
+            ));
+        }
+        Ok(Access { tokens: Mutex::new(Tokens::new()), logins: Some(logins), sso, registry })
     }
 
     pub fn has_logins(&self) -> bool {
         self.logins.is_some()
     }
 
+    /// The mechanisms of the login form. Single sign-on replaces its field for a token.
     pub fn mechanisms(&self) -> Vec<&'static str> {
-        self.logins.iter().flat_map(|logins| &logins.mechanisms).map(|mechanism| mechanism.name()).collect()
+        let all = self.logins.iter().flat_map(|logins| &logins.mechanisms);
+        all.filter(|it| self.sso.is_none() || **it != Mechanism::OAuthBearer).map(|it| it.name()).collect()
+    }
+
+    /// The only URL at which single sign-on works.
+    pub fn sso_url(&self) -> Option<&str> {
+        self.sso.as_ref().map(|sso| sso.url.as_str())
+    }
+
+    pub fn start_sso(&self, address: IpAddr) -> Result<Value> {
+        let sso = self.sso.as_ref();
+        sso.ok_or_else(|| ApiError::not_found("the console has no single sign-on; reload the page"))?
+            .start(address)
     }
 
     pub fn session(&self, token: &str) -> Result<Arc<Session>> {
@@ -88,7 +114,10 @@ impl Access {
     /// Checks the credentials with a broker, and returns the token of a new session.
     pub fn log_in(&self, params: &Params, address: IpAddr) -> Result<String> {
         let logins = self.logins.as_ref().ok_or_else(|| self.no_session())?;
-        let session = Arc::new(Session::new(connect(logins, params, address)?, self.registry.clone()));
+        let session = Arc::new(match self.sso.as_ref().filter(|_| params.0.get("state").is_some()) {
+            Some(sso) => self.finish_sso(sso, logins, params, address)?,
+            None => Session::new(check_form(logins, params, address)?, self.registry.clone()),
+        });
         let (token, user, now_ms) = (secret::random_text(), session.user.clone(), monotonic_ms());
         let entry = Entry { session, user: user.clone(), used_ms: now_ms, ends_ms: now_ms + SESSION_MS_MAX };
         let replaced = lock(&self.tokens).insert(&token, entry);
@@ -98,6 +127,13 @@ impl Access {
         }
         logging::info!(user, %address, "logged in");
         Ok(token)
+    }
+
+    fn finish_sso(&self, sso: &Sso, logins: &Logins, params: &Params, address: IpAddr) -> Result<Session> {
+        let grant = sso.finish(params, address)?;
+        let login = Login::OAuthBearer(TokenSource::Renewed(grant.clone()));
+        let client = connect(logins, login, Some(&grant.user), address, &|| sso::explain_refusal(&grant))?;
+        Ok(Session::new(client, self.registry.clone()).with_grant(grant))
     }
 
     pub fn log_out(&self, session: &Arc<Session>, address: IpAddr) {
@@ -110,22 +146,32 @@ impl Access {
     /// Drops the credentials and connections of expired and revoked sessions.
     pub fn drop_ended_sessions(&self) {
         let _ended = lock(&self.tokens).remove_ended(monotonic_ms(), |session| self.is_revoked(session));
+        self.sso.iter().for_each(Sso::drop_expired_logins);
     }
 }
 
-fn connect(logins: &Logins, params: &Params, address: IpAddr) -> Result<Client> {
+fn check_form(logins: &Logins, params: &Params, address: IpAddr) -> Result<Client> {
     let login = credentials(logins, params)?;
     let user = login.user().filter(|_| login.mechanism() != Mechanism::OAuthBearer);
+    let refusal = if user.is_some() { "wrong user name or password" } else { "the token was refused" };
+    connect(logins, login, user.as_deref(), address, &|| refusal.to_owned())
+}
+
+/// `refusal` returns the message for credentials that a broker refuses.
+fn connect(
+    logins: &Logins,
+    login: Login,
+    user: Option<&str>,
+    address: IpAddr,
+    refusal: &dyn Fn() -> String,
+) -> Result<Client> {
     logins.connect(&[login], address).map_err(|error| {
         if let Some(reason) = error.reason() {
             logging::warn!(user, %address, reason, "login failed");
         }
         match error {
             LoginError::Limited => ApiError::busy(logins::LIMITED),
-            LoginError::Refused(_) if user.is_none() => {
-                ApiError::new(StatusCode::UNAUTHORIZED, "the token was refused")
-            }
-            LoginError::Refused(_) => ApiError::new(StatusCode::UNAUTHORIZED, "wrong user name or password"),
+            LoginError::Refused(_) => ApiError::new(StatusCode::UNAUTHORIZED, refusal()),
             LoginError::Failed(_) => {
                 ApiError::failed("cannot reach the cluster; the console's log has the reason")
             }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use clap::Args;
 
 use super::prefix::{PublicUrl, public_url};
+use super::sso::SsoArgs;
 use crate::serving::{ServeArgs, listen_address};
 use ringlog_client::ConnectArgs;
 use ringlog_client::schema::RegistryArgs;
@@ -38,6 +39,8 @@ pub(crate) struct ConsoleArgs {
     #[command(flatten)]
     pub(super) serve: ServeArgs,
     #[command(flatten)]
+    pub(super) sso: SsoArgs,
+    #[command(flatten)]
     pub(super) registry: RegistryArgs,
     /// Send each user's password or token to the registry, so that it applies that user's ACLs
     #[arg(long, help_heading = "Schema registry options", requires_all = ["login", "schema_registry"],
@@ -60,7 +63,7 @@ impl ConsoleArgs {
         } else if self.url.is_some() && !self.serve.has_tls() && !self.behind_proxy {
             Err("passwords need HTTPS; add --cert and --key, or --behind-proxy")
         } else {
-            Ok(())
+            self.sso.check(self.login)
         }
     }
 }
@@ -82,6 +85,10 @@ mod tests {
             ("--listen :1 --login --url https://a", false),
             ("--url https://a --behind-proxy", false),
             ("--login --sasl-user admin", false),
+            ("--login --oidc-issuer https://i --oidc-client-id c", true),
+            ("--oidc-issuer https://i --oidc-client-id c", false),
+            ("--login --oidc-issuer https://i", false),
+            ("--login --oidc-client-id c", false),
         ] {
             let parsed = Cli::try_parse_from(format!("ringlog console {flags}").split_whitespace());
             let is_valid =

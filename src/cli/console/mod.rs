@@ -7,8 +7,9 @@
 //! | `server` | serves the front end, and checks, runs and logs each API request |
 //! | `browser` | the Host and Origin checks, and the security headers |
 //! | `access` | maps a token to its session; login and logout |
+//! | `sso/` | single sign-on with OpenID Connect |
 //! | `registry` | whose credentials go to the schema registry |
-//! | `tokens` | the table of sessions |
+//! | `tokens` | the table of sessions, and of logins in progress |
 //! | `session`, `params`, `error` | what a route works with |
 //! | `api/` | the routes of the front end, which the build script embeds from `web/` |
 
@@ -22,6 +23,7 @@ mod prefix;
 mod registry;
 mod server;
 mod session;
+mod sso;
 mod tokens;
 
 pub(super) use args::{ConsoleArgs, DEFAULT_ADDRESS};
@@ -46,7 +48,7 @@ pub(super) fn run(args: &ConsoleArgs) -> Result<(), Failure> {
     let site = Site { origin, has_tls: tls.is_some(), is_behind_proxy: args.behind_proxy };
     let (mut url, registry) = (site.url(address, &prefix), registry::RegistryAccess::new(args)?);
     let access = if args.login {
-        Access::with_logins(args, registry)?
+        Access::with_logins(args, registry, &url)?
     } else {
         let token = secret::random_text();
         // Browsers send a fragment neither to the server nor in `Referer`.

@@ -84,7 +84,10 @@ impl Console {
         let params = serde_json::from_slice(body).ok().filter(Value::is_object).map(Params);
         let params = params.ok_or_else(|| ApiError::invalid("the body must be a JSON object"))?;
         let Some(session) = session else {
-            return Ok(json!({"token": self.access.log_in(&params, address)?}));
+            return match name {
+                "login/sso" => self.access.start_sso(address),
+                _ => Ok(json!({"token": self.access.log_in(&params, address)?})),
+            };
         };
         match name {
             "session" => Ok(json!({
@@ -99,7 +102,7 @@ impl Console {
                 self.access.log_out(session, address);
                 Ok(json!({}))
             }
-            _ => match self.run(api::find(name)?, session, &params, address) {
+            _ => match session.renew().and_then(|()| self.run(api::find(name)?, session, &params, address)) {
                 Err(_) if self.access.is_revoked(session) => Err(self.access.no_session()),
                 result => result,
             },
@@ -133,6 +136,7 @@ impl Console {
         if status == StatusCode::UNAUTHORIZED {
             body["login"] = self.access.has_logins().into();
             body["mechanisms"] = self.access.mechanisms().into();
+            body["sso"] = self.access.sso_url().into();
         }
         quote_large_integers(&mut body);
         response(status, "application/json", body.to_string().into())
@@ -183,7 +187,7 @@ async fn route(console: Arc<Console>, logins: Turns, context: Context, request: 
     };
     console.site.check_api_request(&head.headers)?;
     let address = console.site.browser_address(&head.headers, context.peer.ip());
-    let (session, body, turn) = if name == "login" {
+    let (session, body, turn) = if matches!(name.as_str(), "login" | "login/sso") {
         // The body comes first, so that a slow sender does not hold up other logins.
         let body = console.bodies.read(body, SMALL_BYTES_MAX).await.map_err(ApiError::too_large)?;
         (None, body, acquire(&logins.0).await)

@@ -4,9 +4,12 @@ use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 
+use super::error::{ApiError, Result};
 use super::lock;
 use super::registry::RegistryAccess;
+use super::sso::Grant;
 use ringlog_client::client::Client;
+use ringlog_client::client::token::RenewedToken;
 use ringlog_client::schema::Decoder;
 
 /// Clients that stay connected between requests.
@@ -18,6 +21,8 @@ pub(super) struct Session {
     /// Set by `--schema-registry`.
     pub decoder: Option<Arc<Decoder>>,
     pub registry: Option<RegistryAccess>,
+    /// Set by single sign-on.
+    grant: Option<Arc<Grant>>,
     /// Never connects. New clients copy its credentials and broker addresses.
     template: Mutex<Client>,
     idle: Mutex<Vec<Client>>,
@@ -37,10 +42,21 @@ impl Session {
             user: client.profile().login.as_ref().and_then(|login| login.user()),
             decoder: registry.as_ref().map(|access| Arc::clone(&access.decoder)),
             registry,
+            grant: None,
             template: Mutex::new(client.fork()),
             idle: Mutex::new(vec![client]),
             states: Mutex::default(),
         }
+    }
+
+    /// For a client that logs in with the grant's tokens.
+    pub fn with_grant(self, grant: Arc<Grant>) -> Session {
+        Session { user: Some(grant.user.clone()), grant: Some(grant), ..self }
+    }
+
+    /// Renews the access token if that is due. A request may need no broker, and must still notice a refusal.
+    pub fn renew(&self) -> Result<()> {
+        self.grant.iter().try_for_each(|grant| grant.current().map(drop)).map_err(ApiError::failed)
     }
 
     /// A client for one request. It has no cached topics or coordinators.
@@ -67,9 +83,10 @@ impl Session {
         state
     }
 
-    /// Whether a broker has refused the credentials on any connection.
+    /// Whether a broker has refused the credentials on any connection, or the identity provider their renewal.
     pub fn is_refused(&self) -> bool {
         lock(&self.template).profile().is_login_refused()
+            || self.grant.as_ref().is_some_and(|grant| grant.has_ended())
     }
 }
 

@@ -11,7 +11,7 @@ const FAILURES_MAX: usize = 10_000;
 
 /// The failed and unfinished logins of the window, oldest first.
 #[derive(Default)]
-pub(super) struct Attempts(VecDeque<(u64, IpAddr)>);
+pub(crate) struct Attempts(VecDeque<(u64, IpAddr)>);
 
 impl Attempts {
     /// Counts a login as failed in advance, so that parallel logins cannot exceed the limit. Returns whether it may run.
@@ -35,7 +35,7 @@ impl Attempts {
 }
 
 /// An IPv6 host can choose any address of its /64 network.
-fn source(address: IpAddr) -> IpAddr {
+pub(crate) fn source(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),

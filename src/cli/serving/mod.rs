@@ -6,7 +6,7 @@
 //! | `bodies` | the memory of request bodies |
 //! | `logins`, `attempts` | check a user's credentials with a broker; limit failures |
 
-mod attempts;
+pub(crate) mod attempts;
 pub(crate) mod bodies;
 pub(crate) mod headers;
 pub(crate) mod logins;

@@ -4,6 +4,7 @@
 
 mod es512;
 mod redirect;
+pub mod signature;
 
 use crate::logging;
 use base64::Engine;

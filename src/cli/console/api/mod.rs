@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_no_change_logs_a_password() {
-        let mut names = std::collections::BTreeSet::from(["login", "logout", "session"]);
+        let mut names = std::collections::BTreeSet::from(["login", "login/sso", "logout", "session"]);
         for route in TABLE.into_iter().flatten() {
             assert!(names.insert(route.name), "{}", route.name);
             assert!(!route.logged.unwrap_or_default().contains(&"password"), "{}", route.name);

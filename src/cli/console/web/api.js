@@ -9,7 +9,7 @@ export const session = { user: '', login: false, read_only: false, schema_regist
 export class ApiError extends Error {
   /**
    * @param {number} status 0 if there was no response.
-   * @param {{ error: string, login?: boolean, mechanisms?: string[] }} body
+   * @param {{ error: string, login?: boolean, mechanisms?: string[], sso?: string }} body
    */
   constructor(status, body) {
     super(body.error);

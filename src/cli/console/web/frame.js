@@ -1,6 +1,7 @@
 // What surrounds the pages: the sidebar, the theme, and the screens before a session exists.
 
 import { TOKEN_KEY } from './api.js';
+import { startSso } from './sso.js';
 import {
   badge, button, card, empty, field, fill, formValues, get, h, icon, input, notice, select, session, whileBusy,
 } from './ui.js';
@@ -75,11 +76,29 @@ export function showTokenHelp() {
 }
 
 /**
- * @param {string[]} mechanisms The SASL mechanisms of the brokers.
- * @param {boolean} hasExpired
+ * @param {string[]} mechanisms The SASL mechanisms of the form.
+ * @param {string | undefined} sso The start page, if the console has single sign-on.
+ * @param {import('./ui.js').Child} message
  */
-export function showLogin(mechanisms, hasExpired) {
-  const problem = h('div', null, hasExpired && notice('info', 'Your session has ended.'));
+export function showLogin(mechanisms, sso, message) {
+  const problem = h('div', null, message);
+  /** @param {string} text */
+  const report = (text) => fill(problem, notice('bad', text));
+  const onclick = () => whileBusy(ssoButton, () => startSso(sso ?? ''), report);
+  /** @type {HTMLElement} */
+  const ssoButton = h('button', { class: 'button primary', onclick }, 'Log in with single sign-on');
+  const hint = h('p', { class: 'muted' }, `${sso ? 'Or use' : 'Use'} your credentials for the cluster.`);
+  const form = mechanisms.length > 0 && loginForm(mechanisms, !sso, report);
+  showEntry(h('div', { class: 'stack' }, h('h1', null, 'Log in'), problem, sso && ssoButton, form && [hint, form]));
+  if (sso) ssoButton.focus();
+}
+
+/**
+ * @param {string[]} mechanisms
+ * @param {boolean} isPrimary
+ * @param {(message: string) => void} report
+ */
+function loginForm(mechanisms, isPrimary, report) {
   const credentials = h('div', { class: 'stack' });
   const drawCredentials = () => fill(credentials, mechanism.value === 'OAUTHBEARER'
     ? field('Token', input('token', { type: 'password', required: true }))
@@ -90,8 +109,8 @@ export function showLogin(mechanisms, hasExpired) {
   const preferred = mechanisms.find((name) => name.startsWith('SCRAM'));
   const mechanism = select('mechanism', mechanisms, { value: preferred, onchange: drawCredentials });
   drawCredentials();
-  const submit = h('button', { class: 'button primary' }, 'Log in');
-  const form = h('form', { class: 'stack' }, credentials, mechanisms.length > 1 && field('Mechanism', mechanism), problem, submit);
+  const submit = h('button', { class: `button ${isPrimary ? 'primary' : ''}` }, 'Log in');
+  const form = h('form', { class: 'stack' }, credentials, mechanisms.length > 1 && field('Mechanism', mechanism), submit);
   const logIn = async () => {
     localStorage.setItem(TOKEN_KEY, (await get('login', formValues(form))).token);
     // Nothing that a page remembers may reach the next user.
@@ -99,7 +118,7 @@ export function showLogin(mechanisms, hasExpired) {
   };
   form.addEventListener('submit', (event) => {
     event.preventDefault();
-    whileBusy(submit, logIn, (message) => fill(problem, notice('bad', message)));
+    whileBusy(submit, logIn, report);
   });
-  showEntry(h('div', null, h('h1', null, 'Log in'), h('p', { class: 'muted' }, 'Use your credentials for the cluster.')), form);
+  return form;
 }

@@ -11,7 +11,8 @@ import { routes as schemas } from './pages/schemas.js';
 import { routes as security } from './pages/security.js';
 import { routes as topics } from './pages/topics.js';
 import { routes as transactions } from './pages/transactions.js';
-import { ApiError, card, empty, failure, get, link, page, redraw, session } from './ui.js';
+import { finishSso } from './sso.js';
+import { ApiError, card, describe, empty, failure, get, link, notice, page, redraw, session } from './ui.js';
 import { View } from './view.js';
 
 const ROUTES = Object.entries({
@@ -21,6 +22,8 @@ const ROUTES = Object.entries({
 let visit = new AbortController();
 /** @type {ReturnType<typeof showFrame> | null} */
 let frame = null;
+/** Why single sign-on has just failed. */
+let ssoProblem = '';
 
 /**
  * Returns the parameters of a path, or null if it does not match.
@@ -90,10 +93,11 @@ addEventListener('hashchange', () => {
 });
 
 addEventListener('unauthenticated', (event) => {
-  const { login, mechanisms = [] } = /** @type {CustomEvent<ApiError>} */ (event).detail.body;
+  const { login, mechanisms = [], sso } = /** @type {CustomEvent<ApiError>} */ (event).detail.body;
   leave();
   localStorage.removeItem(TOKEN_KEY);
-  if (login) showLogin(mechanisms, frame !== null);
+  const problem = frame ? notice('info', 'Your session has ended.') : ssoProblem && notice('bad', 'Single sign-on failed', ssoProblem);
+  if (login) showLogin(mechanisms, sso, problem);
   else showTokenHelp();
   frame = null;
 });
@@ -111,4 +115,4 @@ addEventListener('keydown', (event) => {
 
 applyTheme();
 takeToken();
-start();
+finishSso().catch((error) => (ssoProblem = describe(error))).then(start);

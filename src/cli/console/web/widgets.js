@@ -201,7 +201,7 @@ export const loading = () => h('div', { class: 'loading', role: 'status', 'aria-
  * The message of an error. A bug is also reported as uncaught, so that the browser tests fail.
  * @param {unknown} error
  */
-function describe(error) {
+export function describe(error) {
   if (error instanceof TypeError || error instanceof ReferenceError) reportError(error);
   return sentence(error instanceof Error ? error.message : String(error));
 }
