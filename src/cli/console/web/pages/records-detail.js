@@ -13,6 +13,7 @@ import { produceDialog } from './records-produce.js';
  * @property {boolean} truncated
  * @property {string | null} schema
  * @property {string} schema_id A number or a GUID, if there is a schema.
+ * @property {string} schema_subject Selects the context of `schema_id`.
  * @property {string | null} error
  */
 
