@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
-use ringlog_machine::security::authorizer::Authorizer;
+use ringlog_machine::security::authorizer::{self, Authorizer, Match};
 use std::collections::HashSet;
 use std::ops::Deref;
 use uuid::Uuid;
@@ -65,10 +65,12 @@ macro_rules! permission {
 }
 pub(super) use permission;
 
-/// Receives the actions that the ACLs deny.
+/// Receives the actions that the ACLs deny, and the ACLs that allow the others.
 pub trait Denials {
-    /// `is_enforced` is false if the action goes ahead because the mode is `log`.
-    fn record(&self, action: Action<'_>, is_enforced: bool);
+    /// `by` is the ACL that denies it, if there is one. `is_enforced` is false if the action goes ahead because the mode is `log`.
+    fn record(&self, action: Action<'_>, by: Option<Match<'_>>, is_enforced: bool);
+
+    fn record_grant(&self, _by: Match<'_>) {}
 }
 
 /// What the sender of one request may do.
@@ -88,24 +90,22 @@ pub struct Checks<'a> {
     pub denials: &'a dyn Denials,
 }
 
-impl Checks<'_> {
+impl<'a> Checks<'a> {
     fn clause(&self, resource_type: ResourceType) -> Permission {
         let clause = self.rule.iter().find(|clause| clause.resource_type == resource_type);
         *clause.expect("the API's rule covers every type of resource that its requests name")
     }
 
-    fn has_on_cluster(&self, permission: Permission) -> bool {
-        permission
-            .or_on_cluster
-            .is_some_and(|operation| self.authorizer.allows(Action::on_cluster(operation)))
+    fn grant_on_cluster(&self, permission: Permission) -> Option<authorizer::Decision<'a>> {
+        Some(self.authorizer.decide(Action::on_cluster(permission.or_on_cluster?))).filter(|it| it.is_allowed)
     }
 
-    fn has(&self, permission: Permission, name: &str) -> bool {
-        self.has_on_cluster(permission) || self.authorizer.allows(permission.on(name))
+    fn decide(&self, permission: Permission, name: &str) -> authorizer::Decision<'a> {
+        self.grant_on_cluster(permission).unwrap_or_else(|| self.authorizer.decide(permission.on(name)))
     }
 
-    fn deny(&self, action: Action<'_>, error: ErrorCode) -> Result<(), ErrorCode> {
-        self.denials.record(action, self.is_enforced);
+    fn deny(&self, action: Action<'_>, by: Option<Match<'_>>, error: ErrorCode) -> Result<(), ErrorCode> {
+        self.denials.record(action, by, self.is_enforced);
         if self.is_enforced { Err(error) } else { Ok(()) }
     }
 }
@@ -149,25 +149,34 @@ impl<'a> Access<'a> {
     pub(super) fn check_any(self, resource_type: ResourceType) -> Result<(), ErrorCode> {
         let Some(checks) = self.0 else { return Ok(()) };
         let clause = checks.clause(resource_type);
-        if checks.has_on_cluster(clause) || checks.authorizer.allows_any(clause.operation, resource_type) {
+        if checks.grant_on_cluster(clause).is_some()
+            || checks.authorizer.allows_any(clause.operation, resource_type)
+        {
             return Ok(());
         }
-        checks.deny(clause.on(WILDCARD), ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+        checks.deny(
+            clause.on(WILDCARD),
+            checks.authorizer.decide(clause.on(WILDCARD)).by,
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        )
     }
 
     /// Checks a permission that only some requests of the API need.
     pub(crate) fn require(self, permission: Permission, name: &str) -> Result<(), ErrorCode> {
-        match self.0 {
-            Some(checks) if !checks.has(permission, name) => {
-                checks.deny(permission.on(name), permission.error())
-            }
-            _ => Ok(()),
+        let Some(checks) = self.0 else { return Ok(()) };
+        let decision = checks.decide(permission, name);
+        if !decision.is_allowed {
+            return checks.deny(permission.on(name), decision.by, permission.error());
         }
+        if let Some(by) = decision.by {
+            checks.denials.record_grant(by);
+        }
+        Ok(())
     }
 
     /// Whether the ACLs themselves satisfy the API's rule for a resource, whatever the mode.
     pub fn is_granted(self, resource_type: ResourceType, name: &str) -> bool {
-        self.0.is_none_or(|checks| checks.has(checks.clause(resource_type), name))
+        self.0.is_none_or(|checks| checks.decide(checks.clause(resource_type), name).is_allowed)
     }
 
     /// Whether a response of the API may list a resource.

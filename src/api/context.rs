@@ -1,7 +1,8 @@
 //! The sender of a request: the session of its connection, and the context that every step of the pipeline receives.
 
 use crate::table::ApiId;
-use std::cell::OnceCell;
+use ringlog_machine::security::Groups;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,12 +14,19 @@ pub struct Session {
     /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
     principal: OnceCell<Principal>,
+    groups: RefCell<Groups>,
+    groups_version: Cell<u64>,
 }
 
 impl Session {
     /// The session of a client that has not authenticated.
     pub fn new(listener: Arc<str>) -> Session {
-        Session { listener, principal: OnceCell::new() }
+        Session {
+            listener,
+            principal: OnceCell::new(),
+            groups: RefCell::default(),
+            groups_version: Cell::new(0),
+        }
     }
 
     /// The session of an anonymous client on the plaintext listener.
@@ -26,10 +34,30 @@ impl Session {
         Session::new("PLAINTEXT".into())
     }
 
-    /// The client's identity. It is fixed before the first request that needs a permission, so decisions may be cached.
+    /// The client's identity. It is fixed before the first request that needs a permission.
     #[inline]
     pub fn principal(&self) -> &Principal {
         self.principal.get().unwrap_or(const { &Principal::ANONYMOUS })
+    }
+
+    /// The groups of the client's latest login.
+    #[inline]
+    pub fn groups(&self) -> Groups {
+        self.groups.borrow().clone()
+    }
+
+    /// Counts the changes of the groups. A cached decision holds only while it stays the same.
+    #[inline]
+    pub fn groups_version(&self) -> u64 {
+        self.groups_version.get()
+    }
+
+    /// Replaces the groups after a login or a re-authentication.
+    pub fn set_groups(&self, groups: Groups) {
+        if *self.groups.borrow() != groups {
+            self.groups.replace(groups);
+            self.groups_version.update(|version| version + 1);
+        }
     }
 
     /// Whether the client has proved an identity.

@@ -1,4 +1,4 @@
-//! CreateAcls (30): validates new ACLs as Kafka does.
+//! CreateAcls (30): validates new ACLs as Kafka does, and refuses a principal that would match no client.
 
 use crate::Api;
 use crate::access::{self, Restricted, Scope, permission};
@@ -13,7 +13,7 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::acl::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use ringlog_machine::security::authorizer::is_valid_range;
-use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX};
+use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, check_principal};
 use serde_json::{Value, json};
 
 /// What Kafka says without an authorizer to who would change ACLs.
@@ -30,8 +30,13 @@ pub fn reply(request: &CreateAclsRequest) -> CreateAclsResponse {
 
 /// Each ACL of the request, or why it is invalid.
 #[doc(hidden)]
-pub fn plan(request: &CreateAclsRequest) -> Vec<Result<Acl, ApiError>> {
-    request.creations.iter().map(|creation| parse(creation).map_err(invalid)).collect()
+pub fn plan(request: &CreateAclsRequest, metadata_level: i16) -> Vec<Result<Acl, ApiError>> {
+    let check = |creation: &AclCreation| {
+        let acl = parse(creation).map_err(invalid)?;
+        check_principal(metadata_level, &acl.principal)?;
+        Ok(acl)
+    };
+    request.creations.iter().map(check).collect()
 }
 
 /// The response with the result of each ACL.
@@ -62,9 +67,6 @@ fn parse(creation: &AclCreation) -> Result<Acl, String> {
     }
     if name.is_empty() {
         return Err("The resource name must not be empty.".to_owned());
-    }
-    if !principal.contains(':') {
-        return Err(format!("Principal `{principal}` has no type. Write it as User:{principal}."));
     }
     if host.contains('/') && !is_valid_range(host) {
         return Err(format!("Host `{host}` is not a valid CIDR range, such as 10.0.0.0/8."));

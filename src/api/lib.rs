@@ -107,6 +107,8 @@ pub mod partitions;
 pub mod quota;
 pub mod remove_raft_voter;
 #[doc(hidden)]
+pub mod roles;
+#[doc(hidden)]
 pub mod sasl;
 #[doc(hidden)]
 pub mod scrub;

@@ -17,12 +17,13 @@ use crate::exchange::{self, Messages, Steps};
 use crate::export::ExportRequest;
 use crate::export_metadata::ExportMetadataRequest;
 use crate::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
+use crate::roles::{AlterRolesRequest, DescribeRolesRequest};
 use crate::scrub::ScrubRequest;
 use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
-use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13};
+use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14};
 use ringlog_machine::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
@@ -49,6 +50,8 @@ pub struct ApiSpec {
     pub ordering: Access,
     /// The permissions that a request can need. Empty for an API that is open to every client.
     pub permissions: &'static [Permission],
+    /// Whether its requests can appear in the audit log.
+    pub is_audited: bool,
     /// For an API that creates or deletes partitions: the first version that can return THROTTLING_QUOTA_EXCEEDED.
     pub refuses_mutations_since: Option<i16>,
     /// Whether the handler's work after its first wait counts against `request_percentage`.
@@ -73,6 +76,7 @@ const fn versions(min: i16, max: i16) -> ApiSpec {
         flexible_since: None,
         ordering: Access::Shared,
         permissions: &[],
+        is_audited: false,
         refuses_mutations_since: None,
         is_handler_timed: true,
         since_level: None,
@@ -135,6 +139,7 @@ impl ApiSpec {
         };
         ApiSpec {
             permissions: R::PERMISSIONS,
+            is_audited: R::AUDIT.is_some(),
             refuses_mutations_since,
             is_handler_timed: R::IS_HANDLER_TIMED,
             ..self
@@ -403,6 +408,10 @@ apis! {
         versions(0, 1).flexible_since(0), "join, stay in or leave a streams group; creates its internal topics";
     89 StreamsGroupDescribe(latest::streams::StreamsGroupDescribeRequest) => streams_groups::describe,
         versions(0, 1).flexible_since(0), "state, topology and members of streams groups";
+    20_013 DescribeRoles(DescribeRolesRequest) => acls::describe_roles,
+        versions(0, 0).since_level(LEVEL_14), "list roles and their members";
+    20_014 AlterRoles(AlterRolesRequest) => acls::alter_roles,
+        versions(0, 0).since_level(LEVEL_14).body_bytes_max(4 << 20).exclusive(), "create, change and delete roles";
 }
 
 /// The slot of the API with this key, if it is served.

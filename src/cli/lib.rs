@@ -28,6 +28,7 @@ mod recover_quorum;
 mod registry;
 mod remote;
 mod restore;
+mod role;
 mod schema;
 mod serving;
 mod start;
@@ -101,6 +102,8 @@ enum Command {
     User(user::UserArgs),
     /// Add, list or remove ACLs; show or set whether they are enforced
     Acl(acl::AclArgs),
+    /// Create, list or delete roles, or change their members
+    Role(role::RoleArgs),
     /// Set, list or remove the quotas of users and client ids
     Quota(quota::QuotaArgs),
     /// Create certificates and settings for a secured cluster
@@ -160,6 +163,7 @@ pub fn run() -> ExitCode {
         Command::Migrate(args) => migrate::run(&args),
         Command::User(args) => user::run(&args),
         Command::Acl(args) => acl::run(&args),
+        Command::Role(args) => role::run(&args),
         Command::Quota(args) => quota::run(&args),
         Command::Tls(args) => tls::run(&args),
         Command::Latency(args) => latency::run(&args),

@@ -82,6 +82,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let store = Some(args.store.open(Access::Read)?);
     let endpoints = Endpoints { store, destination: Some(args.connect.client()?), source: None };
     let restored = transfer::run(&mut restore, endpoints)?;
+    for acl in &restored.skipped_acls {
+        ringlog_client::output::warn(format!("skipped an ACL whose principal matches no client: {acl}"));
+    }
     if args.connect.json {
         print_json(&document(&restored, args.dry_run))
     } else {
@@ -119,6 +122,8 @@ fn document(restored: &Restored, dry_run: bool) -> Value {
         "users": restored.users,
         "quotas": restored.quotas,
         "acls": restored.acls,
+        "roles": restored.roles,
+        "skipped_acls": restored.skipped_acls,
     })
 }
 
@@ -134,6 +139,7 @@ fn print(restored: &Restored, dry_run: bool) -> Result<(), Failure> {
         (restored.groups, "group"),
         (restored.users, "user"),
         (restored.quotas, "quota"),
+        (restored.roles, "role"),
         (restored.acls, "ACL"),
     ];
     let mut counts = vec![counted(topics, "topic")];

@@ -95,11 +95,25 @@ fn mechanism(text: &str) -> Result<ScramHash, String> {
     ScramHash::from_name(text).ok_or_else(|| "use SCRAM-SHA-256 or SCRAM-SHA-512".to_owned())
 }
 
+/// Whether a text starts with something like `User:` or `Group:`. Names such as `spiffe://a` and `CN=a:b` do not.
+pub(super) fn has_principal_type(text: &str) -> bool {
+    text.split_once(':').is_some_and(|(kind, _)| {
+        let is_capitalized = kind.starts_with(|it: char| it.is_ascii_uppercase());
+        (is_capitalized && kind.bytes().all(|it| it.is_ascii_alphabetic()))
+            || ["user", "group", "role"].contains(&kind)
+    })
+}
+
 /// Parses a user name, with or without the prefix of a principal.
 pub(super) fn user_name(text: &str) -> Result<String, String> {
-    match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("the user name is empty".to_owned()),
-        name => Ok(name.to_owned()),
+    match text.strip_prefix("User:") {
+        None if has_principal_type(text) => Err(format!(
+            "`{text}` is not a user, and only a user is accepted here; for a user of that name, write User:{text}"
+        )),
+        name => match name.unwrap_or(text) {
+            "" => Err("the user name is empty".to_owned()),
+            name => Ok(name.to_owned()),
+        },
     }
 }
 

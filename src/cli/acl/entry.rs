@@ -22,12 +22,22 @@ pub struct Entry {
     pub host: String,
 }
 
+/// One of Kafka's names, as the options spell it.
+pub(super) fn spelled(name: &str) -> String {
+    name.to_ascii_lowercase().replace('_', "-")
+}
+
+impl From<Acl> for Entry {
+    fn from(acl: Acl) -> Entry {
+        let Acl { principal, resource_type, name, pattern_type, operation, permission, host } = acl;
+        Entry { principal, resource_type, name, pattern_type, operation, permission, host }
+    }
+}
+
 impl Entry {
     /// `None` if a code is unknown.
     pub(super) fn decode(resource: &DescribeAclsResource, acl: &AclDescription) -> Option<Entry> {
-        let Acl { principal, resource_type, name, pattern_type, operation, permission, host } =
-            acls::decode(resource, acl)?;
-        Some(Entry { principal, resource_type, name, pattern_type, operation, permission, host })
+        acls::decode(resource, acl).map(Entry::from)
     }
 
     /// The inverse of [`Entry::document`].
@@ -57,7 +67,6 @@ impl Entry {
 
     /// One cell for each of [`COLUMNS`], with Kafka's names spelled as in the options.
     pub(super) fn cells(&self) -> Vec<String> {
-        let spelled = |name: &str| name.to_ascii_lowercase().replace('_', "-");
         vec![
             self.principal.clone(),
             spelled(self.permission.name()),

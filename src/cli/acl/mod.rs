@@ -2,9 +2,11 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `effective` | the ACLs that apply to a principal, and the one that decides |
 //! | `entry` | one ACL, as it is sorted and printed |
 //! | `selection` | the options that name ACLs |
 
+mod effective;
 mod entry;
 mod selection;
 
@@ -15,14 +17,16 @@ use serde_json::json;
 
 use entry::COLUMNS;
 pub(super) use entry::Entry;
+use ringlog_api::roles::DescribedRoles;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::{ClientError, Result as ClientResult};
 use ringlog_client::client::{Client, acls, caps, check};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
 use ringlog_client::settings::{self, Resource};
+use ringlog_machine::security::Subject;
 use selection::Selection;
-pub(super) use selection::host;
+pub(super) use selection::{host, principal};
 
 const MODE_SETTING: &str = "ringlog.acl.mode";
 /// The most ACLs in one request.
@@ -34,6 +38,8 @@ Examples:
   ringlog acl add --user bob --consumer --topic orders --group billing
   ringlog acl add --user ci --operation read,write --subject orders- --prefixed
   ringlog acl add --user ops --operation describe,alter --cluster
+  ringlog acl add --principal Role:payments --consumer --topic payments. --group payments. --prefixed
+  ringlog acl list --effective --user alice --member-of eng --topic orders
   ringlog acl remove --user alice --all";
 
 /// Options of `ringlog acl`.
@@ -48,15 +54,19 @@ pub(super) struct AclArgs {
 
 #[derive(Subcommand, Debug)]
 enum AclCommand {
-    /// Add an ACL for each combination of user, resource, operation and host
+    /// Add an ACL for each combination of principal, resource, operation and host
     Add(Selection),
     /// List ACLs; each option narrows the list
     List {
         #[command(flatten)]
         selection: Selection,
-        /// Also list the wildcard and prefixed ACLs that cover these names
+        /// Also list the wildcard and prefixed ACLs that cover these names, and those of a user's roles; show which
+        /// ACL decides
         #[arg(long, conflicts_with = "prefixed")]
         effective: bool,
+        /// A group in the user's token; repeatable
+        #[arg(long, value_name = "GROUP", requires = "effective")]
+        member_of: Vec<String>,
     },
     /// Remove the ACLs that `add` creates with the same options
     Remove {
@@ -82,17 +92,38 @@ pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
     match &args.command {
         AclCommand::Add(selection) => {
             let entries = Vec::from_iter(selection.entries()?);
+            for Entry { principal, .. } in &entries {
+                Subject::parse(principal).map_err(Failure::usage)?;
+            }
             let mut client = connect.client()?;
+            let roles = check_principals(&mut client, &entries)?;
             entries.chunks(BATCH_ACLS).try_for_each(|batch| create(&mut client, batch))?;
+            if let Some(roles) = roles {
+                warn_without_groups_claim(&roles, entries.iter().map(|it| &it.principal));
+            }
             report(connect, Some("added"), &entries)
         }
-        AclCommand::List { selection, effective } => {
-            let all = describe(&mut connect.client()?)?;
-            report(
-                connect,
-                None,
-                &Vec::from_iter(all.into_iter().filter(|it| selection.selects(it, *effective))),
-            )
+        AclCommand::List { selection, effective, member_of } => {
+            if !member_of.is_empty() && !selection.principals().any(|it| it.starts_with("User:")) {
+                return Err(Failure::usage("--member-of needs --user"));
+            }
+            let mut client = connect.client()?;
+            let mut entries = describe(&mut client)?;
+            match (effective, selection.principals().next()) {
+                (true, Some(_)) => {
+                    let groups =
+                        member_of.iter().map(|it| it.strip_prefix("Group:").unwrap_or(it).to_owned());
+                    return effective::run(
+                        &mut client,
+                        &entries,
+                        (selection, &Vec::from_iter(groups)),
+                        connect.json,
+                    );
+                }
+                (true, None) => entries.retain(|it| selection.selects_for_any_principal(it, true)),
+                (false, _) => entries.retain(|it| selection.selects(it)),
+            }
+            report(connect, None, &Vec::from_iter(entries))
         }
         AclCommand::Remove { selection, all, dry_run } => {
             if *all && !selection.is_narrow() {
@@ -104,7 +135,7 @@ pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
             let mut client = connect.client()?;
             let mut entries = Vec::from_iter(describe(&mut client)?);
             entries.retain(|it| {
-                exact.as_ref().map_or_else(|| selection.selects(it, false), |exact| exact.contains(it))
+                exact.as_ref().map_or_else(|| selection.selects(it), |exact| exact.contains(it))
             });
             if !dry_run {
                 entries.chunks(BATCH_ACLS).try_for_each(|batch| delete(&mut client, batch))?;
@@ -166,6 +197,25 @@ pub(super) fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
             what: "an ACL has an unknown operation or resource type".into(),
         })
     })
+}
+
+/// Fails unless the cluster evaluates the groups and roles that these ACLs name: Kafka and earlier releases would store and
+/// ignore them. Returns `None` if they name only users.
+pub(super) fn check_principals(
+    client: &mut Client,
+    entries: &[Entry],
+) -> ClientResult<Option<DescribedRoles>> {
+    let has_others = entries.iter().any(|it| !it.principal.starts_with("User:"));
+    has_others.then(|| client.describe_roles_and_claim()).transpose()
+}
+
+pub(super) fn warn_without_groups_claim<'a>(
+    roles: &DescribedRoles,
+    mut principals: impl Iterator<Item = &'a String>,
+) {
+    if !roles.has_groups_claim && principals.any(|it| it.starts_with("Group:")) {
+        warn("no client is in a group until the brokers have ringlog.oauth.groups.claim.name");
+    }
 }
 
 pub(super) fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {

@@ -1,22 +1,25 @@
 //! The options that name ACLs: which ACLs they stand for, and which existing ones they select.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use clap::Args;
 
 use super::entry::Entry;
-use crate::user::user_name;
+use crate::user::{has_principal_type, user_name};
 use ringlog_client::failure::Failure;
-use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::security::acl::{Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use ringlog_machine::security::authorizer::is_valid_range;
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 #[derive(Args, Debug)]
 pub(super) struct Selection {
     /// User, with or without the User: prefix, or '*' for all; repeatable
-    #[arg(long = "user", visible_alias = "principal", alias = "allow-principal", value_name = "NAME",
-        value_parser = user_name)]
+    #[arg(long = "user", value_name = "NAME", value_parser = user)]
     users: Vec<String>,
+    /// User:NAME, Group:NAME or Role:NAME; repeatable
+    #[arg(long = "principal", alias = "allow-principal", value_name = "NAME", value_parser = principal)]
+    principals: Vec<String>,
     /// Topic, or '*' for all; repeatable
     #[arg(long = "topic", value_name = "NAME")]
     topics: Vec<String>,
@@ -54,6 +57,16 @@ pub(super) struct Selection {
     hosts: Vec<String>,
 }
 
+/// A name with a type stays as it is, and is validated only when an ACL is added. So any stored ACL can be listed and removed.
+fn user(text: &str) -> Result<String, String> {
+    if has_principal_type(text) { Ok(text.to_owned()) } else { Ok(format!("User:{}", user_name(text)?)) }
+}
+
+/// Like `--user`, but the text before a colon is always a type.
+pub fn principal(text: &str) -> Result<String, String> {
+    if text.contains(':') { Ok(text.to_owned()) } else { user(text) }
+}
+
 fn operation(text: &str) -> Result<Operation, String> {
     Operation::from_name(text.trim())
         .ok_or_else(|| format!("`{text}` is not an operation; --help lists them"))
@@ -82,8 +95,8 @@ impl Selection {
     /// Every combination of the users, resources, operations and hosts.
     pub(super) fn entries(&self) -> Result<BTreeSet<Entry>, Failure> {
         let resources = self.resources();
-        if self.users.is_empty() {
-            return Err(Failure::usage("add --user"));
+        if self.principals().next().is_none() {
+            return Err(Failure::usage("add --user or --principal"));
         } else if resources.is_empty() {
             return Err(Failure::usage("add --topic, --group, --transactional-id, --subject or --cluster"));
         } else if self.operations.is_empty() && !self.producer && !self.consumer {
@@ -103,10 +116,10 @@ impl Selection {
                     "`{name}` would match only that exact text; for a prefix, leave out the * and add --prefixed"
                 )));
             }
-            for (user, host) in self.users.iter().flat_map(|user| hosts.iter().map(move |host| (user, host)))
+            for (user, host) in self.principals().flat_map(|user| hosts.iter().map(move |host| (user, host)))
             {
                 entries.extend(operations.iter().map(|operation| Entry {
-                    principal: format!("User:{user}"),
+                    principal: user.clone(),
                     resource_type,
                     name: name.to_owned(),
                     pattern_type: self.pattern_of(resource_type, name),
@@ -121,15 +134,47 @@ impl Selection {
 
     /// Whether it names a user or a resource.
     pub(super) fn is_narrow(&self) -> bool {
-        !self.users.is_empty() || !self.resources().is_empty()
+        self.principals().next().is_some() || !self.resources().is_empty()
     }
 
-    /// Whether `entry` agrees with every option that is given. `is_effective` also accepts wildcards and prefixes that
-    /// cover a name.
-    pub(super) fn selects(&self, entry: &Entry, is_effective: bool) -> bool {
+    pub(super) fn principals(&self) -> impl Iterator<Item = &String> {
+        self.users.iter().chain(&self.principals)
+    }
+
+    /// The first host that is a single address.
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.hosts.iter().find_map(|host| host.parse().ok())
+    }
+
+    /// The actions that the options name. `entries` supply the resources and operations that they leave out.
+    pub(super) fn actions<'a>(
+        &'a self,
+        entries: &'a [Entry],
+    ) -> BTreeSet<(ResourceType, &'a str, Operation)> {
+        let mut resources = BTreeSet::from_iter(self.resources());
+        if resources.is_empty() {
+            resources.extend(entries.iter().map(|it| (it.resource_type, it.name.as_str())));
+        }
+        let (acls, mut actions) = (Acls::from_iter(entries.iter().map(Entry::acl)), BTreeSet::new());
+        for (resource_type, name) in resources {
+            let mut operations = self.operations_on(resource_type, name);
+            if operations.is_empty() {
+                operations.extend(acls.matching(resource_type, name).map(|acl| acl.operation));
+            }
+            actions.extend(operations.into_iter().map(|operation| (resource_type, name, operation)));
+        }
+        actions
+    }
+
+    /// Whether `entry` agrees with every option that is given.
+    pub(super) fn selects(&self, entry: &Entry) -> bool {
+        (self.principals().next().is_none() || self.principals().any(|it| *it == entry.principal))
+            && self.selects_for_any_principal(entry, false)
+    }
+
+    /// The same without the principals. `is_effective` also accepts wildcards and prefixes that cover a name.
+    pub(super) fn selects_for_any_principal(&self, entry: &Entry, is_effective: bool) -> bool {
         let covers = |stored: &str, name: &str| stored == name || (is_effective && stored == "*");
-        let has_user =
-            |user: &String| entry.principal.strip_prefix("User:").is_some_and(|stored| covers(stored, user));
         let has_resource = |(resource_type, name): &(ResourceType, &str)| {
             let is_prefix = entry.pattern_type == PatternType::Prefixed;
             *resource_type == entry.resource_type
@@ -147,9 +192,8 @@ impl Selection {
             *wanted == entry.operation || (is_effective && entry.operation == Operation::All)
         };
         let names_operations = self.producer || self.consumer || !self.operations.is_empty();
-        (self.users.is_empty() || self.users.iter().any(has_user))
-            && (resources.iter().any(has_resource)
-                || (resources.is_empty() && (!self.prefixed || entry.pattern_type == PatternType::Prefixed)))
+        (resources.iter().any(has_resource)
+            || (resources.is_empty() && (!self.prefixed || entry.pattern_type == PatternType::Prefixed)))
             && (!names_operations || operations.iter().any(has_operation))
             && (!self.deny || entry.permission == Permission::Deny)
             && (self.hosts.is_empty() || self.hosts.iter().any(|host| covers(&entry.host, host)))
@@ -234,17 +278,14 @@ mod tests {
 
     #[test]
     fn only_an_effective_filter_follows_wildcards_and_prefixes() {
-        for stored in ["--user * --topic orders", "--user a --topic *", "--user a --topic ord --prefixed"] {
+        for stored in ["--user a --topic *", "--user a --topic ord --prefixed"] {
             let entry =
                 selection(&format!("{stored} --operation read")).entries().unwrap().pop_first().unwrap();
             let filter = selection("--user a --topic orders");
-            assert!(filter.selects(&entry, true) && !filter.selects(&entry, false), "{stored}");
-            assert!(
-                selection(stored).selects(&entry, false) && selection("").selects(&entry, false),
-                "{stored}"
-            );
+            assert!(filter.selects_for_any_principal(&entry, true) && !filter.selects(&entry), "{stored}");
+            assert!(selection(stored).selects(&entry) && selection("").selects(&entry), "{stored}");
             for other in ["--group orders", "--deny", "--operation write"] {
-                assert!(!selection(other).selects(&entry, true), "{stored}: {other}");
+                assert!(!selection(other).selects_for_any_principal(&entry, true), "{stored}: {other}");
             }
         }
     }

@@ -53,6 +53,11 @@ impl ClientError {
         }
     }
 
+    /// Whether the broker lacks the API, or the cluster's metadata level is too low for it.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, ClientError::Unsupported { .. }) || self.code() == Some(ErrorCode::UNSUPPORTED_VERSION)
+    }
+
     /// Whether the same request may succeed a moment later, perhaps at another broker.
     pub fn is_retriable(&self) -> bool {
         match self {

@@ -2,7 +2,7 @@
 //! tries again what a moment's wait may cure. Threads rather than async, because a command has one thing to do.
 
 pub mod acls;
-mod balance;
+mod admin;
 pub mod codec;
 pub mod connection;
 mod diagnosis;

@@ -1,4 +1,4 @@
-//! Kafka's requests for settings, ACLs and quotas.
+//! Kafka's requests for settings, ACLs and quotas, and Ringlog's for roles.
 
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -12,10 +12,12 @@ use super::cluster::{in_order, item, malformed};
 use crate::client::error::Result;
 use crate::client::{Client, acls, caps, check, wire_text};
 use crate::settings::{GROUP, alterable};
+use ringlog_api::roles::AlterRolesRequest;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::quota::{Entity, QuotaKey};
 use ringlog_machine::security::request::QuotaChange;
+use ringlog_machine::security::role::RoleChange;
 use ringlog_transfer::transfer::Reply;
 use ringlog_transfer::transfer::kafka::{ConfigChanges, ConfigEntry, Resource};
 
@@ -97,6 +99,10 @@ pub(super) fn delete_acls(client: &mut Client, acls: Vec<Acl>) -> Result<Reply> 
         result.matching_acls.iter().try_for_each(|it| item(it.error_code, it.error_message.as_ref()))
     });
     altered(request.filters.len(), results.collect())
+}
+
+pub(super) fn alter_roles(client: &mut Client, changes: Vec<RoleChange>) -> Result<Reply> {
+    client.call_roles(&AlterRolesRequest(changes), "roles", |it| it.0).map(|()| Reply::Altered(Vec::new()))
 }
 
 pub(super) fn describe_quotas(client: &mut Client) -> Result<Reply> {

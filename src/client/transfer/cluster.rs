@@ -80,6 +80,7 @@ fn execute(client: &mut Client, request: Request) -> Result<Reply> {
         Request::DescribeAcls => admin::describe_acls(client),
         Request::CreateAcls(acls) => admin::create_acls(client, acls),
         Request::DeleteAcls(acls) => admin::delete_acls(client, acls),
+        Request::AlterRoles(changes) => admin::alter_roles(client, changes),
         Request::DescribeQuotas => admin::describe_quotas(client),
         Request::AlterQuotas(changes) => admin::alter_quotas(client, &changes),
     }

@@ -31,6 +31,7 @@ impl Metadata {
             topic_defaults: topic_defaults(image.layers(node, file)),
             group_settings: groups.cold_collect(),
             acls: image.acls().iter().cloned().collect(),
+            roles: image.acls().roles().to_members(),
             quotas: quotas.collect(),
             credentials: credentials.collect(),
         }

@@ -4,6 +4,7 @@ use crate::config::Settings;
 use crate::error::ErrorCode;
 use crate::security::acl::Acl;
 use crate::security::request::{CredentialChange, QuotaChange};
+use crate::security::role::Members;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
@@ -141,6 +142,8 @@ pub struct Metadata {
     pub topic_defaults: Settings,
     pub group_settings: BTreeMap<String, Settings>,
     pub acls: Vec<Acl>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: Members,
     pub quotas: Vec<QuotaChange>,
     /// By user.
     pub credentials: Vec<CredentialChange>,

@@ -4,9 +4,9 @@ use super::streams::StreamsHeartbeat;
 use super::{GroupType, Partitions};
 use crate::config::security::AclConfig;
 use crate::metadata::Image;
-use crate::security::Principal;
 use crate::security::acl::{Operation, ResourceType};
 use crate::security::authorizer::{Action, Authorizer};
+use crate::security::{Groups, Principal};
 use core::net::IpAddr;
 
 /// The member epoch that joins a group.
@@ -47,6 +47,7 @@ pub struct Heartbeat {
 pub struct Rights {
     pub config: AclConfig,
     pub principal: Principal,
+    pub groups: Groups,
     pub host: IpAddr,
 }
 
@@ -54,7 +55,9 @@ impl Rights {
     pub(super) fn may_describe(&self, image: &Image, topic: &str) -> bool {
         let action =
             Action { operation: Operation::Describe, resource_type: ResourceType::Topic, name: topic };
-        Authorizer::new(image.acls(), &self.config, &self.principal, self.host).allows(action)
+        Authorizer::new(image.acls(), &self.config, &self.principal, self.host)
+            .with_groups(&self.groups)
+            .allows(action)
     }
 }
 

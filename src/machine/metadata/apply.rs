@@ -110,6 +110,7 @@ impl Image {
             }
             Record::TargetFactor { topic, factor } => self.balancing.set_factor(*topic, *factor),
             Record::Acl { acl, exists } => self.security.set_acl(acl, *exists),
+            Record::Role { role, member, exists } => self.security.set_role(role, member.as_deref(), *exists),
             Record::Credential { user, hash, credential } => {
                 self.security.set_credential(user, *hash, credential.as_ref())
             }

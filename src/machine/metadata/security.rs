@@ -1,8 +1,9 @@
-//! ACLs, SCRAM credentials and quotas in the image and in the metadata log. They need metadata level 6.
+//! ACLs, SCRAM credentials and quotas in the image and in the metadata log. They need metadata level 6,
+//! and roles need level 14.
 //!
 //! The ACL mode is the ordinary cluster setting `ringlog.acl.mode`.
 
-use super::features::{LEVEL_6, METADATA_LEVEL};
+use super::features::{LEVEL_6, LEVEL_14, METADATA_LEVEL};
 use super::image::Image;
 use super::record::Record;
 use crate::security::acl::{Acl, AclMode, Acls};
@@ -39,6 +40,11 @@ pub(crate) fn acl_record(acl: &Acl, exists: bool) -> Record {
     Record::Acl { acl: acl.clone(), exists }
 }
 
+/// Creates or deletes a role, or adds or removes one of its members.
+pub(crate) fn role_record(role: &str, member: Option<&str>, exists: bool) -> Record {
+    Record::Role { role: role.to_owned(), member: member.map(str::to_owned), exists }
+}
+
 /// Sets or deletes a credential.
 pub(crate) fn credential_record(user: &str, hash: ScramHash, credential: Option<&Credential>) -> Record {
     Record::Credential { user: user.to_owned(), hash, credential: credential.cloned() }
@@ -60,6 +66,10 @@ impl SecurityState {
         if exists { acls.insert(acl.clone()) } else { acls.remove(acl) }
     }
 
+    pub(super) fn set_role(&mut self, role: &str, member: Option<&str>, exists: bool) {
+        Arc::make_mut(&mut self.acls).roles_mut().set(role, member, exists);
+    }
+
     pub(super) fn set_credential(&mut self, user: &str, hash: ScramHash, credential: Option<&Credential>) {
         Arc::make_mut(&mut self.credentials).set(user, hash, credential.cloned());
     }
@@ -77,6 +87,10 @@ impl SecurityState {
         records.extend(self.login_secret.as_ref().map(secret_record));
         records
             .extend(self.credentials.iter().map(|(user, hash, it)| credential_record(user, hash, Some(it))));
+        for (role, members) in self.acls.roles().to_members() {
+            records.push(role_record(&role, None, true));
+            records.extend(members.iter().map(|member| role_record(&role, Some(member), true)));
+        }
         records.extend(self.acls.iter().map(|acl| acl_record(acl, true)));
         for (entity, values) in self.quotas.iter() {
             records.extend(values.into_iter().map(|(key, value)| quota_record(&entity, key, Some(value))));
@@ -85,7 +99,7 @@ impl SecurityState {
 }
 
 impl Image {
-    /// The ACLs. The pointer stays the same from image to image while they do not change.
+    /// The ACLs and roles. The pointer stays the same from image to image while they do not change.
     #[doc(hidden)]
     #[must_use]
     pub fn acls(&self) -> &Arc<Acls> {
@@ -176,6 +190,7 @@ impl Image {
     pub(super) fn check_security(&self) {
         let SecurityState { acls, credentials, login_secret, .. } = &self.security;
         assert_eq!(acls.len(), acls.iter().count(), "the count of ACLs is correct");
+        assert!(self.metadata_level() >= LEVEL_14 || acls.roles().counts().0 == 0, "roles need level 14");
         assert!(credentials.is_empty() || login_secret.is_some(), "the first credential brings the secret");
         assert!(self.has_security() || self.security == SecurityState::default(), "it needs level 6");
     }

@@ -1,5 +1,6 @@
 //! Access control lists as the metadata stores them, with Kafka's wire codes and names.
 
+use super::role::Roles;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -158,7 +159,7 @@ pub struct Acl {
     pub pattern_type: PatternType,
     /// A resource name, a prefix, or the literal [`WILDCARD`].
     pub name: String,
-    /// `TYPE:NAME`, such as `User:alice` or `User:*`.
+    /// `TYPE:NAME`, such as `User:alice`, `User:*`, `Group:eng` or `Role:ops`.
     pub principal: String,
     /// A client address, a CIDR range or [`WILDCARD`].
     pub host: String,
@@ -176,6 +177,16 @@ impl Acl {
             PatternType::Literal => self.name == name || self.name == WILDCARD,
             PatternType::Prefixed => name.starts_with(&self.name),
         }
+    }
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Acl { resource_type, pattern_type, name, principal, host, operation, permission } = self;
+        write!(
+            f,
+            "{permission} {principal} {operation} on {pattern_type} {resource_type} `{name}` from host {host}"
+        )
     }
 }
 
@@ -254,11 +265,13 @@ impl Patterns {
     }
 }
 
-/// A set of ACLs, indexed by resource.
+/// A set of ACLs, indexed by resource, and the roles that they can name. Both are one value, so that a cache of decisions
+/// has only one pointer to compare.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
     by_type: [Patterns; ResourceType::ALL.len()],
     len: usize,
+    roles: Arc<Roles>,
 }
 
 fn slot(resource_type: ResourceType) -> usize {
@@ -307,6 +320,16 @@ impl Acls {
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
         self.by_type[slot(acl.resource_type)].covering(&acl.name).any(|set| set.contains(acl))
+    }
+
+    #[doc(hidden)]
+    pub fn roles(&self) -> &Roles {
+        &self.roles
+    }
+
+    #[doc(hidden)]
+    pub fn roles_mut(&mut self) -> &mut Roles {
+        Arc::make_mut(&mut self.roles)
     }
 
     /// Adds an ACL, unless it is in the set.

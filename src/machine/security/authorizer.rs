@@ -1,6 +1,7 @@
 //! Whether the ACLs allow an action. The semantics are those of Kafka's `StandardAuthorizer`.
 //!
-//! The first line that applies decides:
+//! An ACL applies to a client if it names the user, `User:*`, one of the client's groups, or a role that contains the user or
+//! one of those groups. The first line that applies decides:
 //!
 //! | case | result |
 //! |---|---|
@@ -10,8 +11,8 @@
 //! | the resource has no ACL, for any principal or operation | `allow.everyone.if.no.acl.found` |
 //! | otherwise | denied |
 
-use super::Principal;
 use super::acl::{Acl, Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use super::{Groups, Principal, Subject};
 use crate::config::security::AclConfig;
 use core::net::IpAddr;
 use std::fmt;
@@ -36,6 +37,22 @@ impl fmt::Display for Action<'_> {
     }
 }
 
+/// An ACL that applies to a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Match<'a> {
+    pub acl: &'a Acl,
+    /// If the ACL names a role: the member through which the client has it.
+    pub member: Option<Subject<'a>>,
+}
+
+/// Whether an action is allowed, and why.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Decision<'a> {
+    pub is_allowed: bool,
+    /// `None` for a super user, and if no ACL applies.
+    pub by: Option<Match<'a>>,
+}
+
 /// The ACLs as they apply to one client.
 #[derive(Clone, Copy)]
 pub struct Authorizer<'a> {
@@ -43,6 +60,7 @@ pub struct Authorizer<'a> {
     allows_without_acl: bool,
     is_super_user: bool,
     user: &'a str,
+    groups: &'a Groups,
     host: IpAddr,
 }
 
@@ -54,26 +72,40 @@ impl<'a> Authorizer<'a> {
             allows_without_acl: config.allows_without_acl,
             is_super_user: config.super_users.iter().any(|name| name == user),
             user,
+            groups: const { &Groups::NONE },
             // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
             host: host.to_canonical(),
         }
     }
 
+    #[must_use]
+    pub fn with_groups(self, groups: &'a Groups) -> Self {
+        Authorizer { groups, ..self }
+    }
+
     pub fn allows(&self, action: Action<'_>) -> bool {
+        self.decide(action).is_allowed
+    }
+
+    pub fn decide(&self, action: Action<'_>) -> Decision<'a> {
         if self.is_super_user {
-            return true;
+            return Decision { is_allowed: true, by: None };
         }
-        let (mut has_acls, mut is_allowed) = (false, false);
+        let (mut has_acls, mut allowed_by) = (false, None);
         for acl in self.acls.matching(action.resource_type, action.name) {
             has_acls = true;
-            if covers(acl, action.operation) && self.is_subject_of(acl) {
-                if acl.permission == Permission::Deny {
-                    return false;
+            let denies = acl.permission == Permission::Deny;
+            if (denies || allowed_by.is_none()) && covers(acl, action.operation) {
+                match self.match_of(acl) {
+                    by @ Some(_) if denies => return Decision { is_allowed: false, by },
+                    by => allowed_by = allowed_by.or(by),
                 }
-                is_allowed = true;
             }
         }
-        if has_acls { is_allowed } else { self.allows_without_acl }
+        Decision {
+            is_allowed: if has_acls { allowed_by.is_some() } else { self.allows_without_acl },
+            by: allowed_by,
+        }
     }
 
     /// Whether the operation is allowed on at least one resource of the type, which need not exist.
@@ -82,7 +114,7 @@ impl<'a> Authorizer<'a> {
         if self.allows(Action { operation, resource_type, name: "" }) {
             return true;
         }
-        let applies = |acl: &Acl| covers(acl, operation) && self.is_subject_of(acl);
+        let applies = |acl: &'a Acl| covers(acl, operation) && self.match_of(acl).is_some();
         let is_overridden = |allow: &Acl| {
             self.acls.matching(resource_type, &allow.name).any(|deny| {
                 // Denying one name leaves the other names of an allowed prefix.
@@ -96,9 +128,22 @@ impl<'a> Authorizer<'a> {
         acls.any(|acl| acl.permission == Permission::Allow && applies(acl) && !is_overridden(acl))
     }
 
-    fn is_subject_of(&self, acl: &Acl) -> bool {
-        let user = acl.principal.strip_prefix("User:");
-        user.is_some_and(|user| user == self.user || user == WILDCARD) && host_matches(&acl.host, self.host)
+    fn match_of(&self, acl: &'a Acl) -> Option<Match<'a>> {
+        self.match_principal(acl).filter(|_| host_matches(&acl.host, self.host))
+    }
+
+    /// Whether an ACL names one of the client's principals, whatever its host.
+    pub fn match_principal(&self, acl: &'a Acl) -> Option<Match<'a>> {
+        let direct = |is_named: bool| is_named.then_some(Match { acl, member: None });
+        match Subject::of(&acl.principal)? {
+            Subject::Everyone => direct(true),
+            Subject::User(name) => direct(name == self.user),
+            Subject::Group(name) => direct(self.groups.names().contains(name)),
+            Subject::Role(name) => {
+                let member = self.acls.roles().membership(name, self.user, self.groups)?;
+                Some(Match { acl, member: Some(member) })
+            }
+        }
     }
 }
 
@@ -225,6 +270,50 @@ mod tests {
         ] {
             let acls = [Acl { principal: principal.into(), ..acl(Allow, Read, "t") }];
             assert_eq!(alice_may(&acls, Read, "t"), matches, "{principal}");
+        }
+    }
+
+    /// The ACL's principal and the role's member that decide whether a client may read `t`.
+    fn explain(acls: &[(Permission, &str)], user: &str, groups: &[&str]) -> (bool, String) {
+        let of = |(permission, principal): &(Permission, &str)| Acl {
+            principal: (*principal).into(),
+            ..acl(*permission, Read, "t")
+        };
+        let mut acls: Acls = acls.iter().map(of).collect();
+        for member in [None, Some("User:alice"), Some("Group:/eng")] {
+            acls.roles_mut().set("ops", member, true);
+        }
+        let (user, groups) =
+            (Principal::user(user), Groups::new(groups.iter().map(|it| it.to_string()).collect()));
+        let authorizer =
+            Authorizer::new(&acls, &config(false), &user, [10, 0, 0, 1].into()).with_groups(&groups);
+        let Decision { is_allowed, by } =
+            authorizer.decide(Action { operation: Read, resource_type: ResourceType::Topic, name: "t" });
+        assert_eq!(authorizer.allows_any(Read, ResourceType::Topic), is_allowed);
+        let member = by.and_then(|it| it.member).map(|it| format!(" {it}")).unwrap_or_default();
+        (is_allowed, by.map(|it| format!("{}{member}", it.acl.principal)).unwrap_or_default())
+    }
+
+    #[test]
+    fn a_denial_for_any_principal_of_a_client_wins() {
+        let principals = [("User:bob", ""), ("User:*", ""), ("Group:/eng", ""), ("Role:ops", " Group:/eng")];
+        for (first, member) in principals {
+            let by = format!("{first}{member}");
+            assert_eq!(explain(&[(Allow, first)], "bob", &["a", "/eng"]), (true, by.clone()));
+            for (second, _) in principals {
+                assert_eq!(explain(&[(Deny, first), (Allow, second)], "bob", &["/eng"]), (false, by.clone()));
+            }
+        }
+        assert_eq!(explain(&[(Allow, "Role:ops")], "alice", &[]), (true, "Role:ops User:alice".into()));
+    }
+
+    #[test]
+    fn a_name_never_passes_for_another_type() {
+        let acls =
+            ["Role:ops", "Group:/eng", "Role:*", "Group:*", "Role:gone", "Team:ops"].map(|it| (Allow, it));
+        for user in ["ops", "Role:ops", "/eng", "Group:/eng", "*", "User:alice"] {
+            let groups = ["alice", "User:alice", "ops", "Role:ops", "Group:/eng", "*", "gone"];
+            assert_eq!(explain(&acls, user, &groups), (false, String::new()), "{user}");
         }
     }
 

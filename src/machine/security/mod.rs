@@ -2,8 +2,9 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `principal`, `secret` | the identity of a client; text that is never printed |
+//! | `principal`, `secret` | the identity and groups of a client, and the principals of ACLs; text that is never printed |
 //! | `acl`, `credential`, `quota` | ACLs, SCRAM credentials and quotas as the metadata stores them |
+//! | `role` | roles and their members |
 //! | `request` | the changes to them that the active controller decides |
 //! | `authorizer` | whether the ACLs allow an action |
 //! | `sasl`, `scram` | the SASL exchange of one connection; SCRAM's messages and keys |
@@ -22,10 +23,14 @@ pub mod overrides;
 mod principal;
 pub mod quota;
 pub mod request;
+#[doc(hidden)]
+pub mod role;
 pub mod sasl;
 pub mod scram;
 mod secret;
 pub mod throttle;
 
 pub use principal::Principal;
+#[doc(hidden)]
+pub use principal::{Groups, Subject};
 pub use secret::Secret;

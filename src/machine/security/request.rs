@@ -1,21 +1,29 @@
-//! Changes to ACLs, credentials and quotas, and how the active controller decides them.
+//! Changes to ACLs, roles, credentials and quotas, and how the active controller decides them.
 //!
 //! The broker that receives a request validates each item. The controller checks only what depends on the image. All
 //! records of a request are in one entry of the metadata log.
 
+use super::Subject;
 use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
+use super::role::RoleChange;
 use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
 use crate::levels::{LEVEL_14, METADATA_LEVEL};
-use crate::metadata::security::{acl_record, credential_record, quota_record, secret_record};
+use crate::metadata::security::{acl_record, credential_record, quota_record, role_record, secret_record};
 use crate::metadata::{ApiError, Image, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The most ACLs in a cluster.
 const ACLS_MAX: usize = 100_000;
+/// The most roles in a cluster.
+const ROLES_MAX: usize = 10_000;
+/// The most members of all roles together.
+const MEMBERS_MAX: usize = 100_000;
+/// The most roles and members that one request names.
+const ROLE_ITEMS_PER_REQUEST_MAX: usize = 10_000;
 /// The most SCRAM users in a cluster.
 const USERS_MAX: usize = 20_000;
 /// The most quota values in a cluster.
@@ -83,6 +91,9 @@ pub enum Request {
         /// Store the mode `enforce`, unless a mode is stored.
         enforces: bool,
     },
+    /// Changes roles, in order: all changes or none. It has one result.
+    #[doc(hidden)]
+    AlterRoles(Vec<RoleChange>),
 }
 
 /// The result of one item of a request. The ACLs are those that a filter has deleted; other items have none.
@@ -108,6 +119,7 @@ pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response
     let response = match request {
         Request::CreateAcls(acls) => create_acls(image, acls, &mut records)?,
         Request::DeleteAcls(filters) => delete_acls(image, filters, &mut records)?,
+        Request::AlterRoles(changes) => alter_roles(image, changes, &mut records)?,
         Request::AlterQuotas { changes, validate_only } => {
             let response = alter_quotas(image, changes, &mut records)?;
             records.retain(|_| !validate_only);
@@ -137,14 +149,40 @@ pub fn check_level(image: &Image) -> Result<(), ApiError> {
 /// Refuses a quota by IP address below metadata level 14. The broker that receives the request must check this too,
 /// because an older controller cannot decode the change.
 pub fn check_quota_level(level: i16, entity: &Entity) -> Result<(), ApiError> {
-    if !entity.is_ip() || level >= LEVEL_14 {
+    if entity.is_ip() { check_level_14(level, "Quotas by IP address") } else { Ok(()) }
+}
+
+/// Refuses roles, and ACLs for roles or groups, below metadata level 14: an older broker would ignore such a denial. The
+/// broker that receives the request must check this too, because an older controller does not.
+#[doc(hidden)]
+pub fn check_role_level(level: i16) -> Result<(), ApiError> {
+    check_level_14(level, "Roles and groups")
+}
+
+fn check_level_14(level: i16, what: &str) -> Result<(), ApiError> {
+    if level >= LEVEL_14 {
         return Ok(());
     }
     let message = format!(
-        "Quotas by IP address need {METADATA_LEVEL} {LEVEL_14}, but the cluster is at level {level}. Upgrade all brokers, \
+        "{what} need {METADATA_LEVEL} {LEVEL_14}, but the cluster is at level {level}. Upgrade all brokers, \
          then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_14}`; after that the cluster cannot be rolled back."
     );
     Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
+}
+
+/// Refuses the principal of a new ACL unless every broker evaluates it.
+#[doc(hidden)]
+pub fn check_principal(level: i16, principal: &str) -> Result<Subject<'_>, ApiError> {
+    let subject = Subject::parse(principal).map_err(|why| ApiError::new(ErrorCode::INVALID_REQUEST, why))?;
+    if matches!(subject, Subject::Group(_) | Subject::Role(_)) {
+        check_role_level(level)?;
+    }
+    Ok(subject)
+}
+
+fn unknown_role(role: &str) -> ApiError {
+    let message = format!("Role {role} does not exist. Create it with `ringlog role create {role}`.");
+    ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, message)
 }
 
 /// The error for a request that has to be split.
@@ -165,10 +203,64 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     if acls.len() > ACLS_PER_REQUEST_MAX {
         return Err(too_large());
     }
-    let new: BTreeSet<&Acl> = acls.iter().filter(|acl| !image.acls().contains(acl)).cold_collect();
+    let check = |acl: &Acl| match check_principal(image.metadata_level(), &acl.principal)? {
+        Subject::Role(role) if !image.acls().roles().contains(role, None) => Err(unknown_role(role)),
+        _ => Ok(Vec::new()),
+    };
+    let response: Response = acls.iter().map(check).collect();
+    let valid = acls.iter().zip(&response).filter_map(|(acl, result)| result.is_ok().then_some(acl));
+    let new: BTreeSet<&Acl> = valid.filter(|acl| !image.acls().contains(acl)).cold_collect();
     check_count("ACLs", image.acls().len() + new.len(), ACLS_MAX)?;
     records.extend(new.into_iter().map(|acl| acl_record(acl, true)));
-    Ok(vec![Ok(Vec::new()); acls.len()])
+    Ok(response)
+}
+
+fn alter_roles(
+    image: &Image,
+    changes: &[RoleChange],
+    records: &mut Vec<Record>,
+) -> Result<Response, ApiError> {
+    check_role_level(image.metadata_level())?;
+    if changes.iter().map(|change| 1 + change.parts().2.len()).sum::<usize>() > ROLE_ITEMS_PER_REQUEST_MAX {
+        return Err(too_large());
+    }
+    let (mut roles, mut deleted) = (image.acls().roles().clone(), BTreeSet::new());
+    for change in changes {
+        change.check().map_err(|why| ApiError::new(ErrorCode::INVALID_REQUEST, why))?;
+        let (_, role, members) = change.parts();
+        let mut steps: Vec<Option<&str>> = members.iter().map(|it| Some(it.as_str())).collect();
+        match change {
+            RoleChange::Create { .. } => steps.insert(0, None),
+            RoleChange::Delete { .. } => {
+                steps.push(None);
+                deleted.extend(roles.contains(role, None).then_some(role));
+            }
+            _ if !roles.contains(role, None) => return Err(unknown_role(role)),
+            _ => {}
+        }
+        let exists = matches!(change, RoleChange::Create { .. } | RoleChange::Add { .. });
+        for member in steps {
+            if roles.contains(role, member) != exists {
+                roles.set(role, member, exists);
+                records.push(role_record(role, member, exists));
+            }
+        }
+    }
+    // Otherwise a denial would end unnoticed, and a later role of that name would inherit the grants.
+    let is_orphaned =
+        |acl: &&Acl| matches!(Subject::of(&acl.principal), Some(Subject::Role(it)) if deleted.contains(it));
+    if !deleted.is_empty()
+        && let Some(Acl { principal, .. }) = image.acls().iter().find(is_orphaned)
+    {
+        let message = format!(
+            "ACLs name {principal}. Remove them first: `ringlog acl remove --principal {principal} --all`."
+        );
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    }
+    let (count, members) = roles.counts();
+    check_count("roles", count, ROLES_MAX)?;
+    check_count("members of roles", members, MEMBERS_MAX)?;
+    Ok(vec![Ok(Vec::new())])
 }
 
 /// As in Kafka, every filter sees the ACLs as they were before the request.
@@ -321,6 +413,80 @@ mod tests {
         assert!(image.acls().is_empty());
     }
 
+    fn acl_of(principal: &str) -> Acl {
+        Acl { principal: principal.to_owned(), ..Acl::example(PatternType::Literal, "a") }
+    }
+
+    fn create_role(role: &str, members: &[&str]) -> RoleChange {
+        RoleChange::Create {
+            role: role.to_owned(),
+            members: members.iter().map(|it| it.to_string()).collect(),
+        }
+    }
+
+    #[test]
+    fn an_acl_needs_a_principal_that_every_broker_evaluates() {
+        let create = |image: &mut Image, principal| {
+            let result = run(image, &Request::CreateAcls(vec![acl_of(principal)])).unwrap().remove(0);
+            assert_eq!(image.acls().contains(&acl_of(principal)), result.is_ok());
+            result.err().map(|error| error.code)
+        };
+        let (mut old, mut new) = (at_level(13), at_level(LEVEL_14));
+        for principal in ["a", "Team:a", "group:a", "Group:*", "Role:*", "User:", "Role:a b"] {
+            assert_eq!(create(&mut new, principal), Some(ErrorCode::INVALID_REQUEST), "{principal}");
+        }
+        for principal in ["Group:/eng", "Role:ops"] {
+            assert_eq!(create(&mut old, principal), Some(ErrorCode::UNSUPPORTED_VERSION));
+        }
+        let role = Request::AlterRoles(vec![create_role("ops", &[])]);
+        assert_eq!(run(&mut old, &role), Err(ErrorCode::UNSUPPORTED_VERSION));
+        assert_eq!(create(&mut new, "Role:ops"), Some(ErrorCode::RESOURCE_NOT_FOUND));
+        run(&mut new, &role).unwrap();
+        assert_eq!(["Role:ops", "Group:/eng"].map(|it| create(&mut new, it)), [None; 2]);
+
+        // An earlier release has stored this one.
+        old.apply_record(&acl_record(&acl_of("Team:a"), true));
+        run(&mut old, &Request::CreateAcls(Vec::new())).unwrap();
+        let deleted = run(&mut old, &Request::DeleteAcls(vec![AclFilter::default()]));
+        assert_eq!(deleted, Ok(vec![Ok(vec![acl_of("Team:a")])]));
+    }
+
+    #[test]
+    fn role_changes_are_atomic_and_idempotent() {
+        let (mut image, role) = (at_level(LEVEL_MAX), || "ops".to_owned());
+        let remove = RoleChange::Remove { role: role(), members: vec!["User:a".to_owned()] };
+        let delete = Request::AlterRoles(vec![RoleChange::Delete { role: role() }]);
+        assert_eq!(
+            run(&mut image, &Request::AlterRoles(vec![remove.clone()])),
+            Err(ErrorCode::RESOURCE_NOT_FOUND)
+        );
+        for member in ["Role:a", "User:*", "Group:*", "Team:a", "a"] {
+            let changes = vec![create_role("ops", &[]), create_role("other", &[member])];
+            assert_eq!(
+                run(&mut image, &Request::AlterRoles(changes)),
+                Err(ErrorCode::INVALID_REQUEST),
+                "{member}"
+            );
+        }
+        for change in [create_role("ops", &["User:a", "Group:a", "User:a"]), remove] {
+            let (before, request) = (Arc::clone(image.acls()), Request::AlterRoles(vec![change]));
+            run(&mut image, &request).unwrap();
+            assert!(!Arc::ptr_eq(&before, image.acls()), "caches of decisions see the change");
+            assert_eq!(decide(&image, &request).unwrap().0, []);
+            let mut sent = Vec::new();
+            crate::msgpack::encode(&mut sent, &request);
+            assert_eq!(crate::msgpack::decode(&sent), Some(request));
+        }
+        assert_eq!(image.acls().roles().to_members(), [(role(), ["Group:a".to_owned()].into())].into());
+        run(&mut image, &Request::CreateAcls(vec![acl_of("Role:ops")])).unwrap();
+        assert_eq!(run(&mut image, &delete), Err(ErrorCode::INVALID_REQUEST));
+        run(&mut image, &Request::DeleteAcls(vec![AclFilter::default()])).unwrap();
+        for _ in 0..2 {
+            run(&mut image, &delete).unwrap();
+        }
+        assert_eq!(image, at_level(LEVEL_MAX));
+    }
+
     #[test]
     fn oversized_acl_requests_change_nothing() {
         let mut image = at_level(LEVEL_MAX);
@@ -336,7 +502,7 @@ mod tests {
     fn assert_holds_at_most(max: usize, create: impl Fn(Vec<String>) -> Request) {
         let mut image = at_level(LEVEL_MAX);
         let names: Vec<String> = (0..max).map(|number| number.to_string()).collect();
-        for names in names.chunks(ACLS_PER_REQUEST_MAX) {
+        for names in names.chunks(ACLS_PER_REQUEST_MAX / 2) {
             let (records, _) = decide(&image, &create(names.to_vec())).unwrap();
             records.iter().for_each(|record| image.apply_record(record));
         }
@@ -347,7 +513,14 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_of_acls_users_and_quotas_are_limited() {
+    fn the_numbers_of_acls_roles_users_and_quotas_are_limited() {
+        assert_holds_at_most(ROLES_MAX, |names| {
+            Request::AlterRoles(names.iter().map(|name| create_role(name, &[])).collect())
+        });
+        assert_holds_at_most(MEMBERS_MAX, |names| {
+            let members = names.iter().map(|name| format!("User:{name}")).collect();
+            Request::AlterRoles(vec![RoleChange::Create { role: "r".to_owned(), members }])
+        });
         assert_holds_at_most(ACLS_MAX, |names| {
             Request::CreateAcls(names.iter().map(|name| Acl::example(PatternType::Literal, name)).collect())
         });

@@ -17,9 +17,9 @@ pub use messages::parse_messages;
 pub use messages::{NO_SECURITY_LAYER, allows_no_security_layer};
 pub use users::{PasswordCheck, Users};
 
-use super::Secret;
 use super::credential::{Credential, ScramHash};
 use super::scram::{self, ClientFirst, ProofError, ScramServer};
+use super::{Groups, Secret};
 use crate::config::security::{Mechanism, SaslConfig};
 use crate::error::ErrorCode;
 
@@ -44,6 +44,7 @@ pub struct Context<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Token {
     pub subject: String,
+    pub groups: Groups,
     /// Never zero.
     pub lifetime_ms: u64,
 }
@@ -65,7 +66,7 @@ pub enum Step {
     /// Pass the message to the Kerberos library on another thread, and call [`Sasl::kerberos_checked`].
     CheckKerberos,
     /// The client has authenticated. Send the reply.
-    Done { user: String, reply: Vec<u8>, lifetime_ms: Option<u64> },
+    Done { user: String, groups: Groups, reply: Vec<u8>, lifetime_ms: Option<u64> },
 }
 
 /// A refused request.
@@ -231,7 +232,7 @@ impl Sasl {
         };
         let token = token.map_err(|reason| Failure::refused("", &format!("invalid token: {reason}")))?;
         check_authorization_id(&authorization_id, &token.subject)?;
-        self.complete(context, &token.subject, false, Some(token.lifetime_ms), Vec::new())
+        self.complete(context, &token.subject, false, Some(&token), Vec::new())
     }
 
     /// Takes the result of the Kerberos library. As in Kafka, a session outlives its ticket.
@@ -327,18 +328,20 @@ impl Sasl {
         context: &Context<'_>,
         user: &str,
         is_stored: bool,
-        token_lifetime_ms: Option<u64>,
+        token: Option<&Token>,
         reply: Vec<u8>,
     ) -> Result<Step, Failure> {
         if self.login.as_ref().is_some_and(|login| login.user != user) {
             return Err(Failure::refused(user, "re-authentication cannot change the principal"));
         }
-        let lifetime_ms = token_lifetime_ms.into_iter().chain(context.config.reauth_ms_max).min();
+        let lifetime_ms =
+            token.map(|it| it.lifetime_ms).into_iter().chain(context.config.reauth_ms_max).min();
         let mechanism = self.mechanism.expect("an exchange begins with a handshake");
         self.login =
             Some(Login { user: user.to_owned(), mechanism, is_stored, expires: lifetime_ms.is_some() });
         self.state = State::Idle;
-        Ok(Step::Done { user: user.to_owned(), reply, lifetime_ms })
+        let groups = token.map(|it| it.groups.clone()).unwrap_or_default();
+        Ok(Step::Done { user: user.to_owned(), groups, reply, lifetime_ms })
     }
 }
 

@@ -14,7 +14,7 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use event::{AccessEvent, AdminEvent, Client, Outcome, clip};
+pub(crate) use event::{AccessEvent, AdminEvent, Client, DecidingAcl, Outcome, clip};
 
 use crate::clock::monotonic_ms;
 use crate::host::workers::Pool;

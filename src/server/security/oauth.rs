@@ -3,6 +3,7 @@
 //! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
 
 mod es512;
+mod groups;
 mod redirect;
 pub mod signature;
 
@@ -190,7 +191,16 @@ impl TokenValidator {
         let name = &self.config.subject_claim;
         let subject = claims[name].as_str().filter(|subject| !subject.trim().is_empty());
         let subject = subject.ok_or_else(|| format!("it has no {name} claim"))?;
-        Ok(Token { subject: subject.to_owned(), lifetime_ms: lifetime_ms as u64 })
+        let groups = self.config.groups_claim.as_ref().map(|path| groups::read(&claims, path)).transpose()?;
+        Ok(Token {
+            subject: subject.to_owned(),
+            groups: groups.unwrap_or_default(),
+            lifetime_ms: lifetime_ms as u64,
+        })
+    }
+
+    pub(crate) fn has_groups_claim(&self) -> bool {
+        self.config.groups_claim.is_some()
     }
 
     /// The claims of a token whose signature, issuer and audience are right.

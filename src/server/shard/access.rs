@@ -1,12 +1,13 @@
 //! Applies the ACLs to the requests of this shard's connections. The rules are in each API's `impl Api`.
 //!
-//! Produce and Fetch remember on their connection which topics are allowed, until the ACLs or the mode change. So their
-//! cost does not depend on the number of ACLs.
+//! Produce and Fetch remember on their connection what is allowed, until the ACLs, the roles, the mode or the connection's
+//! groups change. So their cost does not depend on the number of ACLs, roles or groups.
 
 use super::connection::Conn;
 use super::handlers::Call;
 use super::{Shard, audit, fetch};
 use crate::security::Security;
+use crate::security::audit::DecidingAcl;
 use ringlog_api::access::{Access, Action, Checks, Denials, Scope};
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::exchange::Steps;
@@ -14,9 +15,9 @@ use ringlog_api::table::ApiId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::replica::TopicView;
-use ringlog_machine::security::Principal;
 use ringlog_machine::security::acl::{AclMode, Acls, ResourceType};
-use ringlog_machine::security::authorizer::Authorizer;
+use ringlog_machine::security::authorizer::{Authorizer, Match};
+use ringlog_machine::security::{Groups, Principal};
 use ringlog_net::TopicRef;
 use ringlog_net::produce::ProduceRequest;
 use ringlog_storage::batch;
@@ -27,8 +28,10 @@ use uuid::Uuid;
 
 /// The most decisions that a connection remembers. Further topics are looked up in the ACLs each time.
 const CACHED_TOPICS_MAX: usize = 4096;
+/// The most ACLs that the audit line of an admin request names.
+const GRANTS_MAX: usize = 16;
 
-/// The ACLs and the mode that this shard has applied.
+/// The ACLs, with their roles, and the mode that this shard has applied.
 #[derive(Default)]
 pub(super) struct ShardAccess {
     mode: Cell<AclMode>,
@@ -40,10 +43,12 @@ pub(super) struct ShardAccess {
 /// The topics that a connection may produce to or fetch from.
 #[derive(Default)]
 pub(super) struct ConnectionAccess {
-    /// The shard's version for which `allowed` holds.
+    /// The [`version`] for which the other fields hold.
     version: Cell<u64>,
     /// Topic ids with the slot of the API. Denials are not remembered, because each is audited.
     allowed: RefCell<hashbrown::HashSet<(Uuid, u8), foldhash::fast::RandomState>>,
+    /// The last transactional id that the connection was allowed to produce with.
+    transactional_id: RefCell<Option<String>>,
 }
 
 /// Takes over the ACLs of the image that the shard has just applied.
@@ -58,9 +63,9 @@ pub(super) fn on_image(shard: &Shard) {
     }
 }
 
-/// Changes whenever a decision may have changed.
-pub(super) fn version(shard: &Shard) -> u64 {
-    shard.requests.access.version.get()
+/// Grows whenever a decision for this connection may have changed.
+pub(super) fn version(shard: &Shard, conn: &Conn) -> u64 {
+    shard.requests.access.version.get() + conn.session.groups_version()
 }
 
 pub(super) fn is_off(shard: &Shard) -> bool {
@@ -69,20 +74,21 @@ pub(super) fn is_off(shard: &Shard) -> bool {
 
 /// What the sender of a request may do.
 pub(super) fn of<'a>(call: &'a Call, image: &'a Image) -> Access<'a> {
-    build(&call.shard, image, (call.api, &call.session, call.client_address), call)
+    build(&call.shard, image, (call.api, &call.session, &call.groups, call.client_address), call)
 }
 
 fn build<'a>(
     shard: &Shard,
     image: &'a Image,
-    (api, session, address): (ApiId, &'a Session, IpAddr),
+    (api, session, groups, address): (ApiId, &'a Session, &'a Groups, IpAddr),
     denials: &'a dyn Denials,
 ) -> Access<'a> {
     if is_off(shard) {
         return Access::UNRESTRICTED;
     }
     Access::new(Checks {
-        authorizer: Authorizer::new(image.acls(), &shard.security().config.acl, session.principal(), address),
+        authorizer: Authorizer::new(image.acls(), &shard.security().config.acl, session.principal(), address)
+            .with_groups(groups),
         rule: api.spec().permissions,
         is_enforced: shard.requests.access.mode.get() == AclMode::Enforce,
         denials,
@@ -94,6 +100,7 @@ pub(super) struct ListAccess {
     mode: AclMode,
     api: ApiId,
     principal: Principal,
+    groups: Groups,
     address: IpAddr,
     security: Arc<Security>,
 }
@@ -104,6 +111,7 @@ impl ListAccess {
             mode: call.shard.requests.access.mode.get(),
             api: call.api,
             principal: call.session.principal().clone(),
+            groups: call.groups.clone(),
             address: call.client_address,
             security: Arc::clone(call.shard.security()),
         }
@@ -119,7 +127,8 @@ impl ListAccess {
                 &self.security.config.acl,
                 &self.principal,
                 self.address,
-            ),
+            )
+            .with_groups(&self.groups),
             rule: self.api.spec().permissions,
             is_enforced: self.mode == AclMode::Enforce,
             denials: self,
@@ -128,12 +137,21 @@ impl ListAccess {
 }
 
 impl Denials for ListAccess {
-    fn record(&self, _: Action<'_>, _: bool) {}
+    fn record(&self, _: Action<'_>, _: Option<Match<'_>>, _: bool) {}
 }
 
 impl Denials for Call {
-    fn record(&self, action: Action<'_>, is_enforced: bool) {
-        audit::denial(&self.shard, &self.context(), action, is_enforced);
+    fn record(&self, action: Action<'_>, by: Option<Match<'_>>, is_enforced: bool) {
+        audit::denial(&self.shard, &self.context(), action, by, is_enforced);
+    }
+
+    fn record_grant(&self, by: Match<'_>) {
+        if let Some(grants) = self.grants.borrow_mut().as_mut().filter(|it| it.len() < GRANTS_MAX) {
+            let grant = DecidingAcl::from(by);
+            if !grants.contains(&grant) {
+                grants.push(grant);
+            }
+        }
     }
 }
 
@@ -141,6 +159,7 @@ impl Denials for Call {
 pub(super) fn authorize(call: &Call, steps: &mut dyn Steps) -> bool {
     let replicas = call.shard.replicas();
     let image = replicas.image();
+    call.grants.replace(call.api.spec().is_audited.then(Vec::new));
     steps.authorize(Scope { access: of(call, image), version: call.version, image })
 }
 
@@ -152,8 +171,8 @@ pub(super) struct TopicGate<'a> {
 }
 
 impl Denials for TopicGate<'_> {
-    fn record(&self, action: Action<'_>, is_enforced: bool) {
-        audit::denial(self.shard, self.context, action, is_enforced);
+    fn record(&self, action: Action<'_>, by: Option<Match<'_>>, is_enforced: bool) {
+        audit::denial(self.shard, self.context, action, by, is_enforced);
     }
 }
 
@@ -163,7 +182,7 @@ impl TopicGate<'_> {
         decide(build(
             self.shard,
             replicas.image(),
-            (context.api, context.session, context.client_address),
+            (context.api, context.session, &context.session.groups(), context.client_address),
             self,
         ))
     }
@@ -180,12 +199,18 @@ impl TopicGate<'_> {
         }
     }
 
-    fn check_existing(&self, topic: &TopicView) -> Result<(), ErrorCode> {
-        let (cache, version) = (&self.conn.access, version(self.shard));
-        let mut allowed = cache.allowed.borrow_mut();
+    /// The connection's decisions, without those that are out of date.
+    fn cache(&self) -> &ConnectionAccess {
+        let (cache, version) = (&self.conn.access, version(self.shard, self.conn));
         if cache.version.replace(version) != version {
-            allowed.clear();
+            cache.allowed.borrow_mut().clear();
+            cache.transactional_id.take();
         }
+        cache
+    }
+
+    fn check_existing(&self, topic: &TopicView) -> Result<(), ErrorCode> {
+        let mut allowed = self.cache().allowed.borrow_mut();
         let key = (topic.id, self.context.api as u8);
         if allowed.contains(&key) {
             return Ok(());
@@ -209,6 +234,16 @@ impl TopicGate<'_> {
             return Ok(());
         }
         let id = request.transactional_id.ok_or(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)?;
-        self.with_access(|access| access.check(ResourceType::TransactionalId, id))
+        let mut allowed = self.cache().transactional_id.borrow_mut();
+        if allowed.as_deref() == Some(id) {
+            return Ok(());
+        }
+        self.with_access(|access| {
+            if !access.is_granted(ResourceType::TransactionalId, id) {
+                return access.check(ResourceType::TransactionalId, id);
+            }
+            *allowed = Some(id.to_owned());
+            Ok(())
+        })
     }
 }

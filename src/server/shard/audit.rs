@@ -3,10 +3,11 @@
 use super::handlers::Call;
 use super::{Shard, access};
 use crate::clock::wall_ms;
-use crate::security::audit::{AccessEvent, AdminEvent, Client, Outcome, clip};
+use crate::security::audit::{AccessEvent, AdminEvent, Client, DecidingAcl, Outcome, clip};
 use ringlog_api::access::Action;
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::exchange::Steps;
+use ringlog_machine::security::authorizer::Match;
 use std::net::{IpAddr, SocketAddr};
 
 fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {
@@ -20,13 +21,14 @@ fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client
 
 /// If a request changes the cluster, waits until its line is on the disk or has been dropped.
 pub(super) async fn admin(call: &Call, steps: &dyn Steps) {
-    let security = call.shard.security();
+    let (security, grants) = (call.shard.security(), call.grants.take());
     let has_acls = || !access::is_off(&call.shard);
     if !steps.is_audited() || !security.audit.is_enabled(has_acls) {
         return;
     }
     let client = client(&call.session, call.client_address, call.client_id.as_deref());
     let mut event = AdminEvent::new(client, call.api.spec().name);
+    event.acls = grants.unwrap_or_default();
     steps.visit_audit_items(&mut |item| event.add_item(item));
     // The channel closes when the write has ended.
     let _ = security.audit.admin(wall_ms(), &event).await;
@@ -58,7 +60,13 @@ pub(super) fn login(
 }
 
 /// Records an action that the ACLs do not allow. In the mode `log` it is not enforced.
-pub(super) fn denial(shard: &Shard, context: &RequestContext<'_>, action: Action<'_>, is_enforced: bool) {
+pub(super) fn denial(
+    shard: &Shard,
+    context: &RequestContext<'_>,
+    action: Action<'_>,
+    by: Option<Match<'_>>,
+    is_enforced: bool,
+) {
     let security = shard.security();
     match is_enforced {
         true => security.metrics.denials_enforced.inc(),
@@ -71,6 +79,7 @@ pub(super) fn denial(shard: &Shard, context: &RequestContext<'_>, action: Action
         operation: action.operation.name(),
         resource_type: action.resource_type.name(),
         resource: clip(action.name),
+        acl: by.map(|by| Box::new(DecidingAcl::from(by))),
     };
     security.audit.access(wall_ms(), event);
 }

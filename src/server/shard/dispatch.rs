@@ -211,6 +211,8 @@ fn start_handler(
         shard: Rc::clone(shard),
         connection: conn.id,
         conn: Rc::downgrade(conn),
+        groups: conn.session.groups(),
+        grants: Default::default(),
         session: Rc::clone(&conn.session),
         api,
         version: context.version,

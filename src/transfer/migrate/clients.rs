@@ -204,6 +204,9 @@ impl Clients {
     fn copy_acls(&self, acls: &BTreeSet<Acl>, fanout: &mut Fanout<Vec<Entry>>) {
         for (exists, changed) in [(true, acls.difference(&self.acls)), (false, self.acls.difference(acls))] {
             let mut changed: Vec<Acl> = changed.cloned().collect();
+            if exists {
+                withhold_grants(&mut changed);
+            }
             // What restricts access is sent first.
             changed.sort_by_key(|acl| (acl.permission == Permission::Allow) == exists);
             for chunk in changed.chunks(ENTRIES_MAX) {
@@ -250,13 +253,33 @@ impl Clients {
     }
 }
 
+/// Whether it is a denial whose principal the destination may not evaluate.
+fn may_be_refused(acl: &Acl) -> bool {
+    acl.permission == Permission::Deny && !acl.principal.starts_with("User:")
+}
+
+/// Leaves an allowing ACL for a later round while such a denial of the same resources has not been copied. Otherwise the
+/// destination could allow what the source denies.
+fn withhold_grants(new: &mut Vec<Acl>) {
+    let denials = Vec::from_iter(new.iter().filter(|acl| may_be_refused(acl)).cloned());
+    let overlap =
+        |a: &Acl, b: &Acl| a.resource_type == b.resource_type && (a.covers(&b.name) || b.covers(&a.name));
+    new.retain(|acl| {
+        acl.permission == Permission::Deny || !denials.iter().any(|denial| overlap(acl, denial))
+    });
+}
+
 fn failure(entry: &Entry, error: &CallError) -> Failure {
     match entry {
         Entry::Acl(..) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Failure::new(
             "cannot copy ACLs: they are off in the destination",
             "turn them on with `ringlog acl mode log`",
         ),
-        Entry::Acl(..) => Failure::of_call("copy an ACL", error),
+        Entry::Acl(acl, true) if may_be_refused(acl) => Failure::of_call(
+            &format!("copy the ACL {acl}, which the allowing ACLs of its resources wait for"),
+            error,
+        ),
+        Entry::Acl(acl, _) => Failure::of_call(&format!("copy the ACL {acl}"), error),
         Entry::Quota(..) => Failure::of_call("copy a quota", error),
         Entry::GroupSettings(group, _) => {
             Failure::of_call(&format!("copy the settings of group {group}"), error)
@@ -272,4 +295,30 @@ fn changes<K: Ord + Clone, V: PartialEq + Clone>(
     let keys: BTreeSet<&K> = old.into_iter().flat_map(BTreeMap::keys).chain(new.keys()).collect();
     let changed = keys.into_iter().filter(|key| old.and_then(|old| old.get(*key)) != new.get(*key));
     changed.map(|key| (key.clone(), new.get(key).cloned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlog_machine::security::acl::PatternType::{Literal, Prefixed};
+
+    #[test]
+    fn a_grant_waits_for_a_denial_that_the_destination_may_refuse() {
+        let deny = |principal: &str, name| Acl {
+            principal: principal.to_owned(),
+            permission: Permission::Deny,
+            ..Acl::example(Prefixed, name)
+        };
+        let kept = [
+            deny("Team:a", "ab"),
+            deny("User:a", "x"),
+            Acl::example(Literal, "a"),
+            Acl::example(Literal, "x"),
+        ];
+        let withheld =
+            [(Literal, "abc"), (Prefixed, "a"), (Literal, "*")].map(|(kind, name)| Acl::example(kind, name));
+        let mut new = [&kept[..], &withheld].concat();
+        withhold_grants(&mut new);
+        assert_eq!(new, kept);
+    }
 }

@@ -1,4 +1,4 @@
-//! Restores group settings, users, quotas and ACLs.
+//! Restores group settings, users, quotas, roles and ACLs.
 
 use super::{Options, Restored};
 use crate::backup::catalog::{Point, StoredAcl, StoredCredential, StoredQuota};
@@ -7,7 +7,9 @@ use crate::transfer::kafka::Resource;
 use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export;
-use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::security::Subject;
+use ringlog_machine::security::acl::{Acl, ResourceType};
+use ringlog_machine::security::role::RoleChange;
 use std::collections::{BTreeSet, VecDeque};
 
 /// The groups, quotas or ACLs of one request.
@@ -18,6 +20,8 @@ const ITEMS_MAX: usize = 500;
 pub(super) struct Requests {
     waiting: VecDeque<(&'static str, Request)>,
     call: Option<(CallId, &'static str)>,
+    /// Whether they have a role, or an ACL of a role or group.
+    needs_roles: bool,
 }
 
 impl Requests {
@@ -45,12 +49,27 @@ impl Requests {
         let credentials = decode(&point.credentials, StoredCredential::to_change, "a SCRAM credential")?;
         let quotas = decode(&point.quotas, StoredQuota::to_change, "a quota")?;
         let mut acls = decode(&point.acls, StoredAcl::to_acl, "an ACL")?;
+        // Earlier releases stored such ACLs, and a broker now refuses them. They have denied and allowed nothing.
+        let is_void = |acl: &mut Acl| match Subject::parse(&acl.principal) {
+            Ok(Subject::Role(role)) => !point.roles.contains_key(role),
+            parsed => parsed.is_err(),
+        };
+        report.skipped_acls = acls.extract_if(.., is_void).map(|acl| acl.to_string()).collect();
+        report.roles = point.roles.len();
+        requests.needs_roles = report.roles > 0 || acls.iter().any(|acl| !acl.principal.starts_with("User:"));
         report.users = credentials.iter().map(|change| &change.user).collect::<BTreeSet<_>>().len();
         (report.quotas, report.acls) = (quotas.len(), acls.len());
         for request in export::Request::credentials(credentials) {
             requests.waiting.push_back(("restore the users", Request::Export { node: None, request }));
         }
         requests.push("restore the quotas", &quotas, Request::AlterQuotas);
+        for (role, members) in &point.roles {
+            let members = Vec::from_iter(members.iter().cloned());
+            for batch in members.chunks(ITEMS_MAX).chain(members.is_empty().then_some(&[][..])) {
+                let change = RoleChange::Create { role: role.clone(), members: batch.to_vec() };
+                requests.waiting.push_back(("restore the roles", Request::AlterRoles(vec![change])));
+            }
+        }
         // The cluster's own ACLs may end this command's permission to create more.
         acls.sort_by_key(|acl| acl.resource_type == ResourceType::Cluster);
         requests.push("restore the ACLs", &acls, Request::CreateAcls);
@@ -60,10 +79,10 @@ impl Requests {
     /// The requests that show, before anything is copied, whether the destination will accept these.
     pub fn checks(&self) -> Requests {
         let has_acls = matches!(self.waiting.back(), Some((_, Request::CreateAcls(_))));
-        Requests {
-            waiting: has_acls.then_some(("read the ACLs", Request::DescribeAcls)).into_iter().collect(),
-            call: None,
-        }
+        let acls = has_acls.then_some(("read the ACLs", Request::DescribeAcls));
+        let roles =
+            self.needs_roles.then_some(("restore the roles and groups", Request::AlterRoles(Vec::new())));
+        Requests { waiting: acls.into_iter().chain(roles).collect(), ..Requests::default() }
     }
 
     /// Sends the next request. Returns true if all have succeeded.
@@ -103,4 +122,25 @@ fn decode<S, T>(stored: &[S], convert: fn(&S) -> Option<T>, what: &str) -> Resul
         let cause = format!("the restore point has {what} that this release cannot read");
         Failure::new(cause, "use a newer release, or --skip-security")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlog_machine::security::acl::PatternType;
+
+    #[test]
+    fn roles_precede_their_acls_and_void_acls_are_reported() {
+        let acl =
+            |principal: &str| Acl { principal: principal.into(), ..Acl::example(PatternType::Literal, "t") };
+        let acls = ["Role:ops", "Team:a", "Role:gone", "Group:eng"].map(|it| StoredAcl::new(&acl(it))).into();
+        let point = Point { acls, roles: [("ops".to_owned(), BTreeSet::new())].into(), ..Point::default() };
+        let mut report = Restored::default();
+        let requests = Requests::new(&point, &[], &Options::default(), &mut report).unwrap();
+        assert_eq!(report.skipped_acls, ["Team:a", "Role:gone"].map(|it| acl(it).to_string()));
+        let sent = Vec::from_iter(requests.waiting.iter().map(|(_, request)| request));
+        let [Request::AlterRoles(roles), Request::CreateAcls(acls)] = sent[..] else { panic!("{sent:?}") };
+        assert_eq!((roles.len(), &acls[..]), (1, &["Role:ops", "Group:eng"].map(acl)[..]));
+        assert_eq!(requests.checks().waiting.len(), 2);
+    }
 }

@@ -10,7 +10,7 @@
 //! | `replay` | replays `__consumer_offsets` |
 //! | `reader` | reads records from the store |
 //! | `copy` | passes them to the destination, within the memory budget |
-//! | `metadata` | group settings, users, quotas and ACLs |
+//! | `metadata` | group settings, users, quotas, roles and ACLs |
 
 mod copy;
 mod footers;
@@ -121,6 +121,10 @@ pub struct Restored {
     pub quotas: usize,
     /// The ACLs.
     pub acls: usize,
+    /// The roles.
+    pub roles: usize,
+    /// The ACLs that are left out, because their principals match no client.
+    pub skipped_acls: Vec<String>,
 }
 
 /// A topic in [`Restored`].

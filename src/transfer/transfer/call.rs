@@ -11,6 +11,7 @@ use ringlog_machine::metadata::ApiError;
 use ringlog_machine::objects::{StoreError, StoreReply, StoreRequest};
 use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::request::QuotaChange;
+use ringlog_machine::security::role::RoleChange;
 use std::fmt;
 
 /// A backup reads the source, a restore writes the destination, and a migration uses both.
@@ -87,6 +88,8 @@ pub enum Request {
     CreateAcls(Vec<Acl>),
     /// Deletes exactly these ACLs. Returns [`Reply::Altered`].
     DeleteAcls(Vec<Acl>),
+    /// Returns [`Reply::Altered`] without items. Without changes, it shows whether the cluster accepts roles and groups.
+    AlterRoles(Vec<RoleChange>),
     /// Returns [`Reply::Quotas`].
     DescribeQuotas,
     /// Returns [`Reply::Altered`].

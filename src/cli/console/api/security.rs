@@ -9,10 +9,10 @@ use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::acl::{self, Entry};
 use crate::{quota, user};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::Secret;
 use ringlog_machine::security::acl::PatternType;
 use ringlog_machine::security::credential::ScramHash;
 use ringlog_machine::security::quota::QuotaKey;
+use ringlog_machine::security::{Secret, Subject};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("users/list", users),
@@ -100,7 +100,8 @@ fn entries(params: &Params) -> Result<Vec<Entry>> {
 
 fn add_acls(session: &Session, params: &Params) -> Result<Value> {
     let entries = entries(params)?;
-    for Entry { host, name, pattern_type, .. } in &entries {
+    for Entry { principal, host, name, pattern_type, .. } in &entries {
+        Subject::parse(principal).map_err(ApiError::invalid)?;
         acl::host(host).map_err(ApiError::invalid)?;
         if name.ends_with('*') && (name != "*" || *pattern_type == PatternType::Prefixed) {
             return Err(ApiError::invalid(format!(
@@ -108,6 +109,7 @@ fn add_acls(session: &Session, params: &Params) -> Result<Value> {
             )));
         }
     }
+    acl::check_principals(&mut session.client(), &entries)?;
     acl::create(&mut session.client(), &entries)?;
     Ok(lists::changed(session))
 }
@@ -143,6 +145,13 @@ fn set_quotas(session: &Session, params: &Params) -> Result<Value> {
     }
     if changes.is_empty() {
         return Err(ApiError::invalid("enter at least one limit"));
+    }
+    let user =
+        entity.get("user").and_then(Option::as_deref).filter(|_| changes.values().any(Option::is_some));
+    if let Some(user) =
+        user.filter(|it| matches!(Subject::of(it), Some(Subject::Group(_) | Subject::Role(_))))
+    {
+        return Err(ApiError::invalid(format!("`{user}` is not a user; groups and roles have no quotas")));
     }
     quota::store(&mut session.client(), &entity, &changes)?;
     Ok(json!({}))

@@ -270,6 +270,8 @@ pub struct OAuthConfig {
     pub audiences: Vec<String>,
     /// The claim that names the principal.
     pub subject_claim: String,
+    /// The name or path of the claim that lists the groups.
+    pub groups_claim: Option<String>,
     pub clock_skew_s: u64,
 }
 

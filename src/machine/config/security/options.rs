@@ -103,6 +103,7 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     new("sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", "Whether sasl.oauthbearer.expected.issuer may be unset. Tokens of any issuer are then accepted."),
     new("sasl.oauthbearer.allow.unverified.audience", Boolean, "false", "Whether sasl.oauthbearer.expected.audience may be unset. Tokens for any audience are then accepted."),
     new("sasl.oauthbearer.sub.claim.name", String, "sub", "The claim that holds the user name."),
+    text("ringlog.oauth.groups.claim.name", "The claim that lists the user's groups, such as groups or realm_access.roles. Without it, no client is in a group."),
     new("sasl.oauthbearer.clock.skew.seconds", Int, "30", "Tolerated difference between the clocks of the issuer and the broker.").at_least(0),
     new("connections.max.reauth.ms", Long, "0", "A SASL client must authenticate again within this time; 0 for never. A session always ends with its token.")
         .unit(Milliseconds)

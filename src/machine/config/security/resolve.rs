@@ -195,7 +195,8 @@ fn quota_windows(scope: &Scope<'_>) -> Windows {
 
 fn super_users(scope: &Scope<'_>) -> Result<Vec<String>, Invalid> {
     // A name can be a certificate's subject, with commas in it.
-    let is_list = |name: &str| name.split([',', ' ']).skip(1).any(|part| part.starts_with("User:"));
+    let is_list =
+        |name: &str| name.split([',', ' ']).skip(1).any(|part| crate::security::Subject::of(part).is_some());
     let name = |item: &str| match item.strip_prefix("User:") {
         Some(name) if !name.is_empty() && name == name.trim_start() && !is_list(name) => Ok(name.to_owned()),
         _ => {

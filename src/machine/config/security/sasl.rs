@@ -8,6 +8,7 @@ use crate::config::{Settings, split_list};
 use crate::security::credential::ScramHash;
 use std::collections::BTreeMap;
 
+const GROUPS_CLAIM: &str = "ringlog.oauth.groups.claim.name";
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const JAAS: &str = "sasl.jaas.config";
 const JAAS_ONLY: &str = "ringlog.sasl.plain.jaas.only";
@@ -136,6 +137,12 @@ fn oauth(scope: &Scope<'_>, module_trust: Option<PemSource>) -> Result<OAuthConf
     if !["https://", "http://", "file:"].iter().any(|scheme| url.starts_with(scheme)) {
         return Err(scope.invalid(URL, "write a URL that starts with https://, http:// or file:"));
     }
+    // Strimzi's `oauth.groups.claim` is a JSONPath, such as `$.groups`.
+    let groups_claim = scope.text(GROUPS_CLAIM).strip_prefix("$.").unwrap_or(scope.text(GROUPS_CLAIM));
+    if groups_claim.contains(['$', '[', '*']) || groups_claim.starts_with('.') {
+        let reason = "write the claim's name, or names joined by dots such as realm_access.roles";
+        return Err(scope.invalid(GROUPS_CLAIM, reason));
+    }
     Ok(OAuthConfig {
         jwks_url: url.to_owned(),
         jwks_refresh_ms: scope.number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
@@ -143,6 +150,7 @@ fn oauth(scope: &Scope<'_>, module_trust: Option<PemSource>) -> Result<OAuthConf
         issuer: scope.text(ISSUER).to_owned(),
         audiences: split_list(scope.text(AUDIENCE)).map(str::to_owned).collect(),
         subject_claim: scope.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+        groups_claim: (!groups_claim.is_empty()).then(|| groups_claim.to_owned()),
         clock_skew_s: scope.number("sasl.oauthbearer.clock.skew.seconds"),
     })
 }

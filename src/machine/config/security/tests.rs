@@ -116,6 +116,8 @@ fn what_would_weaken_security_is_refused_with_the_fix() {
         ),
         ("", "ringlog.http.tls.client.auth=required", "ringlog.http.tls.cert.file"),
         ("", "authorizer.class.name=my.Opa", "express them as ACLs"),
+        ("", "super.users=Role:ops", "is not User:NAME"),
+        ("", "super.users=User:a,Group:b", "is not User:NAME"),
         ("", "super.users=admin", "is not User:NAME"),
         ("", "super.users=User:a, User:b", "semicolons"),
     ] {

@@ -156,7 +156,12 @@ fn a_pattern_follows_the_acls() {
         allows_without_acl: false,
         allows_plaintext_peers: false,
     };
-    let rights = Some(Rights { config, principal: Principal::user("alice"), host: [127, 0, 0, 1].into() });
+    let rights = Some(Rights {
+        config,
+        principal: Principal::user("alice"),
+        groups: Default::default(),
+        host: [127, 0, 0, 1].into(),
+    });
     assert_eq!(lab.start(Heartbeat { rights: rights.clone(), ..pattern_join("a", ".*") }), [0]);
     for (exists, assigned) in [(true, 2), (false, 0)] {
         lab.apply([Record::Acl { acl: Acl::example(PatternType::Literal, "t"), exists }]);

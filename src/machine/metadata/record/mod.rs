@@ -237,6 +237,15 @@ pub enum Record {
         /// When it was fenced, in milliseconds since 1970.
         at_ms: i64,
     },
+    /// Creates or deletes a role, or adds or removes one of its members. Level 14.
+    Role {
+        /// The role's name.
+        role: String,
+        /// `User:NAME` or `Group:NAME`. `None` means the role itself.
+        member: Option<String>,
+        /// False deletes or removes it.
+        exists: bool,
+    },
 }
 
 const CLUSTER: u8 = 1;
@@ -255,7 +264,8 @@ const GROUP_SETTING: u8 = 17;
 const HEALTH: u8 = 31;
 const SHARD_KEY_CHANGED: u8 = 32;
 const BROKER_FAILED: u8 = 34;
-const KIND_MAX: u8 = BROKER_FAILED;
+const ROLE: u8 = 35;
+const KIND_MAX: u8 = ROLE;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -363,6 +373,11 @@ impl Record {
                 w.signed(i64::from(*id));
                 w.signed(*at_ms);
             }
+            Record::Role { role, member, exists } => {
+                start(w, ROLE);
+                write_setting(w, role, member.as_deref());
+                w.u8((*exists).into());
+            }
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
     }
@@ -425,6 +440,7 @@ impl Record {
                 Record::Durability(DurabilityRecord::read(r, kind)?)
             }
             BROKER_FAILED => Record::BrokerFailed { id: r.small()?, at_ms: r.signed()? },
+            ROLE => Record::Role { role: r.text()?, member: r.option(Reader::text)?, exists: r.u8()? != 0 },
             HEALTH => Record::Health(HealthChange::read(r)?),
             SHARD_KEY_CHANGED => {
                 Record::ShardKeyChanged(PartitionKey { topic: r.id()?, partition: index(r)? }, r.small()?)
@@ -454,6 +470,9 @@ impl Record {
             Record::BrokerUnregistered { id } => json!({ "kind": "broker_unregistered", "node_id": id }),
             Record::BrokerFailed { id, at_ms } => {
                 json!({ "kind": "broker_failed", "node_id": id, "at_ms": at_ms })
+            }
+            Record::Role { role, member, exists } => {
+                json!({ "kind": "role", "role": role, "member": member, "exists": exists })
             }
             Record::BrokerEpochs { next } => json!({ "kind": "broker_epochs", "next": next }),
             Record::Outcome { origin, reply } => json!({ "kind": "outcome", "node_id": origin.node,

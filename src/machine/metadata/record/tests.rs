@@ -177,6 +177,26 @@ fn the_bytes_of_a_broker_failure() {
     assert_eq!(Record::decode(&bytes), Ok(record));
 }
 
+#[test]
+fn the_bytes_of_a_role() {
+    let role = |member: Option<&str>, exists| Record::Role {
+        role: "r".into(),
+        member: member.map(Into::into),
+        exists,
+    };
+    for (record, bytes) in [
+        (role(None, true), &b"\x23\0\x01r\0\x01"[..]),
+        (role(Some("User:a"), false), b"\x23\0\x01r\x01\x06User:a\0"),
+    ] {
+        assert_eq!(encoded(&record), bytes);
+        assert_eq!(Record::decode(bytes), Ok(record.clone()));
+        assert!(
+            crate::metadata::compat::Record::try_from(record).is_err(),
+            "the released view has no such kind"
+        );
+    }
+}
+
 /// The bytes are on disks: a change that breaks this breaks them.
 #[test]
 fn the_format_stands() {

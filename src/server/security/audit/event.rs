@@ -1,5 +1,6 @@
 //! The lines of the audit log, and the aggregation of logins and denials.
 
+use ringlog_machine::security::authorizer::Match;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
@@ -37,6 +38,36 @@ pub(crate) struct Client {
     pub client_id: Option<String>,
 }
 
+/// The ACL that has allowed or denied an action. Its keys are those of the items of CreateAcls.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+pub(crate) struct DecidingAcl {
+    principal: String,
+    /// If the principal is a role: the member through which the client has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    through: Option<String>,
+    host: String,
+    permission: &'static str,
+    operation: &'static str,
+    resource_type: &'static str,
+    pattern_type: &'static str,
+    resource: String,
+}
+
+impl From<Match<'_>> for DecidingAcl {
+    fn from(Match { acl, member }: Match<'_>) -> DecidingAcl {
+        DecidingAcl {
+            principal: clip(&acl.principal),
+            through: member.map(|member| clip(&member.to_string())),
+            host: clip(&acl.host),
+            permission: acl.permission.name(),
+            operation: acl.operation.name(),
+            resource_type: acl.resource_type.name(),
+            pattern_type: acl.pattern_type.name(),
+            resource: clip(&acl.name),
+        }
+    }
+}
+
 /// A request that changes the cluster.
 #[derive(Debug, Serialize)]
 pub(crate) struct AdminEvent {
@@ -44,6 +75,9 @@ pub(crate) struct AdminEvent {
     #[serde(flatten)]
     client: Client,
     api: &'static str,
+    /// The ACLs that allow it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub acls: Vec<DecidingAcl>,
     items: Vec<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     omitted_items: Option<u64>,
@@ -53,7 +87,15 @@ pub(crate) struct AdminEvent {
 
 impl AdminEvent {
     pub fn new(client: Client, api: &'static str) -> AdminEvent {
-        AdminEvent { event: "admin", client, api, items: Vec::new(), omitted_items: None, items_bytes: 0 }
+        AdminEvent {
+            event: "admin",
+            client,
+            api,
+            acls: Vec::new(),
+            items: Vec::new(),
+            omitted_items: None,
+            items_bytes: 0,
+        }
     }
 
     /// Adds a topic, an ACL or whatever else the request lists. It is kept as text, which is much smaller.
@@ -97,6 +139,9 @@ pub(crate) enum AccessEvent {
         operation: &'static str,
         resource_type: &'static str,
         resource: String,
+        /// `None` if no ACL denies it, but none allows it either.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        acl: Option<Box<DecidingAcl>>,
     },
 }
 

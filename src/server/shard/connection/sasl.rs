@@ -127,8 +127,9 @@ pub(in crate::shard) async fn authenticate(
                 });
                 state.input(shard, |sasl, context| sasl.kerberos_checked(context, checked))
             }
-            Ok(Step::Done { user, reply, lifetime_ms }) => {
+            Ok(Step::Done { user, groups, reply, lifetime_ms }) => {
                 conn.session.authenticate(Principal::user(user.as_str()));
+                conn.session.set_groups(groups);
                 conn.session_ends_ms.set(monotonic_ms().saturating_add(lifetime_ms.unwrap_or(u64::MAX)));
                 audit::login(shard, conn.peer, &conn.session, state.mechanism_name(), &user, Ok(()));
                 return Ok(Reply { message: reply, lifetime_ms });

@@ -153,13 +153,13 @@ impl Subscriber {
     /// Before each round of reads: adds the changed partitions to the plan, or all that it has left out.
     pub fn refresh(
         &mut self,
-        shard: &Shard,
+        fetch: &Fetch,
         plan: &mut Plan<TopicKey>,
         reads_all: bool,
         carried: &mut Option<Carried>,
     ) {
         let mut changed = self.take_changed(carried);
-        let acls = access::version(shard);
+        let acls = access::version(&fetch.shard, &fetch.conn);
         if std::mem::replace(&mut self.acls, acls) != acls || reads_all {
             changed.extend(self.subscription.invalidate_all());
         }

@@ -1,16 +1,19 @@
-//! The admin APIs for ACLs, quotas and SCRAM credentials. Reads use this shard's image; changes go to the controller.
+//! The admin APIs for ACLs, roles, quotas and SCRAM credentials. Reads use this shard's image; changes go to the controller.
 
 use super::Call;
 use crate::shard::{access, bootstrap, controller};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
+use ringlog_api::roles::{
+    AlterRolesRequest, AlterRolesResponse, DescribeRolesRequest, DescribeRolesResponse, DescribedRoles,
+};
 use ringlog_api::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
     describe_client_quotas, describe_user_scram_credentials,
 };
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::credential::LoginSecret;
-use ringlog_machine::security::request::{ItemResult, Request};
+use ringlog_machine::security::request::{ItemResult, Request, check_role_level};
 
 pub(super) async fn describe_acls(
     call: &Call,
@@ -26,7 +29,8 @@ pub(super) async fn create_acls(call: &Call, request: Authorized<CreateAclsReque
     if access::is_off(&call.shard) {
         return create_acls::reply(&request);
     }
-    create_acls::respond(&submit(call, create_acls::plan(&request), Request::CreateAcls).await)
+    let planned = create_acls::plan(&request, call.shard.image().metadata_level());
+    create_acls::respond(&submit(call, planned, Request::CreateAcls).await)
 }
 
 pub(super) async fn delete_acls(call: &Call, request: Authorized<DeleteAclsRequest>) -> DeleteAclsResponse {
@@ -34,6 +38,27 @@ pub(super) async fn delete_acls(call: &Call, request: Authorized<DeleteAclsReque
         return delete_acls::reply(&request);
     }
     delete_acls::respond(&submit(call, delete_acls::plan(&request), Request::DeleteAcls).await)
+}
+
+pub(super) async fn describe_roles(
+    call: &Call,
+    _: Authorized<DescribeRolesRequest>,
+) -> DescribeRolesResponse {
+    let image = call.shard.image();
+    let mut validators =
+        call.shard.security().listeners.iter().filter_map(|listener| listener.oauth.as_ref());
+    DescribeRolesResponse(check_role_level(image.metadata_level()).map(|()| DescribedRoles {
+        roles: image.acls().roles().to_members(),
+        has_groups_claim: validators.any(|validator| validator.has_groups_claim()),
+    }))
+}
+
+pub(super) async fn alter_roles(call: &Call, request: Authorized<AlterRolesRequest>) -> AlterRolesResponse {
+    let altered = async {
+        check_role_level(call.shard.image().metadata_level())?;
+        controller::alter_security(&call.shard, Request::AlterRoles(request.into_inner().0)).await.map(drop)
+    };
+    AlterRolesResponse(altered.await)
 }
 
 pub(super) async fn describe_client_quotas(

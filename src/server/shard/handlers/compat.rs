@@ -41,6 +41,8 @@ fn anonymous(shard: Rc<Shard>, api: ApiId, context: Context) -> Call {
         connection: context.connection,
         conn: Weak::new(),
         session: Rc::new(Session::plaintext()),
+        groups: Default::default(),
+        grants: Default::default(),
         api,
         version: context.api_version,
         correlation_id: context.correlation_id,

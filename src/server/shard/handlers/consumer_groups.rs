@@ -24,6 +24,7 @@ pub(super) async fn heartbeat(
     let rights = access::of(call, &call.shard.image()).is_enforced().then(|| Rights {
         config: call.shard.security().config.acl.clone(),
         principal: call.session.principal().clone(),
+        groups: call.groups.clone(),
         host: call.client_address,
     });
     let new_id = || call.shard.random_uuid();

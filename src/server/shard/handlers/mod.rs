@@ -32,6 +32,7 @@ pub(super) use producers::ProducerIds;
 use super::connection::{Conn, Response};
 use super::{Shard, access, audit, quotas, share};
 use crate::node::NOBODY;
+use crate::security::audit::DecidingAcl;
 use bytes::Bytes;
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::route;
@@ -40,8 +41,9 @@ use ringlog_api::{View, api_versions};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::latency::Done;
 use ringlog_machine::metadata::Image;
+use ringlog_machine::security::Groups;
 use ringlog_net::{GuardError, response};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -80,6 +82,10 @@ pub(super) struct Call {
     /// Weak, because a waiting handler must not keep the socket of a client that has left.
     pub conn: Weak<Conn>,
     pub session: Rc<Session>,
+    /// The session's groups. A re-authentication runs alone on its connection, so they cannot change during the request.
+    pub groups: Groups,
+    /// For an audited request: the ACLs that have allowed it.
+    pub grants: RefCell<Option<Vec<DecidingAcl>>>,
     pub api: ApiId,
     pub version: i16,
     pub correlation_id: i32,

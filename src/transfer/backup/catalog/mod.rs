@@ -1,7 +1,7 @@
 //! A backup's commits and restore points.
 //!
 //! ```text
-//! commits/N --> the newest points --------> root --> metadata: topics, settings, ACLs, quotas, credentials
+//! commits/N --> the newest points --------> root --> metadata: topics, settings, ACLs, roles, quotas, credentials
 //!           --> pages of older points --^        --> pages of partitions --> manifests --> objects
 //!           --> progress ---------------^
 //! ```

@@ -7,6 +7,7 @@ use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, Re
 use ringlog_machine::security::credential::{Credential, ScramHash};
 use ringlog_machine::security::quota::{Entity, QuotaKey};
 use ringlog_machine::security::request::{CredentialChange, QuotaChange};
+use ringlog_machine::security::role::Members;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -23,6 +24,9 @@ pub struct Point {
     pub group_settings: BTreeMap<String, Settings>,
     /// All ACLs.
     pub acls: Vec<StoredAcl>,
+    /// All roles.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub roles: Members,
     /// All client quotas.
     pub quotas: Vec<StoredQuota>,
     /// All SCRAM credentials.

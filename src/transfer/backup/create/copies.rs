@@ -221,6 +221,7 @@ fn to_point(metadata: Metadata) -> Point {
     Point {
         topics: topics.collect(),
         acls: metadata.acls.iter().map(StoredAcl::new).collect(),
+        roles: metadata.roles,
         quotas: quotas.collect(),
         credentials: credentials.collect(),
         group_settings: metadata.group_settings,

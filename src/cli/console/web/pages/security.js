@@ -102,7 +102,7 @@ function addAcls(topic) {
     submit: 'Add',
     wide: true,
     onsubmit: async ({ user, permission, host, resource, name = 'kafka-cluster', pattern = 'literal', ...checked }) => {
-      const common = { principal: user.trim().replace(/^(User:)?/, 'User:'), permission, host: host.trim() || '*', resource, name: name.trim(), pattern };
+      const common = { principal: user.trim().replace(/^(?!([A-Z][A-Za-z]*|user|group|role):)/, 'User:'), permission, host: host.trim() || '*', resource, name: name.trim(), pattern };
       const acls = Object.keys(checked).map((operation) => ({ ...common, operation }));
       if (!acls.length) throw new Error('select at least one operation');
       await change('acls/add', { acls });

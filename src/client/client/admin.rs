@@ -1,4 +1,7 @@
-//! Requests to the cluster's balancer.
+//! Ringlog's own admin APIs: the balancer and roles.
+//!
+//! A role is named without its prefix, and a member with it: `User:alice` or `Group:eng`. Every change to a role may be
+//! repeated. Where the cluster has no roles, the error [is unsupported](ClientError::is_unsupported).
 
 use super::error::{ClientError, Result};
 use super::{Client, caps, topic_name};
@@ -6,9 +9,15 @@ use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::Request;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
+use ringlog_api::roles::{AlterRolesRequest, DescribeRolesRequest, DescribedRoles};
 use ringlog_machine::balance::{Change, PlanSummary, Response, Status};
 use ringlog_machine::error::ErrorCode;
-use std::collections::BTreeMap;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::role::RoleChange;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most members in one request.
+const BATCH_MEMBERS: usize = 1_000;
 
 impl Client {
     /// The balancer's state, in one attempt.
@@ -61,6 +70,63 @@ impl Client {
             )),
             Err(error) => Err(error),
         }
+    }
+
+    /// The members of every role.
+    pub fn describe_roles(&mut self) -> Result<BTreeMap<String, BTreeSet<String>>> {
+        Ok(self.describe_roles_and_claim()?.roles)
+    }
+
+    /// The same, and whether the broker reads groups from tokens.
+    pub fn describe_roles_and_claim(&mut self) -> Result<DescribedRoles> {
+        self.retry(|client| client.call_roles(&DescribeRolesRequest {}, "roles and groups", |it| it.0))
+    }
+
+    /// Creates a role without members, unless it exists.
+    pub fn create_role(&mut self, role: &str) -> Result<()> {
+        self.alter_role(RoleChange::Create { role: role.to_owned(), members: Vec::new() })
+    }
+
+    /// The role must exist.
+    pub fn add_role_members(&mut self, role: &str, members: &[String]) -> Result<()> {
+        let add = |batch: &[String]| RoleChange::Add { role: role.to_owned(), members: batch.to_vec() };
+        members.chunks(BATCH_MEMBERS).try_for_each(|batch| self.alter_role(add(batch)))
+    }
+
+    /// The role must exist.
+    pub fn remove_role_members(&mut self, role: &str, members: &[String]) -> Result<()> {
+        let remove = |batch: &[String]| RoleChange::Remove { role: role.to_owned(), members: batch.to_vec() };
+        members.chunks(BATCH_MEMBERS).try_for_each(|batch| self.alter_role(remove(batch)))
+    }
+
+    /// Deletes a role, if it exists. It fails while an ACL names the role.
+    pub fn delete_role(&mut self, role: &str) -> Result<()> {
+        self.alter_role(RoleChange::Delete { role: role.to_owned() })
+    }
+
+    fn alter_role(&mut self, change: RoleChange) -> Result<()> {
+        let (what, request) = (format!("role `{}`", change.parts().1), AlterRolesRequest(vec![change]));
+        self.retry(|client| client.call_roles(&request, &what, |it| it.0))
+    }
+
+    pub(crate) fn call_roles<R: Request, T>(
+        &mut self,
+        request: &R,
+        what: &str,
+        result: fn(R::Response) -> std::result::Result<T, ApiError>,
+    ) -> Result<T> {
+        let result = match self.call_any(request, caps::ANY) {
+            Err(ClientError::Unsupported { peer, .. }) => Err(ApiError::new(
+                ErrorCode::UNSUPPORTED_VERSION,
+                format!("{peer} has no roles or groups: they need Ringlog 0.5.0 or later"),
+            )),
+            response => result(response?),
+        };
+        result.map_err(|it| ClientError::Kafka {
+            code: it.code,
+            what: what.to_owned(),
+            message: Some(it.message),
+        })
     }
 }
 

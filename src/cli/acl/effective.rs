@@ -1,0 +1,153 @@
+//! `acl list --effective` for principals: the ACLs that apply to them through groups and roles, and the one that decides.
+//!
+//! It runs the brokers' own authorizer on a copy of the ACLs and roles.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde_json::{Value, json};
+
+use super::entry::{COLUMNS, Entry, spelled};
+use super::selection::Selection;
+use ringlog_client::client::Client;
+use ringlog_client::failure::Failure;
+use ringlog_client::output::{Table, print_json, print_line, warn};
+use ringlog_client::settings;
+use ringlog_machine::config::security::AclConfig;
+use ringlog_machine::security::acl::{AclMode, Acls};
+use ringlog_machine::security::authorizer::{Action, Authorizer, Decision, Match};
+use ringlog_machine::security::{Groups, Principal, Subject};
+
+/// Whether a user may perform an action, and why.
+struct Explained {
+    /// The user, the operation, and the resource's type and name.
+    cells: [String; 4],
+    is_allowed: bool,
+    reason: String,
+    acl: Option<Value>,
+}
+
+pub(super) fn run(
+    client: &mut Client,
+    all: &BTreeSet<Entry>,
+    (selection, member_of): (&Selection, &[String]),
+    json: bool,
+) -> Result<(), Failure> {
+    let mut acls: Acls = all.iter().map(Entry::acl).collect();
+    for (role, members) in
+        client.describe_roles().or_else(|it| it.is_unsupported().then(Default::default).ok_or(it))?
+    {
+        acls.roles_mut().set(&role, None, true);
+        members.iter().for_each(|member| acls.roles_mut().set(&role, Some(member), true));
+    }
+    let (config, host) = (config(client), selection.address().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
+    let (mut rows, mut decisions) = (BTreeSet::new(), Vec::new());
+    for principal in selection.principals() {
+        let (user, groups) = match Subject::of(principal) {
+            Some(Subject::User(name)) => (name, member_of.to_vec()),
+            Some(Subject::Group(name)) => ("", vec![name.to_owned()]),
+            _ => ("", Vec::new()),
+        };
+        let (user, groups) = (Principal::user(user), Groups::new(groups));
+        let authorizer = Authorizer::new(&acls, &config, &user, host).with_groups(&groups);
+        let mut applying = Vec::new();
+        for acl in acls.iter() {
+            let named = (acl.principal == *principal).then_some(Match { acl, member: None });
+            let Some(found) = authorizer.match_principal(acl).or(named) else { continue };
+            let entry = Entry::from(acl.clone());
+            if selection.selects_for_any_principal(&entry, true) {
+                applying.push(entry.clone());
+                rows.insert((entry, found.member.map(|it| it.to_string())));
+            }
+        }
+        if !user.name.is_empty() {
+            let actions = selection.actions(&applying).into_iter();
+            decisions.extend(actions.map(|(resource_type, name, operation)| {
+                let action = Action { operation, resource_type, name };
+                explain(
+                    principal,
+                    action,
+                    authorizer.decide(action),
+                    config.super_users.iter().any(|it| *it == user.name),
+                )
+            }));
+        }
+    }
+    if json { print_document(&rows, &decisions) } else { print_tables(&rows, &decisions) }
+}
+
+/// The settings of the first broker that bear on a decision.
+fn config(client: &mut Client) -> AclConfig {
+    let settings = settings::of_broker(client, None).map(|(_, settings)| settings).unwrap_or_else(|error| {
+        warn(format!("ignoring super.users and allow.everyone.if.no.acl.found: {}", error.problem()));
+        Vec::new()
+    });
+    let value = |name: &str| settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
+    let super_users = value("super.users").unwrap_or_default().split(';');
+    AclConfig {
+        mode: AclMode::Enforce,
+        super_users: super_users
+            .filter_map(|it| it.trim().strip_prefix("User:"))
+            .map(str::to_owned)
+            .collect(),
+        allows_without_acl: value("allow.everyone.if.no.acl.found")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true")),
+        allows_plaintext_peers: false,
+    }
+}
+
+fn explain(user: &str, action: Action<'_>, decision: Decision<'_>, is_super_user: bool) -> Explained {
+    let by = decision.by.map(|it| (Entry::from(it.acl.clone()), it.member.map(|member| member.to_string())));
+    let reason = match &by {
+        Some((entry, None)) => entry.cells().join(" "),
+        Some((entry, Some(member))) => format!("{}, through {member}", entry.cells().join(" ")),
+        None if is_super_user => "super.users".to_owned(),
+        None if decision.is_allowed => "allow.everyone.if.no.acl.found".to_owned(),
+        None => "no ACL allows it".to_owned(),
+    };
+    let (operation, resource) = (spelled(action.operation.name()), spelled(action.resource_type.name()));
+    Explained {
+        cells: [user.to_owned(), operation, resource, action.name.to_owned()],
+        is_allowed: decision.is_allowed,
+        reason,
+        acl: by.as_ref().map(document),
+    }
+}
+
+/// An ACL, and the member through which its role applies.
+type Row = (Entry, Option<String>);
+
+fn document((entry, member): &Row) -> Value {
+    let mut document = entry.document();
+    document.extend(member.iter().map(|member| ("through".to_owned(), json!(member))));
+    document.into()
+}
+
+fn print_document(rows: &BTreeSet<Row>, decisions: &[Explained]) -> Result<(), Failure> {
+    let decisions = decisions.iter().map(|it| {
+        let [user, operation, resource, name] = &it.cells;
+        json!({ "user": user, "operation": operation, "resource": resource, "name": name,
+            "allowed": it.is_allowed, "reason": it.reason, "acl": it.acl })
+    });
+    print_json(
+        &json!({ "acls": rows.iter().map(document).collect::<Value>(), "decisions": decisions.collect::<Value>() }),
+    )
+}
+
+fn print_tables(rows: &BTreeSet<Row>, decisions: &[Explained]) -> Result<(), Failure> {
+    let mut table = Table::new(&[&COLUMNS[..], &["THROUGH"]].concat());
+    for (entry, member) in rows {
+        table.row([entry.cells(), vec![member.as_deref().unwrap_or("-").to_owned()]].concat());
+    }
+    table.print()?;
+    if decisions.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new(&["USER", "OPERATION", "RESOURCE", "NAME", "RESULT", "DECIDED BY"]);
+    for it in decisions {
+        let result = if it.is_allowed { "allowed" } else { "denied" };
+        table.row([&it.cells[..], &[result.to_owned(), it.reason.clone()]].concat());
+    }
+    print_line("")?;
+    table.print()
+}
