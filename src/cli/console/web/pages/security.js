@@ -110,7 +110,7 @@ function addAcls(topic) {
     },
   },
   h('div', { class: 'fields' },
-    field('User', input('user', { required: true, placeholder: '* for all' })),
+    field('User', input('user', { required: true, placeholder: '* for all, Role:NAME or Group:NAME' })),
     field('IP address', input('host', { placeholder: 'Any' })),
     field('Permission', select('permission', ['allow', 'deny']))),
   names,
