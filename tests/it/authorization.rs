@@ -5,6 +5,7 @@
 mod every_api;
 mod groups;
 mod records;
+mod roles;
 mod transactions;
 mod transfers;
 
@@ -22,8 +23,10 @@ use ringlog_machine::security::acl::Operation::{self, *};
 use ringlog_machine::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
 use ringlog_net::messages as latest;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
+use ringlog_tests::cli::Ran;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{Resource, create_topic, record, topic};
+use ringlog_tests::sasl::{self, Issuer};
 use tempfile::TempDir;
 
 const UNKNOWN_TOPIC: i16 = 3;
@@ -48,30 +51,32 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A broker that enforces ACLs, with the users alice and bob.
+/// A broker that enforces ACLs, with the users alice and bob, and any user who has a token.
 struct Secured {
     admin: Client,
     broker: Broker,
     data: TempDir,
+    issuer: Issuer,
 }
 
 impl Secured {
     fn start(topics: &[&str]) -> Secured {
-        let data = folder();
+        let (data, issuer) = (folder(), Issuer::new("k"));
         let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"pw\" user_bob=\"pw\";";
-        let broker = Start::new(data.path())
+        let broker = issuer
+            .trusted_by(Start::new(data.path()))
             .args(&["--listen", "PLAINTEXT://127.0.0.1:0", "--listen", "USERS://127.0.0.1:0"])
             .set("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT")
-            .set("sasl.enabled.mechanisms", "PLAIN")
+            .set("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER")
+            .set("ringlog.oauth.groups.claim.name", "realm_access.roles")
             .set("listener.name.users.plain.sasl.jaas.config", users)
-            .set("ringlog.sasl.allow.plaintext", true)
             .set("super.users", "User:ANONYMOUS")
             .set("offsets.topic.num.partitions", 1)
             .set(MODE, "enforce")
             .ready();
         let mut admin = broker.client();
         topics.iter().for_each(|name| admin.create_topic(name, 1, &[]));
-        Secured { admin, broker, data }
+        Secured { admin, broker, data, issuer }
     }
 
     fn login(&self, user: &str) -> Client {
@@ -85,17 +90,50 @@ impl Secured {
         client
     }
 
-    fn add(&mut self, permission: Permission, user: &str, operation: Operation, (kind, name): Target) {
+    /// Logs in with a token that has these groups.
+    fn login_in(&self, user: &str, groups: &[&str]) -> Client {
+        let mut client = Client::connect(&self.broker.listener("USERS"));
+        self.renew(&mut client, user, groups);
+        client
+    }
+
+    fn renew(&self, client: &mut Client, user: &str, groups: &[&str]) {
+        let mut claims = Issuer::claims(user, 600);
+        claims["realm_access"] = serde_json::json!({ "roles": groups });
+        sasl::login(client, "OAUTHBEARER", "", &self.issuer.sign(&claims)).unwrap();
+    }
+
+    /// Runs a command as the administrator.
+    fn try_run(&self, line: &str) -> Ran {
+        self.broker.cli(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> Ran {
+        self.try_run(line).done()
+    }
+
+    fn add(&mut self, permission: Permission, user: &str, operation: Operation, target: Target) {
+        assert_eq!(self.create(permission, &format!("User:{user}"), operation, target), 0);
+    }
+
+    /// Creates an ACL, and returns the error code.
+    fn create(
+        &mut self,
+        permission: Permission,
+        principal: &str,
+        operation: Operation,
+        (kind, name): Target,
+    ) -> i16 {
         let acl = AclCreation::default()
             .with_resource_type(kind.code())
             .with_resource_name(text(name))
             .with_resource_pattern_type(PatternType::Literal.code())
-            .with_principal(text(&format!("User:{user}")))
+            .with_principal(text(principal))
             .with_host(text("127.0.0.1"))
             .with_operation(operation.code())
             .with_permission_type(permission.code());
-        let created = self.admin.call(&CreateAclsRequest::default().with_creations(vec![acl]), 3);
-        assert_eq!(created.results[0].error_code, 0, "{created:?}");
+        self.admin.call(&CreateAclsRequest::default().with_creations(vec![acl]), 3).results[0].error_code
     }
 
     fn allow(&mut self, user: &str, operation: Operation, target: Target) {

@@ -1,5 +1,6 @@
 //! For every API and version in the table, a principal without ACLs changes nothing, learns no names and gets Kafka's error
-//! code. `tests/clients/test_authorization.py` sends the same requests to Kafka.
+//! code. `tests/clients/test_authorization.py` sends the same requests to Kafka. The same holds if a role or a group
+//! is denied everything, and no request is denied if it is allowed everything.
 
 use super::*;
 use crate::transactions::producer::Producer;
@@ -32,12 +33,20 @@ struct Probe<'a> {
     client: &'a mut Client,
     version: i16,
     secret_id: Uuid,
+    /// Whether the client may do everything. Then any result but a denial passes.
+    is_allowed: bool,
 }
+
+const DENIALS: [i16; 4] = [TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED];
 
 impl Probe<'_> {
     #[track_caller]
     fn expect<R: Request<Response: std::fmt::Debug>>(&mut self, request: R, expected: &[i16]) {
         let response = self.client.call(&request, self.version);
+        if self.is_allowed {
+            let is_denied = codes(&response).iter().any(|code| DENIALS.contains(code));
+            return assert!(!is_denied, "version {}: {response:?}", self.version);
+        }
         assert_eq!(codes(&response), expected, "version {}: {response:?}", self.version);
         assert!(!format!("{response:?}").contains(SECRET), "version {}: {response:?}", self.version);
     }
@@ -392,14 +401,18 @@ impl Probe<'_> {
     /// Ringlog's own APIs.
     fn own(&mut self, key: i16) {
         let body = match key {
-            20_000 | 20_005 | 20_007 | 20_010 | 20_011 => "{}",
+            20_000 | 20_005 | 20_007 | 20_010 | 20_011 | 20_013 => "{}",
             20_001 => r#"{"rebalance":{"include_manual":false}}"#,
             20_002 => r#"{"topic":"secret"}"#,
-            20_003 => return assert_eq!(transfers::probe(self.client, self.secret_id), CLUSTER_DENIED),
+            20_003 => {
+                let code = transfers::probe(self.client, self.secret_id);
+                return self.expect_own(code.into(), CLUSTER_DENIED);
+            }
             20_004 => r#"{"Stop":[]}"#,
             20_006 => r#"{"action":"Cut","partitions":[]}"#,
             20_008 => r#""Report""#,
             20_012 => r#"{"start":true}"#,
+            20_014 => r#"[{"create":{"role":"own","members":["User:alice"]}}]"#,
             20_009 => &serde_json::json!({
                 "topic": self.secret_id, "partition": 0, "offsets": {"start": 0, "end": 1},
                 "last_epoch": -1, "read_committed": false, "conditions": {},
@@ -412,7 +425,13 @@ impl Probe<'_> {
         let json_at = if key == 20_006 { 4 } else { 0 };
         let response: serde_json::Value = serde_json::from_slice(&response[json_at..]).unwrap();
         let denied = if key == 20_009 { TOPIC_DENIED } else { CLUSTER_DENIED };
-        assert_eq!(response["Err"]["code"], denied, "{response}");
+        self.expect_own(response["Err"]["code"].as_i64().unwrap_or(0), denied);
+    }
+
+    #[track_caller]
+    fn expect_own(&self, code: i64, denied: i16) {
+        let denial = DENIALS.into_iter().find(|denial| i64::from(*denial) == code);
+        assert_eq!(denial, (!self.is_allowed).then_some(denied));
     }
 }
 
@@ -440,13 +459,14 @@ fn state(admin: &mut Client) -> Vec<String> {
         format!("{:?}", admin.call(&offsets, 7)),
         format!("{:?}", crate::transactions::producer::list(admin)),
         format!("{:?}", admin.call(&describe_acls(), 3)),
+        format!("{:?}", crate::export::call_raw(admin, 20_013, b"{}")),
         format!("{:?}", admin.call(&DescribeUserScramCredentialsRequest::default(), 0)),
         format!("{:?}", admin.call(&DescribeClientQuotasRequest::default(), 1)),
     ]
 }
 
-#[test]
-fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
+/// A broker with topics, groups and transactional ids, and with alice in the role `staff` through her group `eng`.
+fn populated() -> Secured {
     let mut secured = Secured::start(&[SECRET]);
     secured.admin.create_topic(NAMED, 1, &[("segment.ms", "3600000")]);
     for name in [NAMED, SECRET] {
@@ -455,20 +475,64 @@ fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
         secured.allow("bob", All, on_topic(name));
         Producer::init(&mut secured.admin, name);
     }
-    let (before, secret_id) = (state(&mut secured.admin), secured.admin.topic_id(SECRET));
+    secured.run("role create staff Group:eng");
+    secured
+}
 
-    let mut alice = secured.login("alice");
+/// Gives a principal an ACL for every operation on every resource.
+fn cover_everything(secured: &mut Secured, permission: Permission, principal: &str) {
+    for target in [CLUSTER, on_topic("*"), on_group("*"), (ResourceType::TransactionalId, "*")] {
+        assert_eq!(secured.create(permission, principal, All, target), 0);
+    }
+}
+
+fn assert_all_denied(mut secured: Secured) {
+    let before = state(&mut secured.admin);
+    probe_all(&mut secured, None);
+    assert_eq!(state(&mut secured.admin), before);
+}
+
+#[test]
+fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
+    assert_all_denied(populated());
+}
+
+#[test]
+fn a_denial_of_a_role_or_a_group_overrides_every_grant() {
+    for (denied, allowed) in [("Role:staff", "Group:eng"), ("Group:eng", "Role:staff")] {
+        let mut secured = populated();
+        cover_everything(&mut secured, Permission::Allow, "User:alice");
+        cover_everything(&mut secured, Permission::Allow, allowed);
+        cover_everything(&mut secured, Permission::Deny, denied);
+        assert_all_denied(secured);
+    }
+}
+
+#[test]
+fn a_grant_to_a_role_or_a_group_allows_every_api() {
+    for principal in ["Role:staff", "Group:eng"] {
+        let mut secured = populated();
+        cover_everything(&mut secured, Permission::Allow, principal);
+        probe_all(&mut secured, Some(principal));
+    }
+}
+
+/// Sends every request as alice. `allowed` is her principal that may do everything, if there is one.
+fn probe_all(secured: &mut Secured, allowed: Option<&str>) {
+    let (secret_id, is_allowed) = (secured.admin.topic_id(SECRET), allowed.is_some());
+    let mut alice = secured.login_in("alice", &["eng"]);
     for api in alice.call(&ApiVersionsRequest::default(), 0).api_keys {
         let Ok(key) = ApiKey::try_from(api.api_key) else {
             for version in api.min_version..=api.max_version {
-                Probe { client: &mut alice, version, secret_id }.newer_than_the_library(api.api_key);
+                Probe { client: &mut alice, version, secret_id, is_allowed }
+                    .newer_than_the_library(api.api_key);
             }
             continue;
         };
         // Produce lists versions that it does not serve.
         let min = if key == ApiKey::Produce { 3 } else { api.min_version };
         for version in min..=api.max_version {
-            let mut probe = Probe { client: &mut alice, version, secret_id };
+            let mut probe = Probe { client: &mut alice, version, secret_id, is_allowed };
             let areas = [
                 Probe::records,
                 Probe::topics,
@@ -480,11 +544,13 @@ fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
                 Probe::cluster,
             ];
             assert!(areas.iter().any(|area| area(&mut probe, key).is_some()), "{key:?} needs a case here");
+            if let Some(principal) = allowed.filter(|_| key == ApiKey::DeleteAcls) {
+                cover_everything(secured, Permission::Allow, principal);
+            }
         }
     }
     // ApiVersions does not list these.
     for key in (20_000..=i16::MAX).filter(|key| ringlog::api::table::slot_of(*key).is_some()) {
-        Probe { client: &mut alice, version: 0, secret_id }.own(key);
+        Probe { client: &mut alice, version: 0, secret_id, is_allowed }.own(key);
     }
-    assert_eq!(state(&mut secured.admin), before);
 }

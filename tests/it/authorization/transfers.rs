@@ -17,7 +17,11 @@ pub(super) fn probe(client: &mut Client, topic: Uuid) -> i16 {
         ImportPartition { key: PartitionKey { topic, partition: 0 }, run: 1, action: Action::Probe };
     let body =
         codec::encode_request(&ImportRequest { timeout_ms: 1_000, partitions: vec![partition] }).concat();
-    codec::decode_response(&call_raw(client, 20_003, &body)).unwrap().0.remove(0).unwrap_err().code.0
+    codec::decode_response(&call_raw(client, 20_003, &body))
+        .unwrap()
+        .0
+        .remove(0)
+        .map_or_else(|error| error.code.0, |_| 0)
 }
 
 #[test]

@@ -52,11 +52,20 @@ fn a_user_with_enough_acls_backs_up_and_restores_over_tls() {
         &source,
         &[
             "user create bob --password-file DIR/password",
-            "acl add --user bob --operation Read --topic orders --group billing",
+            "role create billing bob",
+            "role create empty",
+            "acl add --principal Role:billing --operation Read --topic orders --group billing",
             "quota set --user bob producer_byte_rate=1MB",
             "consume orders --group billing --count 4 --json",
         ],
     );
+    for line in [
+        "role add billing Group:/billing",
+        "acl add --principal Group:guests --deny --operation Read --topic orders",
+    ] {
+        let ran = source.run("PLAINTEXT", line);
+        assert!(ran.status == Some(0) && ran.err.contains("ringlog.oauth.groups.claim.name"), "{ran:?}");
+    }
 
     tiered::wait_archived(&mut client, "orders", 0, 5);
     administer(
@@ -81,7 +90,13 @@ fn a_user_with_enough_acls_backs_up_and_restores_over_tls() {
     ];
     run_with_grants(&destination, &format!("restore {url}"), &grants);
 
-    let state = ["consume orders --exit-at-end --json", "acl list --user bob", "quota list", "user list"];
+    let state = [
+        "consume orders --exit-at-end --json",
+        "acl list --principal Role:billing --principal Group:guests",
+        "role list",
+        "quota list",
+        "user list",
+    ];
     assert!(administer(&destination, &state) == administer(&source, &state));
     let resumed = format!("consume orders --group billing --exit-at-end {}", ALICE.replace("alice", "bob"));
     assert_eq!(done(destination.run("SASL_SSL", &resumed)).out, "last\n");

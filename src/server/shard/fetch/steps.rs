@@ -63,7 +63,7 @@ impl Fetch {
                     }
                     let plan = match &mut partitions {
                         Partitions::Session(plan) => {
-                            self.subscriber.borrow_mut().refresh(&self, plan, reads_all, &mut carried);
+                            self.subscriber.borrow_mut().refresh(self, plan, reads_all, &mut carried);
                             &plan.partitions[..]
                         }
                         Partitions::Export(plan) => {

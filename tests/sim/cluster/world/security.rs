@@ -1,4 +1,4 @@
-//! An administrator who creates and deletes ACLs during the faults, and the checks that acknowledged changes hold and that a
+//! An administrator who creates and deletes ACLs and members of a role during the faults, and the checks that acknowledged changes hold and that a
 //! retry has no second effect.
 
 use super::directed::{A, B};
@@ -8,6 +8,7 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, Image, LEVEL_MAX, METADATA_LEVEL, Reply};
 use ringlog_machine::security::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use ringlog_machine::security::request::Request;
+use ringlog_machine::security::role::RoleChange;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 
@@ -17,19 +18,57 @@ const LONG_TIMEOUT_MS: u64 = 3_000;
 /// Outlasts a directed history.
 const HISTORY_TIMEOUT_MS: u64 = 30_000;
 
+const ROLE: &str = "ops";
+
+/// What the administrator creates and deletes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Item {
+    Acl(Acl),
+    Member(String),
+}
+
+impl Item {
+    fn is_in(&self, image: &Image) -> bool {
+        match self {
+            Item::Acl(acl) => image.acls().contains(acl),
+            Item::Member(member) => image.acls().roles().contains(ROLE, Some(member)),
+        }
+    }
+
+    fn request(&self, creates: bool) -> Request {
+        let role = ROLE.to_owned();
+        match (self.clone(), creates) {
+            (Item::Acl(acl), true) => Request::CreateAcls(vec![acl]),
+            (Item::Acl(acl), false) => {
+                Request::DeleteAcls(vec![AclFilter { name: Some(acl.name), ..AclFilter::default() }])
+            }
+            (Item::Member(it), true) => {
+                Request::AlterRoles(vec![RoleChange::Create { role, members: vec![it] }])
+            }
+            (Item::Member(it), false) => {
+                Request::AlterRoles(vec![RoleChange::Remove { role, members: vec![it] }])
+            }
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct AclAdmin {
     pub(super) is_enabled: bool,
-    /// The open changes, each with its ACL and whether it creates it.
-    open: BTreeMap<Token, (Acl, bool)>,
-    /// The last change of each ACL.
-    latest: BTreeMap<Acl, Token>,
-    /// Whether each ACL exists, if its last change was acknowledged.
-    acknowledged: BTreeMap<Acl, bool>,
+    /// The open changes, each with its item and whether it creates it.
+    open: BTreeMap<Token, (Item, bool)>,
+    /// The last change of each item.
+    latest: BTreeMap<Item, Token>,
+    /// Whether each item exists, if its last change was acknowledged.
+    acknowledged: BTreeMap<Item, bool>,
 }
 
-fn new_acl(number: u64) -> Acl {
-    Acl {
+fn new_item(number: u64) -> Item {
+    if number % 3 == 2 { Item::Member(format!("Group:{number}")) } else { new_acl(number) }
+}
+
+fn new_acl(number: u64) -> Item {
+    Item::Acl(Acl {
         resource_type: ResourceType::Topic,
         pattern_type: PatternType::ALL[number as usize % 2],
         name: format!("topic-{number}"),
@@ -37,7 +76,7 @@ fn new_acl(number: u64) -> Acl {
         host: "*".to_owned(),
         operation: Operation::Read,
         permission: Permission::Allow,
-    }
+    })
 }
 
 impl World {
@@ -57,7 +96,7 @@ impl World {
                 let existing = self.acl_admin.acknowledged.iter().find(|(_, exists)| **exists);
                 let deleted = existing.map(|(acl, _)| acl.clone()).filter(|_| self.rng.percent(40));
                 let (acl, creates) =
-                    deleted.map_or_else(|| (new_acl(self.next_id()), true), |acl| (acl, false));
+                    deleted.map_or_else(|| (new_item(self.next_id()), true), |acl| (acl, false));
                 let timeout_ms = if self.rng.percent(30) { LONG_TIMEOUT_MS } else { SHORT_TIMEOUT_MS };
                 let token = self.submit_acl_change(at, &acl, creates, timeout_ms);
                 self.until(SHORT_TIMEOUT_MS * 1_000, |world| !world.acl_admin.open.contains_key(&token));
@@ -72,15 +111,10 @@ impl World {
             && node.control.process().is_some_and(|it| it.node.image().features()[METADATA_LEVEL] == level)
     }
 
-    /// Creates an ACL, or deletes one that exists.
-    fn submit_acl_change(&mut self, at: usize, acl: &Acl, creates: bool, timeout_ms: u64) -> Token {
-        let request = match creates {
-            true => Request::CreateAcls(vec![acl.clone()]),
-            false => {
-                Request::DeleteAcls(vec![AclFilter { name: Some(acl.name.clone()), ..AclFilter::default() }])
-            }
-        };
-        let token = self.propose(at, Proposer::AclAdmin, Command::AlterSecurity(request), timeout_ms);
+    /// Creates an item, or deletes one that exists.
+    fn submit_acl_change(&mut self, at: usize, acl: &Item, creates: bool, timeout_ms: u64) -> Token {
+        let token =
+            self.propose(at, Proposer::AclAdmin, Command::AlterSecurity(acl.request(creates)), timeout_ms);
         self.acl_admin.acknowledged.remove(acl);
         self.acl_admin.latest.insert(acl.clone(), token);
         self.acl_admin.open.insert(token, (acl.clone(), creates));
@@ -94,7 +128,10 @@ impl World {
             assert!(self.acl_admin.is_enabled, "a change in a directed history fails: {result:?}");
             return self.counts.note("ACL changes that failed");
         };
-        let deleted = Vec::from_iter((!exists).then(|| acl.clone()));
+        let deleted = match &acl {
+            Item::Acl(acl) if !exists => vec![acl.clone()],
+            _ => Vec::new(),
+        };
         assert_eq!(
             reply,
             Reply::SecurityAltered(Ok(vec![Ok(deleted)])),
@@ -102,11 +139,11 @@ impl World {
         );
         if self.acl_admin.latest[&acl] != token {
             let later = self.acl_admin.acknowledged[&acl];
-            assert_eq!(self.image.acls().contains(&acl), later, "a retry overtakes a later change: {acl:?}");
+            assert_eq!(acl.is_in(&self.image), later, "a retry overtakes a later change: {acl:?}");
             return;
         }
         for shard in self.nodes[at].shards() {
-            let is_applied = shard.manager().image().acls().contains(&acl) == exists;
+            let is_applied = acl.is_in(shard.manager().image()) == exists;
             assert!(is_applied, "broker {at} acknowledged a change that a shard lacks: {acl:?}");
         }
         self.counts.note(if exists { "ACLs created" } else { "ACLs deleted" });
@@ -115,7 +152,7 @@ impl World {
 
     pub(super) fn check_acls(&self, image: &Image) {
         for (acl, exists) in &self.acl_admin.acknowledged {
-            assert_eq!(image.acls().contains(acl), *exists, "an acknowledged change is lost: {acl:?}");
+            assert_eq!(acl.is_in(image), *exists, "an acknowledged change is lost: {acl:?}");
         }
     }
 
@@ -131,7 +168,7 @@ impl World {
         assert!(is_done, "an ACL change gets no result");
     }
 
-    fn change_acl(&mut self, at: usize, acl: &Acl, creates: bool) {
+    fn change_acl(&mut self, at: usize, acl: &Item, creates: bool) {
         let token = self.submit_acl_change(at, acl, creates, HISTORY_TIMEOUT_MS);
         self.await_acl_change(token);
     }
@@ -142,14 +179,14 @@ impl World {
 
     /// The controller commits a deletion from `A`, and dies before `A` gets the response. `A` reaches the next controller
     /// only after `meanwhile`.
-    fn retry_acl_deletion(&mut self, meanwhile: fn(&mut World, &Acl)) {
+    fn retry_acl_deletion(&mut self, meanwhile: fn(&mut World, &Item)) {
         let acl = new_acl(0);
         self.await_level(LEVEL_MAX);
         self.change_acl(A, &acl, true);
         let controller = self.last_controller();
         let deletion = self.submit_acl_change(A, &acl, false, HISTORY_TIMEOUT_MS);
         self.nodes[A].is_cut_off = true;
-        let is_committed = self.until(LONG_TIMEOUT_MS * 1_000, |world| !world.image.acls().contains(&acl));
+        let is_committed = self.until(LONG_TIMEOUT_MS * 1_000, |world| !acl.is_in(&world.image));
         assert!(is_committed, "the deletion is not committed");
         self.kill(controller);
         meanwhile(self, &acl);
@@ -191,7 +228,7 @@ fn changes_are_forwarded_below_level_9() {
         let creation = world.submit_acl_change(A, &acl, true, HISTORY_TIMEOUT_MS);
         assert!(world.until(HISTORY_TIMEOUT_MS * 1_000, |world| world.last_controller() != controller));
         world.until(1_000_000, |_| false);
-        assert!(!world.image.acls().contains(&acl), "a change is resent while its first attempt is open");
+        assert!(!acl.is_in(&world.image), "a change is resent while its first attempt is open");
         // The simulated network drops a request to a dead node silently. A real connection breaks.
         let now_ms = world.time(A).ms();
         world.nodes[A].control.node().on_disconnected(now_ms, controller as i32);
