@@ -2,9 +2,10 @@
 //! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged, and every
 //! broker must forward security and balance changes. From 0.3.0 on, brokers have two data directories, and every round
 //! also uses a share group, uploads to a tiered store and extends a backup. From 0.4.0 on, it also registers a
-//! schema and writes to a `quorum` topic, and the cluster has a streams group.
+//! schema and writes to a `quorum` topic, and the cluster has a streams group. From 0.4.0, the cluster is finally upgraded for
+//! good, and gets a role.
 
-use crate::forwarding;
+use crate::{forwarding, roles};
 use ringlog::clock::monotonic_ms;
 use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
@@ -197,6 +198,9 @@ pub fn run(release: Release, released: &Path) {
         assert_eq!(versions.forwarded.len(), 4, "a pair of versions is untested: {:?}", versions.forwarded);
     }
     state.resume(&cluster);
+    if release.version == "0.4.0" {
+        roles::upgrade(&mut cluster, current);
+    }
     IDS.iter().for_each(|id| cluster.take(*id).stop());
     println!(
         "ok: {} acknowledged records, none lost, reordered or altered",
