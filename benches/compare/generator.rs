@@ -31,6 +31,8 @@ pub struct Topic<'a> {
     pub name: String,
     /// Whether loads use the server's TLS listener.
     uses_tls: bool,
+    /// The address and the options with which loads log in.
+    login: Option<String>,
 }
 
 impl<'a> Topic<'a> {
@@ -42,12 +44,17 @@ impl<'a> Topic<'a> {
 
     /// A topic that an earlier step has left.
     pub fn existing(server: &'a Server, name: &str) -> Topic<'a> {
-        Topic { server, name: name.to_owned(), uses_tls: false }
+        Topic { server, name: name.to_owned(), uses_tls: false, login: None }
     }
 
     /// Chooses between the server's plaintext and TLS listeners.
     pub fn with_tls(self, uses_tls: bool) -> Topic<'a> {
         Topic { uses_tls, ..self }
+    }
+
+    /// Makes loads use a SASL listener. `login` is its address, followed by options.
+    pub fn with_login(self, login: &str) -> Topic<'a> {
+        Topic { login: Some(login.to_owned()), ..self }
     }
 
     /// Creates it, with settings of the form `name=value`.
@@ -150,7 +157,7 @@ impl<'a> Topic<'a> {
         command.args(["--json", "--topic", &self.name, "--bootstrap"]);
         match self.server.tls.as_ref().filter(|_| self.uses_tls) {
             Some(tls) => command.args([&tls.address, "--tls-ca"]).arg(&tls.ca),
-            None => command.arg(&self.server.bootstrap),
+            None => command.args(self.login.as_ref().unwrap_or(&self.server.bootstrap).split(' ')),
         };
         for pid in &self.server.pids {
             command.args(["--broker-pid", &pid.to_string()]);

@@ -195,6 +195,7 @@ pub const TIERED: &[Step] = &[
 pub const SECURITY: &[Step] = &[
     Step::new("plaintext", Own(security::plaintext::measure)),
     Step::new("acls", Own(security::acls::measure)),
+    Step::new("token-groups", Own(security::groups::measure)),
     Step::new("tls", Own(security::tls::measure)),
     Step::new("quota", Own(security::quota::measure)),
     Step::new("kerberos", Own(security::kerberos::measure)),

@@ -29,29 +29,36 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     server.cli("acl mode log")?;
     server.cli("acl add --user ANONYMOUS --operation all --cluster")?;
     server.cli(&format!("acl add --user ANONYMOUS --producer --topic {WRITTEN}"))?;
-    let mut client = Client::connect(&server.bootstrap);
-    for first in (0..COUNT).step_by(PER_REQUEST) {
-        let request =
-            CreateAclsRequest::default().with_creations((first..first + PER_REQUEST).map(acl).collect());
-        if let Some(refused) = client.call(&request, 3).results.iter().find(|result| result.error_code != 0) {
-            return Err(format!("an ACL was refused: {refused:?}").into());
-        }
-    }
-    server.await_idle()?;
+    // A tenth of the ACLs are on the topic that is written.
+    create(&server, |index| {
+        let name = if index.is_multiple_of(10) { WRITTEN.to_owned() } else { format!("bench-{index}") };
+        (format!("User:user-{index}"), name)
+    })?;
     alternate(turn, setup.args.rounds, &[Load::Large, Load::Small], &[ENFORCED, OFF], |load, subject| {
         server.cli(if subject == ENFORCED { "acl mode enforce" } else { "acl mode off" })?;
         load.cost(&server, false)
     })
 }
 
-/// An ACL of another user. A tenth are on the topic that is written, and half are prefixes.
-fn acl(index: usize) -> AclCreation {
-    let name = if index.is_multiple_of(10) { WRITTEN.to_owned() } else { format!("bench-{index}") };
+/// Creates the ACLs. `subject` returns the principal and the topic of each. Half of them are prefixes.
+pub fn create(server: &Server, subject: fn(usize) -> (String, String)) -> Outcome<()> {
+    let mut client = Client::connect(&server.bootstrap);
+    for first in (0..COUNT).step_by(PER_REQUEST) {
+        let acls = (first..first + PER_REQUEST).map(|index| acl(index, subject(index)));
+        let request = CreateAclsRequest::default().with_creations(acls.collect());
+        if let Some(refused) = client.call(&request, 3).results.iter().find(|result| result.error_code != 0) {
+            return Err(format!("an ACL was refused: {refused:?}").into());
+        }
+    }
+    server.await_idle()
+}
+
+fn acl(index: usize, (principal, name): (String, String)) -> AclCreation {
     AclCreation::default()
         .with_resource_type(TOPIC)
         .with_resource_name(name.into())
         .with_resource_pattern_type(if index.is_multiple_of(2) { LITERAL } else { PREFIXED })
-        .with_principal(format!("User:user-{index}").into())
+        .with_principal(principal.into())
         .with_host("*".into())
         .with_operation(WRITE)
         .with_permission_type(ALLOW)

@@ -7,12 +7,14 @@
 //! |---|---|
 //! | `plaintext` | this build against the baseline, without security |
 //! | `acls` | one broker with 10,000 ACLs, enforced and off |
+//! | `groups` | the same for a client with 200 groups, which is allowed through a role |
 //! | `tls` | Ringlog without and with TLS, and Kafka with TLS |
 //! | `quota` | the rate that a byte quota allows |
 //! | `kerberos` | produce latency with and without Kerberos logins |
 //! | `page` | the tables |
 
 pub mod acls;
+pub mod groups;
 pub mod kerberos;
 pub mod page;
 pub mod plaintext;
@@ -56,6 +58,11 @@ impl Load {
 
     /// Runs it, and returns the broker's CPU seconds per GB.
     fn cost(self, server: &Server, uses_tls: bool) -> Outcome<f64> {
+        self.cost_of(server, |topic| topic.with_tls(uses_tls))
+    }
+
+    /// The same with any way to connect.
+    fn cost_of<'a>(self, server: &'a Server, connect: impl Fn(Topic<'a>) -> Topic<'a>) -> Outcome<f64> {
         let produce =
             |shape| format!("produce {shape} --partitions {PARTITIONS} --warmup 0s --duration {RUN_MS}ms");
         let (topic, options) = match self {
@@ -63,7 +70,7 @@ impl Load {
             Load::Small => (WRITTEN, produce("--records-per-request 1 --in-flight 64")),
             Load::Consume => (READ, "consume --passes 1".to_owned()),
         };
-        let topic = Topic::existing(server, topic).with_tls(uses_tls);
+        let topic = connect(Topic::existing(server, topic));
         let (seconds, report) = cpu_during(&server.pids, || topic.run(&options))?;
         Ok(seconds / number(&report, "bytes")? * 1e9)
     }

@@ -1,6 +1,6 @@
 //! The tables of `--security`.
 
-use super::{Load, acls, kerberos, plaintext, quota, tls};
+use super::{Load, acls, groups, kerberos, plaintext, quota, tls};
 use crate::feature_page;
 use crate::peers::Peer::Ringlog;
 use crate::report::{cell, markdown};
@@ -26,6 +26,9 @@ pub fn tables(results: &Results) -> String {
         cost(acls::OFF),
         cost(acls::ENFORCED),
         paired("... added, %", acls::ENFORCED, acls::OFF, percent_above),
+        cost(groups::OFF),
+        cost(groups::ENFORCED),
+        paired("... added, %", groups::ENFORCED, groups::OFF, percent_above),
     ];
     if results.baseline.is_some() {
         table.extend([
