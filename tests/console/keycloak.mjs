@@ -55,7 +55,7 @@ test('Keycloak logs a client into the broker, and a browser into the console', a
   const address = `127.0.0.1:${port + 1}`;
   const issuer = await startKeycloak(port, `http://${address}/`, after);
   const broker = await startBroker(issuer, {
-    settings: ['sasl.oauthbearer.sub.claim.name=preferred_username'],
+    settings: ['sasl.oauthbearer.sub.claim.name=preferred_username', 'ringlog.oauth.groups.claim.name=groups'],
     flags: [`--console=${address}`],
     env: {
       RINGLOG_OIDC_ISSUER: issuer, RINGLOG_OIDC_CLIENT_ID: 'console', RINGLOG_OIDC_CLIENT_SECRET_FILE: secretFile(),
@@ -63,8 +63,9 @@ test('Keycloak logs a client into the broker, and a browser into the console', a
     },
   });
   for (const topic of ['eng-orders', 'hr-salaries']) await broker.cli(`topic create ${topic}`);
-  await broker.cli('acl add --user service-account-loader --producer --topic eng- --prefixed');
-  await broker.cli('acl add --user alice --consumer --topic eng- --group eng- --prefixed');
+  await broker.cli('role create eng Group:eng');
+  await broker.cli('acl add --principal Group:eng --producer --topic eng- --prefixed');
+  await broker.cli('acl add --principal Role:eng --consumer --topic eng- --group eng- --prefixed');
 
   const properties = ['token.endpoint.url', 'client.id', 'client.secret'].map((name, index) =>
     `-Xsasl.oauthbearer.${name}=${[`${issuer}/protocol/openid-connect/token`, 'loader', 'loader-secret'][index]}`);
