@@ -13,6 +13,7 @@ mod completions;
 #[doc(hidden)]
 pub mod console;
 mod debug;
+mod declared;
 mod disk;
 mod doctor;
 mod group;
@@ -106,6 +107,10 @@ enum Command {
     Role(role::RoleArgs),
     /// Set, list or remove the quotas of users and client ids
     Quota(quota::QuotaArgs),
+    /// Print topics, ACLs, roles, quotas and cluster settings as YAML
+    Export(declared::ExportArgs),
+    /// Change the cluster to match YAML files, after showing the plan
+    Apply(declared::ApplyArgs),
     /// Create certificates and settings for a secured cluster
     Tls(tls::Args),
     /// Show, record or plot a broker's request latency by stage
@@ -132,7 +137,7 @@ enum Command {
     Version,
 }
 
-/// Runs the command line of this process and returns its exit status: 0 done, 1 failed, 2 wrong usage.
+/// Runs the command line of this process and returns its exit status: 0 done, 1 failed, 2 wrong usage, 3 drift.
 pub fn run() -> ExitCode {
     panic::end_on_panic();
     let cli = match Cli::try_parse() {
@@ -165,6 +170,8 @@ pub fn run() -> ExitCode {
         Command::Acl(args) => acl::run(&args),
         Command::Role(args) => role::run(&args),
         Command::Quota(args) => quota::run(&args),
+        Command::Export(args) => declared::export(&args),
+        Command::Apply(args) => declared::apply(&args),
         Command::Tls(args) => tls::run(&args),
         Command::Latency(args) => latency::run(&args),
         Command::Bench(args) => bench::run(&args),

@@ -75,7 +75,7 @@ struct EntityArgs {
 
 const CLIENT_FLAGS: [&str; 4] = ["user", "default_user", "client_id", "default_client_id"];
 
-fn address(text: &str) -> Result<String, String> {
+pub(super) fn address(text: &str) -> Result<String, String> {
     canonical_ip(text).ok_or_else(|| format!("`{text}` is not an IP address"))
 }
 
@@ -94,7 +94,7 @@ impl EntityArgs {
 #[derive(Serialize)]
 pub(super) struct Entry {
     pub entity: Entity,
-    values: BTreeMap<String, f64>,
+    pub values: BTreeMap<String, f64>,
 }
 
 fn key(text: &str) -> Result<&'static str, String> {
@@ -175,6 +175,18 @@ pub(super) fn store(
     entity: &Entity,
     changes: &BTreeMap<&str, Option<f64>>,
 ) -> ClientResult<()> {
+    let request = AlterClientQuotasRequest::default().with_entries(vec![alteration(entity, changes)]);
+    let name = shown(entity);
+    client.retry(|client| {
+        let results = client.call_any(&request, caps::ANY)?.entries;
+        results.iter().try_for_each(|it| {
+            check(it.error_code, || format!("quotas of {name}"), it.error_message.as_ref())
+        })
+    })
+}
+
+/// The changes as an item of AlterClientQuotas.
+pub(super) fn alteration(entity: &Entity, changes: &BTreeMap<&str, Option<f64>>) -> EntryData {
     let parts = entity.iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(wire_text(kind))
@@ -186,15 +198,7 @@ pub(super) fn store(
             .with_value(value.unwrap_or(0.0))
             .with_remove(value.is_none())
     });
-    let entry = EntryData::default().with_entity(parts.collect()).with_ops(operations.collect());
-    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let name = shown(entity);
-    client.retry(|client| {
-        let results = client.call_any(&request, caps::ANY)?.entries;
-        results.iter().try_for_each(|it| {
-            check(it.error_code, || format!("quotas of {name}"), it.error_message.as_ref())
-        })
-    })
+    EntryData::default().with_entity(parts.collect()).with_ops(operations.collect())
 }
 
 /// The quotas of the entities that contain `wanted`, sorted.

@@ -15,6 +15,8 @@ pub enum Failure {
     Usage(String),
     /// It was tried and failed: exit status 1.
     Failed(String),
+    /// A comparison ran, and found differences: exit status 3.
+    Differs(String),
     /// Whoever read our standard output went away (`ringlog consume t | head`): a quiet, clean end, unless something else
     /// went wrong.
     StdoutClosed,
@@ -49,6 +51,7 @@ impl Failure {
         match self {
             Failure::Usage(_) => ExitCode::from(2),
             Failure::Failed(_) => ExitCode::from(1),
+            Failure::Differs(_) => ExitCode::from(3),
             Failure::StdoutClosed => ExitCode::SUCCESS,
         }
     }
@@ -58,7 +61,9 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             // Messages can quote a broker or another client: keep them on one line and free of control characters.
-            Failure::Usage(text) | Failure::Failed(text) => f.write_str(&escape::terminal(text)),
+            Failure::Usage(text) | Failure::Failed(text) | Failure::Differs(text) => {
+                f.write_str(&escape::terminal(text))
+            }
             Failure::StdoutClosed => f.write_str("standard output was closed"),
         }
     }

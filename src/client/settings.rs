@@ -3,6 +3,7 @@
 use std::fmt;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -54,16 +55,20 @@ pub struct Setting {
 impl Resource<'_> {
     /// Sets or removes settings, all or none.
     pub fn alter(self, client: &mut Client, changes: &[Change<'_>]) -> ClientResult<()> {
-        let configs = changes.iter().copied().map(alterable);
-        let (kind, name) = self.type_and_name();
-        let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(name);
-        let request = IncrementalAlterConfigsRequest::default()
-            .with_resources(vec![resource.with_configs(configs.collect())]);
+        let request =
+            IncrementalAlterConfigsRequest::default().with_resources(vec![self.alteration(changes)]);
         client.retry(|client| {
             let response = self.call(client, &request)?;
             let what = || format!("settings of {self}");
             response.responses.iter().try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
         })
+    }
+
+    /// The changes as an item of IncrementalAlterConfigs.
+    pub fn alteration(self, changes: &[Change<'_>]) -> AlterConfigsResource {
+        let (kind, name) = self.type_and_name();
+        let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(name);
+        resource.with_configs(changes.iter().copied().map(alterable).collect())
     }
 
     /// The values in effect, sorted by name. The caller retries.
@@ -73,25 +78,34 @@ impl Resource<'_> {
 
     /// The same, optionally with the broker's documentation of each setting.
     pub fn describe_with(self, client: &mut Client, documentation: bool) -> ClientResult<Vec<Setting>> {
-        let (kind, name) = self.type_and_name();
-        let resource = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(name);
         let request = DescribeConfigsRequest::default()
-            .with_resources(vec![resource.with_configuration_keys(None)])
+            .with_resources(vec![self.description()])
             .with_include_documentation(documentation);
         let mut settings = Vec::new();
         for result in self.call(client, &request)?.results {
-            check(result.error_code, || format!("settings of {self}"), result.error_message.as_ref())?;
-            settings.extend(result.configs.into_iter().map(|it| Setting {
-                name: it.name.to_string(),
-                value: it.value.map(|value| value.to_string()),
-                source: source(it.config_source),
-                documentation: it.documentation,
-                is_read_only: it.read_only,
-                is_sensitive: it.is_sensitive,
-            }));
+            settings.extend(self.decode(result)?);
         }
         settings.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(settings)
+    }
+
+    fn description(self) -> DescribeConfigsResource {
+        let (kind, name) = self.type_and_name();
+        let resource = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(name);
+        resource.with_configuration_keys(None)
+    }
+
+    fn decode(self, result: DescribeConfigsResult) -> ClientResult<Vec<Setting>> {
+        check(result.error_code, || format!("settings of {self}"), result.error_message.as_ref())?;
+        let settings = result.configs.into_iter().map(|it| Setting {
+            name: it.name.to_string(),
+            value: it.value.map(|value| value.to_string()),
+            source: source(it.config_source),
+            documentation: it.documentation,
+            is_read_only: it.read_only,
+            is_sensitive: it.is_sensitive,
+        });
+        Ok(settings.collect())
     }
 
     pub fn print_changes(self, connect: &ConnectArgs, changes: &[Change<'_>]) -> Result<(), Failure> {
@@ -170,6 +184,17 @@ pub fn of_broker(client: &mut Client, node: Option<i32>) -> ClientResult<(i32, V
         };
         Ok((node, Resource::Broker(node).describe(client)?))
     })
+}
+
+/// The settings of several topics, from one request. The caller retries.
+pub fn of_topics(client: &mut Client, topics: &[String]) -> ClientResult<Vec<(String, Vec<Setting>)>> {
+    let resources = topics.iter().map(|topic| Resource::Topic(topic).description());
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+    let results = client.call_any(&request, caps::ANY)?.results.into_iter().map(|result| {
+        let topic = result.resource_name.to_string();
+        Resource::Topic(&topic).decode(result).map(|settings| (topic, settings))
+    });
+    results.collect()
 }
 
 /// The name of one of Kafka's config sources.

@@ -22,6 +22,7 @@
 //! | `compatibility` | what the released commit wrote and offered still works |
 //! | `config_sources` | configuration from properties files, TOML, the environment and flags |
 //! | `damage` | a segment that lost its end takes only its partition offline |
+//! | `declared` | `export` and `apply`: a round trip, an interruption, validation, pruning and permissions |
 //! | `direct_writes` | large batches are written once, and only where a rollback is ruled out |
 //! | `directory_health` | metrics and health checks with two data directories, and after one has failed |
 //! | `directory_startup` | added, moved, missing, damaged and wrong data directories, and a lost metadata log |
@@ -110,6 +111,7 @@ mod config_sources;
 mod console;
 mod damage;
 mod debug_bundle;
+mod declared;
 mod direct_writes;
 mod directory_health;
 mod directory_load;

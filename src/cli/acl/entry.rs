@@ -23,7 +23,7 @@ pub struct Entry {
 }
 
 /// One of Kafka's names, as the options spell it.
-pub(super) fn spelled(name: &str) -> String {
+pub fn spelled(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }
 
@@ -59,14 +59,14 @@ impl Entry {
         self.resource_type == ResourceType::Topic && self.acl().covers(topic)
     }
 
-    pub(super) fn acl(&self) -> Acl {
+    pub fn acl(&self) -> Acl {
         let Entry { principal, resource_type, name, pattern_type, operation, permission, host } =
             self.clone();
         Acl { principal, resource_type, name, pattern_type, operation, permission, host }
     }
 
     /// One cell for each of [`COLUMNS`], with Kafka's names spelled as in the options.
-    pub(super) fn cells(&self) -> Vec<String> {
+    pub fn cells(&self) -> Vec<String> {
         vec![
             self.principal.clone(),
             spelled(self.permission.name()),

@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use entry::COLUMNS;
-pub(super) use entry::Entry;
+pub(super) use entry::{Entry, spelled};
 use ringlog_api::roles::DescribedRoles;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::{ClientError, Result as ClientResult};

@@ -130,15 +130,26 @@ pub fn create_topic(client: &mut Client, topic: &str, args: &CreateArgs) -> Resu
     Ok(created.unwrap_or_else(|| found(client, topic)))
 }
 
-fn create_one(client: &mut Client, topic: &str, args: &CreateArgs) -> Result<Value> {
-    let configs = args.configs.iter().map(|(name, value)| {
+/// A new topic as an item of CreateTopics. `None` is the cluster's default.
+pub fn creatable<'a>(
+    topic: &str,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    settings: impl Iterator<Item = (&'a String, &'a String)>,
+) -> CreatableTopic {
+    let configs = settings.map(|(name, value)| {
         CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
     });
-    let wanted = CreatableTopic::default()
+    CreatableTopic::default()
         .with_name(topic_name(topic))
-        .with_num_partitions(args.partitions.unwrap_or(-1))
-        .with_replication_factor(args.replication_factor.unwrap_or(-1))
-        .with_configs(configs.collect());
+        .with_num_partitions(partitions.unwrap_or(-1))
+        .with_replication_factor(replication_factor.unwrap_or(-1))
+        .with_configs(configs.collect())
+}
+
+fn create_one(client: &mut Client, topic: &str, args: &CreateArgs) -> Result<Value> {
+    let settings = args.configs.iter().map(|(name, value)| (name, value));
+    let wanted = creatable(topic, args.partitions, args.replication_factor, settings);
     let request = CreateTopicsRequest::default()
         .with_topics(vec![wanted])
         .with_timeout_ms(client.timeout_i32())

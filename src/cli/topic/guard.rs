@@ -26,12 +26,12 @@ const PROBE_BYTES: i32 = 64 << 10;
 const PROBE_RECORDS: usize = 100;
 
 /// Whether lists show the topic as internal. They go by its name, because they cannot read every topic.
-pub(super) fn is_internal(topic: &TopicInfo) -> bool {
+pub fn is_internal(topic: &TopicInfo) -> bool {
     topic.internal || topic.name == DEFAULT_TOPIC
 }
 
 /// Fails if `topic` is a registry's. `subcommand` is that of `ringlog topic` which can force the change.
-pub(super) fn check(client: &mut Client, topic: &str, subcommand: &str) -> Result<()> {
+pub fn check(client: &mut Client, topic: &str, subcommand: &str) -> Result<()> {
     // A topic that cannot be read must remain deletable, so without a response only the name decides.
     if !holds_schemas(client, topic).unwrap_or(topic == DEFAULT_TOPIC) {
         return Ok(());

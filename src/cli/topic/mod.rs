@@ -11,8 +11,8 @@ mod tiers;
 use clap::{Args, Subcommand};
 
 pub(super) use catalog::Catalog;
-pub(super) use change::{alter_topic, create_topic, delete_topic, trim_offsets, trim_once};
-pub(super) use guard::check_settings;
+pub(super) use change::{alter_topic, creatable, create_topic, delete_topic, trim_offsets, trim_once};
+pub(super) use guard::{check as check_registry, check_settings, is_internal};
 pub(super) use show::{describe_document, list_document, partitions_document, summaries};
 
 use ringlog_client::failure::Failure;

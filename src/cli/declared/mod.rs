@@ -1,0 +1,33 @@
+//! `ringlog export` and `ringlog apply`: topics, ACLs, roles, quotas and cluster settings in files.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `export`, `apply` | the commands |
+//! | `model` | the resources, and the scopes that select them |
+//! | `files` | finds and reads the input |
+//! | `yaml` | parses documents, with the line of every node |
+//! | `read`, `strimzi` | turn documents into resources |
+//! | `write` | turns resources into a document |
+//! | `plan` | orders the changes, without I/O |
+//! | `change` | one step of a plan |
+//! | `survey` | reads the cluster |
+//! | `requests` | validates and carries out changes |
+//! | `tests` | the formats and their errors |
+
+mod apply;
+mod change;
+mod export;
+mod files;
+mod model;
+mod plan;
+mod read;
+mod requests;
+mod strimzi;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod write;
+mod yaml;
+
+pub(super) use apply::{ApplyArgs, apply};
+pub(super) use export::{ExportArgs, export};

@@ -1,0 +1,206 @@
+//! Turns the declared and the actual state into ordered changes, without I/O.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `access` | orders the changes of ACLs and roles |
+//! | `tests` | the order, the scope of pruning, and every point of interruption |
+
+mod access;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use super::change::{Change, Edit};
+use super::model::{Actual, Declared, Key, Kind, Scope, Topic, Values};
+use super::yaml::Remark;
+use access::Access;
+use ringlog_machine::config::{self, OptionDef, broker_setting, canonical, topic_option};
+use ringlog_machine::security::acl::AclMode;
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// A phase starts once the one before it is complete. Its changes are of one variant.
+    pub phases: Vec<Vec<Change>>,
+    /// The first phase enables the ACL APIs. That reveals the stored ACLs, so the rest must be planned again.
+    pub enables_acls: bool,
+    pub errors: Vec<Remark>,
+    pub warnings: Vec<Remark>,
+}
+
+impl Plan {
+    pub fn changes(&self) -> impl Iterator<Item = &Change> {
+        self.phases.iter().flatten()
+    }
+}
+
+pub(super) fn plan(declared: &Declared, actual: &Actual, prune: &Scope) -> Plan {
+    let mut planner = Planner { declared, actual, prune, plan: Plan::default(), kept: BTreeMap::new() };
+    let mut settings = planner.settings();
+    let mut mode: Vec<Edit> = settings.extract_if(.., |it| it.name == AclMode::SETTING).collect();
+    let has_acls = planner.can_change_acls();
+    let mut enable = Vec::new();
+    if has_acls && actual.are_acls_off {
+        // `log` allows everything, like `off`.
+        let (name, log) = (AclMode::SETTING.to_owned(), Some(AclMode::Log.name().to_owned()));
+        enable.push(Edit {
+            name,
+            from: actual.state.settings.get(AclMode::SETTING).cloned(),
+            to: log.clone(),
+        });
+        mode.retain(|it| it.to.as_deref().and_then(AclMode::from_name) != Some(AclMode::Log));
+        mode.iter_mut().for_each(|it| it.from.clone_from(&log));
+        planner.plan.enables_acls = true;
+    }
+    let Access { first: [roles, denials], middle, last } = access::plan(&mut planner, has_acls);
+    let step = |edits: Vec<Edit>| Vec::from_iter((!edits.is_empty()).then_some(Change::Settings(edits)));
+    let mut phases = vec![step(enable), roles, denials];
+    phases.extend(planner.topics());
+    phases.push(planner.quotas());
+    phases.extend(middle);
+    // After the topics, which were validated against the policies in effect.
+    phases.extend([step(settings), last, step(mode)]);
+    phases.retain(|phase| !phase.is_empty());
+    for (kind, (first, count)) in planner.kept {
+        let more = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };
+        let text = format!("{} is not declared and stays{more}; see --prune {}", first.text, kind.name());
+        planner.plan.warnings.push(Remark { text, ..first });
+    }
+    Plan { phases, ..planner.plan }
+}
+
+struct Planner<'a> {
+    declared: &'a Declared,
+    actual: &'a Actual,
+    prune: &'a Scope,
+    plan: Plan,
+    /// What declared resources have beyond their declarations: the first of each kind, and the count.
+    kept: BTreeMap<Kind, (Remark, usize)>,
+}
+
+impl Planner<'_> {
+    fn refuse(&mut self, key: &Key, text: impl Into<String>) {
+        self.plan.errors.push(self.declared.remark(key, text));
+    }
+
+    fn keep(&mut self, kind: Kind, key: &Key, what: String) {
+        self.kept.entry(kind).or_insert_with(|| (self.declared.remark(key, what), 0)).1 += 1;
+    }
+
+    fn settings(&mut self) -> Vec<Edit> {
+        let mut edits =
+            differences(&self.declared.state.settings, &self.actual.state.settings, broker_setting);
+        // Leaving the mode out must not turn enforcement off.
+        let may_remove = |name: &str| self.prune.covers(Kind::Settings, name) && name != AclMode::SETTING;
+        edits.retain(|edit| edit.to.is_some() || may_remove(&edit.name));
+        for Edit { name, .. } in edits.extract_if(.., |edit| self.actual.secrets.contains(&edit.name)) {
+            let text = format!("{name} is left unchanged: the brokers withhold its value");
+            self.plan.warnings.push(self.declared.remark(&Key::Setting(name), text));
+        }
+        edits
+    }
+
+    /// Whether the ACL APIs are needed, and work or can be enabled.
+    fn can_change_acls(&mut self) -> bool {
+        let (first, is_pruned) = (self.declared.state.acls.first(), self.prune.has(Kind::Acls));
+        let is_needed = first.is_some() || is_pruned;
+        if !is_needed || !self.actual.are_acls_off {
+            return is_needed;
+        }
+        let mode = self.declared.state.settings.get(AclMode::SETTING).map(|it| AclMode::from_name(it.trim()));
+        match (mode, first) {
+            (Some(Some(AclMode::Off)), _) | (None, None) => {
+                self.plan.warnings.push(Remark::general("ACLs are off, so they are not compared"));
+            }
+            (Some(_), _) => return true,
+            (None, Some(first)) => self.refuse(
+                &Key::Acl(first.clone()),
+                "ACLs are off; declare the setting ringlog.acl.mode as log or enforce, or give Kafka an authorizer",
+            ),
+        }
+        false
+    }
+
+    fn topics(&mut self) -> [Vec<Change>; 4] {
+        let (declared, actual) = (self.declared, self.actual);
+        let [mut created, mut changed, mut grown] = [const { Vec::new() }; 3];
+        for (name, wanted) in &declared.state.topics {
+            let Some(found) = actual.state.topics.get(name) else {
+                created.push(Change::CreateTopic(name.clone(), wanted.clone()));
+                continue;
+            };
+            let mut edits = differences(&wanted.settings, &found.settings, topic_option);
+            if !self.prune.covers(Kind::TopicSettings, name) {
+                for edit in edits.extract_if(.., |edit| edit.to.is_none()) {
+                    let what = format!("{} of topic `{name}`", edit.name);
+                    self.keep(Kind::TopicSettings, &Key::Topic(name.clone()), what);
+                }
+            }
+            changed.extend((!edits.is_empty()).then(|| Change::TopicSettings(name.clone(), edits)));
+            grown.extend(self.numbers(name, wanted, found));
+        }
+        let deleted = actual.state.topics.keys().filter(|name| {
+            self.prune.covers(Kind::Topics, name)
+                && !declared.state.topics.contains_key(*name)
+                && !actual.internal.contains(*name)
+        });
+        [created, changed, grown, deleted.cloned().map(Change::DeleteTopic).collect()]
+    }
+
+    fn numbers(&mut self, name: &str, wanted: &Topic, found: &Topic) -> Option<Change> {
+        let key = Key::Topic(name.to_owned());
+        if let Some((to, from)) = wanted.replication_factor.zip(found.replication_factor)
+            && to != from
+        {
+            let text = format!(
+                "topic `{name}` has replication factor {from}, and apply moves no data; first run \
+                 `ringlog topic alter {name} --replication-factor {to}`, or reassign the partitions in Kafka"
+            );
+            self.refuse(&key, text);
+        }
+        let (to, from) = wanted.partitions.zip(found.partitions)?;
+        if to < from {
+            let text =
+                format!("topic `{name}` has {from} partitions, and none can be removed; declare {from}");
+            self.refuse(&key, text);
+        }
+        (to > from).then(|| Change::AddPartitions { topic: name.to_owned(), from, to })
+    }
+
+    fn quotas(&mut self) -> Vec<Change> {
+        let (wanted, found, none) = (&self.declared.state.quotas, &self.actual.state.quotas, Values::new());
+        let mut changes = Vec::new();
+        for entity in wanted.keys().chain(found.keys().filter(|it| !wanted.contains_key(*it))) {
+            let mut edits =
+                differences(wanted.get(entity).unwrap_or(&none), found.get(entity).unwrap_or(&none), |_| {
+                    None
+                });
+            if !self.prune.covers_quota(entity) {
+                for edit in edits.extract_if(.., |edit| edit.to.is_none()) {
+                    if wanted.contains_key(entity) {
+                        let what = format!("{} of {}", edit.name, crate::quota::shown(entity));
+                        self.keep(Kind::Quotas, &Key::Quota(entity.clone()), what);
+                    }
+                }
+            }
+            changes.extend((!edits.is_empty()).then(|| Change::Quotas(entity.clone(), edits)));
+        }
+        changes
+    }
+}
+
+/// The edits that turn `found` into `wanted`. Different spellings of a value are equal.
+fn differences(wanted: &Values, found: &Values, option: fn(&str) -> Option<&'static OptionDef>) -> Vec<Edit> {
+    let is_same = |name: &str, a: &str, b: &str| {
+        let def = option(name);
+        let (a, b) = (canonical(def, a), canonical(def, b));
+        let is_double = def.is_some_and(|def| def.kind == config::Kind::Double);
+        a == b || (is_double && a.parse::<f64>().is_ok_and(|a| Ok(a) == b.parse()))
+    };
+    let names = wanted.keys().chain(found.keys().filter(|name| !wanted.contains_key(*name)));
+    let edits = names.filter_map(|name| match (found.get(name), wanted.get(name)) {
+        (Some(from), Some(to)) if is_same(name, from, to) => None,
+        (from, to) => Some(Edit { name: name.clone(), from: from.cloned(), to: to.cloned() }),
+    });
+    edits.collect()
+}

@@ -1,0 +1,164 @@
+//! The order, the scope of pruning, and every point of interruption.
+
+use clap::ValueEnum;
+
+use super::*;
+use crate::acl::Entry;
+use crate::declared::model::State;
+use crate::declared::tests::declared;
+use ringlog_machine::security::acl::{Operation, PatternType, Permission, ResourceType};
+
+fn actual(text: &str) -> Actual {
+    Actual { state: declared(text).state, ..Actual::default() }
+}
+
+fn everything(prefixes: &[&str]) -> Scope {
+    Scope {
+        kinds: Kind::value_variants().to_vec(),
+        prefixes: prefixes.iter().map(|it| (*it).to_owned()).collect(),
+    }
+}
+
+#[track_caller]
+fn lines(wanted: &str, found: &Actual, prune: &Scope) -> Vec<String> {
+    let plan = plan(&declared(wanted), found, prune);
+    assert_eq!(plan.errors, []);
+    plan.changes().map(Change::to_string).collect()
+}
+
+const FOUND: &str = "
+settings: {ringlog.acl.mode: enforce, num.partitions: 2}
+topics: [{name: a-1, partitions: 2, replication_factor: 1, settings: {retention.ms: 5}}, {name: a-2}, {name: b}]
+roles: [{name: a-r, members: [User:x]}, {name: b-r, members: []}]
+quotas: [{user: a-u, producer_byte_rate: 1}, {default_user: true, producer_byte_rate: 1}]
+acls:
+  - {principal: User:x, resource: group, name: a-, pattern: prefixed, operations: [read]}
+  - {principal: User:x, resource: group, name: a, pattern: prefixed, operations: [read]}
+  - {principal: User:x, resource: cluster, operations: [alter]}
+";
+
+#[test]
+fn only_what_the_scope_covers_is_deleted() {
+    let (wanted, mut found) = ("topics: [{name: a-1}]\nroles: [{name: a-r, members: []}]", actual(FOUND));
+    let kept = plan(&declared(wanted), &found, &Scope::default());
+    assert_eq!((kept.phases.len(), kept.warnings.len()), (0, 2));
+    let expected = [
+        "change topic a-1: remove retention.ms=5",
+        "delete topic a-2",
+        "change quota user=a-u: remove producer_byte_rate=1",
+        "delete acl User:x allow read group a- prefixed *",
+        "change role a-r: remove member=User:x",
+    ];
+    assert_eq!(lines(wanted, &found, &everything(&["a-", "kafka"])), expected);
+    found.internal.insert("b".to_owned());
+    let all = lines(wanted, &found, &everything(&[]));
+    let last = [
+        "change cluster: remove num.partitions=2",
+        "delete acl User:x allow alter cluster kafka-cluster literal *",
+    ];
+    assert!(all.contains(&last[0].to_owned()) && all.last().unwrap() == last[1], "{all:?}");
+    assert!(!all.iter().any(|it| it == "delete topic b" || it.contains("acl.mode")), "{all:?}");
+}
+
+#[test]
+fn spellings_and_secrets_are_no_drift() {
+    let mut found = actual(
+        "topics: [{name: t, settings: {cleanup.policy: 'compact,delete', min.cleanable.dirty.ratio: 0.5}}]",
+    );
+    found.secrets.extend(["a.url".to_owned(), "ssl.key.password".to_owned()]);
+    let wanted = "settings: {a.url: 'x://u:p@h', ssl.truststore.password: p}
+topics: [{name: t, settings: {cleanup.policy: 'compact, delete', min.cleanable.dirty.ratio: 0.50}}]";
+    assert_eq!(lines(wanted, &found, &everything(&[])), [""; 0]);
+}
+
+#[test]
+fn impossible_changes_are_refused() {
+    let acl = |fields: &str| format!("acls: [{{resource: topic, operations: [read], {fields}}}]");
+    for (wanted, expected) in [
+        ("topics: [{name: a-1, partitions: 1}]".to_owned(), "none can be removed"),
+        ("topics: [{name: a-1, replication_factor: 3}]".to_owned(), "topic alter a-1 --replication-factor 3"),
+        (acl("principal: x, name: t"), "User:x"),
+        (acl("principal: User:x, name: t*"), "only that exact text"),
+        (acl("principal: User:x, name: t, host: db"), "not an IP address"),
+        (acl("principal: User:x, name: 't '"), "a space at an end"),
+        (acl("principal: Role:none, name: t"), "does not exist"),
+        (acl("principal: Role:a-r, name: t"), "would be pruned"),
+    ] {
+        let errors = plan(&declared(&wanted), &actual(FOUND), &everything(&[])).errors;
+        assert!(
+            errors.len() == 1 && errors[0].place.is_some() && errors[0].text.contains(expected),
+            "{errors:?}"
+        );
+    }
+}
+
+#[test]
+fn acls_are_enabled_first_and_enforced_last() {
+    let found = Actual { are_acls_off: true, ..Actual::default() };
+    let rest = "topics: [{name: t}]
+acls:
+  - {principal: User:a, resource: topic, name: t, operations: [read]}
+  - {principal: User:b, resource: topic, name: t, operations: [read], permission: deny}";
+    let expected = [
+        "change cluster: ringlog.acl.mode=log",
+        "create acl User:b deny read topic t literal *",
+        "create topic t",
+        "create acl User:a allow read topic t literal *",
+        "change cluster: ringlog.acl.mode=enforce (was log)",
+    ];
+    let wanted = format!("settings: {{ringlog.acl.mode: enforce}}\n{rest}");
+    assert_eq!(lines(&wanted, &found, &Scope::default()), expected);
+    assert!(plan(&declared(rest), &found, &Scope::default()).errors[0].text.starts_with("ACLs are off"));
+}
+
+/// Seven bits: whether the user is in the roles `a` and `d`, and five ACLs for one resource.
+fn state(bits: u32, resource_type: ResourceType) -> State {
+    let has = |bit: usize| bits & (1 << bit) != 0;
+    let mut state = State::default();
+    for (bit, role) in ["a", "d"].into_iter().enumerate() {
+        state.roles.insert(role.to_owned(), has(bit).then(|| "User:u".to_owned()).into_iter().collect());
+    }
+    let (allow, deny) = (Permission::Allow, Permission::Deny);
+    let acls = [("User:u", allow), ("User:u", deny), ("Role:a", allow), ("Role:d", allow), ("Role:d", deny)];
+    for (_, (principal, permission)) in acls.into_iter().enumerate().filter(|(at, _)| has(at + 2)) {
+        state.acls.insert(Entry {
+            principal: principal.to_owned(),
+            resource_type,
+            name: "kafka-cluster".to_owned(),
+            pattern_type: PatternType::Literal,
+            operation: Operation::Alter,
+            permission,
+            host: "*".to_owned(),
+        });
+    }
+    state
+}
+
+fn is_granted(state: &State) -> bool {
+    let applies =
+        |it: &&Entry| it.principal.strip_prefix("Role:").is_none_or(|role| !state.roles[role].is_empty());
+    let permissions = Vec::from_iter(state.acls.iter().filter(applies).map(|it| it.permission));
+    permissions.contains(&Permission::Allow) && !permissions.contains(&Permission::Deny)
+}
+
+#[test]
+fn no_interruption_grants_what_both_states_deny() {
+    let (prune, pairs) = (everything(&[]), (0..128).flat_map(|old| (0..128).map(move |new| (old, new))));
+    for ((old, new), kind) in pairs.flat_map(|it| [(it, ResourceType::Topic), (it, ResourceType::Cluster)]) {
+        let wanted = Declared { state: state(new, kind), ..Declared::default() };
+        let mut found = Actual { state: state(old, kind), ..Actual::default() };
+        let may_grant = is_granted(&found.state) || is_granted(&wanted.state);
+        for change in plan(&wanted, &found, &prune).changes() {
+            let state = &mut found.state;
+            match change.clone() {
+                Change::AddAcl(entry) => assert!(state.acls.insert(entry)),
+                Change::RemoveAcl(entry) => assert!(state.acls.remove(&entry)),
+                Change::AddMembers(role, members) => state.roles.get_mut(&role).unwrap().extend(members),
+                Change::RemoveMembers(role, _) => state.roles.get_mut(&role).unwrap().clear(),
+                other => panic!("{other}"),
+            }
+            assert!(may_grant || !is_granted(state), "{old:07b} to {new:07b}, after {change}");
+        }
+        assert_eq!(found.state, wanted.state);
+    }
+}

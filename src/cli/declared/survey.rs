@@ -1,0 +1,182 @@
+//! Reads the state of a cluster, and what the caller may do in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{DescribeClusterRequest, ListPartitionReassignmentsRequest, MetadataRequest};
+
+use super::model::{Actual, Kind, Roles, Scope, Topic};
+use crate::{acl, quota, topic};
+use ringlog_client::client::error::{ClientError, Result};
+use ringlog_client::client::{Client, caps, check, topic_name};
+use ringlog_client::settings::{self, Resource};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::{Operation, PatternType, ResourceType};
+use ringlog_registry::acl::{Operations, RESOURCE_PREFIX};
+
+/// The most topics that one request describes.
+const BATCH_TOPICS: usize = 200;
+
+/// Reads these kinds except roles, and the settings of the topics that `is_wanted` selects.
+pub(super) fn fetch(client: &mut Client, kinds: &[Kind], is_wanted: &dyn Fn(&str) -> bool) -> Result<Actual> {
+    let mut actual = Actual::default();
+    if kinds.contains(&Kind::Settings) {
+        for setting in client.retry(|client| Resource::AllBrokers.describe(client))? {
+            match setting.value {
+                Some(value) if !setting.is_sensitive => {
+                    drop(actual.state.settings.insert(setting.name, value))
+                }
+                _ => drop(actual.secrets.insert(setting.name)),
+            }
+        }
+    }
+    if kinds.contains(&Kind::Topics) {
+        fetch_topics(client, is_wanted, &mut actual)?;
+    }
+    if kinds.contains(&Kind::Acls) {
+        let acls = enabled_acls(client)?;
+        actual.are_acls_off = acls.is_none();
+        actual.state.acls = acls.unwrap_or_default();
+    }
+    if kinds.contains(&Kind::Quotas) {
+        for quota::Entry { entity, values } in quota::describe(client, &quota::Entity::new())? {
+            let values = values.into_iter().map(|(name, value)| (name, value.to_string()));
+            actual.state.quotas.insert(entity, values.collect());
+        }
+    }
+    Ok(actual)
+}
+
+/// `None` if the cluster does not support roles.
+pub(super) fn roles(client: &mut Client) -> Result<Option<Roles>> {
+    match client.describe_roles() {
+        Err(error) if error.is_unsupported() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// `None` while the ACL APIs are disabled.
+pub(super) fn enabled_acls(client: &mut Client) -> Result<Option<BTreeSet<acl::Entry>>> {
+    match acl::describe(client) {
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn fetch_topics(client: &mut Client, is_wanted: &dyn Fn(&str) -> bool, actual: &mut Actual) -> Result<()> {
+    // Drops the cached topics, some of which may be deleted.
+    client.reset();
+    let moving = moving_factors(client)?;
+    for info in client.retry(Client::all_topics)? {
+        let replicas = info.partitions.iter().map(|it| it.replicas.len());
+        let factor = replicas.chain(moving.get(&info.name).copied()).min();
+        let found = Topic {
+            partitions: i32::try_from(info.partitions.len()).ok(),
+            replication_factor: factor.and_then(|it| i16::try_from(it).ok()),
+            ..Topic::default()
+        };
+        actual.internal.extend(topic::is_internal(&info).then(|| info.name.clone()));
+        actual.state.topics.insert(info.name, found);
+    }
+    let names: Vec<String> = actual.state.topics.keys().filter(|name| is_wanted(name)).cloned().collect();
+    for batch in names.chunks(BATCH_TOPICS) {
+        for (name, settings) in client.retry(|client| settings::of_topics(client, batch))? {
+            let own = settings.into_iter().filter(|it| it.source == "topic" && !it.is_sensitive);
+            let own = own.filter_map(|it| Some((it.name, it.value?))).collect();
+            actual.state.topics.entry(name).and_modify(|topic| topic.settings = own);
+        }
+    }
+    Ok(())
+}
+
+/// The replication factors of the topics that are being moved, whose metadata lists the old and the new replicas.
+fn moving_factors(client: &mut Client) -> Result<BTreeMap<String, usize>> {
+    if !may_on_cluster(client, Operation::Describe)? {
+        return Ok(BTreeMap::new());
+    }
+    let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+    client.retry(|client| {
+        let response = client.call_controller(&request, caps::ANY)?;
+        check(response.error_code, || "listing reassignments".to_owned(), response.error_message.as_ref())?;
+        let factors = response.topics.iter().filter_map(|topic| {
+            let targets = topic
+                .partitions
+                .iter()
+                .map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()));
+            Some((topic.name.to_string(), targets.min()?))
+        });
+        Ok(factors.collect())
+    })
+}
+
+pub(super) fn is_denied(error: &ClientError) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    )
+}
+
+/// True also if the broker is too old to tell.
+pub(super) fn may_on_cluster(client: &mut Client, operation: Operation) -> Result<bool> {
+    let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+    match client.retry(|client| client.call_any(&request, caps::ANY)) {
+        Err(ClientError::Unsupported { .. }) => Ok(true),
+        response => Ok(Operations(response?.cluster_authorized_operations).contains(operation)),
+    }
+}
+
+/// The names that the caller may not describe, or that are topics on which it lacks `operation`.
+pub(super) fn denied_topics(
+    client: &mut Client,
+    names: &[String],
+    operation: Operation,
+) -> Result<Vec<String>> {
+    let mut denied = Vec::new();
+    for batch in names.chunks(BATCH_TOPICS) {
+        let topics =
+            batch.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+        let request = MetadataRequest::default()
+            .with_topics(Some(topics.collect()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_topic_authorized_operations(true);
+        for topic in client.retry(|client| client.call_any(&request, caps::ANY))?.topics {
+            let lacks =
+                topic.error_code == 0 && !Operations(topic.topic_authorized_operations).contains(operation);
+            if lacks || topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0 {
+                denied.extend(topic.name.map(|name| name.to_string()));
+            }
+        }
+    }
+    denied.sort();
+    Ok(denied)
+}
+
+/// Whether the list of topics is complete.
+pub(super) enum Visibility {
+    Complete,
+    /// The caller may not describe this name or pattern.
+    Hidden(String),
+    /// The caller may not list the ACLs, one of which may hide a topic.
+    Unknown,
+}
+
+/// Brokers leave out the topics that the caller may not describe. The ACLs divide all names into classes, so this
+/// requests one name of each class: a literal name, or a prefix and a `*`, which no topic can have.
+pub(super) fn visibility(client: &mut Client, scope: &Scope, actual: &Actual) -> Result<Visibility> {
+    let mut names: BTreeSet<String> = scope.prefixes.iter().map(|prefix| format!("{prefix}*")).collect();
+    names.extend(scope.prefixes.is_empty().then(|| "*".to_owned()));
+    let may_list = may_on_cluster(client, Operation::Describe)?;
+    let acls = if may_list { enabled_acls(client)?.unwrap_or_default() } else { BTreeSet::new() };
+    for acl::Entry { resource_type, name, pattern_type, .. } in acls {
+        let name = if pattern_type == PatternType::Prefixed { format!("{name}*") } else { name };
+        let is_topic = resource_type == ResourceType::Topic && !name.starts_with(RESOURCE_PREFIX);
+        if is_topic && scope.covers(Kind::Topics, &name) && !actual.state.topics.contains_key(&name) {
+            names.insert(name);
+        }
+    }
+    Ok(match denied_topics(client, &Vec::from_iter(names), Operation::Describe)?.into_iter().next() {
+        Some(name) => Visibility::Hidden(name),
+        None if may_list => Visibility::Complete,
+        None => Visibility::Unknown,
+    })
+}

@@ -1,0 +1,200 @@
+//! `ringlog export` and `ringlog apply`.
+
+use std::fmt::Write;
+use std::fs;
+
+use crate::cli::done;
+use crate::security_commands::{ALICE, Secured, await_level};
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
+use ringlog_tests::cli::Ran;
+use tempfile::TempDir;
+
+const ADMIN: (&str, &str) = ("super.users", "User:ANONYMOUS");
+
+fn start() -> (Broker, TempDir) {
+    let dir = folder();
+    let broker = Start::new(&dir.path().join("data")).set(ADMIN.0, ADMIN.1).ready();
+    await_level(&broker);
+    (broker, dir)
+}
+
+fn apply(broker: &Broker, flags: &str, text: &str) -> Ran {
+    broker.cli_fed(&Vec::from_iter(["apply", "-"].into_iter().chain(flags.split_whitespace())), text)
+}
+
+fn export(broker: &Broker) -> String {
+    broker.cli(&["export"]).done().out
+}
+
+#[track_caller]
+fn assert_fails(ran: &Ran, status: i32, parts: &[&str]) {
+    assert!(ran.status == Some(status) && parts.iter().all(|part| ran.err.contains(part)), "{ran:?}");
+}
+
+/// 1,000 topics and 10,000 ACLs, as `export` writes them.
+fn large_export() -> String {
+    let mut text = "settings:\n  ringlog.acl.mode: enforce\ntopics:\n".to_owned();
+    for n in 0..1_000 {
+        let numbers = "partitions: 1\n    replication_factor: 1";
+        writeln!(text, "  - name: t{n:03}\n    {numbers}\n    settings:\n      retention.ms: 8640000{n}")
+            .unwrap();
+    }
+    text += "roles:\n  - name: shop\n    members:\n      - Group:eng\n      - User:a\nacls:\n";
+    for principal in ["Group:eng", "Role:shop", "User:a", "User:b", "User:c"] {
+        let permission = if principal == "User:c" { "deny" } else { "allow" };
+        for n in 0..1_000 {
+            let rest = format!("operations: [read, write]\n    resource: topic\n    name: t{n:03}");
+            writeln!(text, "  - principal: {principal}\n    permission: {permission}\n    {rest}").unwrap();
+        }
+    }
+    text + "quotas:\n  - default_user: true\n    client_id: c\n    producer_byte_rate: 1000000\n"
+}
+
+#[test]
+fn a_large_export_applies_to_an_empty_cluster_despite_an_interruption() {
+    let ((broker, dir), text) = (start(), large_export());
+    let path = dir.path().join("cluster.yaml");
+    fs::write(&path, &text).unwrap();
+    let line = ["apply", "--yes", path.to_str().unwrap()];
+
+    // The quota stalls the command among the topics, where it is killed.
+    done(broker.cli(&["quota", "set", "--default-user", "controller_mutation_rate=0.01"]));
+    let running = broker.cli_started(&line);
+    eventually("a topic exists", || broker.cli(&["topic", "list"]).out.contains("t000"));
+    drop(running);
+    done(broker.cli(&["quota", "unset", "--default-user"]));
+    assert_fails(&apply(&broker, "--check", &text), 3, &["differs"]);
+
+    done(broker.cli(&line));
+    assert!(export(&broker) == text, "the export differs");
+    assert_eq!(done(broker.cli(&line)).out, "no changes\n");
+}
+
+#[test]
+fn nothing_changes_without_consent_or_after_an_error() {
+    let (broker, _dir) = start();
+    done(apply(&broker, "--yes", "topics: [{name: old, partitions: 2}]"));
+    let before = export(&broker);
+    assert_fails(&apply(&broker, "", "topics: [{name: new}]"), 2, &["--yes"]);
+    assert_fails(&apply(&broker, "--yes --prune topics", "topics: []"), 2, &["--prefix"]);
+    assert_fails(&apply(&broker, "--yes --prune topics --prefix=", "topics: []"), 2, &["--prefix"]);
+    assert_fails(&apply(&broker, "--yes --prune topics --all-names", ""), 1, &["is empty"]);
+
+    let text = "\
+topics:
+  - name: good
+  - name: bad
+    settings:
+      retention.ms: 1e3
+  - {name: old, partitions: 1}
+  - {name: wide, replication_factor: 3}
+settings:
+  min.insync.replicas: many
+quotas:
+  - {user: a, connection_creation_rate: 1}
+";
+    let ran = apply(&broker, "--yes --json", text);
+    assert_fails(&ran, 1, &["standard input:5: topic `bad`", "nothing was changed"]);
+    let lines = Vec::from_iter(ran.json()["errors"].as_array().unwrap().iter().map(|it| it["line"].clone()));
+    assert_eq!(lines, [5, 6, 7, 9, 11]);
+    assert_eq!(export(&broker), before);
+}
+
+#[test]
+fn pruning_keeps_to_its_scope() {
+    let (broker, dir) = start();
+    let first = "
+settings: {ringlog.acl.mode: log}
+topics: [{name: a-1, settings: {retention.ms: 7000000}}, {name: a-2}, {name: b}, {name: _schemas}]
+roles: [{name: a-1, members: [User:x, User:y]}, {name: a-2, members: [User:x]}]
+acls: [{principal: Role:a-2, resource: topic, name: a-2, operations: [read]}]
+quotas: [{user: a-1, producer_byte_rate: 1MB}]
+";
+    done(apply(&broker, "--yes", first));
+    let second = "\u{feff}topics: [{name: a-1, partitions: 2}]\r\nacls: []\r\nquotas: []\r\n";
+    fs::create_dir_all(dir.path().join("in/.hidden")).unwrap();
+    for (name, text) in
+        [("a.yaml", second), ("b.yml", "roles: [{name: a-1, members: [User:y]}]"), (".hidden/a.yaml", "?")]
+    {
+        fs::write(dir.path().join("in").join(name), text).unwrap();
+    }
+    let input = dir.path().join("in").display().to_string();
+    let kept = broker.cli(&["apply", "--yes", &input]).done();
+    assert!(kept.out.ends_with("applied 1 change\n") && kept.err.contains("retention.ms"), "{kept:?}");
+
+    done(broker.cli(&[
+        "apply",
+        "--yes",
+        "--prune=topics,topic-settings,roles,acls,quotas",
+        "--prefix=a-",
+        &input,
+    ]));
+    let expected = "\
+settings:
+  ringlog.acl.mode: log
+topics:
+  - name: a-1
+    partitions: 2
+    replication_factor: 1
+  - name: b
+    partitions: 1
+    replication_factor: 1
+roles:
+  - name: a-1
+    members:
+      - User:y
+acls: []
+quotas: []
+";
+    assert_eq!(export(&broker), expected);
+    done(apply(&broker, "--yes --prune topics,settings --all-names", "{topics: [], settings: {}}"));
+    assert_fails(
+        &apply(&broker, "--yes", "topics: [{name: _schemas, partitions: 2}]"),
+        1,
+        &[":1: ", "schema registry"],
+    );
+    assert!(export(&broker).starts_with("settings:\n  ringlog.acl.mode: log\ntopics: []\n"));
+}
+
+#[test]
+fn acls_that_were_stored_while_off_are_pruned_before_enforcement() {
+    let (broker, _dir) = start();
+    let file = |mode: &str, user: &str| {
+        let acl = format!("{{principal: User:{user}, resource: group, name: g, operations: [read]}}");
+        format!("settings: {{ringlog.acl.mode: {mode}}}\nacls: [{acl}]")
+    };
+    done(apply(&broker, "--yes", &file("log", "old")));
+    done(apply(&broker, "--yes", "settings: {ringlog.acl.mode: off}"));
+    let ran = done(apply(&broker, "--yes --json --prune acls --all-names", &file("enforce", "new"))).json();
+    let actions = Vec::from_iter(ran["changes"].as_array().unwrap().iter().map(|it| it["action"].clone()));
+    assert_eq!(actions, ["change", "create", "delete", "change"]);
+    assert!(!export(&broker).contains("User:old"));
+}
+
+#[test]
+fn a_team_applies_its_part_and_no_export_is_silently_incomplete() {
+    let secured = Secured::start(&[ADMIN]);
+    let as_alice = |line: &str| secured.run("SASL_SSL", &format!("{line} {ALICE}"));
+    let platform = "
+settings: {ringlog.acl.mode: enforce}
+topics: [{name: b}, {name: a-secret}]
+acls:
+  - {principal: User:alice, resource: topic, name: a-, pattern: prefixed, operations: [all]}
+  - {principal: User:alice, resource: cluster, operations: [describe]}
+";
+    done(apply(&secured.broker, "--yes", platform));
+    let acl = "acls: [{principal: User:alice, resource: topic, name: a-secret, operations: [all], permission: deny}]";
+    fs::write(secured.dir.path().join("topics.yaml"), "topics: [{name: a-1}]").unwrap();
+    fs::write(secured.dir.path().join("acls.yaml"), acl).unwrap();
+
+    let both = as_alice("apply --yes DIR/topics.yaml DIR/acls.yaml");
+    assert_fails(&both, 1, &["CLUSTER_AUTHORIZATION_FAILED", "nothing was changed"]);
+    assert_fails(&as_alice("apply --check DIR/acls.yaml"), 3, &["not validated"]);
+    done(as_alice("apply --yes DIR/topics.yaml"));
+    assert_fails(&as_alice("export"), 1, &["--only"]);
+    assert_fails(&as_alice("export --only topics"), 1, &["may not describe `*`"]);
+    assert!(done(as_alice("export --only topics --prefix a-")).out.contains("a-secret"));
+    done(apply(&secured.broker, "--yes", acl));
+    assert_fails(&as_alice("export --only topics --prefix a-"), 1, &["may not describe `a-secret`"]);
+    assert!(as_alice("export --only topics --allow-hidden").done().out.contains("a-1"));
+}
