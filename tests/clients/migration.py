@@ -54,12 +54,26 @@ transaction.state.log.min.isr=1
 transaction.state.log.num.partitions=1
 transaction.state.log.replication.factor=1
 """
+AUTHORIZER = """
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
+"""
+DECLARED = """
+settings: {log.retention.ms: 86400000}
+topics:
+  - {name: orders, partitions: 2, settings: {cleanup.policy: "compact, delete", min.cleanable.dirty.ratio: 0.10}}
+acls:
+  - {principal: "User:a", resource: topic, name: ord, pattern: prefixed, operations: [read, write]}
+  - {principal: "User:b", resource: cluster, operations: [alter], permission: deny}
+quotas:
+  - {default_user: true, client_id: c, producer_byte_rate: 1MB}
+"""
 
 
-def start_kafka(stack: contextlib.ExitStack, directory: Path, session: int) -> tuple[str, Process]:
+def start_kafka(stack: contextlib.ExitStack, directory: Path, session: int, more: str = "") -> tuple[str, Process]:
     port, config = reserve((0, 1)), directory / "kafka.properties"
     addresses = {"address": f"127.0.0.1:{port}", "controller": f"127.0.0.1:{port + 1}"}
-    config.write_text(KAFKA_SETTINGS.format(directory=directory, session=session, **addresses))
+    config.write_text(KAFKA_SETTINGS.format(directory=directory, session=session, **addresses) + more)
     java = ["java", *JAVA_FLAGS.split(), "-Xmx512M", "-cp", f"{kafka_libs()}/*"]
     java += [f"-D{name}={value}" for name, value in JAVA_LOG.items()]
     run([*java, "kafka.tools.StorageTool", "format", "-t", "bWlncmF0aW9uLXNvdXJjZQ", "-c", str(config)])
@@ -256,6 +270,36 @@ class Migration:
         same([record[4] for record in read(self.ringlog, ["transactions"])], [b"commit_transaction"] * self.written)
         same([broker.name for broker in self.brokers if broker.has_failed()], [], "brokers that have exited")
 
+    def declared_resources(self) -> None:
+        apply_to_kafka(self.stack, self.directory / "declared")
+
+
+def apply_to_kafka(stack: contextlib.ExitStack, directory: Path) -> None:
+    """`ringlog apply` and `ringlog export` work against a Kafka with an authorizer."""
+    directory.mkdir()
+    kafka, _ = start_kafka(stack, directory, 3000, AUTHORIZER)
+    eventually(lambda: ringlog(kafka, "topic create old"), "Kafka is ready", 100, 0.3)
+    file = directory / "cluster.yaml"
+    file.write_text(DECLARED)
+    ringlog(kafka, f"apply --yes {file}")
+    same(ringlog(kafka, f"apply --check {file}"), "no changes\n", "the second plan")
+    exported = ringlog(kafka, "export")
+    for text in "log.retention.ms: 86400000", "name: old", "dirty.ratio", "principal: User:b", "default_user: true":
+        assert text in exported, exported
+    file.write_text(exported)
+    everything = "--prune topics,topic-settings,acls,quotas,settings --all-names"
+    same(ringlog(kafka, f"apply --check {everything} {file}"), "no changes\n", "the plan of an export")
+
+    for text in "topics: [{name: new}, {name: bad, settings: {a: b}}]", "roles: [{name: r, members: []}]":
+        file.write_text(text)
+        assert "cluster.yaml:1: " in run([BINARY, "apply", "--yes", str(file), "-b", kafka], 1)
+    same(ringlog(kafka, "export"), exported, "the cluster after refused files")
+
+    file.write_text("topics: [{name: orders, partitions: 3}]\nacls: []\nquotas: []\n")
+    ringlog(kafka, f"apply --yes --prune topics,topic-settings,acls,quotas --all-names {file}")
+    left = {"topics": [{"name": "orders", "partitions": 3, "replication_factor": 1}], "acls": [], "quotas": []}
+    same(json.loads(ringlog(kafka, "export --json --only topics,acls,quotas")), left, "the cluster after pruning")
+
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/clients/migration")
@@ -267,7 +311,8 @@ def main() -> int:
     try:
         with contextlib.ExitStack() as stack:
             began, it = time.monotonic(), Migration(stack, directory, options.session_ms, options.protocol)
-            for step in it.history, *[it.kills] * options.rounds, it.cutover, it.same_records, it.clients_continue:
+            last = it.cutover, it.same_records, it.clients_continue, it.declared_resources
+            for step in it.history, *[it.kills] * options.rounds, *last:
                 name = step.__name__
                 step()
                 passed += 1
