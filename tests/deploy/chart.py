@@ -42,6 +42,7 @@ def test_lint_and_refused_values() -> None:
         "registry.enabled=true,sasl.secret=s,tls.peerSecret=p": "set registry.tlsSecret",
         f"{manager},tls.certManager.issuerRef.name=a,tls.certManager.peerIssuerRef.name=a": "another issuer",
         f"{manager},sasl.secret=s,outside.type=NodePort": "tls.certManager.extraHosts",
+        "declared.file=a,declared.configMap=b": "either declared.file",
         "config.num.partitions=6": "escape dots",
     }.items():
         error = run(*HELM, "template", CHART, "--set", values, fails=True)
@@ -50,7 +51,8 @@ def test_lint_and_refused_values() -> None:
 
 def test_the_values_of_release_0_4_0_suffice() -> None:
     """`helm upgrade --reuse-values` renders the templates without the defaults that were added since."""
-    added = ("upgradeCheck", "registry", "networkPolicy", "podTemplate", "tls.certManager", "console.podTemplate")
+    added = ["upgradeCheck", "registry", "networkPolicy", "podTemplate", "tls.certManager", "console.podTemplate"]
+    added += ["declared"]
     template = [*HELM, "template", "ringlog", CHART, "--set=console.enabled=true,tls.secret=t,tls.peerSecret=p"]
     assert run(*template, "--set", ",".join(f"{it}=null" for it in added)) == run(*template)
 
@@ -189,6 +191,30 @@ def test_cert_manager_provides_for_a_new_broker() -> None:
         release.until("broker 0 has its new key", lambda: key.read_text() != old["0.key"])
         assert peer_files(release, 0)["0.crt"] == secret(release, "ringlog-0-peer-tls", "tls.crt")
         assert release.uids(0, 1, 2) == before
+
+
+def test_declared_resources_are_applied() -> None:
+    first = "topics:\n  - {name: shop-old}\n  - {name: other}\n"
+    first += "acls:\n  - {principal: 'User:a', resource: topic, name: other, operations: [read]}\n"
+    with Release("declared") as release:
+        client = release.client
+        release.run_cert_manager()
+        release.namespace.create("secrets", "users", stringData={"users": "admin=a-long-secret\n"})
+        values = {"replicas": 1, "tls": {"certManager": {"enabled": True}}, "sasl": {"secret": "users"}}
+        release.install(values | {"declared": {"file": first}})
+        client.write("/ca", secret(release, "ringlog-server-tls", "ca.crt"))
+        client.write("/password", "a-long-secret")
+        export = f"ringlog export {release.options} --tls-ca /ca --sasl-user admin --sasl-password-file /password"
+        found = client.shell(export)
+        assert "name: shop-old" in found and "principal: User:a" in found, found
+
+        for name, text in {"good": "topics: [{name: shop-new}]", "bad": "topics:\n  - nmae: a"}.items():
+            release.namespace.create("configmaps", name, data={"shop.yaml": text})
+        release.upgrade("declared.file=,declared.configMap=good,declared.extraArgs={--prune=topics,--prefix=shop-}")
+        found = client.shell(export)
+        assert "name: shop-new" in found and "- name: other" in found and "shop-old" not in found, found
+        assert release.try_upgrade("declared.configMap=bad")
+        assert "shop.yaml:2: unknown key `nmae`" in release.kubelet.jobs.log()
 
 
 def test_all_features() -> None:

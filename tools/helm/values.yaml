@@ -122,6 +122,17 @@ registry:
       memory: 1Gi
   podTemplate: {}
 
+# Topics, ACLs, roles, quotas and cluster settings, which a Job applies after each install and upgrade.
+declared:
+  # A file of `ringlog apply`: --set-file declared.file=cluster.yaml
+  file: ""
+  # Or the name of a ConfigMap, whose keys that end in .yaml, .yml or .json are such files.
+  configMap: ""
+  # Such as [--prune=acls, --all-names].
+  extraArgs: []
+  # How long the Job waits for all brokers before it tries anyway. Keep it below Helm's --timeout.
+  waitSeconds: 180
+
 # Only brokers reach the peer port. The lists are a NetworkPolicy's `from`; an empty one admits the pods of this namespace.
 networkPolicy:
   enabled: false

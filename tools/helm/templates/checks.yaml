@@ -21,6 +21,9 @@
 {{- if and (.registry).enabled .sasl.secret (not (or .registry.tlsSecret .registry.behindProxy (.tls.certManager).enabled)) }}
   {{- fail "the registry's logins need HTTPS: set registry.tlsSecret, tls.certManager.enabled or registry.behindProxy" }}
 {{- end }}
+{{- if and (.declared).file (.declared).configMap }}
+  {{- fail "set either declared.file or declared.configMap" }}
+{{- end }}
 {{- with .tls.certManager }}{{ if .enabled }}
   {{- if and .peerIssuerRef (deepEqual .peerIssuerRef .issuerRef) }}
     {{- fail "the peers' CA must sign nothing else: set tls.certManager.peerIssuerRef to another issuer, or leave it empty" }}
