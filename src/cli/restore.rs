@@ -83,7 +83,9 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let endpoints = Endpoints { store, destination: Some(args.connect.client()?), source: None };
     let restored = transfer::run(&mut restore, endpoints)?;
     for acl in &restored.skipped_acls {
-        ringlog_client::output::warn(format!("skipped an ACL whose principal matches no client: {acl}"));
+        ringlog_client::output::warn(format!(
+            "skipped an ACL that matches no client, or that a missing role's denial would limit: {acl}"
+        ));
     }
     if args.connect.json {
         print_json(&document(&restored, args.dry_run))

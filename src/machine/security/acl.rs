@@ -178,6 +178,12 @@ impl Acl {
             PatternType::Prefixed => name.starts_with(&self.name),
         }
     }
+
+    /// Whether some resource is covered by both.
+    #[must_use]
+    pub fn overlaps(&self, other: &Acl) -> bool {
+        self.resource_type == other.resource_type && (self.covers(&other.name) || other.covers(&self.name))
+    }
 }
 
 impl fmt::Display for Acl {

@@ -262,10 +262,8 @@ fn may_be_refused(acl: &Acl) -> bool {
 /// destination could allow what the source denies.
 fn withhold_grants(new: &mut Vec<Acl>) {
     let denials = Vec::from_iter(new.iter().filter(|acl| may_be_refused(acl)).cloned());
-    let overlap =
-        |a: &Acl, b: &Acl| a.resource_type == b.resource_type && (a.covers(&b.name) || b.covers(&a.name));
     new.retain(|acl| {
-        acl.permission == Permission::Deny || !denials.iter().any(|denial| overlap(acl, denial))
+        acl.permission == Permission::Deny || !denials.iter().any(|denial| acl.overlaps(denial))
     });
 }
 

@@ -8,7 +8,7 @@ use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export;
 use ringlog_machine::security::Subject;
-use ringlog_machine::security::acl::{Acl, ResourceType};
+use ringlog_machine::security::acl::{Acl, Permission, ResourceType};
 use ringlog_machine::security::role::RoleChange;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -49,12 +49,19 @@ impl Requests {
         let credentials = decode(&point.credentials, StoredCredential::to_change, "a SCRAM credential")?;
         let quotas = decode(&point.quotas, StoredQuota::to_change, "a quota")?;
         let mut acls = decode(&point.acls, StoredAcl::to_acl, "an ACL")?;
-        // Earlier releases stored such ACLs, and a broker now refuses them. They have denied and allowed nothing.
+        // Earlier releases stored such ACLs, and a broker now refuses them. Their backup command also left out the roles.
         let is_void = |acl: &mut Acl| match Subject::parse(&acl.principal) {
             Ok(Subject::Role(role)) => !point.roles.contains_key(role),
             parsed => parsed.is_err(),
         };
-        report.skipped_acls = acls.extract_if(.., is_void).map(|acl| acl.to_string()).collect();
+        let mut skipped = Vec::from_iter(acls.extract_if(.., is_void));
+        // A lost role may have had members, so its denials take the grants of their resources with them.
+        let is_lost = |acl: &&Acl| acl.permission == Permission::Deny && acl.principal.starts_with("Role:");
+        let lost = Vec::from_iter(skipped.iter().filter(is_lost).cloned());
+        skipped.extend(acls.extract_if(.., |acl| {
+            acl.permission == Permission::Allow && lost.iter().any(|it| it.overlaps(acl))
+        }));
+        report.skipped_acls = skipped.iter().map(Acl::to_string).collect();
         report.roles = point.roles.len();
         requests.needs_roles = report.roles > 0 || acls.iter().any(|acl| !acl.principal.starts_with("User:"));
         report.users = credentials.iter().map(|change| &change.user).collect::<BTreeSet<_>>().len();
@@ -142,5 +149,15 @@ mod tests {
         let [Request::AlterRoles(roles), Request::CreateAcls(acls)] = sent[..] else { panic!("{sent:?}") };
         assert_eq!((roles.len(), &acls[..]), (1, &["Role:ops", "Group:eng"].map(acl)[..]));
         assert_eq!(requests.checks().waiting.len(), 2);
+    }
+
+    #[test]
+    fn the_denial_of_a_missing_role_withholds_the_grants_of_its_resources() {
+        let [denied, other] = ["t", "u"].map(|name| Acl::example(PatternType::Literal, name));
+        let denial = Acl { principal: "Role:gone".into(), permission: Permission::Deny, ..denied.clone() };
+        let point = Point { acls: [&denial, &denied, &other].map(StoredAcl::new).into(), ..Point::default() };
+        let mut report = Restored::default();
+        Requests::new(&point, &[], &Options::default(), &mut report).unwrap();
+        assert_eq!((report.skipped_acls, report.acls), (vec![denial.to_string(), denied.to_string()], 1));
     }
 }
