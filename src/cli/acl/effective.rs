@@ -14,7 +14,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json, print_line, warn};
 use ringlog_client::settings;
 use ringlog_machine::config::security::AclConfig;
-use ringlog_machine::security::acl::{AclMode, Acls};
+use ringlog_machine::security::acl::{AclMode, Acls, Operation, ResourceType};
 use ringlog_machine::security::authorizer::{Action, Authorizer, Decision, Match};
 use ringlog_machine::security::{Groups, Principal, Subject};
 
@@ -64,10 +64,13 @@ pub(super) fn run(
             let actions = selection.actions(&applying).into_iter();
             decisions.extend(actions.map(|(resource_type, name, operation)| {
                 let action = Action { operation, resource_type, name };
+                // Create on the cluster allows any topic, even one whose own ACLs deny it.
+                let is_creation = (operation, resource_type) == (Operation::Create, ResourceType::Topic);
+                let on_cluster = is_creation.then(|| authorizer.decide(Action::on_cluster(operation)));
                 explain(
                     principal,
                     action,
-                    authorizer.decide(action),
+                    on_cluster.filter(|it| it.is_allowed).unwrap_or_else(|| authorizer.decide(action)),
                     config.super_users.iter().any(|it| *it == user.name),
                 )
             }));

@@ -109,6 +109,14 @@ pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
             }
             let mut client = connect.client()?;
             let mut entries = describe(&mut client)?;
+            let is_mistyped =
+                |it: &&Entry| ["User:Group:", "User:Role:"].iter().any(|kind| it.principal.starts_with(kind));
+            if let Some(Entry { principal, .. }) = entries.iter().find(is_mistyped) {
+                let meant = &principal["User:".len()..];
+                ringlog_client::output::warn(format!(
+                    "the ACLs of {principal} apply only to a user of that name; add them again for {meant}"
+                ));
+            }
             match (effective, selection.principals().next()) {
                 (true, Some(_)) => {
                     let groups =

@@ -15,7 +15,7 @@ use ringlog_registry::acl::RESOURCE_PREFIX;
 #[derive(Args, Debug)]
 pub(super) struct Selection {
     /// User, with or without the User: prefix, or '*' for all; repeatable
-    #[arg(long = "user", value_name = "NAME", value_parser = user)]
+    #[arg(long = "user", value_name = "NAME", value_parser = principal)]
     users: Vec<String>,
     /// User:NAME, Group:NAME or Role:NAME; repeatable
     #[arg(long = "principal", alias = "allow-principal", value_name = "NAME", value_parser = principal)]
@@ -58,13 +58,21 @@ pub(super) struct Selection {
 }
 
 /// A name with a type stays as it is, and is validated only when an ACL is added. So any stored ACL can be listed and removed.
-fn user(text: &str) -> Result<String, String> {
+pub fn principal(text: &str) -> Result<String, String> {
     if has_principal_type(text) { Ok(text.to_owned()) } else { Ok(format!("User:{}", user_name(text)?)) }
 }
 
-/// Like `--user`, but the text before a colon is always a type.
-pub fn principal(text: &str) -> Result<String, String> {
-    if text.contains(':') { Ok(text.to_owned()) } else { user(text) }
+/// The operations that brokers check on a type of resource.
+fn operations_of(resource_type: ResourceType) -> &'static [Operation] {
+    use Operation::*;
+    match resource_type {
+        ResourceType::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+        ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+        ResourceType::Cluster => {
+            &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
+        }
+        _ => &[Write, Describe],
+    }
 }
 
 fn operation(text: &str) -> Result<Operation, String> {
@@ -160,6 +168,11 @@ impl Selection {
             let mut operations = self.operations_on(resource_type, name);
             if operations.is_empty() {
                 operations.extend(acls.matching(resource_type, name).map(|acl| acl.operation));
+            }
+            // A denial of one operation overrides a grant of all, so `all` has no single result.
+            if operations.contains(&Operation::All) {
+                operations.retain(|it| *it != Operation::All);
+                operations.extend(operations_of(resource_type));
             }
             actions.extend(operations.into_iter().map(|operation| (resource_type, name, operation)));
         }

@@ -11,7 +11,6 @@ fn a_principal_that_matches_no_client_is_refused() {
     let mut secured = Secured::start(&[]);
     for (line, reason) in [
         ("--principal Team:eng", "does not evaluate"),
-        ("--principal team:eng", "does not evaluate"),
         ("--user group:eng", "does not evaluate"),
         ("--principal Group:*", "only User:*"),
         ("--principal Role:missing", "ringlog role create missing"),
@@ -26,9 +25,11 @@ fn a_principal_that_matches_no_client_is_refused() {
     assert_eq!(secured.create(Permission::Deny, "Team:eng", Read, on_topic("t")), invalid_request);
 
     secured.run(
-        "acl add --principal Group:eng --user urn:a --user User:Group:b --deny --operation read --topic t",
+        "acl add --principal Group:eng --principal urn:a --user User:Group:b --deny --operation read --topic t",
     );
-    let listed = secured.run("acl list --json").json();
+    let listed = secured.run("acl list --json");
+    assert!(listed.err.contains("add them again for Group:b"), "{listed:?}");
+    let listed = listed.json();
     let principals = Vec::from_iter(listed["acls"].as_array().unwrap().iter().map(|it| &it["principal"]));
     assert_eq!(json!(principals), json!(["Group:eng", "User:Group:b", "User:urn:a"]));
 }
