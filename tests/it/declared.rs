@@ -7,6 +7,7 @@ use crate::cli::done;
 use crate::security_commands::{ALICE, Secured, await_level};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
+use ringlog_tests::cluster::Cluster;
 use tempfile::TempDir;
 
 const ADMIN: (&str, &str) = ("super.users", "User:ANONYMOUS");
@@ -197,4 +198,36 @@ acls:
     done(apply(&secured.broker, "--yes", acl));
     assert_fails(&as_alice("export --only topics --prefix a-"), 1, &["may not describe `a-secret`"]);
     assert!(as_alice("export --only topics --allow-hidden").done().out.contains("a-1"));
+}
+
+#[test]
+fn the_manuals_two_teams_get_their_access_rules_and_leaders() {
+    let page = include_str!("../../docs/operating/teams.md");
+    let blocks = |language: &str| {
+        let rests = page.split("```").skip(1).step_by(2);
+        Vec::from_iter(rests.filter_map(|block| block.strip_prefix(language)))
+    };
+    let settings = ["super.users=User:ANONYMOUS", "ringlog.acl.mode=log", "ringlog.balance.delay.ms=0"];
+    let (cluster, dir) = (Cluster::start_with(3, &settings), folder());
+    cluster.agreed();
+    let broker = cluster.broker(1);
+    await_level(broker);
+    for (name, text) in ["platform", "shop", "billing"].into_iter().zip(blocks("yaml")) {
+        fs::write(dir.path().join(format!("{name}.yaml")), text).unwrap();
+    }
+    let run = |line: &str| {
+        let line = line.replace("cluster/", &format!("{}/", dir.path().display()));
+        broker.cli(&Vec::from_iter(line.split_whitespace().skip(1)))
+    };
+    let outputs = Vec::from_iter(blocks("sh")[0].trim().lines().map(|line| run(line).done().out));
+    assert!(outputs[2] == "no changes\n" && outputs[3].contains("Role:billing"), "{outputs:?}");
+    eventually("the rack leads", || cluster.leaders(1, "shop.orders").iter().all(|(leader, _)| *leader == 2));
+    assert_fails(&run("ringlog topic create scratch --replication-factor 3"), 1, &["name.pattern"]);
+    // Validation finds the protected topic, so the other one is not created.
+    let pruning = apply(
+        broker,
+        "--yes --prune topics --prefix billing.",
+        "topics: [{name: billing.new, replication_factor: 3}]",
+    );
+    assert_fails(&pruning, 1, &["protected.topics", "nothing was changed"]);
 }

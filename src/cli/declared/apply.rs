@@ -321,7 +321,11 @@ impl Run<'_> {
                 plan.errors.iter().map(Remark::to_string).chain(plan.changes().map(Change::to_string)).next();
             let Some(left) = left else { return Ok(()) };
             if stop.asked() || monotonic_ms() >= deadline_ms {
-                return Err(Failure::failed(format!("all changes were accepted, but this remains: {left}")));
+                let is_setting = matches!(plan.changes().next(), Some(Change::Settings(_)));
+                let advice = if is_setting { "; if the brokers' own files set it, declare it" } else { "" };
+                return Err(Failure::failed(format!(
+                    "all changes were accepted, but this remains: {left}{advice}"
+                )));
             }
             thread::sleep(POLL_INTERVAL);
         }

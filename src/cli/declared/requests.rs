@@ -18,6 +18,7 @@ use crate::{acl, quota, topic};
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps, check, topic_name};
 use ringlog_client::settings::{self, Resource};
+use ringlog_machine::config::{PROTECTED_TOPICS, protection};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::acl::Operation;
 
@@ -91,6 +92,19 @@ pub(super) fn validate(
         let error = ClientError::kafka(code.0, what);
         errors.push((Remark::general(error.to_string()), error));
     };
+    // DeleteTopics cannot only validate. A caller who may not read the policy learns of it when it applies.
+    let current = (!deleted.is_empty()).then(|| settings::of_broker(client, None).ok()).flatten();
+    let current = current.and_then(|(_, all)| all.into_iter().find(|it| it.name == PROTECTED_TOPICS)?.value);
+    for name in &deleted {
+        let mut lists = current.iter().chain(declared.state.settings.get(PROTECTED_TOPICS));
+        if let Some(entry) = lists.find_map(|list| protection(list, name)) {
+            let fix = "declare the topic, or lift the protection in an earlier run";
+            deny(
+                ErrorCode::POLICY_VIOLATION,
+                format!("deleting topic `{name}` ({PROTECTED_TOPICS} has {entry}; {fix})"),
+            );
+        }
+    }
     for name in survey::denied_topics(client, &deleted, Operation::Delete)? {
         deny(ErrorCode::TOPIC_AUTHORIZATION_FAILED, format!("deleting topic `{name}`"));
     }

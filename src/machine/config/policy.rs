@@ -62,9 +62,15 @@ impl PolicyConfig {
 
     /// The entry of [`PROTECTED_TOPICS`] that covers a topic.
     pub(crate) fn protection(&self, topic: &str) -> Option<&str> {
-        split_list(self.protected_topics.as_deref()?)
-            .find(|entry| entry.strip_suffix('*').map_or(*entry == topic, |prefix| topic.starts_with(prefix)))
+        protection(self.protected_topics.as_deref()?, topic)
     }
+}
+
+/// The entry of a value of [`PROTECTED_TOPICS`] that covers a topic.
+#[must_use]
+pub fn protection<'a>(protected_topics: &'a str, topic: &str) -> Option<&'a str> {
+    split_list(protected_topics)
+        .find(|entry| entry.strip_suffix('*').map_or(*entry == topic, |prefix| topic.starts_with(prefix)))
 }
 
 /// A topic's retention by time and by size, with `u64::MAX` for no limit. `None` if it is only compacted.

@@ -55,11 +55,19 @@ pub(super) fn plan(declared: &Declared, actual: &Actual, prune: &Scope) -> Plan 
     let Access { first: [roles, denials], middle, last } = access::plan(&mut planner, has_acls);
     let step = |edits: Vec<Edit>| Vec::from_iter((!edits.is_empty()).then_some(Change::Settings(edits)));
     let mut phases = vec![step(enable), roles, denials];
-    phases.extend(planner.topics());
+    let [created, changed, grown, deleted, inheriting] = planner.topics(!settings.is_empty());
+    let sets_policy =
+        settings.iter().any(|it| it.to.is_some() && it.name.starts_with("ringlog.topic.policy."));
+    if sets_policy && [&created, &changed, &grown].iter().any(|it| !it.is_empty()) {
+        let text =
+            "a new topic policy does not bind the topics of the same run; apply it first to check them";
+        planner.plan.warnings.push(Remark::general(text));
+    }
+    phases.extend([created, changed, grown, deleted]);
     phases.push(planner.quotas());
     phases.extend(middle);
     // After the topics, which were validated against the policies in effect.
-    phases.extend([step(settings), last, step(mode)]);
+    phases.extend([step(settings), inheriting, last, step(mode)]);
     phases.retain(|phase| !phase.is_empty());
     for (kind, (first, count)) in planner.kept {
         let more = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };
@@ -121,9 +129,11 @@ impl Planner<'_> {
         false
     }
 
-    fn topics(&mut self) -> [Vec<Change>; 4] {
+    /// The last phase has the removed overrides if `changes_defaults`. The old default must never apply to their topics,
+    /// since its retention could delete records.
+    fn topics(&mut self, changes_defaults: bool) -> [Vec<Change>; 5] {
         let (declared, actual) = (self.declared, self.actual);
-        let [mut created, mut changed, mut grown] = [const { Vec::new() }; 3];
+        let [mut created, mut changed, mut grown, mut inheriting] = [const { Vec::new() }; 4];
         for (name, wanted) in &declared.state.topics {
             let Some(found) = actual.state.topics.get(name) else {
                 created.push(Change::CreateTopic(name.clone(), wanted.clone()));
@@ -136,7 +146,10 @@ impl Planner<'_> {
                     self.keep(Kind::TopicSettings, &Key::Topic(name.clone()), what);
                 }
             }
-            changed.extend((!edits.is_empty()).then(|| Change::TopicSettings(name.clone(), edits)));
+            let removals = edits.extract_if(.., |edit| changes_defaults && edit.to.is_none()).collect();
+            for (phase, edits) in [(&mut changed, edits), (&mut inheriting, removals)] {
+                phase.extend((!edits.is_empty()).then(|| Change::TopicSettings(name.clone(), edits)));
+            }
             grown.extend(self.numbers(name, wanted, found));
         }
         let deleted = actual.state.topics.keys().filter(|name| {
@@ -144,7 +157,7 @@ impl Planner<'_> {
                 && !declared.state.topics.contains_key(*name)
                 && !actual.internal.contains(*name)
         });
-        [created, changed, grown, deleted.cloned().map(Change::DeleteTopic).collect()]
+        [created, changed, grown, deleted.cloned().map(Change::DeleteTopic).collect(), inheriting]
     }
 
     fn numbers(&mut self, name: &str, wanted: &Topic, found: &Topic) -> Option<Change> {

@@ -162,3 +162,12 @@ fn no_interruption_grants_what_both_states_deny() {
         assert_eq!(found.state, wanted.state);
     }
 }
+
+#[test]
+fn a_topic_inherits_a_default_only_once_that_has_changed() {
+    let found = actual("settings: {log.retention.ms: 1}\ntopics: [{name: a, settings: {retention.ms: -1}}]");
+    let wanted = "settings: {log.retention.ms: -1}\ntopics: [{name: a, settings: {retention.bytes: 5}}]";
+    let lines = lines(wanted, &found, &everything(&[]));
+    let steps = ["retention.bytes", "change cluster", "remove retention.ms"];
+    assert!(lines.len() == 3 && lines.iter().zip(steps).all(|(line, step)| line.contains(step)), "{lines:?}");
+}
