@@ -17,6 +17,7 @@ use ringlog_machine::config::security::AclConfig;
 use ringlog_machine::security::acl::{AclMode, Acls, Operation, ResourceType};
 use ringlog_machine::security::authorizer::{Action, Authorizer, Decision, Match};
 use ringlog_machine::security::{Groups, Principal, Subject};
+use ringlog_registry::acl::RESOURCE_PREFIX;
 
 /// Whether a user may perform an action, and why.
 struct Explained {
@@ -64,9 +65,10 @@ pub(super) fn run(
             let actions = selection.actions(&applying).into_iter();
             decisions.extend(actions.map(|(resource_type, name, operation)| {
                 let action = Action { operation, resource_type, name };
-                // Create on the cluster allows any topic, even one whose own ACLs deny it.
-                let is_creation = (operation, resource_type) == (Operation::Create, ResourceType::Topic);
-                let on_cluster = is_creation.then(|| authorizer.decide(Action::on_cluster(operation)));
+                // Create and Delete on the cluster allow any topic, even one whose own ACLs deny it.
+                let is_topic = resource_type == ResourceType::Topic && !name.starts_with(RESOURCE_PREFIX);
+                let has_alternative = is_topic && matches!(operation, Operation::Create | Operation::Delete);
+                let on_cluster = has_alternative.then(|| authorizer.decide(Action::on_cluster(operation)));
                 explain(
                     principal,
                     action,

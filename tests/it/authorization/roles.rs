@@ -152,6 +152,10 @@ fn the_listing_and_the_audit_log_name_the_acl_and_the_role_that_decide() {
         json!([["write", false, "Role:guests", "Group:/guests"], delete])
     );
     assert_eq!(decisions("--user bob --operation read"), json!([["read", false, null, null]]));
+    secured.run("acl add --user carol --operation create --cluster");
+    let all = decisions("--user carol --operation all");
+    let allowed = Vec::from_iter(all.as_array().unwrap().iter().filter(|it| it[1] == true));
+    assert_eq!(json!(allowed), json!([["create", true, "User:carol", null]]));
     assert!(
         secured
             .run("acl list --effective --user ANONYMOUS --cluster --operation alter")
