@@ -350,7 +350,8 @@ def undecodable(t, address):
             assert cause in record["value_error"] and record["value"].encode() == value and "key_error" not in record, (
                 record
             )
-        same(sum(path.startswith("/schemas/ids/99?") for path in registry.requests), 1, "requests for the unknown schema")
+        requests = [path for path in registry.requests if path.startswith("/schemas/ids/99?")]
+        same(len(requests), 1, "requests for the unknown schema")
         same(ringlog(t, registry.url, "consume", topic, "-e").err.count("no schema 99"), 1, "warnings")
         search = ringlog(t, registry.url, "search", topic, "--field=/a=1", check=False)
         assert search.code == 1 and "no schema 99" in search.err, search
