@@ -1,6 +1,7 @@
 """Installs the Helm chart with each of its features."""
 
 import base64
+import json
 from typing import Any
 
 from containers import BINARY, REPOSITORY, WORK, run
@@ -120,7 +121,8 @@ def test_scaling_down_needs_a_decommission() -> None:
         release.until("the console serves", lambda: "#token=" in release.await_pod("console").sandbox.log())
         run(*release.await_pod("console").main.exec_line("curl", "-fsS", "http://127.0.0.1:9680/"))
         release.await_pod("registry")
-        assert client.shell(f"curl -fsS ringlog-registry.plain.svc:8081/subjects/a/versions {SCHEMA}") == '{"id":1}'
+        registered = client.shell(f"curl -fsS ringlog-registry.plain.svc:8081/subjects/a/versions {SCHEMA}")
+        assert json.loads(registered)["id"] == 1
         assert "refused" in client.shell("bash -c ': < /dev/tcp/ringlog-0/9094'", fails=True)
         before = release.uids(0, 1, 2)
 
@@ -186,7 +188,7 @@ def test_cert_manager_provides_for_a_new_broker() -> None:
         release.await_pod("registry")
         register = f"curl -fsS --cacert /ca https://ringlog-registry.issued.svc:8081/subjects/a/versions {SCHEMA}"
         assert "401" in client.shell(register, fails=True)
-        assert client.shell(f"{register} -u admin:a-long-secret") == '{"id":1}'
+        assert json.loads(client.shell(f"{register} -u admin:a-long-secret"))["id"] == 1
         key = release.broker(0).volumes["peer-tls"] / "0.key"
         release.until("broker 0 has its new key", lambda: key.read_text() != old["0.key"])
         assert peer_files(release, 0)["0.crt"] == secret(release, "ringlog-0-peer-tls", "tls.crt")
