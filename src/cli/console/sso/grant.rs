@@ -1,4 +1,4 @@
-//! One session's tokens. They are renewed when they are used, so a session that nobody uses can expire at the provider.
+//! One session's tokens. They are renewed when they are used, so an idle session can expire at the provider.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

@@ -4,7 +4,7 @@
 //! 2. The provider returns the browser to the start page, with a code and the state.
 //! 3. The front end sends both and the key to `login`, like a password. That request passes the usual Origin check.
 //!
-//! The key binds the state to the browser without a cookie. It is never part of a URL, so a copied URL logs nobody in.
+//! The key binds the state to the browser without a cookie. It is never part of a URL, so a copied URL cannot complete a login.
 //!
 //! | file | what it does |
 //! |---|---|
