@@ -15,7 +15,7 @@ use ringlog_machine::config::{
 const HEAD: &str = "\
 # Options
 
-This file is generated from the tables in `src/machine/config/`, and a test
+This file is generated from the tables in `src/machine/cluster/config/`, and a test
 checks it. After a change, regenerate it with `RINGLOG_BLESS=1 cargo test --lib options_doc`.
 [Configuration](../operating/configuration.md) explains how to set them and which matter most.
 

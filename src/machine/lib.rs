@@ -1,89 +1,39 @@
 //! Pure state machines: inputs and a clock value in, outputs out. No sockets, files, timers, threads,
 //! randomness or `async`; the simulator runs exactly this code.
 //!
-//! The modules are grouped in layers, lowest first. Imports point down: `tests/tidy/layers.rs` has the exact order.
+//! Each directory is a layer, and they are listed here lowest first. Imports point down: `tests/tidy/layers.rs` has the
+//! exact order. Paths leave the layer out, as in `crate::metadata`.
 
-// Basic types
+mod base;
+pub use base::{awaited, budget, connection, deadlines, error, latency, limits, rows, unsynced};
+#[doc(hidden)]
+pub use base::{backoff, disk_space, io};
+use base::{capacity, cold, levels, msgpack, pattern, time, topics};
 
+mod tiered;
 #[doc(hidden)]
-pub mod archive;
-pub mod awaited;
-#[doc(hidden)]
-pub mod backoff;
-pub mod budget;
-mod capacity;
-mod cold;
-pub mod connection;
-pub mod deadlines;
-#[doc(hidden)]
-pub mod disk_space;
-pub mod error;
-#[doc(hidden)]
-pub mod io;
-pub mod latency;
-mod levels;
-pub mod limits;
-mod msgpack;
-#[doc(hidden)]
-pub mod objects;
-mod pattern;
-pub mod rows;
-mod time;
-mod topics;
-pub mod unsynced;
+pub use tiered::{archive, objects};
 
-// Configuration and metadata
+mod cluster;
+#[doc(hidden)]
+pub use cluster::security;
+pub use cluster::{config, metadata, placement};
 
-pub mod config;
-pub mod metadata;
-pub mod placement;
+mod control_plane;
 #[doc(hidden)]
-pub mod security;
+pub use control_plane::{balance, control};
+pub use control_plane::{consensus, controller, files, peer};
 
-// Consensus and control
+mod data_plane;
+use data_plane::call;
+#[doc(hidden)]
+pub use data_plane::{export, fetch, import, key_index, replica, search};
+pub use data_plane::{fetch_session, partition};
 
+mod coordinators;
+pub use coordinators::group;
 #[doc(hidden)]
-pub mod balance;
-pub mod consensus;
-#[doc(hidden)]
-pub mod control;
-pub mod controller;
-pub mod files;
-pub mod peer;
-
-// Partitions and replicas
-
-mod call;
-#[doc(hidden)]
-pub mod export;
-#[doc(hidden)]
-pub mod fetch;
-pub mod fetch_session;
-#[doc(hidden)]
-pub mod import;
-#[doc(hidden)]
-pub mod key_index;
-pub mod partition;
-#[doc(hidden)]
-pub mod replica;
-#[doc(hidden)]
-pub mod search;
-
-// Coordinators
-
-#[doc(hidden)]
-pub mod assignor;
-#[doc(hidden)]
-pub mod coordinator;
-pub mod group;
-#[doc(hidden)]
-pub mod membership;
-#[doc(hidden)]
-pub mod share;
-#[doc(hidden)]
-pub mod transaction;
-
-// Shard
+pub use coordinators::{assignor, coordinator, membership, share, transaction};
 
 #[doc(hidden)]
 pub mod shard;

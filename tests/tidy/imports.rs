@@ -1,6 +1,7 @@
 //! Who may use what: dependencies point down only, decisions are pure, one file reads the clock.
 
 use super::files::{self, File, report};
+use super::layers::LAYERS;
 use super::rust::{UsedPath, code_only, line_of, paths, words};
 
 /// In these folders, these paths are not used.
@@ -61,7 +62,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folders: &["src"],
-        but_not: &["src/machine/consensus"],
+        but_not: &["src/machine/control_plane/consensus"],
         forbidden: &["raft", "slog"],
         why: "only the consensus machine knows raft-rs",
     },
@@ -167,11 +168,15 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "only helper threads take the lock, to decompress in turn",
     ),
     (
-        "src/machine/files/log_file.rs",
+        "src/machine/control_plane/files/log_file.rs",
         "Uuid::new_v4",
         "the default source of file ids; simulators pass their own",
     ),
-    ("src/machine/files/version_file.rs", "std::sync::Mutex", "several shards can raise the format at once"),
+    (
+        "src/machine/control_plane/files/version_file.rs",
+        "std::sync::Mutex",
+        "several shards can raise the format at once",
+    ),
     ("src/schema/json/tests.rs", "std::net", "a test shows that a `$ref` causes no request"),
     ("src/schema/json/tests.rs", "std::fs", "the same for a file"),
     ("tests/sim/seeds.rs", "std::thread", "seeds run side by side, each of them on one thread"),
@@ -195,12 +200,24 @@ const CRATES: [(&str, &str); 11] = [
     ("net/src/", "ringlog_net"),
 ];
 
-/// The crate and the modules down to a library's file. Empty for any other file.
+/// The crate and the modules down to a library's file, without a machine's layer. Empty for any other file.
 pub fn module_path(file: &str) -> Vec<&str> {
     let found = CRATES.iter().find_map(|(directory, name)| Some((*name, file.strip_prefix(directory)?)));
     let Some((name, inside)) = found else { return Vec::new() };
     let modules = inside.trim_end_matches(".rs").split('/');
-    std::iter::once(name).chain(modules.filter(|module| !matches!(*module, "lib" | "main" | "mod"))).collect()
+    let mut modules: Vec<&str> =
+        modules.filter(|module| !matches!(*module, "lib" | "main" | "mod")).collect();
+    match (name, &modules[..]) {
+        ("ringlog_machine", ["tiered", "replica", ..]) => {
+            modules[..2].copy_from_slice(&["replica", "archive"])
+        }
+        ("ringlog_machine", [layer, ..]) if LAYERS.iter().any(|(name, _)| name == layer) => {
+            modules.remove(0);
+        }
+        _ => {}
+    }
+    modules.insert(0, name);
+    modules
 }
 
 /// The path with a leading `crate`, `self` or `super` resolved, seen from the file's top module.
@@ -294,8 +311,8 @@ fn forbidden_paths_are_found() {
         ("src/machine/a/b.rs", "use super::super::error::ErrorCode;", false),
         ("src/machine/a.rs", "// glommio::Task\nuse std::collections::BTreeMap;", false),
         ("src/machine/a.rs", "fn f() { std::fs::read(p) }", true),
-        ("src/machine/group.rs", "use raft::RawNode;", true),
-        ("src/machine/consensus/node.rs", "use raft::RawNode;", false),
+        ("src/machine/coordinators/group.rs", "use raft::RawNode;", true),
+        ("src/machine/control_plane/consensus/node.rs", "use raft::RawNode;", false),
         ("net/src/lib.rs", "use ringlog_storage::wal;", true),
         ("src/server/shard/mod.rs", "use glommio::Task;", true),
         ("src/server/runtime/task.rs", "use glommio::Task;", false),
@@ -309,7 +326,7 @@ fn forbidden_paths_are_found() {
         ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
         ("tests/sim/disk.rs", "use ringlog::control::run;", true),
         ("tests/sim/disk.rs", "use ringlog_machine::files::raft_log::{self, RaftLog};", false),
-        ("src/machine/files/raft_log.rs", "use raft::Entry;", true),
+        ("src/machine/control_plane/files/raft_log.rs", "use raft::Entry;", true),
     ] {
         let file = file(path, text);
         let found = violations(&file, &paths(&code_only(text)));

@@ -4,20 +4,19 @@ use super::files::{self, File, report};
 use super::imports::{module_path, resolved, starts_with_path};
 use super::production::{is_production, without_tests};
 use super::rust::{UsedPath, paths};
-use std::collections::BTreeSet;
 
-/// Each layer's heading in `lib.rs`, and its modules. Both are listed lowest first.
-const LAYERS: &[(&str, &str)] = &[
+/// Each layer's directory in `src/machine`, and its modules. Both are listed lowest first. `shard.rs` is above them all.
+pub const LAYERS: &[(&str, &str)] = &[
     (
-        "Basic types",
+        "base",
         "error limits levels time backoff topics pattern capacity rows deadlines awaited unsynced \
-         msgpack cold disk_space latency budget connection io objects archive",
+         msgpack cold disk_space latency budget connection io",
     ),
-    ("Configuration and metadata", "security config placement metadata"),
-    ("Consensus and control", "consensus files peer controller balance control"),
-    ("Partitions and replicas", "fetch_session import export call key_index partition replica fetch search"),
-    ("Coordinators", "assignor group coordinator transaction share membership"),
-    ("Shard", "shard"),
+    ("tiered", "objects archive"),
+    ("cluster", "security config placement metadata"),
+    ("control_plane", "consensus files peer controller balance control"),
+    ("data_plane", "fetch_session import export call key_index partition replica fetch search"),
+    ("coordinators", "assignor group coordinator transaction share membership"),
 ];
 
 /// Upward imports: the importing module, and the imported path. Remove entries, never add any.
@@ -38,7 +37,7 @@ struct Import {
 
 /// The position of a path's top-level module.
 fn rank(path: &str) -> Option<usize> {
-    let mut modules = LAYERS.iter().flat_map(|(_, modules)| modules.split(' '));
+    let mut modules = LAYERS.iter().flat_map(|(_, modules)| modules.split(' ')).chain(["shard"]);
     modules.position(|module| starts_with_path(path, module))
 }
 
@@ -71,32 +70,32 @@ fn machines_import_only_lower_modules() {
 }
 
 #[test]
-fn every_machine_is_declared_in_its_layer() {
-    let text = std::fs::read_to_string(files::root().join("src/machine/lib.rs")).unwrap();
-    let (mut layer, mut declared) = ("", BTreeSet::new());
-    for line in text.lines() {
-        if let Some(heading) = line.strip_prefix("// ") {
-            layer = heading;
-        } else if let Some((_, module)) = line.strip_suffix(';').and_then(|line| line.split_once("mod ")) {
-            declared.insert((layer, module));
-        }
-    }
-    let listed = LAYERS.iter().flat_map(|(layer, modules)| modules.split(' ').map(|module| (*layer, module)));
-    let found: Vec<String> = declared
-        .symmetric_difference(&listed.collect())
-        .map(|(layer, module)| format!("{layer}: {module}"))
+fn every_machine_is_in_its_layer() {
+    let is_listed = |path: &str| match path.trim_end_matches(".rs").split('/').collect::<Vec<_>>()[..] {
+        ["lib" | "shard"] | ["tiered", "replica", ..] => true,
+        [layer, module, ..] => LAYERS.iter().any(|(name, modules)| {
+            *name == layer && modules.split(' ').chain(["mod"]).any(|listed| listed == module)
+        }),
+        _ => false,
+    };
+    let found: Vec<String> = files::rust()
+        .into_iter()
+        .map(|file| file.path)
+        .filter(|path| path.strip_prefix("src/machine/").is_some_and(|inside| !is_listed(inside)))
         .collect();
-    report("modules that are only in src/machine/lib.rs, or only in LAYERS", &found);
+    report("files of modules that LAYERS does not list in that directory", &found);
 }
 
 #[test]
 fn upward_imports_are_found() {
     for (path, text, is_upward) in [
-        ("replica/a.rs", "use crate::{metadata::Image, replica::Host};", false),
-        ("replica/a.rs", "use crate::{error, share::Call};", true),
-        ("controller/mod.rs", "pub use crate::control::Token;", true),
-        ("config/a.rs", "fn f() { super::super::shard::run() }", true),
-        ("config/tests.rs", "use crate::shard::Shard;", false),
+        ("data_plane/replica/a.rs", "use crate::{metadata::Image, replica::Host};", false),
+        ("data_plane/replica/a.rs", "use crate::{error, share::Call};", true),
+        ("tiered/replica/a.rs", "use crate::metadata::Image;", false),
+        ("tiered/archive/a.rs", "use crate::metadata::Image;", true),
+        ("control_plane/controller/mod.rs", "pub use crate::control::Token;", true),
+        ("cluster/config/a.rs", "fn f() { crate::shard::run() }", true),
+        ("cluster/config/tests.rs", "use crate::shard::Shard;", false),
     ] {
         let file = File { path: format!("src/machine/{path}"), text: text.to_owned() };
         assert_eq!(!upward_imports(&file).is_empty(), is_upward, "{path}: {text}");

@@ -13,18 +13,18 @@ const IMPL_LINES_MAX: usize = 1_500;
 /// Types with limits of their own: file, name, fields, files with `impl` blocks. Lower them, never raise them.
 const OWN_LIMITS: &[(&str, &str, usize, usize)] = &[
     ("src/server/control/peers/shell.rs", "Shell", 27, 2),
-    ("src/machine/consensus/node.rs", "Consensus", 25, 7),
-    ("src/machine/group/state.rs", "Group", 23, 5),
-    ("src/machine/partition/replication.rs", "Replication", 20, 10),
-    ("src/machine/replica/mod.rs", "ReplicaManager", 12, 10),
+    ("src/machine/control_plane/consensus/node.rs", "Consensus", 25, 7),
+    ("src/machine/coordinators/group/state.rs", "Group", 23, 5),
+    ("src/machine/data_plane/partition/replication.rs", "Replication", 20, 10),
+    ("src/machine/data_plane/replica/mod.rs", "ReplicaManager", 12, 10),
     ("src/server/shard/connection.rs", "Conn", 26, 2),
     ("src/server/shard/mod.rs", "Shard", 12, 3),
 ];
 
 /// Types with more lines in their `impl` blocks: file, name, lines. Lower them, never raise them.
 const OWN_LINE_LIMITS: &[(&str, &str, usize)] = &[
-    ("src/machine/partition/replication.rs", "Replication", 2_107),
-    ("src/machine/replica/mod.rs", "ReplicaManager", 2_452),
+    ("src/machine/data_plane/partition/replication.rs", "Replication", 2_107),
+    ("src/machine/data_plane/replica/mod.rs", "ReplicaManager", 2_452),
 ];
 
 struct Type<'a> {

@@ -1,0 +1,24 @@
+//! Basic types and small machines, which know nothing of the cluster.
+
+pub mod awaited;
+#[doc(hidden)]
+pub mod backoff;
+pub mod budget;
+pub(crate) mod capacity;
+pub(crate) mod cold;
+pub mod connection;
+pub mod deadlines;
+#[doc(hidden)]
+pub mod disk_space;
+pub mod error;
+#[doc(hidden)]
+pub mod io;
+pub mod latency;
+pub(crate) mod levels;
+pub mod limits;
+pub(crate) mod msgpack;
+pub(crate) mod pattern;
+pub mod rows;
+pub(crate) mod time;
+pub(crate) mod topics;
+pub mod unsynced;

@@ -1,0 +1,7 @@
+//! The cluster's configuration and metadata.
+
+pub mod config;
+pub mod metadata;
+pub mod placement;
+#[doc(hidden)]
+pub mod security;
