@@ -33,7 +33,8 @@ IDLE = ["protocol.consumer_pauses*", "kafka_python.*_assignor", "kcat", "librdka
 IDLE_SHARE = 0.5
 # --short leaves out the tests in HEAVY, except those in KEPT. Each client and each feature keeps a test.
 HEAVY = ["java", "security", "groups", "group_tools", "together", "transactions", "compaction", "batches", "librdkafka_groups",
-         "kafka_python.*_assignor", "protocol.consumer_pauses*", "registry.serializers", "kerberos.java"]
+         "kafka_python.*_assignor", "protocol.consumer_pauses*", "registry.serializers", "kerberos.java",
+         "prometheus.board"]
 KEPT = ["java_tools.get_offsets", "java_client.acksAndIdempotence", "security.librdkafka", "groups.franz_go_rebalance",
         "groups.librdkafka_queue", "transactions.librdkafka", "compaction.librdkafka", "librdkafka_groups.cooperative_assignor"]
 TAIL_LINES = 40

@@ -21,6 +21,9 @@ const degraded = [];
  */
 export const test = (name, body) => healthy.push({ name, body });
 
+/** Declares a test that waits for several seconds. `./tests/run` leaves these to `--release`. */
+export const slowTest = (name, body) => healthy.push({ name, body, speed: 'slow' });
+
 /**
  * Declares a test that runs at the end, after broker 3 was killed. `prepare` runs before the kill, and the body
  * receives its result as `prepared`.
@@ -56,8 +59,9 @@ function run(browser, { name, body, prepared }) {
   });
 }
 
-export async function runTests(pattern) {
-  const [first, last] = [healthy, degraded].map((tests) => tests.filter(({ name }) => pattern.test(name)));
+export async function runTests(pattern, onlySpeed) {
+  const isSelected = ({ name, speed = 'fast' }) => pattern.test(name) && speed === (onlySpeed ?? speed);
+  const [first, last] = [healthy, degraded].map((tests) => tests.filter(isSelected));
   assert(first.length + last.length > 0, `no test matches ${pattern}`);
   const [browser] = await Promise.all([launchBrowser(), cluster.start()]);
   for (const declared of first) await run(browser, declared);

@@ -5,7 +5,8 @@ import { parseArgs } from 'node:util';
 
 import { runTests } from './harness.mjs';
 
-const { values, positionals } = parseArgs({ options: { only: { type: 'string' } }, allowPositionals: true });
+const options = { only: { type: 'string' }, speed: { type: 'string' } };
+const { values, positionals } = parseArgs({ options, allowPositionals: true });
 const all = readdirSync(import.meta.dirname).filter((file) => file.endsWith('.test.mjs'));
 for (const file of positionals.length ? positionals.map((name) => `${name}.test.mjs`) : all) await import(`./${file}`);
-await runTests(new RegExp(values.only ?? ''));
+await runTests(new RegExp(values.only ?? ''), values.speed);

@@ -48,7 +48,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 impl Simulated for World {
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = counts::STORAGE;
-    const REPEAT: &'static str = "cargo test --workspace --test sim seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim seeds";
 
     fn run(seed: u64, counts: &mut counts::Counts) -> u64 {
         World::run(seed, counts)

@@ -136,7 +136,7 @@ impl Simulated for World {
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
     const ROWS: &'static [Row] = ROWS;
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds";
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).run(counts)
@@ -156,7 +156,7 @@ macro_rules! only {
                 const ENOUGH: u64 = 20;
                 const EXPECTED: &'static [&'static str] = &$met;
                 const REPEAT: &'static str = concat!(
-                    "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::",
+                    "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::",
                     stringify!($test)
                 );
 
@@ -195,7 +195,7 @@ impl Simulated for Throttled {
         ("throttle", "the leader waits for credit"),
     ];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_throttles";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_throttles";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).throttled().run(counts)
@@ -215,7 +215,7 @@ impl Simulated for OnlyUnclean {
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "logs cut", "log starts moved"];
     const ROWS: &'static [Row] = &[("election", "any")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::unclean_elections";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::unclean_elections";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         an_unclean_election(seed, counts)
@@ -235,7 +235,7 @@ impl Simulated for OnlyUnsynced {
     const EXPECTED: &'static [&'static str] = &["records acknowledged in memory"];
     const ROWS: &'static [Row] = &[("election", "last known")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::memory_lost_everywhere";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::memory_lost_everywhere";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         all_lose_their_memory(seed, counts)
@@ -255,7 +255,7 @@ impl Simulated for LostQuorum {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::lost_quorum::LOST_QUORUM_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::lost_quorums";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::lost_quorums";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::lost_quorum::a_lost_quorum(seed, counts)
@@ -276,7 +276,7 @@ impl Simulated for Elastic {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim -- --exact cluster::elastic_clusters";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim -- --exact cluster::elastic_clusters";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         an_elastic_cluster(seed, counts)
@@ -297,8 +297,7 @@ impl Simulated for LargeElastic {
     const FIRST: u64 = 2;
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
-    const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim -- --exact cluster::large_elastic_clusters";
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim -- --exact cluster::large_elastic_clusters";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         a_large_elastic_cluster(seed, counts)
@@ -321,7 +320,8 @@ struct WithAcls;
 impl Simulated for WithAcls {
     const SEEDS: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["ACLs created", "ACLs deleted", "ACL changes that failed"];
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::acl_changes";
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::acl_changes";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).with_acls().run(counts)
@@ -346,7 +346,7 @@ impl Simulated for Compacted {
         ("purge", "the follower may have missed a tombstone"),
     ];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_compaction";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_compaction";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).compacted().run(counts)
@@ -367,7 +367,7 @@ impl Simulated for Transactional {
     const ENOUGH: u64 = 50;
     const EXPECTED: &'static [&'static str] = TRANSACTIONS_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_transactions";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_transactions";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).transactional().run(counts)
@@ -387,7 +387,7 @@ impl Simulated for WithGroups {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::members::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_groups";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_groups";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::members::run(seed, counts)
@@ -407,7 +407,7 @@ impl Simulated for Rebalancing {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::members::REBALANCES_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_rebalances";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_rebalances";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::members::run_rebalances(seed, counts)
@@ -427,7 +427,7 @@ impl Simulated for WithStreams {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::members::streams::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_streams";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_streams";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::members::streams::run(seed, counts)
@@ -448,7 +448,7 @@ impl Simulated for WithDirectories {
     const FIRST: u64 = 21;
     const EXPECTED: &'static [&'static str] = world::directories::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_directories";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_directories";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::directories::run(seed, counts)
@@ -468,7 +468,7 @@ impl Simulated for WithBackups {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::transfers::backups::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_backups";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_backups";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::transfers::backups::run(seed, counts)
@@ -488,7 +488,7 @@ impl Simulated for WithMigrations {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::transfers::migrations::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_migrations";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_migrations";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::transfers::migrations::run(seed, counts)
@@ -509,7 +509,7 @@ impl Simulated for WithStalls {
     const ROWS: &'static [Row] =
         &[("comparison", "the unverified log is complete"), ("comparison", "the witness has more")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_stalls";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_stalls";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::stalls::run(seed, counts)
@@ -529,7 +529,7 @@ impl Simulated for HalfBroken {
     const EXPECTED: &'static [&'static str] = world::half_broken::EXPECTED;
     const ROWS: &'static [Row] = &[];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_partial_faults";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_partial_faults";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::half_broken::run(seed, counts)
@@ -548,7 +548,7 @@ impl Simulated for WithShardMoves {
     const SEEDS: u64 = 44;
     const EXPECTED: &'static [&'static str] = world::shard_moves::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::seeds_with_shard_moves";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_shard_moves";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::shard_moves::run(seed, counts)

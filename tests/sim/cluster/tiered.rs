@@ -12,7 +12,7 @@ impl Simulated for Tiered {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = tiering::EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::tiered::seeds";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::tiered::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         tiering::run(seed, counts)
@@ -37,7 +37,7 @@ impl Simulated for Unclean {
         "log starts beyond the archive end",
     ];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim cluster::tiered::unclean_elections";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::tiered::unclean_elections";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         histories::run_counted(seed, histories::unclean_elections, counts)

@@ -384,7 +384,7 @@ impl World<'_> {
 impl Simulated for World<'_> {
     const SEEDS: u64 = 150;
     const EXPECTED: &'static [&'static str] = EXPECTED;
-    const REPEAT: &'static str = "cargo test --workspace --test sim consensus::files_world::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim consensus::files_world::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::run(seed, counts)

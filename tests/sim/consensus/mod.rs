@@ -31,7 +31,8 @@ impl Simulated for World {
     const SHORT: u64 = 30;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = counts::EXPECTED;
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim consensus::seeds";
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim consensus::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).run(counts)
@@ -50,7 +51,7 @@ impl Simulated for Large {
     const SEEDS: u64 = 1;
     const EXPECTED: &'static [&'static str] = &["brokers taken into service", "commands acknowledged"];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim consensus::large_clusters";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim consensus::large_clusters";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);

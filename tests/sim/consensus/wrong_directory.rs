@@ -16,7 +16,7 @@ impl Simulated for WrongDirectory {
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = &["voters removed", "voters promoted"];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim consensus::wrong_directory";
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim consensus::wrong_directory";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);

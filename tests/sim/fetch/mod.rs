@@ -116,7 +116,7 @@ impl Simulated for World<'_> {
         "reads of damage",
         "repairs",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim fetch::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim fetch::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);

@@ -35,7 +35,7 @@ impl Simulated for Scheduling {
         "full WALs",
         "full disks",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim io::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim io::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);

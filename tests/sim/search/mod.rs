@@ -45,7 +45,7 @@ impl Simulated for World<'_> {
         "index files unwritten",
         "extensions",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim search::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim search::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);

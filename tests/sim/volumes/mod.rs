@@ -286,7 +286,7 @@ impl Simulated for Volumes {
         "direct bytes",
         "segments reused",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim volumes::moves";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim volumes::moves";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         run(seed, counts, false)
@@ -299,7 +299,7 @@ struct Gathering;
 impl Simulated for Gathering {
     const SEEDS: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["moves", "truncations during moves", "direct bytes"];
-    const REPEAT: &'static str = "cargo test --workspace --test sim volumes::gathering";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim volumes::gathering";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         run(seed, counts, true)

@@ -23,7 +23,7 @@ impl Simulated for Closing {
         "crashes in recovery",
         "damage reported",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim closing::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim closing::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::run_with(seed, counts, |style| Style { closes: true, ..style })

@@ -23,7 +23,7 @@ impl Simulated for Gathering {
         "power losses",
         "crashes in recovery",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim gathering::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim gathering::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::run_with(seed, counts, |style| {

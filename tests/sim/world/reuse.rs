@@ -33,7 +33,7 @@ impl Simulated for Reusing {
         "power losses",
         "crashes in recovery",
     ];
-    const REPEAT: &'static str = "cargo test --workspace --test sim reuse::seeds";
+    const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim reuse::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let log = LogSettings { segment_bytes: 96 << 10, ..LogSettings::default() };

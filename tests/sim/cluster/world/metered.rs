@@ -91,7 +91,7 @@ impl Simulated for WithMeteredDrives {
     const SHORT: u64 = 60;
     const EXPECTED: &'static [&'static str] =
         &["turns", "waits for a turn", "logs cut", "replicas moved between shards"];
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim metered::seeds";
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim metered::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         IS_WANTED.set(true);

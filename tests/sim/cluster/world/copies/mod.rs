@@ -97,7 +97,7 @@ impl Simulated for AnyReplicas {
         "outages with a broker that stays down",
         "outages with a new disk",
     ];
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --workspace --test sim copies::seeds";
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim copies::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut world = World::with_any_replicas(seed);
