@@ -54,8 +54,8 @@ Set them in the `--config` file, in the environment or with `--set NAME=VALUE`. 
   the cluster has none.
 - a flag of `ringlog start`: only by a restart; the flag overrides the setting.
 
-| Name | Type | Values | Default | Update | What it does |
-|---|---|---|---|---|---|
+| Name | Values | Default | Update | What it does |
+|---|---|---|---|---|
 ";
 
 const NO_EFFECT: &str = "
@@ -73,8 +73,8 @@ const TOPIC: &str = "
 Set when a topic is created or altered; each may be changed at any time. Where a topic does not set an option, the
 broker option in the last column gives its default.
 
-| Name | Type | Values | Default | What it does | Default from |
-|---|---|---|---|---|---|
+| Name | Values | Default | What it does | Default from |
+|---|---|---|---|---|
 ";
 
 const GROUP: &str = "
@@ -84,8 +84,8 @@ Set them with `ringlog group config` or `kafka-configs.sh --entity-type groups`,
 the group is deleted. A number must lie between the broker's `min` and `max` options of the same name, such as
 `group.share.min.session.timeout.ms`.
 
-| Name | Type | Values | Default | What it does | Default from |
-|---|---|---|---|---|---|
+| Name | Values | Default | What it does | Default from |
+|---|---|---|---|---|
 ";
 
 fn render() -> String {
@@ -103,7 +103,7 @@ fn render() -> String {
             Update::PerBroker => "per-broker",
             Update::Agreed => "agreed",
         });
-        row(&mut out, &[&name(option), &kind(option), &values(option), &default(option), update, option.doc]);
+        row(&mut out, &[&name(option), &values(option), &default(option), update, option.doc]);
     }
     out.push_str(NO_EFFECT);
     for (description, names) in without_effect {
@@ -120,7 +120,7 @@ fn render() -> String {
 fn rows_with_synonyms(out: &mut String, options: &[OptionDef]) {
     for option in options {
         let from = option.synonym.map_or_else(String::new, |synonym| format!("`{synonym}`"));
-        row(out, &[&name(option), &kind(option), &values(option), &default(option), option.doc, &from]);
+        row(out, &[&name(option), &values(option), &default(option), option.doc, &from]);
     }
 }
 
@@ -155,8 +155,8 @@ fn kind(option: &OptionDef) -> String {
 }
 
 fn values(option: &OptionDef) -> String {
-    match option.check {
-        Check::Any => String::new(),
+    let range = match option.check {
+        Check::Any => return kind(option),
         Check::AtLeast(min) => format!("{min} or more"),
         Check::Between(min, max) => format!("{min} to {max}"),
         Check::OneOf(words) => words.join(", "),
@@ -165,7 +165,8 @@ fn values(option: &OptionDef) -> String {
         Check::GzipLevel => "1 to 9, or -1".to_owned(),
         Check::TimeOrNone => "1 or more, or -1".to_owned(),
         Check::OnlyDefault => "only the default".to_owned(),
-    }
+    };
+    format!("{}: {range}", kind(option))
 }
 
 fn default(option: &OptionDef) -> String {
@@ -210,6 +211,6 @@ fn every_option_has_a_row_with_all_columns() {
         // Some names are in both tables, each with a documentation of its own.
         let row = text.lines().find(|line| line.starts_with(&start) && line.contains(option.doc));
         let columns = row.map(|row| row.replace("\\|", "").matches('|').count());
-        assert_eq!(columns, Some(7), "{}", option.name);
+        assert_eq!(columns, Some(6), "{}", option.name);
     }
 }
