@@ -302,7 +302,7 @@ settings! {
         => directory_timeout_ms: u64,
     new("ringlog.demotion.enable", Boolean, "true",
         "Whether a broker or drive that stays much slower than its peers gives up its leaderships and leaves the ISRs. \
-         If false, it is only reported as degraded.")
+         If false, it is only reported, unless its drive hangs.")
         .dynamic().since_level(13)
         => demotes: bool,
     // The balancer.
