@@ -7,7 +7,7 @@ use super::membership::{GroupCoordinator, GroupReply, GroupRequest};
 use super::metadata::ImageChange;
 use super::replica::repair::{self, RepairOutput, Repairer};
 use super::replica::scrub::Scrubber;
-use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time, image_work};
+use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
 use super::share::{ShareEffect, ShareManager};
 use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
 use std::io;
@@ -52,7 +52,7 @@ impl<H: Host> ShardMachine<H> {
     /// A machine over a manager that has not applied an image yet.
     pub fn new(replicas: ReplicaManager<H>, snapshots: SnapshotPolicy) -> ShardMachine<H> {
         ShardMachine {
-            shares: ShareManager::new(replicas.address().shard),
+            shares: ShareManager::new(replicas.view().address().shard),
             replicas,
             scrubber: Scrubber::default(),
             repairer: Repairer::default(),
@@ -125,7 +125,7 @@ impl<H: Host> ShardMachine<H> {
         }
     }
 
-    /// Begins to apply a newer image. While the manager [is applying](ReplicaManager::is_applying_image) it, call
+    /// Begins to apply a newer image. While the manager [is applying](super::replica::ReplicaView::is_applying_image) it, call
     /// [`continue_image`](Self::continue_image), and do not confirm it to the control plane.
     pub fn begin_image(&mut self, now: Time, change: &Arc<ImageChange>) {
         // Events of the old leaderships must not reach a coordinator that has already been replaced.
@@ -138,7 +138,7 @@ impl<H: Host> ShardMachine<H> {
     /// Does the next step. Other inputs may come between two steps.
     pub fn continue_image(&mut self, now: Time) {
         self.route_events(now);
-        image_work::step(&mut self.replicas, now);
+        self.replicas.continue_image(now);
     }
 
     /// Handles a request for a partition of `__consumer_offsets`.
@@ -170,14 +170,14 @@ impl<H: Host> ShardMachine<H> {
         self.route_events(now);
         let ShardMachine { replicas, groups, transactions: runtime, shares, repairer, .. } = self;
         match call {
-            Call::Repair(call) => repairer.on_call(&mut repair::Context::new(now, replicas), call),
+            Call::Repair(call) => repairer.on_call(&mut repair::Context::new(now, replicas.damage()), call),
             Call::Share(call) => match call.to_coordinator().map(|route| route.coordinator) {
                 Some(coordinator) => groups.on_call(now, replicas, coordinator, Call::Share(call)),
                 None => shares.on_call(now, replicas, call),
             },
             Call::Verified(verify, result) => replicas.on_verification(now, &verify, result),
             Call::Marker(marker) => replicas.on_marker(now, marker),
-            Call::Verify(verify) if runtime.machine_of(replicas, verify.coordinator).is_none() => {
+            Call::Verify(verify) if runtime.machine_of(replicas.table(), verify.coordinator).is_none() => {
                 replicas.send_call(verify.from, Call::Verified(verify, Err(ErrorCode::NOT_COORDINATOR)));
             }
             Call::Verify(Verify { coordinator, .. }) | Call::MarkerDone(Marker { coordinator, .. }, _) => {
@@ -188,7 +188,7 @@ impl<H: Host> ShardMachine<H> {
 
     /// An [`Effect::Repair`] is done.
     pub fn on_repair_job(&mut self, now: Time, output: RepairOutput) {
-        self.repairer.on_job(&mut repair::Context::new(now, &mut self.replicas), output);
+        self.repairer.on_job(&mut repair::Context::new(now, self.replicas.damage()), output);
     }
 
     /// Continues a [`CoordinatorEffect::Load`] of any coordinator.
@@ -232,7 +232,7 @@ impl<H: Host> ShardMachine<H> {
     /// Does what is due.
     pub fn tick(&mut self, now: Time) {
         self.next_whole_tick_ms = now.ms() + WHOLE_TICK_MS;
-        self.repairer.tick(&mut repair::Context::new(now, &mut self.replicas));
+        self.repairer.tick(&mut repair::Context::new(now, self.replicas.damage()));
         self.replicas.tick(now);
         self.shares.tick(now);
         self.with_groups(now, |groups, replicas| groups.tick(now, replicas));
@@ -269,7 +269,7 @@ impl<H: Host> ShardMachine<H> {
     pub fn check(&self) {
         self.replicas.check();
         self.shares.check();
-        self.groups.check(&self.replicas);
-        self.transactions.check(&self.replicas);
+        self.groups.check(self.replicas.table());
+        self.transactions.check(self.replicas.table());
     }
 }

@@ -206,7 +206,7 @@ impl Shard {
     // Partitions.
     pub fn apply_image(self: &Rc<Self>, image: &Arc<Image>) {
         let (shard, change) = (Rc::clone(self), self.install_image(image));
-        while self.replicas().is_applying_image() {
+        while self.replicas().view().is_applying_image() {
             self.input().continue_image(self.timing.read_time());
         }
         crate::runtime::task::spawn(async move { super::state_changes::report(&shard, &change).await });
@@ -223,7 +223,7 @@ impl Shard {
     }
     pub fn high_watermark(&self, partition: &Partition) -> i64 {
         let replicas = self.replicas();
-        replicas.table().get(partition.ix).map_or(-1, |partition| replicas.high_watermark(partition))
+        replicas.table().get(partition.ix).map_or(-1, |partition| replicas.view().high_watermark(partition))
     }
     pub fn submit(
         self: &Rc<Self>,
@@ -248,14 +248,14 @@ impl Shard {
         self.input().replicas.complete_waits(self.timing.time(), partition.ix)
     }
     pub fn fail_uncommitted(self: &Rc<Self>, partition: &Partition, error: ErrorCode) {
-        self.input().replicas.fail_unreplicated(partition.ix, error)
+        self.input().replicas.pending().fail_unreplicated(partition.ix, error)
     }
     pub fn ease_uncommitted(self: &Rc<Self>, _now_ms: u64) {
-        self.input().replicas.release_request_memory()
+        self.input().replicas.pending().release_request_memory()
     }
     pub fn fail_waiting(self: &Rc<Self>, partition: &Partition, error: ErrorCode) {
-        self.input().replicas.fail_waits(partition.ix, error);
-        self.input().replicas.fail_queue(self.timing.time(), partition.ix, error);
+        self.input().replicas.pending().fail_waits(partition.ix, error);
+        self.input().replicas.pending().fail_queue(self.timing.time(), partition.ix, error);
     }
     pub fn resume_queue(self: &Rc<Self>, partition: &Rc<Partition>) {
         self.input().replicas.resume_queue(self.timing.time(), partition.ix)
@@ -288,7 +288,7 @@ impl Shard {
         watch::watch(self, key, seen, reads_followers, watcher);
     }
     pub fn wake_watchers(&self, partition: &Partition) {
-        self.input().replicas.wake_polls(partition.ix)
+        self.input().replicas.pending().wake_polls(partition.ix)
     }
     pub fn unwatch(&self, keys: &[PartitionKey], from: usize, number: u64) {
         watch::unwatch(self, keys, from, number)
@@ -320,8 +320,8 @@ impl Shard {
         machine.with_groups(now, |groups, replicas| {
             if groups.machine(ix).is_some() {
                 groups.on_event(now, replicas, ix, CoordinatorEvent::Resigned);
-                replicas.fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                replicas.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                replicas.pending().fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                replicas.pending().fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         });
     }

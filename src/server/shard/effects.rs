@@ -11,7 +11,7 @@ use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
 use ringlog_machine::io::{Class, Debt};
-use ringlog_machine::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Validation, shard_moves};
+use ringlog_machine::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Validation};
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::writer::WalWriter;
@@ -141,7 +141,7 @@ fn drain(shard: &Rc<Shard>, now: Time) {
         shard.counters().produce_records.add(records);
     }
     for (volume, dir) in shard.shared.data_dirs.iter() {
-        let copied_bytes = shard.driver.machine.borrow_mut().replicas.take_copied_bytes(volume);
+        let copied_bytes = shard.driver.machine.borrow_mut().replicas.peers().take_copied_bytes(volume);
         if copied_bytes > 0 {
             dir.device.record(Class::Copy, copied_bytes, now.monotonic_ns);
         }
@@ -182,7 +182,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Repair(job) => begin_later(super::repair::run_job(Rc::clone(shard), job)),
         Effect::Call(to, call) => transactions::send_call(shard, to, call),
         Effect::ShardMove(to, message) => {
-            shard.send(to, |target| shard_moves::on_message(&mut target.input().replicas, *message))
+            shard.send(to, |target| target.input().replicas.shard_moves().on_message(*message))
         }
         Effect::Peer(effect) => peers::carry_out(shard, effect),
         Effect::Validate(Validation { ix, id, records, rules }) => {

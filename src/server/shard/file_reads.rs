@@ -285,10 +285,10 @@ pub(super) async fn report_error(
     let is_corrupt = is_damage(error);
     let report = move |owner: &Rc<Shard>| {
         let replicas = &mut owner.input().replicas;
-        (!replicas.is_replaced(&key, &segment))
-            .then(|| replicas.on_read_error(&key, offset, &segment, is_corrupt))
+        (!replicas.view().is_replaced(&key, &segment))
+            .then(|| replicas.damage().on_read_error(&key, offset, &segment, is_corrupt))
     };
-    let owner = shard.replicas().shard_of(&key);
+    let owner = shard.replicas().view().shard_of(&key);
     let code = shard.compute(owner, report).await;
     if code == Some(ErrorCode::KAFKA_STORAGE_ERROR) {
         let image = shard.image();
@@ -307,13 +307,13 @@ async fn report_aborted_error(
     lookup: AbortedLookup,
     error: io::Error,
 ) -> Option<ErrorCode> {
-    let owner = shard.replicas().shard_of(&key);
+    let owner = shard.replicas().view().shard_of(&key);
     let report = move |owner: &Rc<Shard>| {
         if volume_of(owner, &key).is_some_and(|volume| volume != lookup.volume()) {
             return None;
         }
         let file = lookup.files().last().expect("the file that has failed is still to be read");
-        if owner.input().replicas.on_aborted_file_error(&key, offset, file, is_damage(&error)) {
+        if owner.input().replicas.damage().on_aborted_file_error(&key, offset, file, is_damage(&error)) {
             let image = owner.image();
             let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
             logging::error!(topic, partition = key.partition, file, %error, "cannot read aborted transactions");

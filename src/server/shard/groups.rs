@@ -51,7 +51,7 @@ async fn needs_confirmation(shard: &Rc<Shard>, owner: usize, partition: i32, fet
     let groups: Vec<String> = fetch.groups.iter().map(|group| group.group.clone()).collect();
     let lacks_members = move |owner: &Rc<Shard>| {
         let machine = owner.driver.machine();
-        let coordinator = machine.groups().machine_of(&machine.replicas, partition);
+        let coordinator = machine.groups().machine_of(machine.replicas.table(), partition);
         coordinator.is_some_and(|coordinator| !groups.iter().all(|group| coordinator.has_members(group)))
     };
     shard.compute(owner, lacks_members).await

@@ -96,7 +96,7 @@ fn exchange_state(shard: &Rc<Shard>) {
 #[inline]
 fn publish_debts(shard: &Shard) {
     let replicas = shard.replicas();
-    let (compaction, copy) = (replicas.cleaner().debt(), replicas.replication().copy_debt());
+    let (compaction, copy) = (replicas.view().cleaner().debt(), replicas.replication().copy_debt());
     for volume in shard.storage.volumes() {
         storage_io::set_debt(shard, volume, io::Class::Compaction, compaction);
         storage_io::set_debt(
@@ -136,7 +136,7 @@ fn publish_gauges(shard: &Shard) {
 /// Publishes how far followers are behind.
 async fn publish_lags(shard: Rc<Shard>, now_ms: u64) {
     let counters = shard.counters();
-    for (ms, count) in shard.input().replicas.take_replication_delays() {
+    for (ms, count) in shard.input().replicas.peers().take_replication_delays() {
         counters.replication_delay_seconds.record_many(ms * 1_000, count);
     }
     let (mut lags, mut next, mut slice) = (Lags::default(), Some(Bound::Unbounded), task::TimeSlice::start());
@@ -181,7 +181,10 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
         shard.shared.lifecycle.shards_drained.load(Ordering::Acquire) < shard.shared.shards
     })
     .await;
-    serve_while(shard, || shard.replicas().is_applying_image() || shard.replicas().is_handing_over()).await;
+    serve_while(shard, || {
+        shard.replicas().view().is_applying_image() || shard.replicas().view().is_handing_over()
+    })
+    .await;
     shard.peers.disconnect_all();
     shard.input().replicas.stop();
 

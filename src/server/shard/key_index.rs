@@ -70,7 +70,7 @@ pub(super) struct Tasks {
 impl Tasks {
     /// Called once a second.
     pub fn start_due(&mut self, shard: &Rc<Shard>, now_ms: u64) {
-        if !shard.replicas().has_key_index() || shard.clients.is_stopping.get() {
+        if !shard.replicas().view().has_key_index() || shard.clients.is_stopping.get() {
             return;
         }
         start_unless_running(&self.is_maintaining, maintain(Rc::clone(shard)));
@@ -104,7 +104,7 @@ impl Walk {
         if self.count.is_multiple_of(PARTITIONS_PER_TURN) {
             shard.timers.sleep(1).await;
         }
-        self.last = shard.replicas().next_indexed(self.last);
+        self.last = shard.replicas().view().next_indexed(self.last);
         self.last.filter(|_| !shard.clients.is_stopping.get())
     }
 }

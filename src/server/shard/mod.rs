@@ -296,7 +296,7 @@ impl Shard {
 
     /// Does the remaining steps of an image, if it has any, and confirms it.
     async fn finish_image(self: Rc<Self>, change: Arc<ImageChange>) {
-        while self.replicas().is_applying_image() {
+        while self.replicas().view().is_applying_image() {
             task::yield_to_io().await;
             self.input().continue_image(self.timing.read_time());
             self.pump();

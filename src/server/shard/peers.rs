@@ -136,11 +136,11 @@ async fn connect(shard: &Shard, leader: Leader) -> Option<Rc<Connection>> {
 
 /// A socket whose handshake has named this broker's current registration.
 async fn dial(shard: &Shard, leader: Leader) -> Option<TcpStream> {
-    let broker_epoch = shard.replicas().broker_epoch()?;
+    let broker_epoch = shard.replicas().view().broker_epoch()?;
     let (tell, socket) = oneshot::channel();
     shard.shared.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
     let socket = socket.await.ok().flatten();
-    socket.filter(|_| shard.replicas().broker_epoch() == Some(broker_epoch))
+    socket.filter(|_| shard.replicas().view().broker_epoch() == Some(broker_epoch))
 }
 
 async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<Connection>) {
@@ -148,15 +148,15 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
     shard.pump();
     shard.peers.losses.borrow_mut().watch(leader.node, &connection);
     shard.peers.leaders.borrow_mut().insert(leader, Some(Rc::clone(&connection)));
-    shard.input().replicas.on_leader_connection(leader, true);
+    shard.input().replicas.peers().on_leader_connection(leader, true);
     let receive = |message: Message<'_>| {
         match message {
             Message::Records(head, records) => super::timing::follow(shard, records.len(), |now| {
-                shard.input().replicas.on_leader_records(now, leader, head, records);
+                shard.input().replicas.peers().on_leader_records(now, leader, head, records);
             }),
-            Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
-            Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
-            Message::Seed(response) => shard.input().replicas.on_seed(leader, response),
+            Message::Tell(message) => shard.input().replicas.peers().on_leader_message(leader, &message),
+            Message::PurgeOffset(message) => shard.input().replicas.peers().on_purge_offset(leader, message),
+            Message::Seed(response) => shard.input().replicas.peers().on_seed(leader, response),
             Message::Ask(_)
             | Message::Receipts(_)
             | Message::Call(_)
@@ -170,7 +170,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
     };
     connection.read(shard, leader.node, super::connection::SCRATCH_BYTES, receive).await;
     shard.peers.leaders.borrow_mut().insert(leader, None);
-    shard.input().replicas.on_leader_connection(leader, false);
+    shard.input().replicas.peers().on_leader_connection(leader, false);
 }
 
 pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Identity) {
@@ -195,9 +195,9 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
             }
             Message::Ask(message) => {
                 if let Some(broker_epoch) = unregistered_epoch.take() {
-                    shard.input().replicas.on_follower_connected(number, node, broker_epoch);
+                    shard.input().replicas.peers().on_follower_connected(number, node, broker_epoch);
                 }
-                shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
+                shard.input().replicas.peers().on_follower_message(shard.timing.time(), number, message)
             }
             Message::Forward(to, call) => {
                 transactions::send_call(
@@ -207,7 +207,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
                 );
                 Ok(())
             }
-            Message::Receipts(message) => shard.input().replicas.on_receipts(number, &message),
+            Message::Receipts(message) => shard.input().replicas.peers().on_receipts(number, &message),
             Message::OffsetsRequest(keys) => {
                 begin_later(offsets::serve(
                     Rc::clone(&shard),
@@ -224,7 +224,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
         };
         connection.read(&shard, node, MESSAGE_BYTES_PER_TURN, receive).await;
         shard.peers.followers.borrow_mut().remove(&number);
-        shard.input().replicas.on_follower_disconnected(shard.timing.read_time(), number);
+        shard.input().replicas.peers().on_follower_disconnected(shard.timing.read_time(), number);
     });
 }
 

@@ -242,7 +242,7 @@ fn route<'a>(
             TopicRef::Id(id) => id.to_string(),
             TopicRef::Name(name) => (*name).to_owned(),
         };
-        shard.replicas().expect_retry(now, &name, partition, records.unwrap_or_default());
+        shard.replicas().view().expect_retry(now, &name, partition, records.unwrap_or_default());
         AppendError::from(code)
     };
     let Some((topic, place)) = topic.and_then(|topic| Some((topic, topic.place(partition)?))) else {

@@ -39,7 +39,7 @@ pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
 ) -> Vec<R> {
     let mut by_shard: Vec<Vec<(usize, Q)>> = (0..shard.shared.shards).map(|_| Vec::new()).collect();
     for (index, query) in queries.into_iter().enumerate() {
-        by_shard[shard.replicas().shard_of(&key(&query))].push((index, query));
+        by_shard[shard.replicas().view().shard_of(&key(&query))].push((index, query));
     }
     let call = |(owner, queries): (usize, Vec<(usize, Q)>)| {
         shard.call(owner, move |owner, results| {
@@ -87,7 +87,7 @@ async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
             let replicas = shard.replicas();
             let partition = replicas.table().find_leader(key, leader_epoch)?;
             let (epoch, end_offset) =
-                archived.or_else(|| replicas.epoch_end(partition, epoch)).unwrap_or((-1, -1));
+                archived.or_else(|| replicas.view().epoch_end(partition, epoch)).unwrap_or((-1, -1));
             Ok(Told::EpochEnd { epoch, end_offset })
         }
         // Followers answer these too.
@@ -122,7 +122,7 @@ pub(super) async fn list_offset_within(
     let (ix, lookup) = {
         let replicas = shard.replicas();
         let partition = replicas.table().find_leader(&query.key, query.leader_epoch)?;
-        (partition.ix, replicas.list_offset(partition, query.question, read_committed)?)
+        (partition.ix, replicas.view().list_offset(partition, query.question, read_committed)?)
     };
     match lookup {
         OffsetLookup::Found { offset, leader_epoch } => Ok(Found { offset, timestamp: -1, leader_epoch }),
@@ -267,7 +267,7 @@ mod tests {
             lab.on(0, |shard| PartitionKey { topic: shard.image().topic_id("t").unwrap(), partition: 0 });
         let ((report, reports), (resume, resumed)) =
             (std::sync::mpsc::channel(), crate::runtime::oneshot::channel());
-        let source = lab.on(0, move |shard| shard.replicas().shard_of(&key));
+        let source = lab.on(0, move |shard| shard.replicas().view().shard_of(&key));
         lab.on(source, move |shard| {
             let shard = Rc::clone(shard);
             task::spawn(async move {

@@ -68,10 +68,10 @@ impl ShardSample {
             commits: Vec::new(),
             groups,
             archive: ArchiveSample { uploads, reads, summary },
-            scrub: shard.driver.machine().scrubber.stats(shard.timing.read_time(), &shard.replicas()),
+            scrub: shard.driver.machine().scrubber.stats(shard.timing.read_time(), shard.replicas().view()),
             errors: shard.requests.errors.clone(),
             compaction: CompactionSample {
-                totals: shard.replicas().cleaner().totals(),
+                totals: shard.replicas().view().cleaner().totals(),
                 replicas: Vec::new(),
             },
         };
@@ -141,10 +141,11 @@ impl ShardSample {
             // The topic may have been deleted since the sample began.
             let Some(partition) = replicas.table().get(ix) else { return };
             *size_bytes.get_or_insert(0) += replicas.store().bytes(ix);
-            self.compaction.replicas.extend(CompactionStatus::of(&replicas, partition, wall_ms));
-            if partition.is_leader || replicas.is_in_isr(partition) {
-                let log_start = replicas.log_start(partition);
-                let range = OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) };
+            self.compaction.replicas.extend(CompactionStatus::of(replicas.view(), partition, wall_ms));
+            if partition.is_leader || replicas.view().is_in_isr(partition) {
+                let log_start = replicas.view().log_start(partition);
+                let range =
+                    OffsetRange { log_start, high_watermark: replicas.view().high_watermark(partition) };
                 self.ranges.push((partition.key, range));
                 let first = replicas.store().transactions(ix).first_undecided(range.high_watermark);
                 // An imported transaction waits for its source's marker, so it does not hang.

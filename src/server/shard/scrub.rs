@@ -45,21 +45,21 @@ pub(super) async fn run(shard: Rc<Shard>, each_second: Rc<Signal>) {
 pub(super) fn report(shard: &Shard, starts: bool) -> Option<Report> {
     let machine = &mut *shard.input();
     if starts {
-        machine.scrubber.request(shard.timing.read_time(), &machine.replicas);
+        machine.scrubber.request(shard.timing.read_time(), machine.replicas.view());
     }
     machine.scrubber.report().cloned()
 }
 
 fn next_job(shard: &Shard) -> Option<ScrubJob> {
     let machine = &mut *shard.input();
-    machine.scrubber.next_job(shard.timing.read_time(), &machine.replicas)
+    machine.scrubber.next_job(shard.timing.read_time(), machine.replicas.view())
 }
 
 fn on_output(shard: &Shard, output: ScrubOutput) {
     shard.pulse().beat();
     let machine = &mut *shard.input();
     if let Some(Finding { topic, partition, offset, error, repairing, .. }) =
-        machine.scrubber.on_job(&mut machine.replicas, output)
+        machine.scrubber.on_job(machine.replicas.damage(), output)
     {
         logging::error!(%topic, partition, offset, error, repairing, "the scrub cannot verify a replica");
     }

@@ -86,14 +86,14 @@ async fn run_scan(
             continue;
         }
         let is_busy = file_reads::is_partition_busy(shard, &key);
-        let Some(round) = scan.next_round(&shard.replicas(), status, is_busy) else {
+        let Some(round) = scan.next_round(shard.replicas().view(), status, is_busy) else {
             break;
         };
         let (round, before) = (run_round(shard, volume, round, &deadline).await, scan.bytes_read());
-        scan.complete(&shard.replicas(), round);
+        scan.complete(shard.replicas().view(), round);
         shard.counters().search_bytes.add(scan.bytes_read() - before);
     }
-    let (result, bytes_read) = (scan.take_response(&shard.replicas()), scan.bytes_read());
+    let (result, bytes_read) = (scan.take_response(shard.replicas().view()), scan.bytes_read());
     let close = move |dir: &DataDir| scan.close(&*dir.disk, &mut deadline.pause(&dir.device));
     let (session, buffers) = run_job(shard, &searches.readers, volume, close).await;
     if let Some(session) = session {

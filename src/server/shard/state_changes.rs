@@ -149,7 +149,8 @@ pub(super) async fn report(shard: &Shard, ImageChange { after: image, delta, .. 
         for PartitionDelta { index, before, after } in partitions {
             slice.yield_if_over().await;
             if let Some(before) = before.as_ref().filter(|_| after.replicas.len() > 1)
-                && shard.replicas().shard_of(&PartitionKey { topic: topic.id, partition: *index }) == shard.id
+                && shard.replicas().view().shard_of(&PartitionKey { topic: topic.id, partition: *index })
+                    == shard.id
             {
                 changes.note((&topic.name, *index), before, after, |id| image.is_unfenced(id));
             }

@@ -322,7 +322,7 @@ fn check_volume(shard: &Shard, volume: VolumeIx, now_ms: u64, since_ms: u64) -> 
         io.progress_ms.set(now_ms);
     }
     count_stall(dir, io.progress_ms.get(), now_ms);
-    let stalled_ms = hangs::stalled_ms(&shard.replicas(), volume, now_ms - io.progress_ms.get());
+    let stalled_ms = hangs::stalled_ms(shard.replicas().view(), volume, now_ms - io.progress_ms.get());
     shard.replicas().host().stalled_ms[volume.index()].set(stalled_ms);
     let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
     let lag_ms = shard.config().replica_lag_time_max_ms;

@@ -52,7 +52,7 @@ pub(super) async fn read<T: Send + 'static>(
         read(
             machine
                 .transactions()
-                .machine_of(&machine.replicas, partition)
+                .machine_of(machine.replicas.table(), partition)
                 .ok_or(ErrorCode::NOT_COORDINATOR)?,
         )
     };

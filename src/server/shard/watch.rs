@@ -49,21 +49,21 @@ pub(super) fn subscribe(
 fn await_records(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: bool, token: WaitToken) {
     let replicas = &mut shard.input().replicas;
     // A fetch leaves its watchers behind when it ends. They must not pile up at an idle partition.
-    replicas.cancel_polls(key, |earlier| match earlier {
+    replicas.pending().cancel_polls(key, |earlier| match earlier {
         WaitToken::Poll(Watcher::Here(signal)) => signal.strong_count() == 0,
         WaitToken::Subscriber(old) => {
             old.0.strong_count() == 0 || matches!(&token, WaitToken::Subscriber(new) if new.0.ptr_eq(&old.0))
         }
         WaitToken::Poll(Watcher::Shard { .. }) | WaitToken::Task(_) | WaitToken::Import(_) => false,
     });
-    replicas.await_records(key, seen, reads_followers, token);
+    replicas.pending().await_records(key, seen, reads_followers, token);
 }
 
 /// Removes the [`Watcher::Shard`] watchers of a fetch.
 pub(super) fn unwatch(shard: &Shard, keys: &[PartitionKey], from: usize, number: u64) {
     let is_of_fetch = |token: &WaitToken| matches!(token, WaitToken::Poll(Watcher::Shard { shard, fetch }) if (*shard, *fetch) == (from, number));
     let replicas = &mut shard.input().replicas;
-    keys.iter().for_each(|key| replicas.cancel_polls(key, is_of_fetch));
+    keys.iter().for_each(|key| replicas.pending().cancel_polls(key, is_of_fetch));
 }
 
 #[inline]

@@ -248,13 +248,13 @@ impl Shard {
         let ShardMachine { scrubber, replicas, .. } = &mut self.machine;
         let Some(job) = self.scrub_job.take() else {
             if now.ms().is_multiple_of(16) {
-                scrubber.request(now, replicas);
-                self.scrub_job = scrubber.next_job(now, replicas);
+                scrubber.request(now, replicas.view());
+                self.scrub_job = scrubber.next_job(now, replicas.view());
             }
             return false;
         };
         let Volume { segments, disk, .. } = &self.volumes[job.volume().index()];
-        let finding = scrubber.on_job(replicas, job.run(segments, disk));
+        let finding = scrubber.on_job(replicas.damage(), job.run(segments, disk));
         assert!(
             finding.is_none() || !self.corrupt.is_empty() || disk.has_rotted(),
             "the scrub reports an intact replica: {finding:?}"
@@ -266,10 +266,10 @@ impl Shard {
     pub fn scrub_all(&mut self, now: Time) -> usize {
         let (mut scrubber, replicas, mut findings) =
             (Scrubber::default(), &mut self.machine.replicas, Vec::new());
-        scrubber.request(now, replicas);
-        while let Some(job) = scrubber.next_job(now, replicas) {
+        scrubber.request(now, replicas.view());
+        while let Some(job) = scrubber.next_job(now, replicas.view()) {
             let Volume { segments, disk, .. } = &self.volumes[job.volume().index()];
-            findings.extend(scrubber.on_job(replicas, job.run(segments, disk)));
+            findings.extend(scrubber.on_job(replicas.damage(), job.run(segments, disk)));
         }
         findings.len()
     }
@@ -333,7 +333,7 @@ impl<'a> Replica<'a> {
 
     /// The log start that clients see.
     pub fn log_start(self) -> i64 {
-        self.shard.manager().log_start(self.partition)
+        self.shard.manager().view().log_start(self.partition)
     }
 
     /// The first local offset.
@@ -350,7 +350,7 @@ impl<'a> Replica<'a> {
     }
 
     pub fn high_watermark(self) -> i64 {
-        self.shard.manager().high_watermark(self.partition)
+        self.shard.manager().view().high_watermark(self.partition)
     }
 
     pub fn low_watermark(self) -> i64 {

@@ -404,7 +404,7 @@ impl World<'_> {
         self.counts.add("responses that shrank", is_shrunk.into());
         let plan = |(index, wanted): (usize, &Wanted)| {
             let part = fetch.adjust(PartitionFetch { index, key: KEY, params: wanted.params });
-            let mut read = self.broker.replicas.read(&part, &Consumer::default(), budget);
+            let mut read = self.broker.replicas.view().read(&part, &Consumer::default(), budget);
             if self.now_ms < client.lanes[wanted.partition as usize].loaded_ms {
                 read = PartitionRead { tier: Tier::Loading, ..PartitionRead::error(index, read.error) };
             }
@@ -435,7 +435,10 @@ impl World<'_> {
                     *read = PartitionRead::error(read.index, ErrorCode::KAFKA_STORAGE_ERROR);
                 }
                 Err(error) => {
-                    assert!(self.broker.replicas.is_replaced(&KEY, &file.segment), "a read fails: {error}");
+                    assert!(
+                        self.broker.replicas.view().is_replaced(&KEY, &file.segment),
+                        "a read fails: {error}"
+                    );
                     self.counts.note("files that were replaced");
                     read.plan_again();
                 }

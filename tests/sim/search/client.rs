@@ -36,9 +36,9 @@ pub(super) fn search_and_compare(world: &mut World<'_>) {
     let (replicas, read_committed) = (&broker.replicas, rng.percent(40));
     let partition = replicas.table().find(&KEY).expect("the partition is open");
     let mut end = if read_committed {
-        replicas.last_stable_offset(partition)
+        replicas.view().last_stable_offset(partition)
     } else {
-        replicas.high_watermark(partition)
+        replicas.view().high_watermark(partition)
     };
     let mut start = broker.offsets().start.min(end);
     if rng.percent(35) {
@@ -136,7 +136,7 @@ fn serve(
         if steps > 0 { Status::Running } else { ending }
     };
     let mut scan = Scan::new(request.clone(), matcher.cloned(), session, limits, std::mem::take(buffers));
-    while let Some(mut round) = scan.next_round(&world.broker.replicas, status(), false) {
+    while let Some(mut round) = scan.next_round(world.broker.replicas.view(), status(), false) {
         sometimes_disturb(world);
         if let Some(read) = &mut round.read {
             let directory = &world.broker.directories[read.volume.index()];
@@ -146,9 +146,9 @@ fn serve(
             examiner.run(&index_disk, &mut status);
         }
         sometimes_disturb(world);
-        scan.complete(&world.broker.replicas, round);
+        scan.complete(world.broker.replicas.view(), round);
     }
-    let response = scan.take_response(&world.broker.replicas);
+    let response = scan.take_response(world.broker.replicas.view());
     index_disk.set_full(world.rng.percent(3));
     let session;
     (session, *buffers) = scan.close(&index_disk, &mut status);

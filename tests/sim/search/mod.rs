@@ -89,7 +89,7 @@ impl World<'_> {
     /// What can also happen to a leader in the middle of a request.
     fn disturb(&mut self) {
         let (ix, offsets) = (self.broker.ix(), self.broker.offsets());
-        let passes = self.broker.replicas.cleaner().totals().passes;
+        let passes = self.broker.replicas.view().cleaner().totals().passes;
         match self.rng.below(8) {
             0..3 => {
                 self.broker.replicas.store_mut().roll(ix);
@@ -108,7 +108,7 @@ impl World<'_> {
             5 => self.append(),
             _ => self.maintain(),
         }
-        self.counts.add("compaction passes", self.broker.replicas.cleaner().totals().passes - passes);
+        self.counts.add("compaction passes", self.broker.replicas.view().cleaner().totals().passes - passes);
     }
 
     fn append(&mut self) {

@@ -12,7 +12,8 @@ use crate::group::StateRecord;
 use crate::metadata::Delta;
 use crate::replica::repair::is_damaged;
 use crate::replica::{
-    Acks, AppendOptions, AppendTiming, Host, Origin, Records, ReplicaManager, SegmentRead, Time,
+    Acks, AppendOptions, AppendTiming, Host, Origin, PartitionTable, Records, ReplicaManager, SegmentRead,
+    Time,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, NO_SEQUENCE};
@@ -144,10 +145,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         };
         match result {
             Ok(batches) => loader.fill(batches),
-            Err(_) if cx.replicas.is_replaced(&self.key, &read.segment) => {}
+            Err(_) if cx.replicas.view().is_replaced(&self.key, &read.segment) => {}
             Err(error) => {
                 // If the file is corrupt and another replica is in the ISR, that one takes over and loads the state.
-                cx.replicas.on_read_error(&self.key, read.offset, &read.segment, is_damage(&error));
+                cx.replicas.damage().on_read_error(&self.key, read.offset, &read.segment, is_damage(&error));
                 self.fail_load(cx, &error);
             }
         }
@@ -162,7 +163,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         }
         if is_damage(error) {
             self.resign(cx, ErrorCode::COORDINATOR_NOT_AVAILABLE);
-            if is_damaged(cx.replicas, self.ix) {
+            if is_damaged(cx.replicas.view(), self.ix) {
                 self.phase = Phase::Damaged(cx.now.ms() + LOAD_RETRY_MS);
             }
         } else {
@@ -251,21 +252,21 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     }
 
     fn is_read_only(&self, cx: &Context<'_, M, H>) -> bool {
-        cx.replicas.is_read_only(cx.replicas.store().volume_of(self.ix))
+        cx.replicas.view().is_read_only(cx.replicas.store().volume_of(self.ix))
     }
 
     fn environment(&self, cx: &Context<'_, M, H>) -> Environment {
         Environment {
             image: Arc::clone(cx.replicas.image()),
             config: Rc::clone(cx.replicas.config()),
-            address: cx.replicas.address(),
+            address: cx.replicas.view().address(),
             key: self.key,
             leader_epoch: self.leader_epoch,
             end_offset: if let Phase::Active(loader) = &self.phase { loader.end_offset } else { 0 },
             is_under_min_isr: self.is_under_min_isr(cx),
             is_read_only: self.is_read_only(cx),
-            transactions: cx.replicas.transaction_config(),
-            memory: cx.replicas.coordinator_memory(),
+            transactions: cx.replicas.view().transaction_config(),
+            memory: cx.replicas.view().coordinator_memory(),
             producer_epoch_max: cx.replicas.host().producer_epoch_max(),
         }
     }
@@ -281,7 +282,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     }
 
     fn is_under_min_isr(&self, cx: &Context<'_, M, H>) -> bool {
-        cx.replicas.table().get(self.ix).is_some_and(|partition| cx.replicas.is_under_min_isr(partition))
+        cx.replicas
+            .table()
+            .get(self.ix)
+            .is_some_and(|partition| cx.replicas.view().is_under_min_isr(partition))
     }
 
     pub fn on_appended(
@@ -325,7 +329,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             return;
         }
         if let Phase::Damaged(until_ms) = &mut self.phase {
-            if is_damaged(cx.replicas, self.ix) {
+            if is_damaged(cx.replicas.view(), self.ix) {
                 *until_ms = cx.now.ms() + LOAD_RETRY_MS;
                 return;
             }
@@ -399,7 +403,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         producer: Option<Producer>,
     ) {
         assert!(self.is_active(), "only an active coordinator appends");
-        assert!(self.is_current(cx.replicas), "a coordinator appends only during its own leadership");
+        assert!(self.is_current(cx.replicas.table()), "a coordinator appends only during its own leadership");
         let mut builder = BatchBuilder::new(Codec::None);
         if let Some(Producer { id, epoch }) = producer {
             builder = builder.producer(id, epoch, NO_SEQUENCE).transactional(true, false);
@@ -415,8 +419,8 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         self.snapshots.on_growth(if self.is_read_only(cx) { 0 } else { batch.len() as u64 });
     }
 
-    fn is_current(&self, replicas: &ReplicaManager<H>) -> bool {
-        replicas.table().leader(self.ix).is_ok_and(|partition| partition.leader_epoch == self.leader_epoch)
+    fn is_current(&self, table: &PartitionTable) -> bool {
+        table.leader(self.ix).is_ok_and(|partition| partition.leader_epoch == self.leader_epoch)
     }
 
     /// Deletes the log before the last snapshot if its time is up, and begins a new snapshot if the log has grown enough.
@@ -461,7 +465,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         let Some(result) = self.snapshots.take_result() else { return };
         // An empty snapshot has waited for no batch, so the log before it may end in uncommitted tombstones or markers.
         let partition = cx.replicas.table().get(self.ix);
-        let high_watermark = partition.map_or(0, |partition| cx.replicas.high_watermark(partition));
+        let high_watermark = partition.map_or(0, |partition| cx.replicas.view().high_watermark(partition));
         if let Some(base_offset) = result.filter(|base_offset| *base_offset <= high_watermark) {
             // The log before the previous snapshot goes now, even if its time is not up: the log must stay bounded.
             // In a paused log it goes later, with the log before this snapshot.
@@ -478,8 +482,8 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         self.release_requests(cx);
     }
 
-    pub fn check(&self, replicas: &ReplicaManager<H>) {
-        assert!(self.is_current(replicas), "a coordinator ends with its leadership");
+    pub fn check(&self, table: &PartitionTable) {
+        assert!(self.is_current(table), "a coordinator ends with its leadership");
         assert!(self.is_active() || self.requests.is_empty(), "only an active coordinator defers replies");
         self.machine.check();
     }

@@ -111,7 +111,7 @@ impl Loader {
             let replayed = self.replay_batch(cx, machine);
             if replayed.is_err() && !is_whole_at(&self.buffer, offset, None) {
                 // Batches from memory are not verified. Another replica may have this batch intact.
-                cx.replicas.on_corrupt_records(self.id.ix, offset);
+                cx.replicas.damage().on_corrupt_records(self.id.ix, offset);
             }
             let info = replayed?;
             self.buffer.advance(info.size);

@@ -5,7 +5,7 @@ use super::{CoordinatorEffect, Job, JobResult, LoadId, LoadStep, SnapshotPolicy,
 use crate::call::Call;
 use crate::error::ErrorCode;
 use crate::metadata::Delta;
-use crate::replica::{CoordinatorEvent, Host, Place, ReplicaManager, SegmentRead, Time};
+use crate::replica::{CoordinatorEvent, Host, PartitionTable, Place, ReplicaManager, SegmentRead, Time};
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -106,7 +106,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
         request: impl Into<M::Request>,
     ) {
         let request = request.into();
-        let ix = Self::locate(replicas, partition);
+        let ix = Self::locate(replicas.table(), partition);
         let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
         match ix.and_then(|ix| self.hosted.get_mut(&ix)) {
             Some(hosted) => hosted.handle(&mut cx, token, request),
@@ -119,7 +119,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
 
     /// Delivers a message to the state machine of a partition of the topic, if that is here.
     pub fn on_call(&mut self, now: Time, replicas: &mut ReplicaManager<H>, partition: i32, call: Call) {
-        let hosted = Self::locate(replicas, partition).and_then(|ix| self.hosted.get_mut(&ix));
+        let hosted = Self::locate(replicas.table(), partition).and_then(|ix| self.hosted.get_mut(&ix));
         let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
         let (to, refusal) = match (hosted, call) {
             (None, Call::Share(call)) => call.refuse(ErrorCode::NOT_COORDINATOR),
@@ -133,12 +133,12 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     }
 
     /// The state machine of a partition of the topic, by its index.
-    pub fn machine_of(&self, replicas: &ReplicaManager<H>, partition: i32) -> Option<&M> {
-        self.machine(Self::locate(replicas, partition)?)
+    pub fn machine_of(&self, table: &PartitionTable, partition: i32) -> Option<&M> {
+        self.machine(Self::locate(table, partition)?)
     }
 
-    fn locate(replicas: &ReplicaManager<H>, partition: i32) -> Option<PartitionIx> {
-        match replicas.table().topic_by_name(M::TOPIC)?.place(partition)? {
+    fn locate(table: &PartitionTable, partition: i32) -> Option<PartitionIx> {
+        match table.topic_by_name(M::TOPIC)?.place(partition)? {
             Place::Local(ix) => Some(ix),
             Place::Shard(_) | Place::OtherBrokers | Place::Offline | Place::Arriving => None,
         }
@@ -213,13 +213,10 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     }
 
     /// Asserts every invariant.
-    pub fn check(&self, replicas: &ReplicaManager<H>) {
-        let led = replicas
-            .table()
-            .partitions()
-            .filter(|partition| partition.is_leader && &*partition.topic == M::TOPIC);
+    pub fn check(&self, table: &PartitionTable) {
+        let led = table.partitions().filter(|partition| partition.is_leader && &*partition.topic == M::TOPIC);
         assert_eq!(led.count(), self.hosted.len(), "every led partition has a coordinator");
-        self.hosted.values().for_each(|hosted| hosted.check(replicas));
+        self.hosted.values().for_each(|hosted| hosted.check(table));
     }
 }
 

@@ -98,8 +98,8 @@ impl Harness {
                 (None, None) => break,
             }
         }
-        self.runtime.check(&self.broker.manager);
-        &self.runtime.machine_of(&self.broker.manager, 0).unwrap().inputs
+        self.runtime.check(self.broker.manager.table());
+        &self.runtime.machine_of(self.broker.manager.table(), 0).unwrap().inputs
     }
 
     fn finish_job(&mut self) {

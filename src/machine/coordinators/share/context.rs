@@ -7,7 +7,7 @@ use super::{PartitionId, ShareEffect, ShareRead, ShareStats};
 use crate::config::groups::GroupConfig;
 use crate::error::ErrorCode;
 use crate::fetch_session::FetchParams;
-use crate::replica::{Consumer, FetchBudget, Host, PartitionFetch, ReplicaManager, Time};
+use crate::replica::{Consumer, FetchBudget, Host, PartitionFetch, ReplicaManager, ReplicaView, Time};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ impl Identity {
     /// The leadership has ended.
     pub fn readable<H: Host>(
         &self,
-        replicas: &ReplicaManager<H>,
+        replicas: ReplicaView<'_, H>,
         config: &GroupConfig,
     ) -> Result<Range<i64>, ErrorCode> {
         let partition = replicas.table().leader(self.ix)?;
@@ -100,7 +100,7 @@ impl<H: Host> Context<'_, H> {
         let consumer = Consumer { read_committed, ..Consumer::default() };
         let fetch = PartitionFetch { index: 0, key, params };
         let budget = FetchBudget::new(max_bytes);
-        let mut read = self.replicas.read(&fetch, &consumer, budget);
+        let mut read = self.replicas.view().read(&fetch, &consumer, budget);
         if read.is_loading() {
             self.replicas.read_archive(self.now, &fetch, &consumer, budget, &mut read);
         }

@@ -121,7 +121,7 @@ impl DeadLetters {
             partition: key.partition,
             failed,
             timestamp: cx.now.wall_ms,
-            max_bytes: cx.replicas.max_message_bytes(topic).min(BATCH_BYTES_MAX),
+            max_bytes: cx.replicas.view().max_message_bytes(topic).min(BATCH_BYTES_MAX),
         };
         if config.copies_records && !is_deleted {
             let read = Box::new(cx.plan_read(first, READ_BYTES, false));
@@ -173,7 +173,7 @@ impl DeadLetters {
         };
         let ticket = cx.common.number_above(0);
         let letter = DeadLetter {
-            from: cx.replicas.address(),
+            from: cx.replicas.view().address(),
             group: Arc::clone(&cx.identity.group),
             source: cx.identity.key,
             leader_epoch: cx.identity.leader_epoch,

@@ -130,7 +130,7 @@ impl Hosted {
         if cx.now.ms() < due_ms {
             return Some(due_ms);
         }
-        if !cx.replicas.is_high_watermark_current(cx.identity.ix) {
+        if !cx.replicas.view().is_high_watermark_current(cx.identity.ix) {
             return Some(cx.now.ms() + RETRY_MS);
         }
         self.phase = match cx.config.delivery.offset_reset {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::config::groups::GroupConfig;
 use crate::error::ErrorCode;
-use crate::replica::{Host, ReplicaManager, Time};
+use crate::replica::{Host, PartitionTable, ReplicaManager, ReplicaView, Time};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -58,7 +58,7 @@ pub struct ShareManager<H: Host> {
     common: Common<H::RequestToken>,
 }
 
-fn config_of<H: Host>(replicas: &ReplicaManager<H>, group: &str) -> GroupConfig {
+fn config_of<H: Host>(replicas: ReplicaView<'_, H>, group: &str) -> GroupConfig {
     GroupConfig::of(replicas.image(), replicas.config(), group)
 }
 
@@ -82,7 +82,7 @@ impl<H: Host> ShareManager<H> {
         keys: &[PartitionKey],
     ) {
         for key in keys {
-            if let Ok(id) = self.open(now, replicas, &member.group, key) {
+            if let Ok(id) = self.open(now, replicas.table(), &member.group, key) {
                 self.input(now, replicas, id, |hosted, cx| {
                     hosted.validation.on_enter(now.ms(), cx.common, member.holder)
                 });
@@ -99,7 +99,7 @@ impl<H: Host> ShareManager<H> {
         partitions: &[PartitionAcks],
         token: H::RequestToken,
     ) {
-        let config = config_of(replicas, &member.group);
+        let config = config_of(replicas.view(), &member.group);
         let lock = lock_for(now, member, &config);
         let request = self.common.waits.add_ack(now.ms(), token, partitions.len());
         for (index, (key, acks)) in partitions.iter().enumerate() {
@@ -115,7 +115,7 @@ impl<H: Host> ShareManager<H> {
     }
 
     /// A session is closed: releases its records, also in partitions that have left it.
-    pub fn release(&mut self, now: Time, replicas: &mut ReplicaManager<H>, member: &Member) {
+    pub fn release(&mut self, now: Time, replicas: ReplicaView<'_, H>, member: &Member) {
         self.closed.insert(member.holder);
         self.closed_until_ms.push_back((now.ms() + CLOSED_MS, member.holder));
         let config = config_of(replicas, &member.group);
@@ -142,7 +142,7 @@ impl<H: Host> ShareManager<H> {
         quota: Quota,
         poll: Poll,
     ) -> Acquisition {
-        let config = config_of(replicas, &member.group);
+        let config = config_of(replicas.view(), &member.group);
         let read_bytes = buffers::read_bytes(replicas.config(), self.partitions.len());
         let mut fetch = Fetch {
             lock: lock_for(now, member, &config),
@@ -160,7 +160,7 @@ impl<H: Host> ShareManager<H> {
             if fetch.quota.is_full() {
                 break;
             }
-            match self.open(now, replicas, &member.group, key) {
+            match self.open(now, replicas.table(), &member.group, key) {
                 Err(error) => deliveries.push(Delivery::new(*key, error)),
                 Ok(id) => {
                     let reads = fetch.reads;
@@ -192,7 +192,7 @@ impl<H: Host> ShareManager<H> {
     /// partition has an error or is not open.
     pub fn available_bytes(
         &self,
-        replicas: &ReplicaManager<H>,
+        replicas: ReplicaView<'_, H>,
         group: &str,
         keys: &[PartitionKey],
     ) -> Option<u64> {
@@ -246,7 +246,7 @@ impl<H: Host> ShareManager<H> {
                 }
             }
             ShareCall::Written(route, responses) => {
-                let config = config_of(replicas, &route.group);
+                let config = config_of(replicas.view(), &route.group);
                 for written in responses {
                     let Some(id) = self.find(&route.group, &written.key) else { continue };
                     self.visit(now, replicas, &config, id, |hosted, cx| hosted.on_written(cx, &written));
@@ -271,12 +271,11 @@ impl<H: Host> ShareManager<H> {
     fn open(
         &mut self,
         now: Time,
-        replicas: &ReplicaManager<H>,
+        table: &PartitionTable,
         group: &Arc<str>,
         key: &PartitionKey,
     ) -> Result<PartitionId, ErrorCode> {
-        let (ix, leader_epoch) =
-            replicas.table().find_leader(key, -1).map(|led| (led.ix, led.leader_epoch))?;
+        let (ix, leader_epoch) = table.find_leader(key, -1).map(|led| (led.ix, led.leader_epoch))?;
         if let Some(id) = self.find(group, key) {
             let known = &self.partitions[&id].identity;
             if (known.ix, known.leader_epoch) == (ix, leader_epoch) {
@@ -329,7 +328,7 @@ impl<H: Host> ShareManager<H> {
     ) -> Option<T> {
         self.mark_changed(id);
         let Entry { identity, hosted, .. } = self.partitions.get_mut(&id)?;
-        let readable = identity.readable(replicas, config).ok()?;
+        let readable = identity.readable(replicas.view(), config).ok()?;
         Some(input(
             hosted,
             &mut Context { now, replicas, common: &mut self.common, config, identity, readable },
@@ -344,7 +343,8 @@ impl<H: Host> ShareManager<H> {
         id: PartitionId,
         input: impl FnOnce(&mut Hosted, &mut Context<'_, H>),
     ) {
-        if let Some(config) = self.partitions.get(&id).map(|entry| config_of(replicas, &entry.identity.group))
+        if let Some(config) =
+            self.partitions.get(&id).map(|entry| config_of(replicas.view(), &entry.identity.group))
         {
             self.visit(now, replicas, &config, id, input);
         }
@@ -391,7 +391,8 @@ impl<H: Host> ShareManager<H> {
         for id in std::mem::take(&mut self.changed) {
             let Some(group) = self.partitions.get(&id).map(|entry| &entry.identity.group) else { continue };
             last.take_if(|(other, _)| *other != *group);
-            let (_, config) = last.get_or_insert_with(|| (Arc::clone(group), config_of(replicas, group)));
+            let (_, config) =
+                last.get_or_insert_with(|| (Arc::clone(group), config_of(replicas.view(), group)));
             let Some(due_ms) =
                 self.visit(now, replicas, config, id, |hosted, cx| hosted.advance(cx)).flatten()
             else {

@@ -38,7 +38,7 @@ impl Outgoing {
             let coordinator = coordinator_partition(&group, topic.partitions.len());
             let key = PartitionKey { topic: topic.id, partition: coordinator };
             let Some(to) = Address::of_leader(replicas.image(), &key) else { continue };
-            let route = Route { from: replicas.address(), coordinator, group };
+            let route = Route { from: replicas.view().address(), coordinator, group };
             for loads in loads.chunks(CALL_PARTITIONS_MAX) {
                 replicas.send_call(to, Call::Share(ShareCall::Load(route.clone(), loads.to_vec())));
             }

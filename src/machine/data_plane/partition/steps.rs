@@ -165,9 +165,9 @@ mod tests {
         let slots = |broker: &Broker| {
             Vec::from_iter(broker.manager.replication().links[&leader].slots.keys().copied())
         };
-        broker.manager.on_leader_connection(leader, false);
+        broker.manager.peers().on_leader_connection(leader, false);
         assert_eq!(slots(&broker).len(), count - STEP_PARTITIONS);
-        broker.manager.on_leader_connection(leader, true);
+        broker.manager.peers().on_leader_connection(leader, true);
         broker.run_until(|broker| slots(broker).len() == count);
         assert!(slots(&broker).iter().all(|slot| *slot >= count as u64), "no old slot remains");
 
@@ -183,14 +183,15 @@ mod tests {
         assert_eq!(keys.len(), count);
         let fetch =
             |(slot, key)| FetchFrom { slot, key, leader_epoch: 0, offset: 0, last_epoch: -1, durable_end: 0 };
-        broker.manager.on_follower_connected(1, 2, broker.cluster.epoch(2));
+        broker.manager.peers().on_follower_connected(1, 2, broker.cluster.epoch(2));
         broker
             .manager
+            .peers()
             .on_follower_message(broker.now, 1, Ask::Fetch((0..).zip(keys).map(fetch).collect()))
             .unwrap();
         broker.run_until(|broker| !broker.manager.replication().is_restless());
 
-        broker.manager.on_follower_disconnected(broker.now, 1);
+        broker.manager.peers().on_follower_disconnected(broker.now, 1);
         assert_eq!(broker.manager.replication().sources[&1].slots.len(), count - STEP_PARTITIONS);
         broker.run_until(|broker| broker.manager.replication().sources.is_empty());
     }

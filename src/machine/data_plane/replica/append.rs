@@ -6,18 +6,19 @@
 //!
 //! A batch is copied once, from the request frame into the log. Only a queued batch keeps a handle to its frame.
 
+use super::logs::Logs;
+use super::metadata::Metadata;
 use super::queue::{Queued, Validity};
 use super::sequences::Sequences;
 use super::waits::{PendingAck, Waiter};
 use super::{
-    Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation, hangs,
-    import,
+    Ack, AppendError, AppendTiming, Effect, Host, Partition, PendingRequests, ReplicaManager, ReplicaView,
+    Time, Until, Validation, hangs, import,
 };
 use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::call::share::{DeadLetter, ShareCall};
 use crate::call::{Call, Marker};
 use crate::error::ErrorCode;
-use crate::import::request::ImportPartition;
 use crate::latency::Appended;
 use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use bytes::Bytes;
@@ -171,7 +172,7 @@ impl<H: Host> ReplicaManager<H> {
             Ok(partition) => partition.ix,
             Err(error) => {
                 let Origin::Client(token) = origin else { panic!("a coordinator's partition is open") };
-                self.expect_retry(now, &key.topic.to_string(), key.partition, records.bytes);
+                self.view().expect_retry(now, &key.topic.to_string(), key.partition, records.bytes);
                 return self.out.push(Effect::Appended(token, Err(error.into())));
             }
         };
@@ -183,16 +184,6 @@ impl<H: Host> ReplicaManager<H> {
             bumps_epoch: false,
         };
         self.enqueue(now, ix, request, records);
-    }
-
-    /// Handles one partition of an Import request, behind all earlier ones. `token` comes back in an [`Effect::Imported`].
-    pub fn import(&mut self, now: Time, request: ImportPartition, timeout_ms: u64, token: H::WaitToken) {
-        import::begin(self, now, request, timeout_ms, token);
-    }
-
-    /// Carries out an [`Effect::ResumeImports`].
-    pub fn resume_imports(&mut self, now: Time) {
-        import::next_slice(self, now);
     }
 
     /// Handles a [`ShareCall::DeadLetter`], and responds to it.
@@ -272,7 +263,7 @@ impl<H: Host> ReplicaManager<H> {
             {
                 let message = "The partition is paused until its move to another data directory has ended.";
                 let error = AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, message);
-                self.reject_retriable(now, ix, request, records.bytes, error);
+                self.pending().reject_retriable(now, ix, request, records.bytes, error);
             }
             Err(Failure::StoreBusy) => {
                 self.queues.push_front(ix, Queued::Append(request, records.to_bytes(), validity));
@@ -292,12 +283,12 @@ impl<H: Host> ReplicaManager<H> {
         failure: Failure,
     ) {
         match failure {
-            Failure::Retriable(error) => self.reject_retriable(now, ix, request, records, error),
+            Failure::Retriable(error) => self.pending().reject_retriable(now, ix, request, records, error),
             Failure::Fatal(error) => self.out.respond(ix, request.origin, Err(error)),
             Failure::OutOfSequence(error) => self.reject_if_still_leader(now, ix, request.origin, error),
             Failure::Importing => {
                 let partition = self.table.get(ix).expect("a deleted partition has no requests");
-                self.expect_retry(now, &partition.topic, partition.key.partition, records);
+                self.view().expect_retry(now, &partition.topic, partition.key.partition, records);
                 self.reject_if_still_leader(now, ix, request.origin, import::refusal(partition));
             }
             Failure::Compressed(_) | Failure::StoreBusy => unreachable!("such a batch stays queued"),
@@ -352,7 +343,7 @@ impl<H: Host> ReplicaManager<H> {
             let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
             Logged { ack, end_offset: last_offset + 1, bytes: info.size }
         };
-        match self.sequences().check(now, partition, info, request.bumps_epoch) {
+        match self.view().sequences().check(now, partition, info, request.bumps_epoch) {
             Verdict::Append => {}
             // A duplicate waits like its original, which may still be in flight.
             Verdict::Duplicate { base_offset, last_offset, timestamp } => {
@@ -366,9 +357,15 @@ impl<H: Host> ReplicaManager<H> {
             }
         }
         if info.has_producer_id() {
-            self.check_transaction(partition, &request.origin, info)?;
+            self.queues.fence.check_transaction(
+                &self.metadata.image,
+                &self.logs.store,
+                partition,
+                &request.origin,
+                info,
+            )?;
         }
-        self.admit(partition, Some(request), info)?;
+        admit(&self.host, &self.metadata, &self.logs, partition, Some(request), info)?;
         if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, info) {
             return Err(Failure::StoreBusy);
         }
@@ -409,62 +406,12 @@ impl<H: Host> ReplicaManager<H> {
             PendingAck { origin: request.origin, acks: request.options.acks, ack, request_bytes: bytes };
         self.wait(now, ix, (until, end_offset), deadline_ms, Waiter::Append(pending));
     }
+}
 
-    /// Checks that the disk, the memory and the cluster's metadata level allow a batch. An import has no `request`.
-    pub(super) fn admit(
-        &self,
-        partition: &Partition,
-        request: Option<&AppendRequest<H>>,
-        info: &BatchInfo,
-    ) -> Result<(), Failure> {
-        let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
-        let volume = self.logs.store.volume_of(partition.ix);
-        // Markers and applied changes may use the disk's reserve.
-        let uses_reserve = || {
-            request.is_some_and(AppendRequest::is_applied)
-                || (info.is_control() && !self.logs.store.volume(volume).is_full())
-        };
-        if self.is_read_only(volume) && !uses_reserve() {
-            return Err(storage_error(
-                "The disk is full. Produce requests are rejected until space is freed.",
-            ));
-        }
-        if request.is_none_or(AppendRequest::is_client)
-            && hangs::refuses_appends(&self.host, self.config(), &self.logs.store, volume)
-        {
-            return Err(storage_error("The drive of this partition completes no writes."));
-        }
-        let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
-            SMALL_BYTES_MAX
-        } else {
-            LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs()
-        };
-        if info.size as u64 > unchecked_bytes_max {
-            let identity = &self.metadata.identity;
-            let capacity = Capacity {
-                metadata_level: self.metadata.image.metadata_level(),
-                memory_bytes: self.metadata.config.memory_total_bytes.unwrap_or(u64::MAX),
-                shards: identity.shards as u64,
-                disk_free_bytes: self.host.disk_headroom(volume),
-                backlog_bytes: self.logs.backlog_bytes(),
-            };
-            let disk_bytes = capacity.admit(info.size as u64).map_err(|(code, message)| {
-                let is_retried =
-                    code != ErrorCode::MESSAGE_TOO_LARGE || is_retried(RefusalKind::TooLarge, info);
-                let error = AppendError::new(code, message);
-                if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) }
-            })?;
-            self.host.take_disk_headroom(volume, disk_bytes);
-        }
-        if self.logs.store.is_offline(partition.ix) {
-            return Err(storage_error("The partition is offline: its active segment cannot be read."));
-        }
-        Ok(())
-    }
-
+impl<H: Host> ReplicaView<'_, H> {
     fn sequences(&self) -> Sequences<'_, H> {
         let expiration_ms = self.metadata.config.producer_id_expiration_ms;
-        Sequences { host: &self.host, store: &self.logs.store, expiration_ms }
+        Sequences { host: self.host, store: &self.logs.store, expiration_ms }
     }
 
     /// Records that a batch was rejected with a retriable error, so that its producer's later batches do not overtake it.
@@ -477,7 +424,9 @@ impl<H: Host> ReplicaManager<H> {
             self.host.with_awaited(|awaited| awaited.refused(now.ms(), batches, info.base_sequence));
         }
     }
+}
 
+impl<H: Host> PendingRequests<'_, H> {
     fn reject_retriable(
         &mut self,
         now: Time,
@@ -486,10 +435,10 @@ impl<H: Host> ReplicaManager<H> {
         records: &[u8],
         error: AppendError,
     ) {
-        let partition = self.table.get(ix).expect("a deleted partition has no requests");
+        let partition = self.view.table.get(ix).expect("a deleted partition has no requests");
         // A log that knows the producer enforces the order itself, and would never clear the expectation.
-        if batch::peek(records).is_ok_and(|info| !self.sequences().is_known(now, ix, info.producer_id)) {
-            self.expect_retry(now, &partition.topic, partition.key.partition, records);
+        if batch::peek(records).is_ok_and(|info| !self.view.sequences().is_known(now, ix, info.producer_id)) {
+            self.view.expect_retry(now, &partition.topic, partition.key.partition, records);
         }
         self.out.respond(ix, request.origin, Err(error));
     }
@@ -517,7 +466,7 @@ impl<H: Host> ReplicaManager<H> {
         for queued in self.queues.take_all(partition.ix) {
             match queued {
                 Queued::Append(request, records, _) => {
-                    self.expect_retry(now, &partition.topic, partition.key.partition, &records);
+                    self.view.expect_retry(now, &partition.topic, partition.key.partition, &records);
                     let result =
                         if request.options.acks == Acks::None { Ok(dropped) } else { Err(error.into()) };
                     self.out.respond(partition.ix, request.origin, result);
@@ -527,11 +476,57 @@ impl<H: Host> ReplicaManager<H> {
             }
         }
     }
+}
 
-    /// The number of requests in a partition's queue.
-    pub fn queued(&self, ix: PartitionIx) -> usize {
-        self.queues.len(ix)
+/// Checks that the disk, the memory and the cluster's metadata level allow a batch. An import has no `request`.
+pub(super) fn admit<H: Host>(
+    host: &H,
+    metadata: &Metadata,
+    logs: &Logs<H::Buffer>,
+    partition: &Partition,
+    request: Option<&AppendRequest<H>>,
+    info: &BatchInfo,
+) -> Result<(), Failure> {
+    let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
+    let volume = logs.store.volume_of(partition.ix);
+    // Markers and applied changes may use the disk's reserve.
+    let uses_reserve = || {
+        request.is_some_and(AppendRequest::is_applied)
+            || (info.is_control() && !logs.store.volume(volume).is_full())
+    };
+    if logs.is_read_only(host, volume) && !uses_reserve() {
+        return Err(storage_error("The disk is full. Produce requests are rejected until space is freed."));
     }
+    if request.is_none_or(AppendRequest::is_client)
+        && hangs::refuses_appends(host, &metadata.config, &logs.store, volume)
+    {
+        return Err(storage_error("The drive of this partition completes no writes."));
+    }
+    let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
+        SMALL_BYTES_MAX
+    } else {
+        LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs()
+    };
+    if info.size as u64 > unchecked_bytes_max {
+        let identity = &metadata.identity;
+        let capacity = Capacity {
+            metadata_level: metadata.image.metadata_level(),
+            memory_bytes: metadata.config.memory_total_bytes.unwrap_or(u64::MAX),
+            shards: identity.shards as u64,
+            disk_free_bytes: host.disk_headroom(volume),
+            backlog_bytes: logs.backlog_bytes(),
+        };
+        let disk_bytes = capacity.admit(info.size as u64).map_err(|(code, message)| {
+            let is_retried = code != ErrorCode::MESSAGE_TOO_LARGE || is_retried(RefusalKind::TooLarge, info);
+            let error = AppendError::new(code, message);
+            if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) }
+        })?;
+        host.take_disk_headroom(volume, disk_bytes);
+    }
+    if logs.store.is_offline(partition.ix) {
+        return Err(storage_error("The partition is offline: its active segment cannot be read."));
+    }
+    Ok(())
 }
 
 /// Records an append to an `async` topic, and returns whether every append that is not durable is younger than `flush.ms`.

@@ -1,7 +1,7 @@
 //! A leader's side of a backup. Records are read like a consumer's: see [`Consumer::exports`](super::Consumer::exports).
 
 use super::cleaner::leases::Bounds;
-use super::{Host, Partition, ReplicaManager, Time};
+use super::{Host, Partition, ReplicaManager, ReplicaView, Time};
 use crate::error::ErrorCode;
 use crate::export::{Action, LEASE_MS_MAX, LogState, Position};
 use crate::fetch_session::FetchParams;
@@ -15,7 +15,7 @@ pub fn serve<H: Host>(
     position: &Position,
 ) -> Result<LogState, ErrorCode> {
     let partition = replicas.table.find_leader(&position.key(), position.leader_epoch)?;
-    let log = log_state(replicas, partition, &position.params(0));
+    let log = log_state(replicas.view(), partition, &position.params(0));
     if let Action::Lease { id, duration_ms } = action {
         let uncopied = if log.is_diverged { 0 } else { position.offset.max(0) };
         let bounds = Bounds { uncopied, stable: log.last_stable_offset };
@@ -27,7 +27,7 @@ pub fn serve<H: Host>(
 }
 
 pub(super) fn log_state<H: Host>(
-    replicas: &ReplicaManager<H>,
+    replicas: ReplicaView<'_, H>,
     partition: &Partition,
     copy: &FetchParams,
 ) -> LogState {

@@ -8,8 +8,8 @@ pub use plan::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead
 pub use subscription::Subscription;
 
 use super::archive::read::{Outcome, ReadTotals};
-use super::waits::Waiter;
-use super::{Effect, Host, Partition, RecordHandle, ReplicaManager, Time, Until, export};
+use super::archive::{ArchiveSearch, SearchStep};
+use super::{Host, Partition, RecordHandle, ReplicaManager, ReplicaView, Time, export};
 use crate::error::ErrorCode;
 use crate::fetch_session::FetchParams;
 use crate::metadata::BrokerState;
@@ -17,10 +17,11 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
+use std::task::Poll;
 
-impl<H: Host> ReplicaManager<H> {
+impl<H: Host> ReplicaView<'_, H> {
     /// Plans the read of a partition, up to its high watermark or its last stable offset. If the result is loading,
-    /// call [`read_archive`](Self::read_archive).
+    /// call [`read_archive`](ReplicaManager::read_archive).
     pub fn read(&self, fetch: &PartitionFetch, consumer: &Consumer, budget: FetchBudget) -> PartitionRead {
         let PartitionFetch { index, key, params } = *fetch;
         let readable = self.table.find(&key).and_then(|partition| {
@@ -42,7 +43,7 @@ impl<H: Host> ReplicaManager<H> {
             ..PartitionRead::error(index, ErrorCode::NONE)
         };
         if consumer.exports {
-            let log = export::log_state(self, partition, &params);
+            let log = export::log_state(*self, partition, &params);
             let empty = PartitionRead { log: Some(Box::new(log)), ..empty };
             if log.is_diverged || offset < log_start_offset {
                 return empty;
@@ -135,52 +136,6 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// Completes a result of [`read`](Self::read) that [is loading](PartitionRead::is_loading), before any other input. If
-    /// it is still loading afterwards, the partition's long polls are woken when it should be read again.
-    pub fn read_archive(
-        &mut self,
-        now: Time,
-        fetch: &PartitionFetch,
-        consumer: &Consumer,
-        budget: FetchBudget,
-        read: &mut PartitionRead,
-    ) {
-        let ix = self.table.find(&fetch.key).expect("the read was just planned").ix;
-        let (offset, limit, max_bytes) =
-            (fetch.params.fetch_offset, read.limit(consumer), budget.max_bytes(&fetch.params));
-        let offsets = offset..limit.min(self.logs.store.start_offset(ix));
-        let fits = |bytes, memory| budget.is_empty || (bytes <= max_bytes && memory <= budget.cached_bytes);
-        match self
-            .with_archive(now, |archive, cx| archive.reads.read(cx, (ix, offsets), consumer, max_bytes, fits))
-        {
-            Ok(Outcome::Loading) => {}
-            Ok(Outcome::NoRoom) => (read.tier, read.has_more) = (Tier::Cached, true),
-            Ok(Outcome::Records { extent, bytes, end_offset, aborted }) => {
-                let skips_empty = extent.has_empty_batches() && !consumer.exports;
-                (read.tier, read.has_more) = (Tier::Cached, end_offset < limit);
-                (read.bytes, read.memory) = (bytes.len(), extent.memory());
-                read.aborted =
-                    (!aborted.is_empty()).then(|| Box::new(AbortedLookup::of(offset..end_offset, aborted)));
-                read.records.push(RecordHandle::Archived(extent, bytes));
-                read.trim(skips_empty, end_offset);
-            }
-            Err(error) => *read = PartitionRead::error(read.index, error),
-        }
-    }
-
-    /// What reads of the archive have used.
-    pub fn archive_reads(&self) -> ReadTotals {
-        self.archive.reads.totals()
-    }
-
-    /// Wakes the long polls and share partitions that may wait for archived records.
-    pub(super) fn wake_readers(&mut self, ix: PartitionIx) {
-        self.wake_polls(ix);
-        if !self.waits.take(ix, Until::HighWatermark, |waiter| matches!(waiter, Waiter::Growth)).is_empty() {
-            self.out.grown.push(ix);
-        }
-    }
-
     /// Whether compaction or the archive has replaced the segment of a read. If that read has failed, it is planned again.
     pub fn is_replaced(&self, key: &PartitionKey, segment: &ColdRead) -> bool {
         self.table.find(key).is_ok_and(|partition| {
@@ -188,57 +143,6 @@ impl<H: Host> ReplicaManager<H> {
             store.is_replaced(ix, segment)
                 || (self.logs.archive(partition).is_some() && segment.end <= store.start_offset(ix))
         })
-    }
-
-    /// A read of a segment file has failed. Returns the error for the client. If the file is corrupt, another replica in
-    /// the ISR takes over.
-    pub fn on_read_error(
-        &mut self,
-        key: &PartitionKey,
-        offset: i64,
-        segment: &ColdRead,
-        is_corrupt: bool,
-    ) -> ErrorCode {
-        let partition = match self.table.find(key) {
-            Ok(partition) => partition,
-            Err(error) => return error,
-        };
-        let ix = partition.ix;
-        if offset < self.logs.log_start(partition) {
-            // The records were deleted after the read was planned.
-            return ErrorCode::OFFSET_OUT_OF_RANGE;
-        }
-        if is_corrupt
-            && offset >= self.logs.store.start_offset(ix)
-            && self.logs.store.is_read_current(ix, segment)
-        {
-            self.on_corrupt_records(ix, offset);
-        }
-        ErrorCode::KAFKA_STORAGE_ERROR
-    }
-
-    /// A file of aborted ranges could not be read for a fetch from `offset`. Returns whether the log still needs the file:
-    /// retention or compaction may have removed it since the plan.
-    pub fn on_aborted_file_error(
-        &mut self,
-        key: &PartitionKey,
-        offset: i64,
-        file: &str,
-        is_corrupt: bool,
-    ) -> bool {
-        let Ok(ix) = self.table.find(key).map(|partition| partition.ix) else { return false };
-        let offset = offset.max(self.logs.store.start_offset(ix));
-        let is_needed = self.logs.store.aborted(ix, offset..i64::MAX).files().any(|path| path == file);
-        if is_needed && is_corrupt {
-            self.on_corrupt_records(ix, offset);
-        }
-        is_needed
-    }
-
-    /// A partition cannot be read from `offset` on. If it has other replicas, this broker copies it from them again.
-    pub fn on_corrupt_records(&mut self, ix: PartitionIx, offset: i64) {
-        self.logs.on_corrupt(ix, offset);
-        self.out.push(Effect::Reschedule);
     }
 
     /// A follower serves consumers only while it is in the ISR. At a replica that is further behind, a consumer would wait
@@ -295,5 +199,59 @@ impl<H: Host> ReplicaManager<H> {
         let (epoch, end) =
             store.epochs(ix).end_offset_for(params.last_fetched_epoch, store.end_offset(ix))?;
         (epoch < params.last_fetched_epoch || end < params.fetch_offset).then_some((epoch, end))
+    }
+}
+
+impl<H: Host> ReplicaManager<H> {
+    /// Completes a result of [`read`](ReplicaView::read) that [is loading](PartitionRead::is_loading), before any other input. If
+    /// it is still loading afterwards, the partition's long polls are woken when it should be read again.
+    pub fn read_archive(
+        &mut self,
+        now: Time,
+        fetch: &PartitionFetch,
+        consumer: &Consumer,
+        budget: FetchBudget,
+        read: &mut PartitionRead,
+    ) {
+        let ix = self.table.find(&fetch.key).expect("the read was just planned").ix;
+        let (offset, limit, max_bytes) =
+            (fetch.params.fetch_offset, read.limit(consumer), budget.max_bytes(&fetch.params));
+        let offsets = offset..limit.min(self.logs.store.start_offset(ix));
+        let fits = |bytes, memory| budget.is_empty || (bytes <= max_bytes && memory <= budget.cached_bytes);
+        match self
+            .with_archive(now, |archive, cx| archive.reads.read(cx, (ix, offsets), consumer, max_bytes, fits))
+        {
+            Ok(Outcome::Loading) => {}
+            Ok(Outcome::NoRoom) => (read.tier, read.has_more) = (Tier::Cached, true),
+            Ok(Outcome::Records { extent, bytes, end_offset, aborted }) => {
+                let skips_empty = extent.has_empty_batches() && !consumer.exports;
+                (read.tier, read.has_more) = (Tier::Cached, end_offset < limit);
+                (read.bytes, read.memory) = (bytes.len(), extent.memory());
+                read.aborted =
+                    (!aborted.is_empty()).then(|| Box::new(AbortedLookup::of(offset..end_offset, aborted)));
+                read.records.push(RecordHandle::Archived(extent, bytes));
+                read.trim(skips_empty, end_offset);
+            }
+            Err(error) => *read = PartitionRead::error(read.index, error),
+        }
+    }
+
+    /// Continues an [`OffsetLookup::Search`](super::OffsetLookup::Search) through the offsets below the local log.
+    ///
+    /// # Errors
+    /// The store has failed, or this broker no longer leads the partition.
+    pub fn search_archive(&mut self, now: Time, search: &mut ArchiveSearch) -> Result<SearchStep, ErrorCode> {
+        self.with_archive(now, |archive, cx| search.step(&mut archive.reads, cx))
+    }
+
+    /// The exact [`epoch_end`](ReplicaView::epoch_end) of an archived epoch. `None` if the epoch is not archived, or the store fails.
+    /// While it is pending, the partition's long polls are woken when it should be called again.
+    pub fn archived_epoch_end(&mut self, now: Time, ix: PartitionIx, epoch: i32) -> Poll<Option<(i32, i64)>> {
+        self.with_archive(now, |archive, cx| archive.epochs.find(cx, ix, epoch))
+    }
+
+    /// What reads of the archive have used.
+    pub fn archive_reads(&self) -> ReadTotals {
+        self.archive.reads.totals()
     }
 }

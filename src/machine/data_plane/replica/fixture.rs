@@ -331,7 +331,9 @@ impl Broker {
                 self.publish();
                 self.manager.on_proposal(self.now, id, result);
             }
-            Effect::Peer(PeerEffect::Connect(leader)) => self.manager.on_leader_connection(leader, true),
+            Effect::Peer(PeerEffect::Connect(leader)) => {
+                self.manager.peers().on_leader_connection(leader, true)
+            }
             Effect::Peer(PeerEffect::SendToLeader(leader, message)) => self.sent.push((leader, message)),
             Effect::Log(LogEvent::Move(log)) => self.events.push(log.event),
             Effect::Archive(id, job) => match &mut self.remote.held {

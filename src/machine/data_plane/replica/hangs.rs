@@ -10,7 +10,7 @@
 
 use super::effect::Outbox;
 use super::waits::{Waiter, Waits};
-use super::{Host, Origin, ReplicaManager, Until};
+use super::{Host, Origin, ReplicaView, Until};
 use crate::config::BrokerConfig;
 use crate::error::ErrorCode;
 use ringlog_storage::store::{Store, VolumeIx};
@@ -37,8 +37,8 @@ fn exceeds_share<B: CommitBuffer>(config: &BrokerConfig, store: &Store<B>, volum
 
 /// The next value of [`Host::stalled_ms`], for a volume whose last completion was `waited_ms` ago. A drive that crawls must
 /// not admit more records at each completion, because its backlog no longer holds request memory.
-pub fn stalled_ms<H: Host>(replicas: &ReplicaManager<H>, volume: VolumeIx, waited_ms: u64) -> u64 {
-    let (host, config, store) = (replicas.host(), replicas.config(), replicas.store());
+pub fn stalled_ms<H: Host>(replicas: ReplicaView<'_, H>, volume: VolumeIx, waited_ms: u64) -> u64 {
+    let (host, config, store) = (replicas.host, replicas.config(), replicas.store());
     let is_draining = refuses_appends(host, config, store, volume) && exceeds_share(config, store, volume);
     if is_draining { waited_ms.max(config.replica_lag_time_max_ms) } else { waited_ms }
 }
@@ -97,13 +97,17 @@ mod tests {
         [hung, healthy].into_iter().for_each(|key| broker.produce(key, &batch));
         broker.run_for(2_000);
         assert_eq!(broker.results, [refused, Ok(0)], "the first append still waits");
-        assert_eq!(stalled_ms(&broker.manager, VolumeIx::FIRST, 0), 1_000, "one completion is not enough");
+        assert_eq!(
+            stalled_ms(broker.manager.view(), VolumeIx::FIRST, 0),
+            1_000,
+            "one completion is not enough"
+        );
         broker.manager.host.stalled_ms.set(30_000);
         broker.run_for(2_000);
         assert_eq!(broker.results[2..], [refused]);
         broker.manager.host.stalled_ms.set(0);
         broker.settle();
         broker.manager.host.stalled_ms.set(1_000);
-        assert_eq!(stalled_ms(&broker.manager, VolumeIx::FIRST, 0), 0);
+        assert_eq!(stalled_ms(broker.manager.view(), VolumeIx::FIRST, 0), 0);
     }
 }

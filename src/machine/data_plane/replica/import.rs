@@ -10,10 +10,14 @@
 #[cfg(test)]
 mod tests;
 
-use super::append::Failure;
+use super::append::{Failure, admit};
+use super::effect::Outbox;
+use super::logs::Logs;
+use super::metadata::Metadata;
+use super::moves::Moves;
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
-use super::{AppendError, Effect, Host, Partition, ReplicaManager, Time, Until};
+use super::{AppendError, Effect, Host, Partition, PartitionTable, ReplicaManager, Time, Until};
 use crate::error::ErrorCode;
 use crate::import::batches::{self, Step};
 use crate::import::mutant::{self, Mutant};
@@ -44,12 +48,33 @@ pub(super) struct Slices {
     paused: VecDeque<PartitionIx>,
 }
 
+impl Slices {
+    /// Continues a partition's queue in a later slice.
+    pub fn resume_later<H: Host>(&mut self, ix: PartitionIx, out: &mut Outbox<H>) {
+        if self.paused.is_empty() {
+            out.push(Effect::ResumeImports);
+        }
+        self.paused.push_back(ix);
+    }
+}
+
 /// A request that is not written completely.
 pub(super) struct Import<H: Host> {
     pub token: H::WaitToken,
     run: u32,
     action: Action,
     deadline_ms: u64,
+}
+
+/// How far the batches of a request were written.
+enum Progress {
+    Done,
+    /// The queue will be resumed.
+    Blocked,
+    /// Too many fillers are not committed yet.
+    Gap {
+        high_watermark: i64,
+    },
 }
 
 /// A request whose batches are in the log.
@@ -88,42 +113,38 @@ fn paused_by_move() -> ApiError {
     ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, "The partition is moving to another data directory.")
 }
 
-pub(super) fn begin<H: Host>(
-    manager: &mut ReplicaManager<H>,
-    now: Time,
-    ImportPartition { key, run, action }: ImportPartition,
-    timeout_ms: u64,
-    token: H::WaitToken,
-) {
-    let ix = match manager.table.find_leader(&key, -1) {
-        Ok(partition) => partition.ix,
-        Err(code) => return manager.out.push(failed(token, code)),
-    };
-    let import = Import { token, run, action, deadline_ms: now.ms() + timeout_ms.min(TIMEOUT_MS_MAX) };
-    if manager.queues.len(ix) > 0 {
-        manager.queues.push_back(ix, Queued::Import(import));
-    } else {
-        import.proceed(manager, now, ix);
-    }
-}
-
-/// Continues a partition's queue in a later slice.
-pub(super) fn resume_later<H: Host>(manager: &mut ReplicaManager<H>, ix: PartitionIx) {
-    if manager.queues.imports.paused.is_empty() {
-        manager.out.push(Effect::ResumeImports);
-    }
-    manager.queues.imports.paused.push_back(ix);
-}
-
-pub(super) fn next_slice<H: Host>(manager: &mut ReplicaManager<H>, now: Time) {
-    manager.queues.imports.used_bytes = 0;
-    // The entry is removed last, so that `resume_later` adds no second effect.
-    while let Some(&ix) = manager.queues.imports.paused.front() {
-        if manager.queues.imports.used_bytes >= SLICE_BYTES {
-            return manager.out.push(Effect::ResumeImports);
+impl<H: Host> ReplicaManager<H> {
+    /// Handles one partition of an Import request, behind all earlier ones. `token` comes back in an [`Effect::Imported`].
+    pub fn import(
+        &mut self,
+        now: Time,
+        ImportPartition { key, run, action }: ImportPartition,
+        timeout_ms: u64,
+        token: H::WaitToken,
+    ) {
+        let ix = match self.table.find_leader(&key, -1) {
+            Ok(partition) => partition.ix,
+            Err(code) => return self.out.push(failed(token, code)),
+        };
+        let import = Import { token, run, action, deadline_ms: now.ms() + timeout_ms.min(TIMEOUT_MS_MAX) };
+        if self.queues.len(ix) > 0 {
+            self.queues.push_back(ix, Queued::Import(import));
+        } else {
+            import.proceed(self, now, ix);
         }
-        manager.resume_queue(now, ix);
-        manager.queues.imports.paused.pop_front();
+    }
+
+    /// Carries out an [`Effect::ResumeImports`].
+    pub fn resume_imports(&mut self, now: Time) {
+        self.queues.imports.used_bytes = 0;
+        // The entry is removed last, so that `resume_later` adds no second effect.
+        while let Some(&ix) = self.queues.imports.paused.front() {
+            if self.queues.imports.used_bytes >= SLICE_BYTES {
+                return self.out.push(Effect::ResumeImports);
+            }
+            self.resume_queue(now, ix);
+            self.queues.imports.paused.pop_front();
+        }
     }
 }
 
@@ -131,7 +152,16 @@ impl<H: Host> Import<H> {
     /// Handles a request that has no other ahead of it. Returns false if it blocks the queue.
     pub fn proceed(mut self, manager: &mut ReplicaManager<H>, now: Time, ix: PartitionIx) -> bool {
         let end_before = manager.logs.store.end_offset(ix);
-        match self.write(manager, now, ix) {
+        let ReplicaManager { host, metadata, table, logs, queues, moves, out, .. } = manager;
+        let mut cx = Context { host, metadata, table, logs, slices: &mut queues.imports, moves, out };
+        let is_written = self.write(&mut cx, now, ix).and_then(|progress| match progress {
+            Progress::Done => Ok(true),
+            Progress::Blocked => Ok(false),
+            Progress::Gap { high_watermark } => {
+                self.await_gap(manager, now, ix, high_watermark).map(|()| false)
+            }
+        });
+        match is_written {
             Ok(true) => {
                 let end_offset = manager.logs.store.end_offset(ix);
                 let (log_start, may_be_retry) = (self.log_start().min(end_offset), end_offset == end_before);
@@ -179,24 +209,17 @@ impl<H: Host> Import<H> {
         if mutant::on(Mutant::StaleRunAccepted) { Ok(()) } else { state.check(self.run, phases) }
     }
 
-    /// Returns whether everything is written. If not, the queue will be resumed.
-    fn write(
-        &mut self,
-        manager: &mut ReplicaManager<H>,
-        now: Time,
-        ix: PartitionIx,
-    ) -> Result<bool, ApiError> {
-        let partition = manager.table.leader(ix).map_err(ApiError::bare)?;
-        self.check_run(&manager.metadata.image, partition)?;
-        if !manager.logs.has_min_isr(partition) {
+    fn write(&mut self, cx: &mut Context<'_, H>, now: Time, ix: PartitionIx) -> Result<Progress, ApiError> {
+        let partition = cx.table.leader(ix).map_err(ApiError::bare)?;
+        self.check_run(&cx.metadata.image, partition)?;
+        if !cx.logs.has_min_isr(partition) {
             return Err(ApiError::bare(ErrorCode::NOT_ENOUGH_REPLICAS));
         }
-        let high_watermark = manager.high_watermark(partition);
-        while manager.queues.imports.used_bytes < SLICE_BYTES {
-            let (end, transactions) =
-                (manager.logs.store.end_offset(ix), manager.logs.store.transactions(ix));
+        let high_watermark = cx.logs.offset(partition, Until::HighWatermark);
+        while cx.slices.used_bytes < SLICE_BYTES {
+            let (end, transactions) = (cx.logs.store.end_offset(ix), cx.logs.store.transactions(ix));
             if end - high_watermark >= UNCOMMITTED_OFFSETS_MAX {
-                return self.await_gap(manager, now, ix, high_watermark).map(|()| false);
+                return Ok(Progress::Gap { high_watermark });
             }
             let step = match &self.action {
                 Action::Append(append) => batches::next_step(append, end, transactions)?,
@@ -209,24 +232,24 @@ impl<H: Host> Import<H> {
                 Action::Abort | Action::Probe => Step::Done,
             };
             let (batch, taken_bytes) = match &step {
-                Step::Done => return Ok(true),
+                Step::Done => return Ok(Progress::Done),
                 Step::Skip(bytes) => (None, *bytes),
                 Step::Insert(batch) => (Some(batch), 0),
                 Step::Copy(batch) => (Some(batch), batch.info.size),
             };
             if let Some(batch) = batch
-                && !append(manager, now, ix, batch)?
+                && !cx.append(now, ix, batch)?
             {
-                return Ok(false);
+                return Ok(Progress::Blocked);
             }
             drop(step);
-            manager.queues.imports.used_bytes += taken_bytes + BATCH_COST_BYTES;
+            cx.slices.used_bytes += taken_bytes + BATCH_COST_BYTES;
             if let Action::Append(append) = &mut self.action {
                 append.records.advance(taken_bytes);
             }
         }
-        resume_later(manager, ix);
-        Ok(false)
+        cx.slices.resume_later(ix, cx.out);
+        Ok(Progress::Blocked)
     }
 
     /// Deletes the committed fillers below the source's log start, and waits for the others.
@@ -249,33 +272,41 @@ impl<H: Host> Import<H> {
     }
 }
 
-/// Returns false if the store is not ready. An event of the store then resumes the queue.
-fn append<H: Host>(
-    manager: &mut ReplicaManager<H>,
-    now: Time,
-    ix: PartitionIx,
-    batch: &Checked<'_>,
-) -> Result<bool, ApiError> {
-    let partition = manager.table.get(ix).expect("a led partition is open");
-    if let Err(Failure::Retriable(error) | Failure::Fatal(error)) =
-        manager.admit(partition, None, &batch.info)
-    {
-        return Err(ApiError::new(error.code, error.message.unwrap_or_default()));
+/// The part of the manager that writing the batches uses.
+struct Context<'a, H: Host> {
+    host: &'a H,
+    metadata: &'a Metadata,
+    table: &'a PartitionTable,
+    logs: &'a mut Logs<H::Buffer>,
+    slices: &'a mut Slices,
+    moves: &'a Moves,
+    out: &'a mut Outbox<H>,
+}
+
+impl<H: Host> Context<'_, H> {
+    /// Returns false if the store is not ready. An event of the store then resumes the queue.
+    fn append(&mut self, now: Time, ix: PartitionIx, batch: &Checked<'_>) -> Result<bool, ApiError> {
+        let partition = self.table.get(ix).expect("a led partition is open");
+        if let Err(Failure::Retriable(error) | Failure::Fatal(error)) =
+            admit(self.host, self.metadata, self.logs, partition, None, &batch.info)
+        {
+            return Err(ApiError::new(error.code, error.message.unwrap_or_default()));
+        }
+        if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, &batch.info) {
+            let is_stalled = self.moves.stalled(now.ms()).any(|stalled| stalled == ix);
+            return if is_stalled { Err(paused_by_move()) } else { Ok(false) };
+        }
+        self.logs.append(now, partition, batch);
+        self.out.count_produced(partition, &batch.info);
+        Ok(true)
     }
-    if manager.logs.store.must_wait(ix) || manager.logs.store.must_wait_for_format(ix, &batch.info) {
-        let is_stalled = manager.moves.stalled(now.ms()).any(|stalled| stalled == ix);
-        return if is_stalled { Err(paused_by_move()) } else { Ok(false) };
-    }
-    manager.logs.append(now, partition, batch);
-    manager.out.count_produced(partition, &batch.info);
-    Ok(true)
 }
 
 impl<H: Host> Written<H> {
     /// Its wait is over.
     pub fn proceed(self, manager: &mut ReplicaManager<H>, now: Time, ix: PartitionIx) {
         let advances = match manager.table.leader(ix) {
-            Ok(partition) => self.log_start > manager.log_start(partition),
+            Ok(partition) => self.log_start > manager.view().log_start(partition),
             Err(code) => return manager.out.push(failed(self.token, code)),
         };
         match self.next {

@@ -1,6 +1,8 @@
 //! Applies the [key index](crate::key_index) to the logs of a shard: what may be indexed, and which files are dropped.
 
-use super::{Host, Partition, ReplicaManager};
+use super::logs::Logs;
+use super::metadata::Metadata;
+use super::{Host, Partition, PartitionTable, Until};
 use crate::config::IndexMode;
 use crate::key_index::catalog::{FILES_MAX, overlapping};
 use crate::key_index::list::List;
@@ -32,39 +34,44 @@ pub enum IndexEvent {
 
 /// # Contract
 /// - After the first image and before any other input, [`restore`](Self::restore) each volume's list.
-/// - Periodically [`maintain`](Self::maintain) every partition that [`ReplicaManager::next_indexed`] returns, and delete
-///   the [obsolete](Self::take_obsolete) files. Search results do not depend on either.
-pub struct KeyIndex<'a, H: Host>(pub(super) &'a mut ReplicaManager<H>);
+/// - Periodically [`maintain`](Self::maintain) every partition that [`next_indexed`](super::ReplicaView::next_indexed)
+///   returns, and delete the [obsolete](Self::take_obsolete) files. Search results do not depend on either.
+pub struct KeyIndex<'a, H: Host> {
+    pub(super) host: &'a H,
+    pub(super) metadata: &'a Metadata,
+    pub(super) table: &'a PartitionTable,
+    pub(super) logs: &'a mut Logs<H::Buffer>,
+}
 
 impl<H: Host> KeyIndex<'_, H> {
     pub fn tune(&mut self, tuning: Tuning) {
-        self.0.logs.index.tuning = tuning;
+        self.logs.index.tuning = tuning;
     }
 
     /// The partition, if it may use an index now.
     fn partition(&self, key: &PartitionKey) -> Option<&Partition> {
-        let partition = self.0.table.find(key).ok()?;
-        (partition.config.search_index != IndexMode::Off && !self.0.store().is_truncating(partition.ix))
+        let partition = self.table.find(key).ok()?;
+        (partition.config.search_index != IndexMode::Off && !self.logs.store.is_truncating(partition.ix))
             .then_some(partition)
     }
 
     /// The offset below which records may be indexed now: they are replicated and durable.
     fn build_end(&self, partition: &Partition) -> i64 {
-        let (replicas, volume) = (&*self.0, self.0.store().volume_of(partition.ix));
-        let has_room =
-            !replicas.is_read_only(volume) && replicas.host.disk_headroom(volume) >= HEADROOM_BYTES_MIN;
-        if !has_room || replicas.logs.index.is_full() || replicas.image().metadata_level() < LEVEL_11 {
+        let volume = self.logs.store.volume_of(partition.ix);
+        let has_room = !self.logs.is_read_only(self.host, volume)
+            && self.host.disk_headroom(volume) >= HEADROOM_BYTES_MIN;
+        if !has_room || self.logs.index.is_full() || self.metadata.image.metadata_level() < LEVEL_11 {
             return 0;
         }
-        replicas.high_watermark(partition).min(replicas.store().durable_offset(partition.ix))
+        self.logs.offset(partition, Until::HighWatermark).min(self.logs.store.durable_offset(partition.ix))
     }
 
     /// Begins a key search or an extension, before its first read is planned. `None` if the partition has no index.
     pub fn begin(&mut self, key: &PartitionKey, offsets: Range<i64>, random: [u8; 16]) -> Option<Session> {
         let partition = self.partition(key)?;
-        let (volume, build_end) = (self.0.store().volume_of(partition.ix), self.build_end(partition));
-        let tuning = self.0.logs.index.tuning;
-        let entry = self.0.logs.index.open(*key, volume);
+        let (volume, build_end) = (self.logs.store.volume_of(partition.ix), self.build_end(partition));
+        let tuning = self.logs.index.tuning;
+        let entry = self.logs.index.open(*key, volume);
         let Range { start, end } = overlapping(&entry.files, &offsets);
         let files =
             &entry.files[start.saturating_sub(NEIGHBOURS_MAX)..entry.files.len().min(end + NEIGHBOURS_MAX)];
@@ -76,8 +83,8 @@ impl<H: Host> KeyIndex<'_, H> {
     pub fn end(&mut self, session: Session) -> Vec<IndexEvent> {
         let Scope { partition: key, volume, version, .. } = session.scope;
         let is_current = self.partition(&key).is_some()
-            && self.0.logs.index.entries.get(&key).is_some_and(|entry| entry.version == version);
-        let catalog = &mut self.0.logs.index;
+            && self.logs.index.entries.get(&key).is_some_and(|entry| entry.version == version);
+        let catalog = &mut self.logs.index;
         let (was_full, mut events) = (catalog.is_full(), Vec::new());
         for (file, error) in session.damaged {
             // A file that is no longer listed was deleted on purpose.
@@ -99,9 +106,9 @@ impl<H: Host> KeyIndex<'_, H> {
     /// Drops the files that retention, compaction, a move or a lack of disk space has made obsolete.
     pub fn maintain(&mut self, key: &PartitionKey) {
         let Some(ix) = self.partition(key).map(|partition| partition.ix) else { return };
-        let store = self.0.store();
+        let store = &self.logs.store;
         let (volume, start, log_bytes) = (store.volume_of(ix), store.start_offset(ix), store.bytes(ix));
-        let (is_disk_low, catalog) = (self.0.is_read_only(volume), &mut self.0.logs.index);
+        let (is_disk_low, catalog) = (self.logs.is_read_only(self.host, volume), &mut self.logs.index);
         catalog.drop_files(key, |file| file.end <= start);
         let entry = catalog.open(*key, volume);
         let indexed_bytes: u64 = entry.files.iter().map(|file| file.log_bytes).sum();
@@ -115,7 +122,7 @@ impl<H: Host> KeyIndex<'_, H> {
     pub fn take_extension(&mut self, key: &PartitionKey) -> Option<Range<i64>> {
         let partition = self.partition(key).filter(|it| it.config.search_index == IndexMode::Always)?;
         let (ix, end) = (partition.ix, self.build_end(partition));
-        let (store, catalog) = (&self.0.logs.store, &mut self.0.logs.index);
+        let (store, catalog) = (&self.logs.store, &mut self.logs.index);
         let bytes_min = catalog.tuning.extension_bytes;
         let entry = catalog.open(*key, store.volume_of(ix));
         let skip = |at: i64, file: &FileInfo| if file.start <= at { at.max(file.end) } else { at };
@@ -129,13 +136,13 @@ impl<H: Host> KeyIndex<'_, H> {
 
     /// The files to delete.
     pub fn take_obsolete(&mut self) -> Vec<(VolumeIx, PartitionKey, FileInfo)> {
-        std::mem::take(&mut self.0.logs.index.obsolete)
+        std::mem::take(&mut self.logs.index.obsolete)
     }
 
     /// This shard's part of a volume's list, once the logs no longer change.
     #[must_use]
     pub fn list(&self, volume: VolumeIx) -> List {
-        let entries = self.0.logs.index.entries.iter();
+        let entries = self.logs.index.entries.iter();
         let valid =
             entries.filter(|(key, entry)| entry.volume == volume && self.log_end(key, volume).is_some());
         valid.flat_map(|(key, entry)| entry.files.iter().map(|file| (*key, *file))).collect()
@@ -145,17 +152,17 @@ impl<H: Host> KeyIndex<'_, H> {
     pub fn restore(&mut self, volume: VolumeIx, list: &List) {
         for (key, file) in list {
             if self.log_end(key, volume).is_some_and(|end| file.end <= end) {
-                self.0.logs.index.open(*key, volume);
-                self.0.logs.index.insert(key, *file);
-            } else if self.0.shard_of(key) == self.0.metadata.identity.shard {
-                self.0.logs.index.obsolete.push((volume, *key, *file));
+                self.logs.index.open(*key, volume);
+                self.logs.index.insert(key, *file);
+            } else if self.metadata.shard_of(key) == self.metadata.identity.shard {
+                self.logs.index.obsolete.push((volume, *key, *file));
             }
         }
     }
 
     /// The end offset of a log that may use an index in this volume.
     fn log_end(&self, key: &PartitionKey, volume: VolumeIx) -> Option<i64> {
-        let (store, ix) = (self.0.store(), self.partition(key)?.ix);
+        let (store, ix) = (&self.logs.store, self.partition(key)?.ix);
         (store.volume_of(ix) == volume).then(|| store.end_offset(ix))
     }
 }

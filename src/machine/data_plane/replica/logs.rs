@@ -4,7 +4,7 @@
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
 use super::metadata::Metadata;
-use super::{Ack, Map, Partition, PartitionTable, Time, Until};
+use super::{Ack, Host, Map, Partition, PartitionTable, Time, Until};
 use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
@@ -13,7 +13,10 @@ use crate::partition::{
     Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, Role, Settings,
 };
 use ringlog_storage::batch::Checked;
-use ringlog_storage::store::{Appended, Event, MovingLogs, PartitionIx, ReusePolicy, StartCause, Store};
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::store::{
+    Appended, Event, MovingLogs, PartitionIx, ReusePolicy, StartCause, Store, VolumeIx,
+};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -130,7 +133,7 @@ impl<B: CommitBuffer> Logs<B> {
         Some(end)
     }
 
-    /// See [`ReplicaManager::epoch_end`](super::ReplicaManager::epoch_end).
+    /// See [`ReplicaView::epoch_end`](super::ReplicaView::epoch_end).
     ///
     /// The log of a single replica omits epochs without records. Clients have seen them in metadata, so such an epoch ends
     /// at the log end: any other response would make the client assume a truncation.
@@ -344,6 +347,24 @@ impl<B: CommitBuffer> Logs<B> {
         self.replication.intake.receipts.is_waiting() || !self.handovers.is_empty()
     }
 
+    /// Whether appends in a volume are rejected for lack of disk space.
+    #[inline]
+    pub fn is_read_only(&self, host: &impl Host, volume: VolumeIx) -> bool {
+        host.is_disk_low(volume) || self.store.volume(volume).is_full()
+    }
+
+    /// Whether the result of a file read can be trusted: the log was not truncated or deleted in the meantime.
+    pub fn is_read_current(
+        &self,
+        table: &PartitionTable,
+        ix: PartitionIx,
+        read: &ColdRead,
+        offset: i64,
+    ) -> bool {
+        let store = &self.store;
+        table.get(ix).is_some() && store.is_read_current(ix, read) && offset >= store.start_offset(ix)
+    }
+
     /// The bytes that wait in memory for the WAL of any volume.
     pub fn backlog_bytes(&self) -> u64 {
         self.store.volumes().map(|volume| self.store.volume(volume).wal().backlog_bytes()).sum()
@@ -407,7 +428,7 @@ mod tests {
             broker.run_until(|broker| broker.manager.table.find_leader(&key, -1).is_ok());
             broker.produce(key, &batch(0, 10));
             assert_eq!(broker.offsets(key), offsets);
-            assert_eq!(broker.manager.log_start(broker.manager.table.find(&key).unwrap()), 0);
+            assert_eq!(broker.manager.view().log_start(broker.manager.table.find(&key).unwrap()), 0);
         }
     }
 

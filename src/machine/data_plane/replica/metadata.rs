@@ -80,6 +80,12 @@ impl Metadata {
         self.image.archives().marker().is_some_and(|id| !host.has_found_marker(id))
     }
 
+    /// The shard of this broker that owns a partition.
+    #[inline]
+    pub fn shard_of(&self, key: &PartitionKey) -> usize {
+        self.identity.map.owner(&self.image, key)
+    }
+
     pub fn reload_config(&mut self) {
         let layers = self.image.layers(self.identity.node_id, &self.identity.static_settings);
         self.transactions = TransactionConfig::resolve(layers);

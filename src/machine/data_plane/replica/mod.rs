@@ -6,20 +6,21 @@
 //! |---|---|
 //! | `mod`, `schedule` | [`ReplicaManager`]: its contract, time, and disk completions |
 //! | `effect`, `host` | its outputs, and what it needs from the process that runs it |
+//! | `view` | [`ReplicaView`]: read-only access |
 //! | `metadata`, `table` | the image and the broker's settings; where each partition is |
 //! | `logs` | the store and replication; the only place that treats a single replica specially |
 //! | `roles`, `image_work` | applies an image: opens and closes partitions, and changes leaders |
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
 //! | `shard_moves` | hands replicas to other shards |
 //! | `append`, `sequences`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
-//! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
+//! | `waits`, `progress`, `pending` | the wait lists; completes their entries; long polls, and fails requests |
 //! | `fetch`, `record_handle`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
 //! | `import` | appends the batches of a migration or a restore at their original offsets |
 //! | `export` | a leader's side of a backup: the state of its logs, and leases |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
 //! | `archive`, `rate` | tiered storage; the rate limit that it and the cleaner use |
-//! | `scrub`, `repair` | verifies the stored records periodically; replaces damaged ones |
+//! | `scrub`, `damage`, `repair` | verifies the stored records periodically; records failed reads; replaces damaged records |
 //! | `key_index` | what a search may index, and which index files are dropped |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
@@ -33,6 +34,7 @@ mod append;
 pub mod archive;
 mod cleaner;
 mod comparisons;
+mod damage;
 mod directories;
 mod effect;
 pub mod export;
@@ -41,7 +43,7 @@ mod fetch;
 pub(crate) mod fixture;
 pub mod hangs;
 mod host;
-pub(crate) mod image_work;
+mod image_work;
 mod import;
 mod key_index;
 mod logs;
@@ -49,6 +51,7 @@ mod metadata;
 mod moves;
 mod offsets;
 mod peers;
+mod pending;
 mod progress;
 mod proposals;
 mod queue;
@@ -66,12 +69,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod view;
 mod waits;
 
 pub use crate::time::Time;
 pub use append::{Acks, AppendOptions, Origin, Records};
 pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus, cpu_slice_ns};
 pub use cleaner::{CleanerLimits, CompactionEvent};
+pub use damage::Damage;
 pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, MoveEvent,
     MoveLog, PeerEffect, Validation,
@@ -81,6 +86,8 @@ pub use host::Host;
 pub use key_index::{IndexEvent, KeyIndex};
 pub use metadata::ShardIdentity;
 pub use offsets::{OffsetLookup, TimestampTarget};
+pub use peers::Peers;
+pub use pending::{PendingCounts, PendingRequests};
 pub use proposals::PROPOSAL_TIMEOUT_MS;
 pub use record_handle::RecordHandle;
 pub use resume::ResumedReads;
@@ -88,10 +95,11 @@ pub use retention::FIRST_RETENTION_MS;
 pub use schedule::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
 pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules};
 pub use transactions::InTransaction;
+pub use view::ReplicaView;
 pub use waits::Until;
 
-use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
-use crate::metadata::{Image, Topic};
+use crate::config::BrokerConfig;
+use crate::metadata::Image;
 use crate::partition::{Map, Replication};
 use archive::{Archive, ArchiveOutput, Uploads};
 use effect::Outbox;
@@ -100,7 +108,6 @@ use metadata::Metadata;
 use moves::Moves;
 use proposals::{Proposals, Report};
 use queue::AppendQueues;
-use ringlog_storage::PartitionKey;
 use ringlog_storage::compaction::Pass;
 use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
@@ -114,8 +121,8 @@ use waits::Waits;
 /// The replicas of one shard.
 ///
 /// # Contract
-/// - Inputs are the methods that take `&mut self`. After one or more of them, call [`poll`](Self::poll) until it
-///   returns `None`.
+/// - Inputs are the methods that take `&mut self`, here and on the parts that such methods return. After one or more of
+///   them, call [`poll`](Self::poll) until it returns `None`.
 /// - The host decides when to group appends into a commit: it calls [`next_commit`](Self::next_commit), writes the
 ///   commit durably, and reports [`on_commit`](Self::on_commit).
 /// - [`tick`](Self::tick) is due at [`next_deadline`](Self::next_deadline), and at least every
@@ -178,7 +185,7 @@ impl<H: Host> ReplicaManager<H> {
                 self.with_archive(now, |archive, cx| archive.on_proposal(cx, change, result));
             }
             let had_events = self.process_store_events(now)
-                || (self.table.shard_moves.has_work() && shard_moves::advance(self, now));
+                || (self.table.shard_moves.has_work() && self.advance_shard_moves(now));
             self.logs.flush(now);
             if !(self.process_replication_actions(now) || had_events) {
                 // Last, so that no records of a replaced segment are sent after a higher purge offset.
@@ -259,7 +266,7 @@ impl<H: Host> ReplicaManager<H> {
         };
         let result = input(archive, &mut cx);
         let archive::Context { woken, released, .. } = cx;
-        woken.into_iter().for_each(|ix| self.wake_readers(ix));
+        woken.into_iter().for_each(|ix| self.pending().wake_readers(ix));
         for ix in released {
             if self.table.get(ix).is_some_and(|partition| !partition.is_leader) {
                 self.update_role(now, ix);
@@ -342,7 +349,7 @@ impl<H: Host> ReplicaManager<H> {
         self.schedule.last_tick_ms = now.ms();
         self.logs.store.tick(now.ms());
         self.logs.replication.intake.receipts.tick(now.ms(), &self.logs.store);
-        self.expire_waits(now);
+        self.pending().expire_waits(now);
         self.expire_verifications(now);
     }
 
@@ -351,9 +358,9 @@ impl<H: Host> ReplicaManager<H> {
         let now_ms = now.ms();
         self.tick_requests(now);
         self.resume_postponed_deletions(now);
-        self.check_followers(now);
-        self.pace_copies(now);
-        self.retry_isr_changes(now);
+        self.peers().check_followers(now);
+        self.peers().pace_copies(now);
+        self.peers().retry_isr_changes(now);
         let ends = || comparisons::next_command(&self.metadata, &self.table, &self.logs, &mut self.schedule);
         self.proposals.report(now, Report::Comparison, &mut self.out, ends);
         self.with_cleaner(now, Cleaner::tick);
@@ -363,11 +370,11 @@ impl<H: Host> ReplicaManager<H> {
         }
         if now_ms >= self.schedule.each_second_ms {
             self.schedule.each_second_ms = now_ms + SECOND_MS;
-            self.release_request_memory();
+            self.pending().release_request_memory();
         }
         if now_ms >= self.schedule.high_watermarks_ms {
             self.schedule.high_watermarks_ms = now_ms.saturating_add(self.config().watermark_interval_ms);
-            self.checkpoint_high_watermarks();
+            self.peers().checkpoint_high_watermarks();
         }
         if now_ms >= self.schedule.retention_ms {
             self.schedule.retention_ms = now_ms + retention::interval_ms(self.config());
@@ -403,11 +410,6 @@ impl<H: Host> ReplicaManager<H> {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Logs the high watermarks that have moved, so that they are known at once after a restart.
-    pub fn checkpoint_high_watermarks(&mut self) {
-        self.logs.replication.note_watermarks(&mut self.logs.store);
-    }
-
     /// Prepares for a shutdown. Ends the periodic work that writes: a replica check may start a truncation that the
     /// shutdown would have to wait for, and a high watermark may land behind the last checkpoint.
     pub fn stop(&mut self) {
@@ -416,22 +418,51 @@ impl<H: Host> ReplicaManager<H> {
         self.cleaner.stop();
         self.table.shard_moves.is_stopped = true;
         self.moves.stop::<H>(&mut self.logs.store);
-        self.checkpoint_high_watermarks();
-    }
-
-    /// Whether a change of leader waits for replication.
-    pub fn is_handing_over(&self) -> bool {
-        !self.logs.handovers.is_empty()
-    }
-
-    /// Whether appends in a volume are rejected for lack of disk space.
-    pub fn is_read_only(&self, volume: VolumeIx) -> bool {
-        self.host.is_disk_low(volume) || self.logs.store.volume(volume).is_full()
+        self.peers().checkpoint_high_watermarks();
     }
 
     /// The bytes and records appended as leader since the last call.
     pub fn take_produced(&mut self) -> (u64, u64) {
         std::mem::take(&mut self.out.produced)
+    }
+
+    /// Read-only access: plans reads and looks up offsets.
+    #[inline]
+    pub fn view(&self) -> ReplicaView<'_, H> {
+        let ReplicaManager { host, metadata, table, logs, cleaner, .. } = self;
+        ReplicaView { host, metadata, table, logs, cleaner }
+    }
+
+    /// For the messages of leaders and followers.
+    #[inline]
+    pub fn peers(&mut self) -> Peers<'_, H> {
+        let ReplicaManager { host, metadata, table, logs, proposals, schedule, out, .. } = self;
+        Peers { host, metadata, table, logs, proposals, isr_check_ms: &mut schedule.isr_check_ms, out }
+    }
+
+    /// For long polls, and to fail requests.
+    #[inline]
+    pub fn pending(&mut self) -> PendingRequests<'_, H> {
+        let ReplicaManager { host, metadata, table, logs, cleaner, queues, waits, out, .. } = self;
+        PendingRequests { view: ReplicaView { host, metadata, table, logs, cleaner }, queues, waits, out }
+    }
+
+    /// For tests.
+    pub fn pending_counts(&self, ix: PartitionIx) -> PendingCounts {
+        let waiting = Until::ALL.map(|until| self.waits.len(ix, until));
+        PendingCounts { queued: self.queues.len(ix), waiting, polls: self.waits.polls(ix) }
+    }
+
+    /// For the reads that have failed.
+    pub fn damage(&mut self) -> Damage<'_, H> {
+        let ReplicaManager { metadata, table, logs, out, .. } = self;
+        Damage { metadata, table, logs, out }
+    }
+
+    /// For the messages of other shards.
+    pub fn shard_moves(&mut self) -> shard_moves::Context<'_, H> {
+        let ReplicaManager { host, metadata, table, logs: Logs { store, .. }, out, .. } = self;
+        shard_moves::Context { host, metadata, table, store, out }
     }
 
     /// The host.
@@ -447,14 +478,6 @@ impl<H: Host> ReplicaManager<H> {
     /// The broker's settings in that image.
     pub fn config(&self) -> &Rc<BrokerConfig> {
         &self.metadata.config
-    }
-
-    pub(crate) fn coordinator_memory(&self) -> CoordinatorMemory {
-        self.metadata.coordinator_memory
-    }
-
-    pub(crate) fn transaction_config(&self) -> TransactionConfig {
-        self.metadata.transactions
     }
 
     /// The topics and the open partitions.
@@ -483,55 +506,12 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     pub fn key_index(&mut self) -> KeyIndex<'_, H> {
-        KeyIndex(self)
-    }
-
-    /// Whether the key index has anything to maintain or to delete.
-    pub fn has_key_index(&self) -> bool {
-        !self.logs.index.entries.is_empty() || !self.logs.index.obsolete.is_empty()
-    }
-
-    /// The first partition with a key index after this one, or the first of all.
-    pub fn next_indexed(&self, after: Option<PartitionKey>) -> Option<PartitionKey> {
-        self.logs.index.next_key(after)
+        let ReplicaManager { host, metadata, table, logs, .. } = self;
+        KeyIndex { host, metadata, table, logs }
     }
 
     pub fn uploads(&self) -> &Uploads {
         &self.archive.uploads
-    }
-
-    pub fn cleaner(&self) -> &Cleaner {
-        &self.cleaner
-    }
-
-    /// What compaction has yet to do in a partition. `None` if it is not compacted.
-    pub(crate) fn compaction_backlog(&self, partition: &Partition, wall_ms: i64) -> Option<Backlog> {
-        cleaner::backlog(&self.logs, partition, wall_ms, i64::MAX)
-    }
-
-    /// The offset below which consumers may read.
-    pub fn high_watermark(&self, partition: &Partition) -> i64 {
-        self.logs.offset(partition, Until::HighWatermark)
-    }
-
-    /// Whether a leader's high watermark covers all that earlier leaders acknowledged.
-    pub(crate) fn is_high_watermark_current(&self, ix: PartitionIx) -> bool {
-        self.table.leader(ix).is_ok_and(|partition| self.logs.is_high_watermark_current(partition))
-    }
-
-    /// A topic's `max.message.bytes`, with this broker's default.
-    pub(crate) fn max_message_bytes(&self, topic: &Topic) -> usize {
-        self.metadata.topic_config(topic).max_message_bytes as usize
-    }
-
-    /// The offset below which `read_committed` consumers may read.
-    pub fn last_stable_offset(&self, partition: &Partition) -> i64 {
-        self.logs.store.last_stable_offset(partition.ix, self.high_watermark(partition))
-    }
-
-    /// Whether this broker leads a partition with fewer replicas in the ISR than `min.insync.replicas`.
-    pub fn is_under_min_isr(&self, partition: &Partition) -> bool {
-        partition.is_leader && !self.logs.has_min_isr(partition)
     }
 
     /// Asserts every invariant. It walks all state, so only tests and the simulator call it.

@@ -1,12 +1,9 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
-use super::archive::{ArchiveSearch, SearchStep};
 use super::logs::Logs;
-use super::{Host, Partition, ReplicaManager, Time};
+use super::{Host, Partition, ReplicaView};
 use crate::error::ErrorCode;
-use ringlog_storage::store::PartitionIx;
 use ringlog_storage::wal::writer::CommitBuffer;
-use std::task::Poll;
 
 /// The special timestamps of ListOffsets.
 const LATEST: i64 = -1;
@@ -16,7 +13,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// The result of [`ReplicaManager::list_offset`].
+/// The result of [`ReplicaView::list_offset`].
 #[derive(Clone, Copy, Debug)]
 pub enum OffsetLookup {
     /// The offset is known.
@@ -44,7 +41,7 @@ pub enum TimestampTarget {
     MaxTimestamp,
 }
 
-impl<H: Host> ReplicaManager<H> {
+impl<H: Host> ReplicaView<'_, H> {
     /// Looks up a timestamp, or one of Kafka's special values, in a partition that this broker leads.
     ///
     /// # Errors
@@ -57,7 +54,7 @@ impl<H: Host> ReplicaManager<H> {
     ) -> Result<OffsetLookup, ErrorCode> {
         let limit =
             if read_committed { self.last_stable_offset(partition) } else { self.high_watermark(partition) };
-        if let Some(found) = tier_offset(&self.logs, partition, timestamp) {
+        if let Some(found) = tier_offset(self.logs, partition, timestamp) {
             return Ok(found);
         }
         match timestamp {
@@ -67,20 +64,6 @@ impl<H: Host> ReplicaManager<H> {
             0.. => Ok(OffsetLookup::Search { target: TimestampTarget::AtOrAfter(timestamp), limit }),
             _ => Err(ErrorCode::UNSUPPORTED_VERSION),
         }
-    }
-
-    /// Continues an [`OffsetLookup::Search`] through the offsets below the local log.
-    ///
-    /// # Errors
-    /// The store has failed, or this broker no longer leads the partition.
-    pub fn search_archive(&mut self, now: Time, search: &mut ArchiveSearch) -> Result<SearchStep, ErrorCode> {
-        self.with_archive(now, |archive, cx| search.step(&mut archive.reads, cx))
-    }
-
-    /// The exact [`epoch_end`](Self::epoch_end) of an archived epoch. `None` if the epoch is not archived, or the store fails.
-    /// While it is pending, the partition's long polls are woken when it should be called again.
-    pub fn archived_epoch_end(&mut self, now: Time, ix: PartitionIx, epoch: i32) -> Poll<Option<(i32, i64)>> {
-        self.with_archive(now, |archive, cx| archive.epochs.find(cx, ix, epoch))
     }
 
     /// The last epoch up to `epoch` that has records, and its end offset. An archived epoch ends at the local start, which

@@ -1,10 +1,13 @@
 //! Connects [`Replication`](crate::partition::Replication) to the host's connections and files, and to the other
 //! parts of the manager.
 
+use super::effect::Outbox;
 use super::logs::Logs;
-use super::proposals::Report;
+use super::metadata::Metadata;
+use super::proposals::{Proposals, Report};
 use super::{
-    CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time, hangs,
+    CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PartitionTable, PeerEffect, ReplicaManager,
+    Time, hangs,
 };
 use crate::metadata::BrokerState;
 use crate::partition::{
@@ -14,19 +17,25 @@ use crate::partition::{
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
-use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::io;
 
 /// The largest queue of actions that is kept for reuse.
 const ACTIONS_KEPT_MAX: usize = 1024;
 
-impl<H: Host> ReplicaManager<H> {
-    /// The broker epoch that connections to leaders must carry.
-    pub fn broker_epoch(&self) -> Option<i64> {
-        self.metadata.broker_epoch(&self.metadata.image)
-    }
+/// The part of the manager that replication uses.
+pub struct Peers<'a, H: Host> {
+    pub(super) host: &'a H,
+    pub(super) metadata: &'a Metadata,
+    pub(super) table: &'a PartitionTable,
+    pub(super) logs: &'a mut Logs<H::Buffer>,
+    pub(super) proposals: &'a mut Proposals<H>,
+    /// When the followers are checked next.
+    pub(super) isr_check_ms: &'a mut u64,
+    pub(super) out: &'a mut Outbox<H>,
+}
 
+impl<H: Host> Peers<'_, H> {
     /// The connection to a leader was opened or closed.
     pub fn on_leader_connection(&mut self, leader: Leader, is_open: bool) {
         self.logs.replication.connected(leader, is_open, &self.logs.store);
@@ -35,7 +44,7 @@ impl<H: Host> ReplicaManager<H> {
     /// A leader has sent records.
     #[inline]
     pub fn on_leader_records(&mut self, now: Time, leader: Leader, head: Head, records: &[u8]) {
-        let Logs { store, replication, actions, .. } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut *self.logs;
         replication.take_records(leader, head, records, (store, now.wall_ms), actions);
         if leader.lane == Lane::Tail {
             replication.note_producer_write(records.len());
@@ -45,7 +54,7 @@ impl<H: Host> ReplicaManager<H> {
     /// A leader has sent a message.
     #[inline]
     pub fn on_leader_message(&mut self, leader: Leader, message: &Tell) {
-        let Logs { store, replication, actions, .. } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut *self.logs;
         if let Tell::Parted { slot, .. } | Tell::OutOfRange { slot, .. } = message
             && let Some(partition) =
                 replication.followed(leader, *slot).and_then(|key| self.table.find(&key).ok())
@@ -68,7 +77,7 @@ impl<H: Host> ReplicaManager<H> {
         let seeded =
             self.logs.replication.on_seed(leader, response, &mut self.logs.store, &mut self.logs.actions);
         if let Some(found) = seeded.and_then(|ix| self.table.get(ix))
-            && self.metadata.lacks_marker(&self.host)
+            && self.metadata.lacks_marker(self.host)
         {
             let (topic, partition) = (found.topic.clone(), found.key.partition);
             let message = format!(
@@ -89,14 +98,14 @@ impl<H: Host> ReplicaManager<H> {
     /// # Errors
     /// The message violates the protocol: close the connection.
     pub fn on_follower_message(&mut self, now: Time, connection: u64, message: Ask) -> Result<(), Broken> {
-        let Logs { store, replication, actions, .. } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut *self.logs;
         let find = |key: &PartitionKey| self.table.find(key).ok().map(|partition| partition.ix);
         replication.take_asked((now.ms(), connection), message, find, store, actions)
     }
 
     /// The same for receipts.
     pub fn on_receipts(&mut self, connection: u64, message: &[Receipt]) -> Result<(), Broken> {
-        let Logs { store, replication, actions, .. } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut *self.logs;
         receipts::receive(replication, connection, message, store, actions)
     }
 
@@ -105,10 +114,72 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.replication.ended(now.ms(), connection);
     }
 
+    /// The replication delays measured since the last call.
+    pub fn take_replication_delays(&mut self) -> Delays {
+        self.logs.replication.take_delays()
+    }
+
+    /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
+    pub fn check_followers(&mut self, now: Time) {
+        for volume in self.logs.store.volumes() {
+            let has_room = !self.logs.is_read_only(self.host, volume)
+                && !hangs::is_isolated(self.host, &self.metadata.config, &self.logs.store, volume);
+            let Logs { store, replication, actions, .. } = &mut *self.logs;
+            replication.set_room(volume, has_room, (store, now.wall_ms), actions);
+        }
+        let Logs { store, replication, actions, .. } = &mut *self.logs;
+        let unfenced_epoch = |id: i32| {
+            let broker =
+                self.metadata.image.broker(id).filter(|broker| broker.state == BrokerState::Unfenced)?;
+            Some(broker.epoch)
+        };
+        if !replication.is_restless() || now.ms() < *self.isr_check_ms {
+            if replication.has_steps() {
+                steps::step(replication, now.ms(), unfenced_epoch, store, actions);
+            }
+            return;
+        }
+        *self.isr_check_ms = now.ms() + LOOK_MS;
+        replication.look(now.ms(), unfenced_epoch, store, actions);
+        if replication.uses_quotas() {
+            self.host.with_quotas(|quotas| replication.settle_quotas(now.ms(), quotas));
+            replication.resume_throttled((store, now.wall_ms), actions);
+        }
+        self.proposals
+            .report(now, Report::Corruption, self.out, || self.metadata.corruption_report(replication));
+    }
+
+    /// The bytes of replicas out of sync that have become durable in a volume since the last call.
+    pub fn take_copied_bytes(&mut self, volume: VolumeIx) -> u64 {
+        self.logs.replication.take_copied_bytes(volume)
+    }
+
+    /// Starts or ends the pacing of copies, and keeps them to their minimum rate.
+    pub(super) fn pace_copies(&mut self, now: Time) {
+        let Logs { store, replication, actions, .. } = &mut *self.logs;
+        if replication.is_copy_report_due(now.ms()) {
+            self.host.with_quotas(|quotas| replication.report_copies(now.ms(), quotas));
+        }
+        replication.refill_copies(now.ms());
+        replication.resume_copies(store, now.wall_ms, actions);
+    }
+
+    /// Lets tests drive replication without an image.
+    pub fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
+        self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
+    }
+
+    /// Logs the high watermarks that have moved, so that they are known at once after a restart.
+    pub fn checkpoint_high_watermarks(&mut self) {
+        self.logs.replication.note_watermarks(&mut self.logs.store);
+    }
+}
+
+impl<H: Host> ReplicaManager<H> {
     /// A [`PeerEffect::ReadFile`] has returned batches and their end offset, or has failed.
     pub fn on_file_read(&mut self, now: Time, read: &FileRead, result: io::Result<(Bytes, i64)>) {
         let FileRead { to, head, ix, offset, .. } = *read;
-        let is_current = self.is_current(ix, &read.read, offset);
+        let is_current = self.logs.is_read_current(&self.table, ix, &read.read, offset);
         let Logs { store, replication, actions, .. } = &mut self.logs;
         match result {
             Ok((records, end_offset)) if is_current => {
@@ -123,69 +194,6 @@ impl<H: Host> ReplicaManager<H> {
             // The read is reported even if the partition is gone: the follower's next read waits for this one.
             _ => replication.file_read(to, head, None, store),
         }
-    }
-
-    /// A [`PeerEffect::CheckFile`] has found the batch corrupt.
-    pub fn on_corrupt_file(&mut self, check: &FileCheck) {
-        if self.is_current(check.ix, &check.read, check.offset) {
-            self.on_corrupt_records(check.ix, check.offset);
-        }
-    }
-
-    /// Whether the result of a file read can be trusted: the log was not truncated or deleted in the meantime.
-    fn is_current(&self, ix: PartitionIx, read: &ColdRead, offset: i64) -> bool {
-        let store = &self.logs.store;
-        self.table.get(ix).is_some() && store.is_read_current(ix, read) && offset >= store.start_offset(ix)
-    }
-
-    /// The replication delays measured since the last call.
-    pub fn take_replication_delays(&mut self) -> Delays {
-        self.logs.replication.take_delays()
-    }
-
-    /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
-    pub fn check_followers(&mut self, now: Time) {
-        for volume in self.logs.store.volumes() {
-            let has_room = !self.is_read_only(volume)
-                && !hangs::is_isolated(&self.host, self.config(), &self.logs.store, volume);
-            let Logs { store, replication, actions, .. } = &mut self.logs;
-            replication.set_room(volume, has_room, (store, now.wall_ms), actions);
-        }
-        let Logs { store, replication, actions, .. } = &mut self.logs;
-        let unfenced_epoch = |id: i32| {
-            let broker =
-                self.metadata.image.broker(id).filter(|broker| broker.state == BrokerState::Unfenced)?;
-            Some(broker.epoch)
-        };
-        if !replication.is_restless() || now.ms() < self.schedule.isr_check_ms {
-            if replication.has_steps() {
-                steps::step(replication, now.ms(), unfenced_epoch, store, actions);
-            }
-            return;
-        }
-        self.schedule.isr_check_ms = now.ms() + LOOK_MS;
-        replication.look(now.ms(), unfenced_epoch, store, actions);
-        if replication.uses_quotas() {
-            self.host.with_quotas(|quotas| replication.settle_quotas(now.ms(), quotas));
-            replication.resume_throttled((store, now.wall_ms), actions);
-        }
-        self.proposals
-            .report(now, Report::Corruption, &mut self.out, || self.metadata.corruption_report(replication));
-    }
-
-    /// The bytes of replicas out of sync that have become durable in a volume since the last call.
-    pub fn take_copied_bytes(&mut self, volume: VolumeIx) -> u64 {
-        self.logs.replication.take_copied_bytes(volume)
-    }
-
-    /// Starts or ends the pacing of copies, and keeps them to their minimum rate.
-    pub(super) fn pace_copies(&mut self, now: Time) {
-        let Logs { store, replication, actions, .. } = &mut self.logs;
-        if replication.is_copy_report_due(now.ms()) {
-            self.host.with_quotas(|quotas| replication.report_copies(now.ms(), quotas));
-        }
-        replication.refill_copies(now.ms());
-        replication.resume_copies(store, now.wall_ms, actions);
     }
 
     /// Returns whether there were any.
@@ -249,12 +257,7 @@ impl<H: Host> ReplicaManager<H> {
         if self.logs.actions.is_empty() && actions.capacity() <= ACTIONS_KEPT_MAX {
             self.logs.actions = actions;
         }
-        self.propose_isr_changes(isr_changes);
+        self.peers().propose_isr_changes(isr_changes);
         true
-    }
-
-    /// Lets tests drive replication without an image.
-    pub fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
-        self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
     }
 }

@@ -8,7 +8,9 @@
 mod archive;
 
 use super::effect::Outbox;
-use super::{AppendError, Effect, Host, Origin, ReplicaManager, TIMEOUT_RESOLUTION_MS, Time};
+use super::{
+    AppendError, Effect, Host, Origin, PartitionTable, Peers, ReplicaManager, TIMEOUT_RESOLUTION_MS, Time,
+};
 use crate::error::ErrorCode;
 use crate::metadata::directories::DirectoryChange;
 use crate::metadata::{Command, IsrChange, Reply};
@@ -51,6 +53,26 @@ enum Unconfirmed<H: Host> {
     Host(H::WaitToken),
 }
 
+impl<H: Host> Unconfirmed<H> {
+    fn resolve(self, has_passed: bool, table: &PartitionTable, out: &mut Outbox<H>) {
+        let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        match self {
+            Unconfirmed::Host(token) => {
+                out.push(Effect::Completed(token, has_passed.then_some(-1).ok_or(not_leader)))
+            }
+            Unconfirmed::Rejection { ix, leader_epoch, origin, error } => {
+                let is_leader =
+                    table.leader(ix).is_ok_and(|partition| partition.leader_epoch == leader_epoch);
+                // That coordinator is gone, and its successor reuses the append ids.
+                if !is_leader && matches!(origin, Origin::Coordinator(_)) {
+                    return;
+                }
+                out.respond(ix, origin, Err(if has_passed && is_leader { error } else { not_leader.into() }));
+            }
+        }
+    }
+}
+
 pub(super) struct Proposals<H: Host> {
     last_id: u64,
     in_flight: BTreeMap<u64, Proposal<H>>,
@@ -90,6 +112,41 @@ impl<H: Host> Proposals<H> {
         assert!(!waiting.is_empty(), "a barrier confirms at least one request");
         self.next_barrier = Some(Vec::new());
         self.start(Proposal::Barrier(waiting), barrier(), BARRIER_TIMEOUT_MS)
+    }
+
+    fn await_barrier(
+        &mut self,
+        now: Time,
+        unconfirmed: Unconfirmed<H>,
+        table: &PartitionTable,
+        out: &mut Outbox<H>,
+    ) {
+        if now.ms() < self.barrier_backoff_until_ms {
+            unconfirmed.resolve(false, table, out);
+        } else if let Some(next) = &mut self.next_barrier {
+            next.push(unconfirmed);
+        } else {
+            out.push(self.start_barrier(vec![unconfirmed]));
+        }
+    }
+
+    fn on_barrier(
+        &mut self,
+        now: Time,
+        mut waiting: Vec<Unconfirmed<H>>,
+        has_passed: bool,
+        table: &PartitionTable,
+        out: &mut Outbox<H>,
+    ) {
+        let mut next = self.next_barrier.take().expect("one barrier is in flight");
+        if !has_passed {
+            self.barrier_backoff_until_ms = now.ms() + BARRIER_BACKOFF_MS;
+            waiting.append(&mut next);
+        }
+        waiting.into_iter().for_each(|unconfirmed| unconfirmed.resolve(has_passed, table, out));
+        if !next.is_empty() {
+            out.push(self.start_barrier(next));
+        }
     }
 
     /// Sends a report if one is due, and `command` returns one.
@@ -156,11 +213,12 @@ impl<H: Host> ReplicaManager<H> {
     /// An [`Effect::Propose`] has its result.
     pub fn on_proposal(&mut self, now: Time, id: u64, result: Result<Reply, ErrorCode>) {
         match self.proposals.in_flight.remove(&id).expect("a proposal has one result") {
-            Proposal::ChangeIsr(changes) => self.on_isr_result(now, changes, result),
+            Proposal::ChangeIsr(changes) => self.peers().on_isr_result(now, changes, result),
             // The next image shows what the controller has decided.
             Proposal::Report(report) => self.proposals.on_reported(now, report),
             Proposal::Barrier(waiting) => {
-                self.on_barrier(now, waiting, matches!(result, Ok(Reply::Created(_))))
+                let has_passed = matches!(result, Ok(Reply::Created(_)));
+                self.proposals.on_barrier(now, waiting, has_passed, &self.table, &mut self.out)
             }
 
             Proposal::MoveBarrier => self
@@ -175,11 +233,42 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
+    /// Completes `token` once every shard's image is at least as new as this call, or with NOT_LEADER_OR_FOLLOWER if the
+    /// controller cannot be reached. The offset in the result has no meaning.
+    pub fn confirm_leadership(&mut self, now: Time, token: H::WaitToken) {
+        self.proposals.await_barrier(now, Unconfirmed::Host(token), &self.table, &mut self.out);
+    }
+
+    /// Fails an append with a non-retriable error, once it is certain that no other broker has continued the log.
+    pub fn reject_if_still_leader(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        origin: Origin<H::AppendToken>,
+        error: AppendError,
+    ) {
+        match self
+            .table
+            .get(ix)
+            // The end of an import raises the leader epoch too.
+            .filter(|partition| partition.is_replicated || partition.is_importing())
+            .map(|partition| partition.leader_epoch)
+        {
+            Some(leader_epoch) => {
+                let rejection = Unconfirmed::Rejection { ix, leader_epoch, origin, error };
+                self.proposals.await_barrier(now, rejection, &self.table, &mut self.out)
+            }
+            None => self.out.respond(ix, origin, Err(error)),
+        }
+    }
+}
+
+impl<H: Host> Peers<'_, H> {
     /// Proposes those changes whose leader epoch is still current.
     pub(super) fn propose_isr_changes(&mut self, mut changes: Vec<IsrChange>) {
         changes.retain(|change| self.table.find_leader(&key_of(change), change.leader_epoch).is_ok());
         if !changes.is_empty()
-            && let Some(epoch) = self.broker_epoch()
+            && let Some(epoch) = self.metadata.broker_epoch(&self.metadata.image)
         {
             let command = Command::ChangeIsr {
                 broker: self.metadata.identity.node_id,
@@ -203,7 +292,7 @@ impl<H: Host> ReplicaManager<H> {
             if result.is_err_and(|error| !is_stale(error.code))
                 && let Ok(partition) = self.table.find(&key_of(change))
             {
-                let logs = &mut self.logs;
+                let logs = &mut *self.logs;
                 logs.replication.refused(
                     partition.ix,
                     change.partition_epoch,
@@ -219,78 +308,6 @@ impl<H: Host> ReplicaManager<H> {
             self.proposals.isr_retries.pop_front_if(|(at_ms, _)| *at_ms <= now.ms())
         {
             self.propose_isr_changes(changes);
-        }
-    }
-
-    /// Completes `token` once every shard's image is at least as new as this call, or with NOT_LEADER_OR_FOLLOWER if the
-    /// controller cannot be reached. The offset in the result has no meaning.
-    pub fn confirm_leadership(&mut self, now: Time, token: H::WaitToken) {
-        self.await_barrier(now, Unconfirmed::Host(token));
-    }
-
-    /// Fails an append with a non-retriable error, once it is certain that no other broker has continued the log.
-    pub fn reject_if_still_leader(
-        &mut self,
-        now: Time,
-        ix: PartitionIx,
-        origin: Origin<H::AppendToken>,
-        error: AppendError,
-    ) {
-        match self
-            .table
-            .get(ix)
-            // The end of an import raises the leader epoch too.
-            .filter(|partition| partition.is_replicated || partition.is_importing())
-            .map(|partition| partition.leader_epoch)
-        {
-            Some(leader_epoch) => {
-                self.await_barrier(now, Unconfirmed::Rejection { ix, leader_epoch, origin, error })
-            }
-            None => self.out.respond(ix, origin, Err(error)),
-        }
-    }
-
-    fn await_barrier(&mut self, now: Time, unconfirmed: Unconfirmed<H>) {
-        if now.ms() < self.proposals.barrier_backoff_until_ms {
-            self.resolve(unconfirmed, false);
-        } else if let Some(next) = &mut self.proposals.next_barrier {
-            next.push(unconfirmed);
-        } else {
-            self.out.push(self.proposals.start_barrier(vec![unconfirmed]));
-        }
-    }
-
-    fn on_barrier(&mut self, now: Time, mut waiting: Vec<Unconfirmed<H>>, has_passed: bool) {
-        let mut next = self.proposals.next_barrier.take().expect("one barrier is in flight");
-        if !has_passed {
-            self.proposals.barrier_backoff_until_ms = now.ms() + BARRIER_BACKOFF_MS;
-            waiting.append(&mut next);
-        }
-        waiting.into_iter().for_each(|unconfirmed| self.resolve(unconfirmed, has_passed));
-        if !next.is_empty() {
-            self.out.push(self.proposals.start_barrier(next));
-        }
-    }
-
-    fn resolve(&mut self, unconfirmed: Unconfirmed<H>, has_passed: bool) {
-        let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        match unconfirmed {
-            Unconfirmed::Host(token) => {
-                self.out.push(Effect::Completed(token, has_passed.then_some(-1).ok_or(not_leader)))
-            }
-            Unconfirmed::Rejection { ix, leader_epoch, origin, error } => {
-                let is_leader =
-                    self.table.leader(ix).is_ok_and(|partition| partition.leader_epoch == leader_epoch);
-                // That coordinator is gone, and its successor reuses the append ids.
-                if !is_leader && matches!(origin, Origin::Coordinator(_)) {
-                    return;
-                }
-                self.out.respond(
-                    ix,
-                    origin,
-                    Err(if has_passed && is_leader { error } else { not_leader.into() }),
-                );
-            }
         }
     }
 }

@@ -2,9 +2,13 @@
 //!
 //! The log start of a tiered partition is in its pointer, and `archive::retention` advances it.
 
+use super::effect::Outbox;
+use super::logs::Logs;
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
-use super::{Effect, Host, LogEvent, Partition, ReplicaManager, SECOND_MS, Time, Until};
+use super::{
+    Effect, Host, LogEvent, Partition, PartitionTable, ReplicaManager, ReplicaView, SECOND_MS, Time, Until,
+};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::error::ErrorCode;
 use crate::partition::WalPosition;
@@ -98,7 +102,7 @@ impl<H: Host> ReplicaManager<H> {
             }
             Step::Advance if self.logs.store.is_paused(ix) => self.waits.insert_paused(ix, deletion),
             Step::Advance => {
-                let high_watermark = self.high_watermark(partition);
+                let high_watermark = self.view().high_watermark(partition);
                 let offset = if deletion.offset == -1 { high_watermark } else { deletion.offset };
                 if !(0..=high_watermark).contains(&offset) {
                     return self
@@ -108,7 +112,7 @@ impl<H: Host> ReplicaManager<H> {
                 let until_ms = deletion
                     .postponed_until_ms
                     .unwrap_or(now.ms() + POSTPONE_MS_MAX.min(deletion.timeout_ms / 2));
-                if offset > self.leased_from(now, partition) && now.ms() < until_ms {
+                if offset > self.view().leased_from(now, partition) && now.ms() < until_ms {
                     let deletion = Deletion { offset, postponed_until_ms: Some(until_ms), ..deletion };
                     return self.waits.insert_paused(ix, deletion);
                 }
@@ -130,13 +134,6 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// The first offset that a backup still needs.
-    fn leased_from(&self, now: Time, partition: &Partition) -> i64 {
-        let (store, ix) = (&self.logs.store, partition.ix);
-        let bounds = self.cleaner.leases.bounds(now.ms(), partition, self.is_read_only(store.volume_of(ix)));
-        bounds.uncopied.max(self.logs.log_start(partition))
-    }
-
     pub(super) fn resume_postponed_deletions(&mut self, now: Time) {
         for (ix, deletion) in self.waits.take_postponed() {
             self.continue_deletion(now, ix, deletion);
@@ -151,18 +148,7 @@ impl<H: Host> ReplicaManager<H> {
         if self.archive.retention.request_start(ix, offset, &self.metadata.image, &mut self.proposals) {
             return WalPosition::last(ix, &self.logs.store);
         }
-        self.advance_start_for(ix, offset, StartCause::Deletion)
-    }
-
-    fn advance_start_for(&mut self, ix: PartitionIx, offset: i64, cause: StartCause) -> WalPosition {
-        if offset <= self.logs.store.start_offset(ix) {
-            // Another request may have advanced it just now.
-            return WalPosition::last(ix, &self.logs.store);
-        }
-        let partition = self.table.get(ix).expect("the store has just used the handle");
-        assert!(offset <= self.high_watermark(partition), "only committed records are deleted");
-        self.out.push(Effect::Reschedule);
-        WalPosition::of(ix, self.logs.advance_start(partition, offset, cause), &self.logs.store)
+        advance_local_start(&self.table, &mut self.logs, &mut self.out, ix, offset, StartCause::Deletion)
     }
 
     /// Deletes segments by time and size, and expires idle producers.
@@ -179,17 +165,35 @@ impl<H: Host> ReplicaManager<H> {
             } else if store.start_offset(ix) == store.end_offset(ix) {
                 // The active segment may still hold deleted records. Rolling an empty segment does nothing.
                 store.roll(ix);
-            } else if let Some(start) = self.retained_start(now, partition) {
+            } else if !self.archive.retention.is_tiered(ix)
+                && let Some(start) = self.view().retained_start(now, partition)
+            {
                 starts.push((ix, partition.topic.clone(), partition.key.partition, start));
             }
         }
         for (ix, topic, partition, log_start_offset) in starts {
-            self.advance_start_for(ix, log_start_offset, StartCause::Retention);
+            advance_local_start(
+                &self.table,
+                &mut self.logs,
+                &mut self.out,
+                ix,
+                log_start_offset,
+                StartCause::Retention,
+            );
             self.out.push(Effect::Log(LogEvent::Retention { topic, partition, log_start_offset }));
         }
     }
+}
 
-    /// The log start offset after retention, if retention advances it.
+impl<H: Host> ReplicaView<'_, H> {
+    /// The first offset that a backup still needs.
+    fn leased_from(&self, now: Time, partition: &Partition) -> i64 {
+        let (store, ix) = (&self.logs.store, partition.ix);
+        let bounds = self.cleaner.leases.bounds(now.ms(), partition, self.is_read_only(store.volume_of(ix)));
+        bounds.uncopied.max(self.logs.log_start(partition))
+    }
+
+    /// The log start offset after retention, if retention advances it. The partition is not tiered.
     fn retained_start(&self, now: Time, partition: &Partition) -> Option<i64> {
         // A follower takes the log start offset from its leader.
         let is_follower = partition.is_replicated && !partition.is_leader;
@@ -198,7 +202,6 @@ impl<H: Host> ReplicaManager<H> {
             || is_follower
             || partition.has_coordinator()
             || partition.is_importing()
-            || self.archive.retention.is_tiered(partition.ix)
         {
             return None;
         }
@@ -208,6 +211,24 @@ impl<H: Host> ReplicaManager<H> {
         let start = retained_from(&segments, before, config.retention_bytes, limit)?;
         (start > self.logs.store.start_offset(partition.ix)).then_some(start)
     }
+}
+
+fn advance_local_start<H: Host>(
+    table: &PartitionTable,
+    logs: &mut Logs<H::Buffer>,
+    out: &mut Outbox<H>,
+    ix: PartitionIx,
+    offset: i64,
+    cause: StartCause,
+) -> WalPosition {
+    if offset <= logs.store.start_offset(ix) {
+        // Another request may have advanced it just now.
+        return WalPosition::last(ix, &logs.store);
+    }
+    let partition = table.get(ix).expect("the store has just used the handle");
+    assert!(offset <= logs.offset(partition, Until::HighWatermark), "only committed records are deleted");
+    out.push(Effect::Reschedule);
+    WalPosition::of(ix, logs.advance_start(partition, offset, cause), &logs.store)
 }
 
 /// The timestamp below which records have expired.

@@ -5,16 +5,15 @@ use super::retention::reuse_policy;
 use super::table::log_settings;
 use super::{
     CoordinatorEvent, Effect, Host, LogEvent, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView,
-    Until, logs,
+    Until, image_work,
 };
-use super::{image_work, shard_moves};
 use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_9;
 use crate::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
 use crate::partition::{Lane, Leader, Role};
 use crate::topics::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::{PartitionIx, VolumeIx};
+use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -22,14 +21,9 @@ impl<H: Host> ReplicaManager<H> {
     /// Applies a newer image at once.
     pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) {
         self.begin_image(now, &ImageChange::between(self.image(), image));
-        while self.is_applying_image() {
-            image_work::step(self, now);
+        while self.view().is_applying_image() {
+            self.continue_image(now);
         }
-    }
-
-    /// Whether some partitions still act on an older image.
-    pub fn is_applying_image(&self) -> bool {
-        !self.metadata.work.jobs.is_empty()
     }
 
     /// Applies a newer image, except for what [`image_work`] leaves to later steps.
@@ -43,12 +37,13 @@ impl<H: Host> ReplicaManager<H> {
         let config_changed =
             delta.cluster_settings || delta.broker_settings.contains(&self.metadata.identity.node_id);
         if config_changed || before.offset().is_none() {
-            self.reload_config();
+            self.image_context().reload_config();
+            self.cleaner.configure(self.metadata.cleaner_config());
         }
         for topic in &delta.deleted {
             self.close_topic(now, topic);
         }
-        shard_moves::on_image(self, change);
+        self.shard_moves().on_image(change);
         if self.metadata.has_assignments() {
             self.apply_assignments(now, &before, delta);
         }
@@ -81,7 +76,7 @@ impl<H: Host> ReplicaManager<H> {
             image.topics().for_each(|topic| self.configure_topic(now, topic));
         }
         self.metadata.work.queue(change, config_changed, &self.table);
-        image_work::step(self, now);
+        self.continue_image(now);
         for key in Archives::changed(&before, image) {
             self.update_archive(now, &before, &key);
         }
@@ -91,7 +86,35 @@ impl<H: Host> ReplicaManager<H> {
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
         }
-        image_work::reschedule(self);
+        self.image_context().reschedule();
+    }
+
+    /// Does one step of [`image_work`], if any is left.
+    pub(crate) fn continue_image(&mut self, now: Time) {
+        let mut step = image_work::Step::new(&self.host);
+        while let Some(ix) = step.next_replica(&mut self.image_context()) {
+            self.update_role(now, ix);
+        }
+        self.image_context().reschedule();
+    }
+
+    fn image_context(&mut self) -> image_work::Context<'_, H> {
+        let ReplicaManager { host, metadata, table, logs, out, .. } = self;
+        image_work::Context { host, metadata, table, logs, out }
+    }
+
+    /// Continues the moves between shards, and opens the replicas that have arrived. Returns whether any has advanced.
+    pub(super) fn advance_shard_moves(&mut self, now: Time) -> bool {
+        let any = self.shard_moves().advance();
+        if any && !self.table.opening.is_empty() {
+            self.open_pending(now);
+            if self.metadata.has_assignments() {
+                self.metadata.discard_copies(&mut self.logs.store, &[]);
+                self.with_moves(now, Moves::start_next);
+            }
+            self.image_context().reschedule();
+        }
+        any
     }
 
     /// A partition's archive id or pointer has changed.
@@ -99,7 +122,7 @@ impl<H: Host> ReplicaManager<H> {
         let Ok(partition) = self.table.find(key) else { return };
         let ix = partition.ix;
         // A former leader must not act on its successor's pointer.
-        if self.is_applying_image()
+        if self.view().is_applying_image()
             || before.archives().pointer(key).is_some_and(|pointer| pointer.is_unconfirmed)
         {
             return self.update_role(now, ix);
@@ -137,30 +160,12 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// The shard of this broker that owns a partition. For a partition that the current image lacks it is some shard, which
-    /// will not find the partition.
-    pub fn shard_of(&self, key: &PartitionKey) -> usize {
-        self.metadata.identity.map.owner(&self.metadata.image, key)
-    }
-
-    /// The log start offset that clients see. The local log of a tiered partition may start later.
-    pub fn log_start(&self, partition: &Partition) -> i64 {
-        self.logs.log_start(partition)
-    }
-
-    fn reload_config(&mut self) {
-        self.metadata.reload_config();
-        self.cleaner.configure(self.metadata.cleaner_config());
-        self.logs.replication.configure(self.host.tune_replication(logs::settings(&self.metadata.config)));
-        self.logs.replication.set_throttle_rates(self.metadata.throttle_rates());
-    }
-
     /// Locates a topic's partitions, and opens those of this shard. A partition stays open until its topic is deleted, or
     /// it is assigned to another shard, or to another directory without a move.
     fn open_topic(&mut self, now: Time, topic: &Topic) -> Rc<TopicView> {
         let config = self.metadata.shared_topic_config(topic.id);
         let compaction = self.metadata.compaction_config(&config);
-        let me = self.address();
+        let me = self.view().address();
         let mut view = match self.table.topic(topic.id) {
             Some(known) => TopicView::clone(known),
             None => TopicView {
@@ -175,7 +180,7 @@ impl<H: Host> ReplicaManager<H> {
         for (index, record) in topic.partitions.iter().enumerate() {
             let partition = i32::try_from(index).expect("partitions of a topic are bounded");
             let key = PartitionKey { topic: topic.id, partition };
-            let shard = self.shard_of(&key);
+            let shard = self.view().shard_of(&key);
             let is_replica = record.replicas.contains(&me.node);
             if let Place::Local(ix) = view.places[index] {
                 let is_kept = !self.metadata.is_misplaced(&key, self.logs.store.volume_of(ix));
@@ -184,7 +189,7 @@ impl<H: Host> ReplicaManager<H> {
                     continue;
                 }
                 if shard != me.shard {
-                    self.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                    self.pending().fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                     self.table.shard_moves.hold(key);
                 }
                 self.close(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER, is_kept);
@@ -196,7 +201,8 @@ impl<H: Host> ReplicaManager<H> {
                 view.places[index] = Place::Arriving;
                 continue;
             }
-            let volume = if shard == me.shard { volume_to_open(self, &key, is_replica) } else { None };
+            let volume =
+                if shard == me.shard { self.image_context().volume_to_open(&key, is_replica) } else { None };
             view.places[index] = match volume {
                 Some(volume) => {
                     let ix = self
@@ -235,9 +241,9 @@ impl<H: Host> ReplicaManager<H> {
         }
         self.fail_verifications(now, ix, error);
         let partition = self.table.remove(ix);
-        self.fail_waits(ix, error);
-        self.fail_queue_of_deleted(now, &partition, error);
-        self.wake_polls(ix);
+        self.pending().fail_waits(ix, error);
+        self.pending().fail_queue_of_deleted(now, &partition, error);
+        self.pending().wake_polls(ix);
         self.waits.remove(ix);
         self.logs.close(&partition, is_kept);
         self.with_archive(now, |archive, cx| archive.on_partition(cx, ix));
@@ -248,7 +254,7 @@ impl<H: Host> ReplicaManager<H> {
         let config = self.metadata.shared_topic_config(topic.id);
         view.cleanup_policy.set(config.cleanup_policy);
         for ix in view.local() {
-            image_work::configure(self, ix, &config);
+            self.image_context().configure(ix, &config);
             // Min ISR, durability and throttles are part of the role.
             self.update_role(now, ix);
         }
@@ -320,8 +326,8 @@ impl<H: Host> ReplicaManager<H> {
             // Requests survive into the very next epoch; in a later one another broker may have led in between. A
             // coordinator's appends never survive, because its successor would not know about them.
             if !is_leader || leader_epoch > previous_epoch + 1 || has_coordinator {
-                self.fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-                self.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.pending().fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.pending().fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         }
         if !is_leader {
@@ -332,34 +338,16 @@ impl<H: Host> ReplicaManager<H> {
             );
         }
         if has_changed {
-            self.wake_polls(ix);
+            self.pending().wake_polls(ix);
         }
         if has_changed && is_leader && has_coordinator {
             self.out.notify_coordinator(ix, CoordinatorEvent::Elected);
         }
         if is_under_min_isr {
-            self.fail_unreplicated(ix, ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+            self.pending().fail_unreplicated(ix, ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
         }
         if is_under_min_isr && has_coordinator {
             self.out.notify_coordinator(ix, CoordinatorEvent::UnderMinIsr);
         }
     }
-}
-
-/// The volume in which a partition of this shard is opened now, if any.
-fn volume_to_open<H: Host>(
-    manager: &mut ReplicaManager<H>,
-    key: &PartitionKey,
-    is_replica: bool,
-) -> Option<VolumeIx> {
-    if !manager.metadata.has_assignments() {
-        // A replica that was moved away while the broker was down is opened too, so that its log is deleted.
-        return (is_replica || manager.logs.store.holds(key)).then_some(VolumeIx::FIRST);
-    }
-    let volume = manager.metadata.assigned_volume(key)?;
-    if !manager.logs.store.volume(volume).can_open(key) {
-        manager.table.opening.insert(key.topic);
-        return None;
-    }
-    Some(volume)
 }

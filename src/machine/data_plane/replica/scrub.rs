@@ -11,7 +11,7 @@ mod tests;
 pub(super) use job::READ_BYTES;
 pub use job::{ScrubJob, ScrubOutput};
 
-use super::{Host, Partition, ReplicaManager, Time};
+use super::{Damage, Host, Partition, ReplicaView, Time};
 use crate::cold::ColdSort;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
@@ -143,7 +143,7 @@ impl Scrubber {
     }
 
     /// Makes all replicas due now, unless an earlier request is still in progress.
-    pub fn request<H: Host>(&mut self, now: Time, replicas: &ReplicaManager<H>) {
+    pub fn request<H: Host>(&mut self, now: Time, replicas: ReplicaView<'_, H>) {
         if self.requested().is_some() {
             return;
         }
@@ -164,16 +164,16 @@ impl Scrubber {
         self.report.as_mut().filter(|report| report.pending_replicas > 0)
     }
 
-    pub fn stats<H: Host>(&self, now: Time, replicas: &ReplicaManager<H>) -> ScrubStats {
+    pub fn stats<H: Host>(&self, now: Time, replicas: ReplicaView<'_, H>) -> ScrubStats {
         let lag_ms = self.tasks.front().map_or(0, |task| wall_ms(now).saturating_sub(task.due_ms));
         ScrubStats {
             lag_ms,
-            corrupt_replicas: replicas.logs.corrupt_count(&replicas.table) as u64,
+            corrupt_replicas: replicas.logs.corrupt_count(replicas.table) as u64,
             ..self.stats
         }
     }
 
-    pub fn next_job<H: Host>(&mut self, now: Time, replicas: &ReplicaManager<H>) -> Option<ScrubJob> {
+    pub fn next_job<H: Host>(&mut self, now: Time, replicas: ReplicaView<'_, H>) -> Option<ScrubJob> {
         if self.is_running {
             return None;
         }
@@ -205,7 +205,7 @@ impl Scrubber {
         None
     }
 
-    fn scan<H: Host>(&mut self, now_ms: u64, replicas: &ReplicaManager<H>) {
+    fn scan<H: Host>(&mut self, now_ms: u64, replicas: ReplicaView<'_, H>) {
         let (period_ms, scanned_ms) =
             (replicas.config().scrub_interval_ms, *self.scanned_ms.get_or_insert(now_ms));
         let mut scan = self.scan.take().unwrap_or(Scan { began_ms: now_ms, last: None, tasks: Vec::new() });
@@ -236,15 +236,11 @@ impl Scrubber {
     }
 
     /// Starts the repair if the job has found damage. Returns what the host should log.
-    pub fn on_job<H: Host>(
-        &mut self,
-        replicas: &mut ReplicaManager<H>,
-        output: ScrubOutput,
-    ) -> Option<Finding> {
+    pub fn on_job<H: Host>(&mut self, mut damage: Damage<'_, H>, output: ScrubOutput) -> Option<Finding> {
         let ScrubOutput { job, end, result } = output;
         assert!(std::mem::take(&mut self.is_running), "a job has one output");
         let task = self.tasks.front_mut().filter(|task| (task.ix, task.offset) == (job.ix, job.offset))?;
-        let partition = replicas.table.get(job.ix).filter(|_| job.is_current(replicas.store()))?;
+        let partition = damage.table.get(job.ix).filter(|_| job.is_current(&damage.logs.store))?;
         let bytes = result.as_ref().map_or(0, |records| records.len() as u64);
         let earlier_damage_end = if result.is_err() { task.damage_end.replace(end) } else { None };
         let counted_bytes = bytes.min(task.bytes_left);
@@ -256,7 +252,7 @@ impl Scrubber {
         }
 
         let error = result.err()?;
-        let record = replicas.image().partition(partition.key.topic, partition.key.partition);
+        let record = damage.metadata.image.partition(partition.key.topic, partition.key.partition);
         let finding = Finding {
             topic: partition.topic.to_string(),
             partition: partition.key.partition,
@@ -266,7 +262,7 @@ impl Scrubber {
             repairing: is_damage(&error) && record.is_some_and(|record| record.replicas.len() > 1),
         };
         if is_damage(&error) {
-            replicas.on_corrupt_records(job.ix, job.offset);
+            damage.on_corrupt_records(job.ix, job.offset);
         }
         let (is_first, is_adjacent) = (earlier_damage_end.is_none(), earlier_damage_end == Some(job.offset));
         self.stats.failures += u64::from(is_first);
@@ -282,7 +278,7 @@ fn wall_ms(now: Time) -> u64 {
     u64::try_from(now.wall_ms).unwrap_or(0)
 }
 
-fn task<H: Host>(replicas: &ReplicaManager<H>, partition: &Partition, due_ms: u64) -> Task {
+fn task<H: Host>(replicas: ReplicaView<'_, H>, partition: &Partition, due_ms: u64) -> Task {
     let (store, ix) = (replicas.store(), partition.ix);
     Task { due_ms, ix, offset: 0, end: store.end_offset(ix), bytes_left: store.bytes(ix), damage_end: None }
 }

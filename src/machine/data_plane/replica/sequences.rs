@@ -15,7 +15,7 @@ pub(super) struct Sequences<'a, H: Host> {
 
 impl<H: Host> Sequences<'_, H> {
     /// Checks the sequence numbers of an idempotent producer. A log accepts any first batch of a producer that it does
-    /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](super::ReplicaManager::expect_retry)).
+    /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](super::ReplicaView::expect_retry)).
     pub fn check(&self, now: Time, partition: &Partition, info: &BatchInfo, bumps_epoch: bool) -> Verdict {
         if !info.has_producer_id() || info.base_sequence < 0 {
             return Verdict::Append;

@@ -9,12 +9,13 @@
 //! begun always completes. If the key has changed again by then, the target passes the logs on; if the topic is gone, it
 //! deletes them.
 
-use super::moves::Moves;
-use super::{Effect, Host, LogEvent, ReplicaManager, Time, image_work};
+use super::effect::Outbox;
+use super::metadata::Metadata;
+use super::{Effect, Host, LogEvent, PartitionTable};
 use crate::metadata::ImageChange;
 use crate::metadata::sharding::mutant::{self, Mutant};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::{ClosedLog, MovingLogs};
+use ringlog_storage::store::{ClosedLog, MovingLogs, Store};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -75,120 +76,121 @@ impl ShardMoves {
 }
 
 /// The moves that a shard takes part in.
-pub fn stages<H: Host>(manager: &ReplicaManager<H>) -> &BTreeMap<PartitionKey, Stage> {
-    &manager.table.shard_moves.stages
+pub fn stages(table: &PartitionTable) -> &BTreeMap<PartitionKey, Stage> {
+    &table.shard_moves.stages
 }
 
-/// Starts the moves of partitions that are not open here: those that are offline, and those whose key has changed since recovery.
-pub(super) fn on_image<H: Host>(manager: &mut ReplicaManager<H>, change: &ImageChange) {
-    let deleted = change.delta.deleted.iter().map(|topic| topic.id).collect();
-    for topic in std::mem::replace(&mut manager.table.shard_moves.deleted, deleted) {
-        manager.host.with_holders(|holders| holders.remove_topic(topic));
-    }
-    let (store, me) = (&manager.logs.store, manager.metadata.identity.shard);
-    let moved = change.moved.iter().flat_map(|(&topic, indexes)| {
-        indexes.iter().map(move |&partition| PartitionKey { topic, partition })
-    });
-    for key in moved.chain(store.volumes().flat_map(|volume| store.volume(volume).unopened())) {
-        if manager.shard_of(&key) != me
-            && change.after.partition(key.topic, key.partition).is_some()
-            && manager.table.find(&key).is_err()
-            && manager.host.with_holders(|holders| holders.get(&key)) == Some(me)
-        {
-            manager.table.shard_moves.hold(key);
-        }
-    }
+/// The part of the manager that the moves use.
+pub struct Context<'a, H: Host> {
+    pub(super) host: &'a H,
+    pub(super) metadata: &'a Metadata,
+    pub(super) table: &'a mut PartitionTable,
+    pub(super) store: &'a mut Store<H::Buffer>,
+    pub(super) out: &'a mut Outbox<H>,
 }
 
-/// An [`Effect::ShardMove`] has arrived.
-pub fn on_message<H: Host>(manager: &mut ReplicaManager<H>, Message { key, from, body }: Message) {
-    let (stages, mut logs) =
-        (&mut manager.table.shard_moves.stages, MovingLogs::of(&mut manager.logs.store, key));
-    let next = match (body, stages.get(&key)) {
-        (Body::Offer(offered), None) => {
-            logs.receive(offered);
-            Stage::Receiving { source: from }
+impl<H: Host> Context<'_, H> {
+    /// Starts the moves of partitions that are not open here: those that are offline, and those whose key has changed since recovery.
+    pub(super) fn on_image(&mut self, change: &ImageChange) {
+        let deleted = change.delta.deleted.iter().map(|topic| topic.id).collect();
+        for topic in std::mem::replace(&mut self.table.shard_moves.deleted, deleted) {
+            self.host.with_holders(|holders| holders.remove_topic(topic));
         }
-        (Body::Received, Some(Stage::Offered)) => {
-            logs.forget();
-            Stage::Forgetting { target: from }
-        }
-        _ if mutant::on(Mutant::OpensBeforeRelease) => return,
-        (Body::Released(image_offset), Some(Stage::Received)) => Stage::Released { image_offset },
-        (_, stage) => unreachable!("{key}: an unexpected message from shard {from} in {stage:?}"),
-    };
-    stages.insert(key, next);
-}
-
-/// Takes the steps that the store is ready for. Returns whether there were any.
-pub(super) fn advance<H: Host>(manager: &mut ReplicaManager<H>, now: Time) -> bool {
-    let mut any = false;
-    for (key, stage) in manager.table.shard_moves.stages.clone() {
-        let next = next_stage(manager, key, stage);
-        any |= next != Some(stage);
-        match next {
-            Some(next) => manager.table.shard_moves.stages.insert(key, next),
-            None => manager.table.shard_moves.stages.remove(&key),
-        };
-    }
-    if any && !manager.table.opening.is_empty() {
-        manager.open_pending(now);
-        if manager.metadata.has_assignments() {
-            manager.metadata.discard_copies(&mut manager.logs.store, &[]);
-            manager.with_moves(now, Moves::start_next);
-        }
-        image_work::reschedule(manager);
-    }
-    any
-}
-
-/// Returns `None` once this shard's part is done.
-fn next_stage<H: Host>(manager: &mut ReplicaManager<H>, key: PartitionKey, stage: Stage) -> Option<Stage> {
-    let owner = manager.shard_of(&key);
-    let ReplicaManager { host, metadata, table, logs, out, .. } = manager;
-    let (image, me, mut logs) =
-        (&metadata.image, metadata.identity.shard, MovingLogs::of(&mut logs.store, key));
-    let message = |to, body| Effect::ShardMove(to, Box::new(Message { key, from: me, body }));
-    match stage {
-        _ if logs.is_busy() => Some(stage),
-        Stage::Held if image.topic(key.topic).is_none() => {
-            logs.discard();
-            None
-        }
-        Stage::Held if owner == me => {
-            table.opening.insert(key.topic);
-            None
-        }
-        Stage::Held => {
-            let Some(offered) = logs.offer() else { return Some(stage) };
-            host.with_holders(|holders| holders.set(&key, None));
-            out.push(message(owner, Body::Offer(offered)));
-            Some(Stage::Offered)
-        }
-        Stage::Receiving { source } => {
-            out.push(message(source, Body::Received));
-            Some(if mutant::on(Mutant::OpensBeforeRelease) {
-                Stage::Released { image_offset: None }
-            } else {
-                Stage::Received
-            })
-        }
-        Stage::Forgetting { target } => {
-            out.push(message(target, Body::Released(image.offset())));
-            if let Some(topic) = table.topic(key.topic) {
-                out.push(Effect::Log(LogEvent::ShardMove {
-                    topic: topic.name.clone(),
-                    partition: key.partition,
-                    target,
-                }));
+        let (store, me) = (&*self.store, self.metadata.identity.shard);
+        let moved = change.moved.iter().flat_map(|(&topic, indexes)| {
+            indexes.iter().map(move |&partition| PartitionKey { topic, partition })
+        });
+        for key in moved.chain(store.volumes().flat_map(|volume| store.volume(volume).unopened())) {
+            if self.metadata.shard_of(&key) != me
+                && change.after.partition(key.topic, key.partition).is_some()
+                && self.table.find(&key).is_err()
+                && self.host.with_holders(|holders| holders.get(&key)) == Some(me)
+            {
+                self.table.shard_moves.hold(key);
             }
-            None
         }
-        Stage::Released { image_offset } if image.offset() >= image_offset => {
-            logs.admit();
-            host.with_holders(|holders| holders.set(&key, Some(me)));
-            Some(Stage::Held)
+    }
+
+    /// An [`Effect::ShardMove`] has arrived.
+    pub fn on_message(&mut self, Message { key, from, body }: Message) {
+        let (stages, mut logs) = (&mut self.table.shard_moves.stages, MovingLogs::of(self.store, key));
+        let next = match (body, stages.get(&key)) {
+            (Body::Offer(offered), None) => {
+                logs.receive(offered);
+                Stage::Receiving { source: from }
+            }
+            (Body::Received, Some(Stage::Offered)) => {
+                logs.forget();
+                Stage::Forgetting { target: from }
+            }
+            _ if mutant::on(Mutant::OpensBeforeRelease) => return,
+            (Body::Released(image_offset), Some(Stage::Received)) => Stage::Released { image_offset },
+            (_, stage) => unreachable!("{key}: an unexpected message from shard {from} in {stage:?}"),
+        };
+        stages.insert(key, next);
+    }
+
+    /// Takes the steps that the store is ready for. Returns whether there were any.
+    pub(super) fn advance(&mut self) -> bool {
+        let mut any = false;
+        for (key, stage) in self.table.shard_moves.stages.clone() {
+            let next = self.next_stage(key, stage);
+            any |= next != Some(stage);
+            match next {
+                Some(next) => self.table.shard_moves.stages.insert(key, next),
+                None => self.table.shard_moves.stages.remove(&key),
+            };
         }
-        Stage::Offered | Stage::Received | Stage::Released { .. } => Some(stage),
+        any
+    }
+
+    /// Returns `None` once this shard's part is done.
+    fn next_stage(&mut self, key: PartitionKey, stage: Stage) -> Option<Stage> {
+        let owner = self.metadata.shard_of(&key);
+        let Context { host, metadata, table, store, out } = self;
+        let (image, me, mut logs) = (&metadata.image, metadata.identity.shard, MovingLogs::of(store, key));
+        let message = |to, body| Effect::ShardMove(to, Box::new(Message { key, from: me, body }));
+        match stage {
+            _ if logs.is_busy() => Some(stage),
+            Stage::Held if image.topic(key.topic).is_none() => {
+                logs.discard();
+                None
+            }
+            Stage::Held if owner == me => {
+                table.opening.insert(key.topic);
+                None
+            }
+            Stage::Held => {
+                let Some(offered) = logs.offer() else { return Some(stage) };
+                host.with_holders(|holders| holders.set(&key, None));
+                out.push(message(owner, Body::Offer(offered)));
+                Some(Stage::Offered)
+            }
+            Stage::Receiving { source } => {
+                out.push(message(source, Body::Received));
+                Some(if mutant::on(Mutant::OpensBeforeRelease) {
+                    Stage::Released { image_offset: None }
+                } else {
+                    Stage::Received
+                })
+            }
+            Stage::Forgetting { target } => {
+                out.push(message(target, Body::Released(image.offset())));
+                if let Some(topic) = table.topic(key.topic) {
+                    out.push(Effect::Log(LogEvent::ShardMove {
+                        topic: topic.name.clone(),
+                        partition: key.partition,
+                        target,
+                    }));
+                }
+                None
+            }
+            Stage::Released { image_offset } if image.offset() >= image_offset => {
+                logs.admit();
+                host.with_holders(|holders| holders.set(&key, Some(me)));
+                Some(Stage::Held)
+            }
+            Stage::Offered | Stage::Received | Stage::Released { .. } => Some(stage),
+        }
     }
 }

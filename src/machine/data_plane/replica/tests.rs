@@ -55,7 +55,7 @@ fn replicate(broker: &mut Broker, key: PartitionKey, offset: i64, log_start: i64
     let (leader, FetchFrom { slot, leader_epoch, .. }) = last_fetch(broker, key);
     let (head, records) =
         (Head { slot, mark: Mark { high_watermark: offset, log_start } }, keyed(offset, leader_epoch));
-    broker.manager.on_leader_records(broker.now, leader, head, &records);
+    broker.manager.peers().on_leader_records(broker.now, leader, head, &records);
     broker.settle();
     records.len() as u64
 }
@@ -151,12 +151,13 @@ fn a_paused_follower_fetches_again_what_it_could_not_apply() {
         let (leader, FetchFrom { slot, .. }) = last_fetch(&broker, key);
         match case {
             "records" => _ = replicate(&mut broker, key, 2, 0),
-            "log start" => broker.manager.on_leader_message(
+            "log start" => broker.manager.peers().on_leader_message(
                 leader,
                 &Tell::Marks(vec![(slot, Mark { high_watermark: 2, log_start: 1 })]),
             ),
             _ => broker
                 .manager
+                .peers()
                 .on_leader_message(leader, &Tell::Parted { slot, epoch: 0, end: 1, log: (0, 5) }),
         }
         broker.cluster.run(&end_move);
@@ -288,10 +289,10 @@ fn compaction_stops_for_a_move_and_resumes_after_it() {
         broker.reach = Reach::Nothing;
         broker.request_move(key, B);
         broker.run_for(20_000);
-        assert_eq!(broker.manager.cleaner().totals().passes, 0);
+        assert_eq!(broker.manager.view().cleaner().totals().passes, 0);
         broker.reach = Reach::All;
         broker.request_move(key, outcome);
-        broker.run_until(|broker| broker.manager.cleaner().totals().passes == 1);
+        broker.run_until(|broker| broker.manager.view().cleaner().totals().passes == 1);
         assert_eq!(broker.copies(key), [outcome]);
     }
 }
@@ -321,7 +322,7 @@ fn a_marker_that_is_resent_while_it_replicates_is_appended_once() {
     use crate::transaction::{Outcome, Producer};
     let (mut broker, key) = leader(&[1, 2]);
     let (from, leader_epoch) =
-        (broker.manager.address(), broker.manager.table.find(&key).unwrap().leader_epoch);
+        (broker.manager.view().address(), broker.manager.table.find(&key).unwrap().leader_epoch);
     let (producer, stamp) = (Producer { id: 1, epoch: 0 }, Stamp { coordinator_epoch: 0, append: 1 });
     let marker = Marker {
         from,

@@ -7,7 +7,7 @@ use crate::error::ErrorCode;
 use crate::fetch_session::FetchParams;
 use crate::metadata::ApiError;
 use crate::replica::{
-    Consumer, FetchBudget, Host, Partition, PartitionFetch, PartitionRead, ReplicaManager, Time,
+    Consumer, FetchBudget, Host, Partition, PartitionFetch, PartitionRead, ReplicaManager, ReplicaView, Time,
 };
 use ringlog_storage::disk::Disk;
 use ringlog_storage::reader::{ScanRead, ScanWindow};
@@ -97,15 +97,15 @@ impl Scan {
     }
 
     /// Gets the next round's records if they are archived. While they are being loaded, it returns the high watermark
-    /// for [`ReplicaManager::await_records`], and is then called again.
+    /// for [`await_records`](crate::replica::PendingRequests::await_records), and is then called again.
     pub fn read_archive<H: Host>(
         &mut self,
         now: Time,
         replicas: &mut ReplicaManager<H>,
         status: Status,
     ) -> Option<i64> {
-        let partition = self.partition(replicas)?;
-        self.push_gap(replicas.log_start(partition), GapCause::Deleted, "");
+        let partition = self.partition(replicas.view())?;
+        self.push_gap(replicas.view().log_start(partition), GapCause::Deleted, "");
         let end = replicas.store().start_offset(partition.ix).min(self.request.offsets.end);
         if self.cursor >= end || self.is_over(status) || self.examiner().findings.is_closed {
             return None;
@@ -119,7 +119,7 @@ impl Scan {
         let fetch = PartitionFetch { index: 0, key: self.request.key(), params };
         let consumer = Consumer { read_committed: self.request.read_committed, ..Consumer::default() };
         let budget = FetchBudget::new(self.read_bytes());
-        let mut read = replicas.read(&fetch, &consumer, budget);
+        let mut read = replicas.view().read(&fetch, &consumer, budget);
         if read.is_loading() {
             replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
         }
@@ -135,7 +135,7 @@ impl Scan {
     /// `is_disk_busy` says whether commits are being written.
     pub fn next_round<H: Host>(
         &mut self,
-        replicas: &ReplicaManager<H>,
+        replicas: ReplicaView<'_, H>,
         status: Status,
         is_disk_busy: bool,
     ) -> Option<Round> {
@@ -157,7 +157,7 @@ impl Scan {
         (read.is_some() || examiner.is_some()).then_some(Round { read, examiner })
     }
 
-    pub fn complete<H: Host>(&mut self, replicas: &ReplicaManager<H>, round: Round) {
+    pub fn complete<H: Host>(&mut self, replicas: ReplicaView<'_, H>, round: Round) {
         self.examiner = self.examiner.take().or(round.examiner);
         let Some(read) = round.read else { return };
         self.buffers.windows[0] = mem::replace(&mut self.buffers.windows[1], Arc::clone(&read.window));
@@ -174,7 +174,7 @@ impl Scan {
         }
     }
 
-    pub fn take_response<H: Host>(&mut self, replicas: &ReplicaManager<H>) -> Result<Response, ApiError> {
+    pub fn take_response<H: Host>(&mut self, replicas: ReplicaView<'_, H>) -> Result<Response, ApiError> {
         let partition =
             self.partition(replicas).ok_or_else(|| self.error.clone().expect("the scan has failed"))?;
         let mut response = mem::take(&mut self.examiner().findings.response);
@@ -214,7 +214,7 @@ impl Scan {
     }
 
     /// `None` once the scan has failed. It fails with a new leader epoch, in which the log may have been truncated.
-    fn partition<'a, H: Host>(&mut self, replicas: &'a ReplicaManager<H>) -> Option<&'a Partition> {
+    fn partition<'a, H: Host>(&mut self, replicas: ReplicaView<'a, H>) -> Option<&'a Partition> {
         if self.error.is_some() {
             return None;
         }
@@ -234,7 +234,7 @@ impl Scan {
         found.map_err(|code| self.error = Some(ApiError::bare(code))).ok()
     }
 
-    fn has_diverged<H: Host>(&self, replicas: &ReplicaManager<H>, partition: &Partition) -> bool {
+    fn has_diverged<H: Host>(&self, replicas: ReplicaView<'_, H>, partition: &Partition) -> bool {
         let last_epoch = self.request.last_epoch;
         // The epochs of deleted records are forgotten.
         last_epoch >= 0
@@ -258,7 +258,7 @@ impl Scan {
     }
 
     /// Passes over the offsets that need no read, and plans the read of the next ones.
-    fn plan<H: Host>(&mut self, replicas: &ReplicaManager<H>, partition: &Partition) -> Option<Box<Read>> {
+    fn plan<H: Host>(&mut self, replicas: ReplicaView<'_, H>, partition: &Partition) -> Option<Box<Read>> {
         let (store, ix) = (replicas.store(), partition.ix);
         let (read_committed, since_ms) = (self.request.read_committed, self.request.conditions.since_ms);
         let readable = if read_committed {

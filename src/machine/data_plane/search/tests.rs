@@ -60,13 +60,13 @@ impl Lab {
         let matcher = Arc::new(Matcher::new(&self.request.conditions).unwrap());
         let mut scan = Scan::new(self.request.clone(), Some(matcher), None, self.limits, Buffers::default());
         let (segments, disk) = (Segments::new(4), self.broker.drives[0]);
-        while let Some(mut round) = scan.next_round(&self.broker.manager, self.status, false) {
+        while let Some(mut round) = scan.next_round(self.broker.manager.view(), self.status, false) {
             between(&mut self.broker);
             round.read.iter_mut().for_each(|read| read.run(&segments, &disk));
             round.examiner.iter_mut().for_each(|examiner| examiner.run(&disk, &mut || self.status));
-            scan.complete(&self.broker.manager, round);
+            scan.complete(self.broker.manager.view(), round);
         }
-        let response = scan.take_response(&self.broker.manager);
+        let response = scan.take_response(self.broker.manager.view());
         scan.close(&disk, &mut || self.status);
         response.map_err(|error| error.code)
     }

@@ -1,17 +1,19 @@
 //! Reads the status of tiered partitions from a shard's replicas.
 
+use super::Uploads;
 use crate::archive::status::{LeaderStatus, Summary};
-use crate::replica::{Host, Partition, ReplicaManager, Time};
+use crate::replica::{Host, Partition, ReplicaView, Time};
 use ringlog_storage::store::PartitionIx;
 
 impl LeaderStatus {
     /// `None` unless the partition is tiered and this broker leads it.
     pub fn of<H: Host>(
-        replicas: &ReplicaManager<H>,
+        replicas: ReplicaView<'_, H>,
+        uploads: &Uploads,
         partition: &Partition,
         now: Time,
     ) -> Option<LeaderStatus> {
-        let (uploads, store) = (replicas.uploads().status(partition.ix, now)?, replicas.store());
+        let (uploads, store) = (uploads.status(partition.ix, now)?, replicas.store());
         let archive_end =
             replicas.image().archives().pointer(&partition.key).map_or(0, |pointer| pointer.end);
         Some(LeaderStatus {
@@ -26,9 +28,16 @@ impl LeaderStatus {
 
 impl Summary {
     /// Adds a partition, if it is tiered and this broker leads it.
-    pub fn add<H: Host>(&mut self, replicas: &ReplicaManager<H>, ix: PartitionIx, now: Time) {
+    pub fn add<H: Host>(
+        &mut self,
+        replicas: ReplicaView<'_, H>,
+        uploads: &Uploads,
+        ix: PartitionIx,
+        now: Time,
+    ) {
         let Some(partition) = replicas.table().get(ix) else { return };
-        let Some(LeaderStatus { lag_bytes, lag_ms, error, .. }) = LeaderStatus::of(replicas, partition, now)
+        let Some(LeaderStatus { lag_bytes, lag_ms, error, .. }) =
+            LeaderStatus::of(replicas, uploads, partition, now)
         else {
             return;
         };

@@ -55,7 +55,7 @@ impl Planner {
     pub fn plan(&self, shard: &Shard, part: &PartitionFetch, budget: FetchBudget) -> PartitionRead {
         let consumer = &self.consumer;
         shard.counters().fetch_partition_reads.increment();
-        let mut read = shard.replicas().read(part, consumer, budget);
+        let mut read = shard.replicas().view().read(part, consumer, budget);
         if read.is_loading() {
             shard.input().replicas.read_archive(shard.timing.read_time(), part, consumer, budget, &mut read);
         }

@@ -64,7 +64,11 @@ pub(super) async fn describe(
 fn leaders(shard: &Shard, keys: impl Iterator<Item = PartitionKey>) -> Vec<(i32, LeaderStatus)> {
     let (replicas, now) = (shard.replicas(), shard.timing.read_time());
     let partitions = keys.filter_map(|key| replicas.table().find(&key).ok());
-    partitions.filter_map(|it| Some((it.key.partition, LeaderStatus::of(&replicas, it, now)?))).collect()
+    partitions
+        .filter_map(|it| {
+            Some((it.key.partition, LeaderStatus::of(replicas.view(), replicas.uploads(), it, now)?))
+        })
+        .collect()
 }
 
 /// The totals of the tiered partitions that a shard leads. It yields between partitions.
@@ -73,7 +77,7 @@ pub(in crate::shard) async fn summarize(shard: &Shard) -> Summary {
     for id in image.archives().topics() {
         let Some(topic) = shard.replicas().table().topic(id).cloned() else { continue };
         for ix in topic.local() {
-            summary.add(&shard.replicas(), ix, now);
+            summary.add(shard.replicas().view(), shard.replicas().uploads(), ix, now);
             task::yield_if_needed().await;
         }
         task::yield_if_needed().await;

@@ -93,7 +93,7 @@ pub(super) async fn describe_compaction(
             let (replicas, wall_ms) = (shard.replicas(), wall_ms());
             let statuses = replicas.table().topic(topic?)?.local().filter_map(|ix| {
                 let partition = replicas.table().get(ix)?;
-                Some((partition.key.partition, CompactionStatus::of(&replicas, partition, wall_ms)?))
+                Some((partition.key.partition, CompactionStatus::of(replicas.view(), partition, wall_ms)?))
             });
             Some(statuses.collect::<Vec<_>>())
         })

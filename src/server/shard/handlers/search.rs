@@ -49,7 +49,7 @@ async fn respond(call: &Call, request: Request) -> Result<(), ApiError> {
     let (deadline, request_bytes) =
         (Deadline::after(REQUEST_MS_MAX), quotas::fetch_bytes_max(shard, &conn) as u64);
     let search = Search { request, matcher: Some(matcher), request_bytes, deadline: Arc::clone(&deadline) };
-    let owner = shard.replicas().shard_of(&key);
+    let owner = shard.replicas().view().shard_of(&key);
     let scan = shard.call(owner, move |owner, sender| {
         let owner = Rc::clone(owner);
         task::spawn(async move { drop(sender.send((search::run(&owner, search, &mut slot).await, slot))) });

@@ -32,7 +32,7 @@ pub(super) async fn check(shard: Rc<Shard>, check: FileCheck) {
         batch.map_or_else(|error| is_damage(&error), |batch| !is_whole_at(&batch, offset, epoch))
     });
     if is_corrupt.await {
-        shard.input().replicas.on_corrupt_file(&check);
+        shard.input().replicas.damage().on_corrupt_file(&check);
     }
 }
 

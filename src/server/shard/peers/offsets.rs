@@ -88,8 +88,8 @@ fn led_ranges(shard: &Shard, keys: &[PartitionKey]) -> Vec<(PartitionKey, Offset
     let replicas = shard.replicas();
     let range = |key: &PartitionKey| {
         let partition = replicas.table().find(key).ok().filter(|partition| partition.is_leader)?;
-        let log_start = replicas.log_start(partition);
-        Some((*key, OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) }))
+        let log_start = replicas.view().log_start(partition);
+        Some((*key, OffsetRange { log_start, high_watermark: replicas.view().high_watermark(partition) }))
     };
     keys.iter().filter_map(range).collect()
 }

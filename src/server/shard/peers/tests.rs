@@ -40,7 +40,7 @@ fn no_connection_to_a_leader_is_wanted_at_a_stop() {
     let wanted = lab.on(0, |shard| {
         let (ix, leader) = (partitions(shard)[0], Leader { node: 7, shard: 0, lane: Lane::Tail });
         let role = Role::Follower { leader, epoch: 9, counts: true };
-        shard.input().replicas.assign(ix, role);
+        shard.input().replicas.peers().assign(ix, role);
         [true, false].map(|stops| {
             shard.clients.is_stopping.set(stops);
             is_wanted(shard, leader)
@@ -55,15 +55,15 @@ fn no_log_is_let_go_of_once_a_stop_has_ended_the_connections() {
     let cut = lab.on(0, |shard| {
         let all = partitions(shard);
         for ix in &all {
-            shard.input().replicas.assign(*ix, Role::Removed);
+            shard.input().replicas.peers().assign(*ix, Role::Removed);
         }
         let cut = || all.iter().filter(|ix| shard.store().is_truncating(**ix)).count();
         let now = shard.timing.read_time();
         let later = |ms: u64| Time { monotonic_ns: now.monotonic_ns + ms * 1_000_000, ..now };
-        shard.input().replicas.check_followers(later(LOOK_MS));
+        shard.input().replicas.peers().check_followers(later(LOOK_MS));
         let before = cut();
         shard.input().replicas.stop();
-        shard.input().replicas.check_followers(later(2 * LOOK_MS));
+        shard.input().replicas.peers().check_followers(later(2 * LOOK_MS));
         [before, cut()]
     });
     assert_eq!(cut, [1, 1]);

@@ -73,7 +73,7 @@ async fn has_bytes(
         let group = Arc::clone(&member.group);
         let estimate = move |owner: &Rc<Shard>| {
             let machine = owner.driver.machine();
-            machine.shares().available_bytes(&machine.replicas, &group, &keys)
+            machine.shares().available_bytes(machine.replicas.view(), &group, &keys)
         };
         match shard.compute(owner, estimate).await {
             Some(bytes) if bytes < missing => missing -= bytes,

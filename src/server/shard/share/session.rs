@@ -70,7 +70,7 @@ pub(super) fn release(shard: &Rc<Shard>, member: &Member) {
     for owner in 0..shard.shared.shards {
         let member = member.clone();
         run_on(shard, owner, move |owner| {
-            input(owner, |shares, now, replicas| shares.release(now, replicas, &member))
+            input(owner, |shares, now, replicas| shares.release(now, replicas.view(), &member))
         });
     }
 }

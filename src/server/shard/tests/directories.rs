@@ -114,7 +114,9 @@ fn a_hung_read_holds_no_memory_and_blocks_no_work_on_another_drive() {
     assert_eq!(results, [(STORAGE_ERROR, false), (0, true)]);
     wait("no memory is held", || lab.used(Class::Responses) == 0);
     compact(&mut client, "healthy");
-    wait("the other log is compacted", || lab.on(0, |shard| shard.replicas().cleaner().totals().passes) > 0);
+    wait("the other log is compacted", || {
+        lab.on(0, |shard| shard.replicas().view().cleaner().totals().passes) > 0
+    });
 
     // A writer ends the opens that wait, and later ones find no file.
     let _writer = std::fs::File::options().read(true).write(true).open(&segment).unwrap();
@@ -123,7 +125,7 @@ fn a_hung_read_holds_no_memory_and_blocks_no_work_on_another_drive() {
     wait("the suspended pass ends", || {
         lab.on(0, move |shard| {
             let replicas = shard.replicas();
-            replicas.cleaner().failure(replicas.table().find(&key).unwrap().ix).is_some()
+            replicas.view().cleaner().failure(replicas.table().find(&key).unwrap().ix).is_some()
         })
     });
 }

@@ -181,11 +181,14 @@ impl Shard {
 
     /// Requests that wait for an offset, on all partitions.
     pub fn waiting(&self, until: Until) -> usize {
-        self.partitions().iter().map(|partition| self.replicas().waiting(partition.ix, until)).sum()
+        self.partitions()
+            .iter()
+            .map(|partition| self.replicas().pending_counts(partition.ix).waiting[until as usize])
+            .sum()
     }
 
     /// Watchers of all partitions.
     pub fn watchers(&self) -> usize {
-        self.partitions().iter().map(|partition| self.replicas().polls(partition.ix)).sum()
+        self.partitions().iter().map(|partition| self.replicas().pending_counts(partition.ix).polls).sum()
     }
 }

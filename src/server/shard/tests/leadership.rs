@@ -118,7 +118,7 @@ fn how_far_consumers_may_read_is_noted_for_the_next_start() {
     replicate(&lab, "t", &[ME]);
     assert_eq!(client.produce("t", 0, record(b"one")), (0, 0));
     let noted = lab.on_all(|shard| {
-        shard.input().replicas.checkpoint_high_watermarks();
+        shard.input().replicas.peers().checkpoint_high_watermarks();
         let all = shard.partitions();
         all.iter().map(|partition| shard.store().high_watermark(partition.ix)).collect::<Vec<_>>()
     });
@@ -261,7 +261,7 @@ fn a_check_that_ends_after_its_leadership_is_not_taken_for_another_batch() {
     let early = first.send(&produce(-1, &[("t", 0, packed(&[1; 5000]))]), PRODUCE);
     wait("the first is checked", || lab.perturbation.standing(Step::Check) == 1);
     silent.send(&produce(0, &[("t", 0, packed(&[2; 10]))]), PRODUCE);
-    let queued = |shard: &Rc<Shard>| shard.replicas().queued(shard.partitions()[0].ix);
+    let queued = |shard: &Rc<Shard>| shard.replicas().pending_counts(shard.partitions()[0].ix).queued;
     wait("another one is behind it", || lab.on(0, queued) == 2);
     lead(&lab, "t", 0, None);
     assert_eq!(produced(&first.receive::<ProduceRequest>(PRODUCE, early)), [(NOT_LEADER, -1)]);

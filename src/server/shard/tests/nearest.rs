@@ -34,8 +34,9 @@ fn lab() -> Lab {
         let (key, replicas) = (partition.key, &mut shard.input().replicas);
         let leader_epoch = replicas.table().find(&key).expect("it is open").leader_epoch;
         let fetch = FetchFrom { slot: 1, key, leader_epoch, offset: 1, last_epoch: -1, durable_end: 1 };
-        replicas.on_follower_connected(1, OTHER, 1);
-        let asked = replicas.on_follower_message(shard.timing.read_time(), 1, Ask::Fetch(vec![fetch]));
+        replicas.peers().on_follower_connected(1, OTHER, 1);
+        let asked =
+            replicas.peers().on_follower_message(shard.timing.read_time(), 1, Ask::Fetch(vec![fetch]));
         assert_eq!(asked, Ok(()));
     });
     lab

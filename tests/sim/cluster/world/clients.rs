@@ -154,7 +154,7 @@ impl World {
 
     fn list_end_offset(&mut self, id: ShardId, key: PartitionKey) {
         let replica = self.shard(id).replica(&key).expect("the leader has it");
-        match replica.shard.manager().list_offset(replica.partition, -1, false) {
+        match replica.shard.manager().view().list_offset(replica.partition, -1, false) {
             Ok(OffsetLookup::Found { offset, leader_epoch }) => self.history.ends(key, leader_epoch, offset),
             Err(ErrorCode::OFFSET_NOT_AVAILABLE) => self.counts.note("ends of logs not told yet"),
             other => panic!("{key}: the end offset is {other:?}"),
@@ -224,7 +224,7 @@ impl World {
                         .add("fetches resumed after empty batches", std::mem::take(&mut has_read).into());
                     let (shard, fetch, budget) =
                         (self.shard_mut(id), machine.adjust(fetch), FetchBudget::new(max_bytes));
-                    let mut read = shard.manager().read(&fetch, &consumer, budget);
+                    let mut read = shard.manager().view().read(&fetch, &consumer, budget);
                     if read.is_loading() {
                         shard.machine.replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
                     }
@@ -235,7 +235,7 @@ impl World {
                     let (shard, read) = (self.shard_mut(id), &mut machine.reads_mut()[0]);
                     let file = read.from_file.take().expect("the only read has a file");
                     if !shard.try_read_file(read, &file, &consumer) {
-                        shard.machine.replicas.on_read_error(&key, file.offset, &file.segment, true);
+                        shard.machine.replicas.damage().on_read_error(&key, file.offset, &file.segment, true);
                         return None;
                     }
                     machine.on_files_read(status)
@@ -318,7 +318,7 @@ impl World {
     fn long_poll(&mut self, id: ShardId, key: PartitionKey) {
         let seen = self.shard(id).replica(&key).expect("the shard has it").high_watermark();
         let token = self.begin(id, Request::Poll(key, seen));
-        self.shard_mut(id).machine.replicas.await_records(&key, seen, true, token);
+        self.shard_mut(id).machine.replicas.pending().await_records(&key, seen, true, token);
         self.on_shard(id, 500_000, ShardEvent::CancelPoll(token));
         self.pump(id);
     }
@@ -326,7 +326,7 @@ impl World {
     pub(super) fn cancel_poll(&mut self, id: ShardId, token: u64) {
         let shard = self.shard_mut(id);
         if let Some(Request::Poll(key, _)) = shard.requests.remove(&token) {
-            shard.machine.replicas.cancel_polls(&key, |other| *other == token);
+            shard.machine.replicas.pending().cancel_polls(&key, |other| *other == token);
             self.counts.note("long polls that timed out");
         }
     }

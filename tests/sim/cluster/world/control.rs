@@ -203,7 +203,7 @@ impl World {
     fn disk_state(&self, at: usize) -> DiskState {
         let node = &self.nodes[at];
         let is_slow_for = |us: u64| (node.slow_us.start + us..node.slow_us.end).contains(&self.now_us);
-        let is_full = |volume| node.shards().iter().any(|shard| shard.manager().is_read_only(volume));
+        let is_full = |volume| node.shards().iter().any(|shard| shard.manager().view().is_read_only(volume));
         DiskState {
             is_full: node
                 .shards()

@@ -347,7 +347,7 @@ impl World {
         let Replica { store, ix, .. } = self.shard(id).replica(&key).expect("the broker has the partition");
         let segment = store.plan_reads_since(ix, offset, i64::MIN).into_iter().next();
         self.shard_mut(id).corrupt.extend(segment.map(|segment| (key, segment)));
-        self.shard_mut(id).machine.replicas.on_corrupt_records(ix, offset);
+        self.shard_mut(id).machine.replicas.damage().on_corrupt_records(ix, offset);
         self.note_gone(id, key);
         self.pump(id);
     }

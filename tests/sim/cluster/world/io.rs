@@ -97,7 +97,7 @@ impl World {
                 }
                 self.change_pace(id);
             }
-            ShardEvent::ShardMove(message) => shard_moves::on_message(replicas, *message),
+            ShardEvent::ShardMove(message) => replicas.shard_moves().on_message(*message),
             ShardEvent::Call(call) => shard.machine.on_call(now, *call),
             ShardEvent::GroupJob(result) => {
                 shard.machine.with_groups(now, |groups, replicas| groups.on_job(now, replicas, *result))
@@ -140,13 +140,13 @@ impl World {
             ShardEvent::ReadFile(read) => self.read_file(id, &read),
             ShardEvent::CheckFile(check) => {
                 if self.meets_corruption(id, (check.ix, &check.read, check.offset), 2) {
-                    self.shard_mut(id).machine.replicas.on_corrupt_file(&check);
+                    self.shard_mut(id).machine.replicas.damage().on_corrupt_file(&check);
                 }
             }
             ShardEvent::Load(load, read) => self.load(id, load, read.as_deref()),
             ShardEvent::Connect(leader) => self.connect(id, leader),
             ShardEvent::Disconnected(number) => {
-                replicas.on_follower_disconnected(now, number);
+                replicas.peers().on_follower_disconnected(now, number);
                 self.wires.remove(&number);
             }
             ShardEvent::CancelPoll(token) => return self.cancel_poll(id, token),
@@ -158,7 +158,7 @@ impl World {
     }
 
     fn confirm_image(&mut self, id: ShardId, offset: Option<i64>) {
-        if self.shard(id).machine.replicas.is_applying_image() {
+        if self.shard(id).machine.replicas.view().is_applying_image() {
             self.on_shard(id, 2_000, ShardEvent::ContinueImage(offset));
         } else {
             self.on_control(id.at, 0, ControlEvent::ShardApplied(id.shard, offset));

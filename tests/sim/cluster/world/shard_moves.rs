@@ -95,7 +95,7 @@ impl World {
     }
 
     pub(super) fn observe_shard_moves(&mut self, id: ShardId) {
-        let now = stages(self.shard(id).manager()).clone();
+        let now = stages(self.shard(id).manager().table()).clone();
         let before = self.shard_moves.seen.insert((id.at, id.shard), now.clone()).unwrap_or_default();
         if before == now {
             return;
@@ -112,7 +112,7 @@ impl World {
 
     pub(super) fn disturb_shard_move(&mut self, ShardId { at, shard }: ShardId) {
         let Some(shard) = self.nodes[at].shards().get(shard).filter(|_| !self.is_calm) else { return };
-        let count = match stages(shard.manager()).values().next() {
+        let count = match stages(shard.manager().table()).values().next() {
             Some(Stage::Held) => "crashes while a log is closed",
             Some(Stage::Offered) => "crashes after an offer",
             Some(Stage::Receiving { .. }) => "crashes while a log is received",
@@ -134,6 +134,9 @@ impl World {
     }
 
     pub(super) fn has_shard_moves(&self) -> bool {
-        self.nodes.iter().flat_map(|node| node.shards()).any(|shard| !stages(shard.manager()).is_empty())
+        self.nodes
+            .iter()
+            .flat_map(|node| node.shards())
+            .any(|shard| !stages(shard.manager().table()).is_empty())
     }
 }

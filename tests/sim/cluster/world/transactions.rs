@@ -200,7 +200,8 @@ impl World {
     pub(super) fn check_transactions(&mut self) {
         let hanging = |world: &World| {
             let mut replicas = world.nodes.iter().flat_map(|node| node.replicas());
-            let open = replicas.find(|it| it.shard.manager().last_stable_offset(it.partition) < it.end());
+            let open =
+                replicas.find(|it| it.shard.manager().view().last_stable_offset(it.partition) < it.end());
             open.map(|it| format!("{}: {:?}", it.partition.key, it.store.transactions(it.ix)))
         };
         let is_stable = self.until(CALM_US, |world| world.is_all_answered() && hanging(world).is_none());

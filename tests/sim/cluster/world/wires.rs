@@ -88,7 +88,7 @@ impl World {
         if !shard.manager().replication().wants(leader) || shard.links.contains_key(&leader) {
             return;
         }
-        let epoch = shard.manager().broker_epoch().expect("shards start after the registration");
+        let epoch = shard.manager().view().broker_epoch().expect("shards start after the registration");
         let is_cut = self.cut.contains(&pair(id.at, to.at))
             || [(id.at, to.at), (to.at, id.at)].iter().any(|way| self.cut_one_way.contains(way));
         if is_cut || to.shard >= self.nodes[to.at].shards().len() {
@@ -107,9 +107,9 @@ impl World {
                 stuck_us: None,
             },
         );
-        self.shard_mut(to).machine.replicas.on_follower_connected(number, id.at as i32, epoch);
+        self.shard_mut(to).machine.replicas.peers().on_follower_connected(number, id.at as i32, epoch);
         self.shard_mut(id).links.insert(leader, number);
-        self.shard_mut(id).machine.replicas.on_leader_connection(leader, true);
+        self.shard_mut(id).machine.replicas.peers().on_leader_connection(leader, true);
         if !self.is_calm && self.rng.percent(10) {
             // The first fetch is in transit then, and may arrive long after it was sent again.
             self.counts.note("connections lost at once");
@@ -195,7 +195,7 @@ impl World {
         self.on_shard(shard_of(leader), late_us + END_US, ShardEvent::Disconnected(number));
         if self.nodes[follower.at].process.is_some() {
             self.shard_mut(follower).links.remove(&leader);
-            self.shard_mut(follower).machine.replicas.on_leader_connection(leader, false);
+            self.shard_mut(follower).machine.replicas.peers().on_leader_connection(leader, false);
             self.on_shard(follower, RECONNECT_US, ShardEvent::Connect(leader));
         }
     }
@@ -219,7 +219,8 @@ impl World {
             Frame::ToLeader(message) => return self.deliver_to_leader(shard_of(leader), number, message),
             Frame::Receipts(message) => {
                 self.log(|| format!("{leader:?} receives from {follower:?}: receipts {message:?}"));
-                let result = self.shard_mut(shard_of(leader)).machine.replicas.on_receipts(number, &message);
+                let result =
+                    self.shard_mut(shard_of(leader)).machine.replicas.peers().on_receipts(number, &message);
                 assert!(result.is_ok(), "receipts are valid");
                 return self.pump(shard_of(leader));
             }
@@ -229,16 +230,16 @@ impl World {
                     self.log(|| format!("{follower:?} receives from {leader:?}: {message:?}"));
                 }
                 self.counts.add("logs begun anew", u64::from(matches!(message, Tell::OutOfRange { .. })));
-                self.shard_mut(follower).machine.replicas.on_leader_message(leader, &message);
+                self.shard_mut(follower).machine.replicas.peers().on_leader_message(leader, &message);
             }
             Frame::PurgeOffset(message) => {
                 self.log(|| format!("{follower:?} receives from {leader:?}: {message:?}"));
-                self.shard_mut(follower).machine.replicas.on_purge_offset(leader, message);
+                self.shard_mut(follower).machine.replicas.peers().on_purge_offset(leader, message);
             }
             Frame::Seed(message) => {
                 self.log(|| format!("{follower:?} receives from {leader:?}: {message:?}"));
                 self.disturb_seed(follower.at);
-                self.shard_mut(follower).machine.replicas.on_seed(leader, *message);
+                self.shard_mut(follower).machine.replicas.peers().on_seed(leader, *message);
             }
             Frame::Records(head, mut bytes) => {
                 if let Some(key) = self.shard(follower).manager().replication().followed(leader, head.slot) {
@@ -256,7 +257,11 @@ impl World {
                     self.wires.get_mut(&number).expect("it was found above").corrupted.insert(head.slot);
                 }
                 let now = self.time(follower.at);
-                self.shard_mut(follower).machine.replicas.on_leader_records(now, leader, head, &bytes);
+                self.shard_mut(follower)
+                    .machine
+                    .replicas
+                    .peers()
+                    .on_leader_records(now, leader, head, &bytes);
             }
         }
         self.pump(follower);
@@ -270,7 +275,7 @@ impl World {
         let replicas = &mut self.shard_mut(id).machine.replicas;
         let corrupt = replicas.replication().corrupt_count();
         assert!(
-            replicas.on_follower_message(now, number, message).is_ok(),
+            replicas.peers().on_follower_message(now, number, message).is_ok(),
             "followers send what leaders take"
         );
         // Records in memory are never corrupt here, and a file is checked before it is given up.

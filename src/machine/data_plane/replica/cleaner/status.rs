@@ -1,6 +1,6 @@
 //! How the compaction of one replica is doing, for metrics and `topic describe`.
 
-use crate::replica::{Host, Partition, ReplicaManager};
+use crate::replica::{Host, Partition, ReplicaView};
 use serde::{Deserialize, Serialize};
 
 /// The field names are keys of DescribeCompaction and of `topic describe --json`.
@@ -23,14 +23,14 @@ pub struct CompactionStatus {
 impl CompactionStatus {
     /// `None` if the partition is not compacted.
     pub fn of<H: Host>(
-        replicas: &ReplicaManager<H>,
+        replicas: ReplicaView<'_, H>,
         partition: &Partition,
         wall_ms: i64,
     ) -> Option<CompactionStatus> {
         let (ix, backlog) = (partition.ix, replicas.compaction_backlog(partition, wall_ms)?);
         let state = replicas.store().compaction_state(ix);
         let corrupt =
-            || replicas.replication().is_corrupt(ix).then(|| "the replica waits for repair".to_owned());
+            || replicas.logs.replication.is_corrupt(ix).then(|| "the replica waits for repair".to_owned());
         Some(CompactionStatus {
             clean_offset: state.clean_offset,
             purge_offset: state.purge_offset,

@@ -102,7 +102,7 @@ mod tests {
         for (offset, max_bytes, idle) in [(0, 1, None), (0, 1 << 20, Some(2)), (2, 1, Some(2)), (3, 1, None)]
         {
             let (mut subscription, consumer) = (Subscription::default(), Consumer::default());
-            let read = broker.manager.read(&at(offset), &consumer, FetchBudget::new(max_bytes));
+            let read = broker.manager.view().read(&at(offset), &consumer, FetchBudget::new(max_bytes));
             subscription.on_read(&"t", &at(offset), &consumer, &read);
             assert_eq!((0..4).find(|offset| subscription.empty_read(&at(*offset)).is_some()), idle);
             assert_eq!(subscription.invalidate(&key).map(|it| it.params.fetch_offset), idle);

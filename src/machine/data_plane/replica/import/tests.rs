@@ -101,7 +101,7 @@ impl Lab {
             last_fetched_epoch: -1,
         };
         let fetch = PartitionFetch { index: 0, key: self.key, params };
-        self.broker.manager.read(&fetch, &Consumer::default(), FetchBudget::new(1 << 20))
+        self.broker.manager.view().read(&fetch, &Consumer::default(), FetchBudget::new(1 << 20))
     }
 }
 
@@ -282,7 +282,7 @@ fn only_finishing_aborts_an_imported_transaction() {
 fn a_coordinators_marker_takes_no_offset_and_succeeds_only_on_a_confirmed_leader() {
     let mut lab = Lab::mirror();
     let (key, now, manager) = (lab.key, lab.broker.now, &mut lab.broker.manager);
-    let (from, stamp) = (manager.address(), Stamp { coordinator_epoch: 0, append: 1 });
+    let (from, stamp) = (manager.view().address(), Stamp { coordinator_epoch: 0, append: 1 });
     let marker = Marker {
         from,
         coordinator: 0,
@@ -340,14 +340,14 @@ fn an_import_waits_for_a_move_and_ends_with_its_topic() {
 #[test]
 fn the_response_waits_until_the_follower_has_the_records_and_the_log_start() {
     let mut lab = Lab::new(Kind::Mirror, &[1, 2], &[("min.insync.replicas", "2")]);
-    lab.broker.manager.on_follower_connected(1, 2, lab.broker.cluster.epoch(2));
+    lab.broker.manager.peers().on_follower_connected(1, 2, lab.broker.cluster.epoch(2));
     lab.send(append(0, 3, &[records(3..5)]));
     let fetch =
         FetchFrom { slot: 1, key: lab.key, leader_epoch: 0, offset: 0, last_epoch: -1, durable_end: 0 };
     let ends = vec![DurableEnd { slot: 1, end: 5 }];
     for message in [Ask::Fetch(vec![fetch]), Ask::Ends { taken: 0, ends }, Ask::Starts(vec![(1, 3)])] {
         assert_eq!(lab.results(), []);
-        lab.broker.manager.on_follower_message(lab.broker.now, 1, message).unwrap();
+        lab.broker.manager.peers().on_follower_message(lab.broker.now, 1, message).unwrap();
     }
     assert_eq!(lab.results(), [Ok(5)]);
     lab.send(append(5, 3, &[records(5..7)]));

@@ -10,7 +10,7 @@ use crate::partition::repair::{self, Remedy};
 use crate::replica::effect::Outbox;
 use crate::replica::logs::Logs;
 use crate::replica::metadata::Metadata;
-use crate::replica::{Effect, Host, LogEvent, PartitionTable, ReplicaManager, Time};
+use crate::replica::{Damage, Effect, Host, LogEvent, PartitionTable, Time};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 
@@ -23,8 +23,8 @@ pub(crate) struct Context<'a, H: Host> {
 }
 
 impl<'a, H: Host> Context<'a, H> {
-    pub(crate) fn new(now: Time, replicas: &'a mut ReplicaManager<H>) -> Context<'a, H> {
-        let ReplicaManager { metadata, table, logs, out, .. } = replicas;
+    pub(crate) fn new(now: Time, damage: Damage<'a, H>) -> Context<'a, H> {
+        let Damage { metadata, table, logs, out } = damage;
         Context { now, metadata, table, logs, out }
     }
 

@@ -16,7 +16,7 @@ pub use crate::call::repair::RepairCall;
 pub(crate) use context::Context;
 pub use job::{RepairJob, RepairOutput};
 
-use super::{Host, ReplicaManager};
+use super::{Host, ReplicaView};
 use attempt::Repair;
 use donor::Donor;
 use job::{Done, Work};
@@ -42,7 +42,7 @@ pub enum RepairEvent {
 }
 
 /// Whether a log has known damage that no repair has removed yet.
-pub(crate) fn is_damaged<H: Host>(replicas: &ReplicaManager<H>, ix: PartitionIx) -> bool {
+pub(crate) fn is_damaged<H: Host>(replicas: ReplicaView<'_, H>, ix: PartitionIx) -> bool {
     replicas.table.get(ix).is_some_and(|partition| replicas.logs.is_corrupt(partition))
 }
 

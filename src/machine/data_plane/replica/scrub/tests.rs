@@ -29,10 +29,10 @@ fn flip(broker: &Broker, key: PartitionKey, bit: u64) {
 
 fn run(scrubber: &mut Scrubber, broker: &mut Broker, day: i64) -> ScrubStats {
     let now = Time { wall_ms: day * DAY_MS, ..broker.now };
-    while let Some(job) = scrubber.next_job(now, &broker.manager) {
-        scrubber.on_job(&mut broker.manager, job.run(&Segments::new(1), &broker.drives[0]));
+    while let Some(job) = scrubber.next_job(now, broker.manager.view()) {
+        scrubber.on_job(broker.manager.damage(), job.run(&Segments::new(1), &broker.drives[0]));
     }
-    scrubber.stats(now, &broker.manager)
+    scrubber.stats(now, broker.manager.view())
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn every_flipped_bit_is_found_in_its_batch() {
     let ((mut broker, key, bytes), mut scrubber) = (written(), Scrubber::default());
     for bit in 0..8 * bytes {
         flip(&broker, key, bit);
-        scrubber.request(broker.now, &broker.manager);
+        scrubber.request(broker.now, broker.manager.view());
         assert_eq!(run(&mut scrubber, &mut broker, 0).corrupt_replicas, 1);
         let report = scrubber.report().unwrap();
         assert_eq!(
@@ -75,7 +75,7 @@ fn a_move_does_not_copy_a_corrupt_batch() {
         |broker| matches!(broker.events.last(), Some(MoveEvent::Failed(cause)) if cause.contains("checksum")),
     );
     broker.run_until(|broker| broker.copies(key) == [A]);
-    assert_eq!(Scrubber::default().stats(broker.now, &broker.manager).corrupt_replicas, 1);
+    assert_eq!(Scrubber::default().stats(broker.now, broker.manager.view()).corrupt_replicas, 1);
 }
 
 #[test]
@@ -85,8 +85,8 @@ fn a_scan_in_steps_finds_every_due_replica() {
     broker.run_until(|broker| broker.manager.table.partitions().len() == SCAN_STEP + 1);
     let period_ms = broker.manager.config().scrub_interval_ms;
     scrubber.resume(period_ms);
-    scrubber.scan(2 * period_ms, &broker.manager);
+    scrubber.scan(2 * period_ms, broker.manager.view());
     assert_eq!((scrubber.tasks.len(), scrubber.progress_ms()), (0, Some(period_ms)));
-    scrubber.scan(2 * period_ms + 1_000, &broker.manager);
+    scrubber.scan(2 * period_ms + 1_000, broker.manager.view());
     assert_eq!((scrubber.tasks.len(), scrubber.scanned_ms), (SCAN_STEP + 1, Some(2 * period_ms)));
 }

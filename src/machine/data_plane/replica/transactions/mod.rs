@@ -14,6 +14,7 @@ use super::{
 };
 use crate::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
 use crate::error::ErrorCode;
+use crate::metadata::Image;
 use crate::metadata::features::LEVEL_8;
 use crate::topics::{TRANSACTION_TOPIC, coordinator_partition};
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use fence::Asked;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo};
 use ringlog_storage::producer::Verdict;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::transactions::{OPEN_TRANSACTIONS_MAX, Outcome, Producer, marker_batch};
 use std::sync::Arc;
 
@@ -99,7 +100,7 @@ impl<H: Host> ReplicaManager<H> {
         );
         let (producer, is_duplicate) =
             (Producer::of(&info), matches!(self.logs.store.judge(ix, &info), Verdict::Duplicate { .. }));
-        if is_duplicate || self.may_write(ix, producer) {
+        if is_duplicate || self.queues.fence.may_write(&self.logs.store, ix, producer) {
             return self.enqueue(now, ix, request, records);
         }
         self.verify(
@@ -125,21 +126,9 @@ impl<H: Host> ReplicaManager<H> {
         self.verify(now, ix, Write { producer, transaction, source: Source::Coordinator(id) });
     }
 
-    /// Whether a write needs no verification, and overtakes none that waits for one.
-    fn may_write(&self, ix: PartitionIx, producer: Producer) -> bool {
-        let is_open = self
-            .logs
-            .store
-            .transactions(ix)
-            .open_of(producer.id)
-            .is_some_and(|open| open.producer == producer);
-        (is_open || self.queues.fence.is_verified(ix, producer))
-            && !self.queues.fence.asked.contains_key(&(ix, producer.id))
-    }
-
     fn verify(&mut self, now: Time, ix: PartitionIx, write: Write<H>) {
         let producer = write.producer;
-        if self.may_write(ix, producer) {
+        if self.queues.fence.may_write(&self.logs.store, ix, producer) {
             return self.release(now, ix, write, Ok(()));
         }
         if let Some(asked) = self.queues.fence.asked.get_mut(&(ix, producer.id)) {
@@ -161,7 +150,7 @@ impl<H: Host> ReplicaManager<H> {
         };
         let &Partition { key, leader_epoch, .. } = self.table.leader(ix).expect("only a leader verifies");
         let verify = Verify {
-            from: self.address(),
+            from: self.view().address(),
             coordinator,
             id,
             producer,
@@ -191,7 +180,8 @@ impl<H: Host> ReplicaManager<H> {
         assert!(!asked.waiting.is_empty(), "a verification belongs to a write");
         let result = result.and_then(|stamp| {
             self.queues.fence.hear(verify.coordinator, stamp);
-            let is_current = self.is_current_coordinator(verify.coordinator, stamp);
+            let is_current =
+                self.queues.fence.is_current_coordinator(&self.metadata.image, verify.coordinator, stamp);
             is_current
                 .then(|| self.queues.fence.on_verified(ix, &asked, stamp))
                 .ok_or(ErrorCode::NOT_COORDINATOR)
@@ -203,13 +193,6 @@ impl<H: Host> ReplicaManager<H> {
                 self.verify(now, ix, write);
             }
         }
-    }
-
-    fn is_current_coordinator(&self, coordinator: i32, stamp: Stamp) -> bool {
-        let image = &self.metadata.image;
-        let partition =
-            image.topic_id(TRANSACTION_TOPIC).and_then(|topic| image.partition(topic, coordinator));
-        self.queues.fence.is_current(coordinator, stamp, partition.map(|partition| partition.leader_epoch))
     }
 
     fn release(&mut self, now: Time, ix: PartitionIx, write: Write<H>, result: Result<(), ErrorCode>) {
@@ -297,27 +280,46 @@ impl<H: Host> ReplicaManager<H> {
         self.append(now, &key, Records { bytes: batch, frame: None }, origin, options);
     }
 
+    pub fn send_call(&mut self, to: Address, call: Call) {
+        self.out.push(Effect::Call(to, Box::new(call)));
+    }
+}
+
+impl<H: Host> Fence<Write<H>> {
+    /// Whether a write needs no verification, and overtakes none that waits for one.
+    fn may_write(&self, store: &Store<H::Buffer>, ix: PartitionIx, producer: Producer) -> bool {
+        let is_open =
+            store.transactions(ix).open_of(producer.id).is_some_and(|open| open.producer == producer);
+        (is_open || self.is_verified(ix, producer)) && !self.asked.contains_key(&(ix, producer.id))
+    }
+
+    fn is_current_coordinator(&self, image: &Image, coordinator: i32, stamp: Stamp) -> bool {
+        let partition =
+            image.topic_id(TRANSACTION_TOPIC).and_then(|topic| image.partition(topic, coordinator));
+        self.is_current(coordinator, stamp, partition.map(|partition| partition.leader_epoch))
+    }
+
     /// Checks a new batch against its producer's transaction, in the step that appends it.
     pub(super) fn check_transaction(
         &self,
+        image: &Image,
+        store: &Store<H::Buffer>,
         partition: &Partition,
         origin: &Origin<H::AppendToken>,
         info: &BatchInfo,
     ) -> Result<(), Failure> {
-        let (transactions, producer) = (self.logs.store.transactions(partition.ix), Producer::of(info));
+        let (transactions, producer) = (store.transactions(partition.ix), Producer::of(info));
         let open_epoch = transactions.open_of(producer.id).map(|open| open.producer.epoch);
         let fatal = |code, message: &str| Err(Failure::Fatal(AppendError::new(code, message)));
         match origin {
             Origin::Marker(marker)
                 if marker.leader_epoch != partition.leader_epoch
-                    || !self.is_current_coordinator(marker.coordinator, marker.stamp) =>
+                    || !self.is_current_coordinator(image, marker.coordinator, marker.stamp) =>
             {
                 fatal(ErrorCode::TRANSACTION_COORDINATOR_FENCED, "The marker is from an earlier epoch.")
             }
             _ if open_epoch > Some(producer.epoch) => Err(verification_failure(ErrorCode::PRODUCER_FENCED)),
-            Origin::Marker(marker)
-                if self.queues.fence.is_late((partition.ix, producer.id), marker.stamp) =>
-            {
+            Origin::Marker(marker) if self.is_late((partition.ix, producer.id), marker.stamp) => {
                 fatal(ErrorCode::INVALID_TXN_STATE, "The marker is from an earlier transaction.")
             }
             // A coordinator replays only up to the log end that it has found.
@@ -327,7 +329,7 @@ impl<H: Host> ReplicaManager<H> {
             _ if info.is_control() || open_epoch == info.is_transactional().then_some(producer.epoch) => {
                 Ok(())
             }
-            _ if info.is_transactional() && !self.queues.fence.is_verified(partition.ix, producer) => {
+            _ if info.is_transactional() && !self.is_verified(partition.ix, producer) => {
                 Err(verification_failure(ErrorCode::CONCURRENT_TRANSACTIONS))
             }
             // A deposed leader may lack the marker.
@@ -343,14 +345,5 @@ impl<H: Host> ReplicaManager<H> {
             ),
             _ => Ok(()),
         }
-    }
-
-    /// This shard.
-    pub fn address(&self) -> Address {
-        Address { node: self.metadata.identity.node_id, shard: self.metadata.identity.shard }
-    }
-
-    pub fn send_call(&mut self, to: Address, call: Call) {
-        self.out.push(Effect::Call(to, Box::new(call)));
     }
 }

@@ -103,7 +103,7 @@ impl Lab {
             last_fetched_epoch: 0,
         };
         let fetch = PartitionFetch { index, key: self.keys[index], params };
-        let mut read = self.broker.manager.read(&fetch, &self.consumer, budget);
+        let mut read = self.broker.manager.view().read(&fetch, &self.consumer, budget);
         if read.is_loading() {
             self.broker.manager.read_archive(self.broker.now, &fetch, &self.consumer, budget, &mut read);
         }
@@ -265,10 +265,10 @@ fn a_load_wakes_long_polls_and_share_partitions() {
     let ix = lab.broker.ix(lab.keys[0]);
     assert!(!PartitionRead::satisfies(&[lab.try_read(0)], 0));
     (0..2).for_each(|_| lab.step());
-    lab.broker.manager.await_records(&lab.keys[0], 4, false, ());
+    lab.broker.manager.pending().await_records(&lab.keys[0], 4, false, ());
     lab.broker.manager.await_growth(lab.broker.now, ix);
     lab.step();
-    assert_eq!((lab.broker.manager.polls(ix), lab.broker.manager.next_grown()), (0, Some(ix)));
+    assert_eq!((lab.broker.manager.pending_counts(ix).polls, lab.broker.manager.next_grown()), (0, Some(ix)));
     assert!(lab.try_read(0).bytes > 0);
 }
 
@@ -366,7 +366,7 @@ fn special_timestamps_need_no_store() {
     lab.broker.produce(lab.keys[0], &batch(0, 1));
     let (manager, key) = (&lab.broker.manager, lab.keys[0]);
     let found = [-1, -2, -4, -5, -6].map(|special| {
-        match manager.list_offset(manager.table.find(&key).unwrap(), special, false) {
+        match manager.view().list_offset(manager.table.find(&key).unwrap(), special, false) {
             Ok(OffsetLookup::Found { offset, leader_epoch }) => (offset, leader_epoch),
             other => panic!("{other:?}"),
         }

@@ -61,7 +61,11 @@ impl World {
 
     pub(super) fn coordinator(&self, id: ShardId, group: usize) -> &GroupCoordinator {
         let (shard, partition) = (self.shard(id), self.offsets_key(group).partition);
-        shard.machine.groups().machine_of(shard.manager(), partition).expect("a leader has a coordinator")
+        shard
+            .machine
+            .groups()
+            .machine_of(shard.manager().table(), partition)
+            .expect("a leader has a coordinator")
     }
 
     pub(super) fn led_epoch(&self, id: ShardId, key: &PartitionKey) -> Option<i32> {

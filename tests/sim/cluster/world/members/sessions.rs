@@ -125,7 +125,7 @@ impl World {
         for shard in self.shards_of(id.at) {
             self.shard_mut(shard)
                 .machine
-                .with_shares(|shares, replicas| shares.release(now, replicas, member));
+                .with_shares(|shares, replicas| shares.release(now, replicas.view(), member));
             self.pump(shard);
         }
     }

@@ -81,8 +81,12 @@ impl World {
                 && let Some(replica) =
                     self.shard(id).replica(&key).filter(|it| it.led_epoch() == Some(leader_epoch))
             {
-                let stable =
-                    replica.shard.manager().last_stable_offset(replica.partition).min(replica.durable());
+                let stable = replica
+                    .shard
+                    .manager()
+                    .view()
+                    .last_stable_offset(replica.partition)
+                    .min(replica.durable());
                 assert!(
                     manifest.end <= stable.max(replica.start()),
                     "{key}: unstable records are archived: {stable}..{}",

@@ -65,7 +65,12 @@ impl World {
         self.log(|| format!("{reader:?} gets {:?} and {} bytes from {id:?}", read.error, read.bytes));
         if read.is_loading() {
             let token = self.begin(id, Request::ArchivePoll(reader));
-            self.shard_mut(id).machine.replicas.await_records(&key, read.high_watermark, true, token);
+            self.shard_mut(id).machine.replicas.pending().await_records(
+                &key,
+                read.high_watermark,
+                true,
+                token,
+            );
         } else if read.error.is_error() {
             next.offset = self.on_fetch_error(id, &reader, read.error);
             self.wake_reader(next, RETRY_US);

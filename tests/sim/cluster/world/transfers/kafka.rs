@@ -92,7 +92,8 @@ impl World {
             Request::EpochEnds { partitions, .. } => {
                 let query = &partitions[part.index];
                 let partition = manager.table().find_leader(&part.key, query.current_leader_epoch);
-                let end = partition.map(|it| manager.epoch_end(it, query.leader_epoch).unwrap_or((-1, -1)));
+                let end =
+                    partition.map(|it| manager.view().epoch_end(it, query.leader_epoch).unwrap_or((-1, -1)));
                 Reply::EpochEnds(vec![
                     end.map(|(leader_epoch, end_offset)| EpochEnd { leader_epoch, end_offset }),
                 ])
@@ -172,7 +173,7 @@ impl World {
         let manager = self.shard(id).manager();
         let partition = manager.table().find_leader(&part.key, request.partitions[part.index].1)?;
         let timestamp = if request.position == Position::LogStart { -2 } else { -1 };
-        match manager.list_offset(partition, timestamp, request.position == Position::LastStable)? {
+        match manager.view().list_offset(partition, timestamp, request.position == Position::LastStable)? {
             OffsetLookup::Found { offset, .. } => Ok(offset),
             OffsetLookup::Search { .. } => unreachable!("the ends of a log are known"),
         }

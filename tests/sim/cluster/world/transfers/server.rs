@@ -288,7 +288,7 @@ impl World {
         let (fetch, mut resumed) =
             (PartitionFetch { index: 0, key: part.key, params }, ResumedReads::default());
         loop {
-            let mut read = shard.manager().read(&resumed.adjust(fetch), &consumer, budget);
+            let mut read = shard.manager().view().read(&resumed.adjust(fetch), &consumer, budget);
             if let Some(file) = read.from_file.take() {
                 shard.read_file(&mut read, &file, &consumer);
             }
