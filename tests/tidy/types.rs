@@ -5,6 +5,7 @@ use super::imports::module_path;
 use super::production::{is_production, item_end, without_tests};
 use super::rust::words;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 const FIELDS_MAX: usize = 20;
 const IMPL_FILES_MAX: usize = 6;
@@ -24,8 +25,11 @@ const OWN_LIMITS: &[(&str, &str, usize, usize)] = &[
 /// Types with more lines in their `impl` blocks: file, name, lines. Lower them, never raise them.
 const OWN_LINE_LIMITS: &[(&str, &str, usize)] = &[
     ("src/machine/data_plane/partition/replication.rs", "Replication", 2_107),
-    ("src/machine/data_plane/replica/mod.rs", "ReplicaManager", 2_452),
+    ("src/machine/data_plane/replica/mod.rs", "ReplicaManager", 1_615),
 ];
+
+/// The most functions that can reach all of `ReplicaManager`. Lower it, never raise it.
+const MANAGER_FUNCTIONS_MAX: usize = 129;
 
 struct Type<'a> {
     file: &'a str,
@@ -63,10 +67,17 @@ fn implemented_type(code: &str, at: usize) -> Option<String> {
     Some(header.split_whitespace().next()?.rsplit("::").next()?.to_owned()).filter(|_| is_inherent)
 }
 
-fn types(files: &[File]) -> Vec<Type<'_>> {
+fn impl_end(code: &str, at: usize) -> usize {
+    item_end(code.as_bytes(), at + code[at..].find('{').expect("an `impl` block has a body"))
+}
+
+fn production_code(files: &[File]) -> Vec<(&str, String)> {
     let sources = files.iter().filter(|file| is_production(file));
-    let sources: Vec<(&str, String)> =
-        sources.map(|file| (file.path.as_str(), without_tests(file))).collect();
+    sources.map(|file| (file.path.as_str(), without_tests(file))).collect()
+}
+
+fn types(files: &[File]) -> Vec<Type<'_>> {
+    let sources = production_code(files);
     let mut types = Vec::new();
     for (file, code) in &sources {
         for keyword in ["struct", "enum"] {
@@ -89,12 +100,72 @@ fn types(files: &[File]) -> Vec<Type<'_>> {
             let candidates = types.iter_mut().filter(|candidate| candidate.name == name);
             if let Some(nearest) = candidates.max_by_key(|candidate| shared_modules(candidate.file)) {
                 nearest.impl_files.insert(file);
-                let open = at + code[at..].find('{').expect("an `impl` block has a body");
-                nearest.impl_lines += code[at..item_end(code.as_bytes(), open)].lines().count();
+                nearest.impl_lines += code[at..impl_end(code, at)].lines().count();
             }
         }
     }
     types
+}
+
+/// The items of the first list that starts with one of `brackets`. It skips generics.
+fn bracketed_list(code: &str, brackets: &[char]) -> Vec<String> {
+    let (mut items, mut depth, mut previous) = (Vec::<String>::new(), 0, ' ');
+    for letter in code.chars() {
+        let is_arrow = std::mem::replace(&mut previous, letter) == '-';
+        match (letter, depth) {
+            (';', 0) => break,
+            (_, 0) if brackets.contains(&letter) => items.push(String::new()),
+            (')' | '}', 1) if !items.is_empty() => break,
+            (',', 1) if !items.is_empty() => items.push(String::new()),
+            _ => items.last_mut().into_iter().for_each(|item| item.push(letter)),
+        }
+        depth += i32::from("<([{".contains(letter)) - i32::from(">)]}".contains(letter) && !is_arrow);
+    }
+    items.retain(|item| !item.trim().is_empty());
+    items
+}
+
+/// The functions that can reach all of a type: its methods, and those with a parameter that names it. A struct whose only
+/// field names the type counts as the type.
+fn functions_with<'a>(files: &'a [File], name: &str) -> Vec<(&'a str, String)> {
+    let sources = production_code(files);
+    let mut names = vec![name];
+    for (_, code) in &sources {
+        for rest in words(code, "struct").map(|at| &code[at + "struct".len()..]) {
+            if matches!(&bracketed_list(rest, &['(', '{'])[..], [only] if words(only, name).next().is_some())
+            {
+                names.push(first_word(rest));
+            }
+        }
+    }
+    let mut found = Vec::new();
+    for (file, code) in &sources {
+        let blocks: Vec<Range<usize>> = words(code, "impl")
+            .filter(|at| implemented_type(code, *at).is_some_and(|it| names.contains(&it.as_str())))
+            .map(|at| at..impl_end(code, at))
+            .collect();
+        for at in words(code, "fn") {
+            let rest = &code[at + "fn".len()..];
+            let parameters = bracketed_list(rest, &['(']).join(",");
+            let has_access = blocks.iter().any(|block| block.contains(&at))
+                || names.iter().any(|name| words(&parameters, name).next().is_some());
+            if has_access && !first_word(rest).is_empty() {
+                found.push((*file, first_word(rest).to_owned()));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn few_functions_reach_the_whole_replica_manager() {
+    let files = files::rust();
+    let found = functions_with(&files, "ReplicaManager");
+    assert!(
+        found.len() <= MANAGER_FUNCTIONS_MAX,
+        "{} functions have all of ReplicaManager; give some a context with only the fields that they use: {found:#?}",
+        found.len()
+    );
 }
 
 #[test]
@@ -149,4 +220,26 @@ fn fields_and_impl_blocks_are_counted() {
         .map(|one| (one.file, one.fields, one.impl_files.len(), one.impl_lines))
         .collect();
     assert_eq!(sizes, [("src/a/mod.rs", 2, 2, 4), ("src/b.rs", 0, 1, 1)]);
+}
+
+#[test]
+fn methods_parameters_and_wrappers_are_counted() {
+    let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
+    let lines = [
+        "struct A<H> { h: H }",
+        "impl<H> A<H> { fn method(&self, f: fn(u8)) {}\n#[cfg(test)] fn for_tests(&self) {} }",
+        "impl Drop for A<u8> { fn drop(&mut self) {} }",
+        "fn by_value(a: A<u8>) {}",
+        "fn by_reference<F: Fn(u8) -> u8>(f: F, (x, y): (u8, u8), a: &mut A<F>) {}",
+        "fn returns(a: &Ab) -> A<u8> {}",
+        "struct Unit; struct Wrapper<'a, H>(pub(super) &'a mut A<H>);",
+        "impl<H> Wrapper<'_, H> { fn of_wrapper(&self) {} }",
+        "struct Named<'a> { a: &'a A<Map<u8, u8>>, }",
+        "fn takes_wrapper(named: Named<'_>) {}",
+        "struct Owner { a: A<u8>, b: u8 }",
+        "impl Owner { fn of_owner(&self) {} }",
+    ];
+    let files = [file("src/a.rs", &lines.join("\n")), file("src/a/fixture.rs", "fn in_fixture(a: A<u8>) {}")];
+    let names: Vec<String> = functions_with(&files, "A").into_iter().map(|(_, name)| name).collect();
+    assert_eq!(names, ["method", "by_value", "by_reference", "of_wrapper", "takes_wrapper"]);
 }
