@@ -26,7 +26,6 @@ use crate::partition::encoded;
 use crate::producer::Producers;
 use crate::transactions::Transactions;
 use crate::wal::Lsn;
-use uuid::Uuid;
 
 /// Idempotent producers remembered for one partition; beyond it the one seen longest ago is forgotten. Most
 /// clients are idempotent producers, also those that come for a moment, and each checkpoint writes all of them. Where 100
@@ -336,7 +335,7 @@ fn decode_body(bytes: &[u8], version: u16) -> Option<Checkpoint> {
     for _ in 0..count {
         entries.push(decode_entry(&mut take, version)?);
     }
-    take.0.is_empty().then_some(Checkpoint { kind, generation, shard, sequence, covered, durable, entries })
+    take.is_done().then_some(Checkpoint { kind, generation, shard, sequence, covered, durable, entries })
 }
 
 fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
@@ -367,7 +366,7 @@ fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
 }
 
 fn decode_entry(take: &mut Take<'_>, version: u16) -> Option<Entry> {
-    let topic = Uuid::from_slice(take.raw(16)?).ok()?;
+    let topic = take.uuid()?;
     let key = PartitionKey { topic, partition: take.u32()?.cast_signed() };
     let (is_deleted, applied) = (take.u8()? != 0, take.u64()?);
     if is_deleted {
@@ -415,6 +414,7 @@ mod tests {
     use crate::batch::{BatchBuilder, BatchInfo, peek};
     use crate::compression::Codec;
     use proptest::prelude::*;
+    use uuid::Uuid;
 
     fn checkpoint(partitions: i32) -> Checkpoint {
         let entries = (0..partitions)

@@ -10,7 +10,8 @@ pub mod batch;
 mod buffers;
 pub mod checkpoint;
 pub mod chunk;
-mod codec;
+#[doc(hidden)]
+pub mod codec;
 #[doc(hidden)]
 pub mod compaction;
 mod compat;

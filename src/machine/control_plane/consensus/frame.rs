@@ -16,12 +16,12 @@
 //! A frame's size was bounded and its origin proved before it comes here: protobuf 2 recurses as deep as its input
 //! says.
 
-use super::codec::{Put, Take};
 use super::log::Remembered;
 use super::member::Members;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::Message;
+use ringlog_storage::codec::{Put, Take};
 
 /// What became of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -31,12 +31,12 @@
 //!
 //! At the end the log must reach the commit index and the snapshot, and the base must not lie beyond the snapshot.
 
-use super::codec::{Put, Take};
 use super::member::{Members, Peer};
 use super::mutant::{self, Mutant};
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType};
+use ringlog_storage::codec::{Put, Take};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -188,7 +188,7 @@ impl Body {
 
     pub(super) fn peer_count(&mut self, peer: Peer, remembered: Remembered) {
         self.record(PEER_COUNT, |out| {
-            out.put_peer(peer);
+            peer.encode(out);
             out.put_u64(remembered.count);
             out.put_u64(remembered.run);
         });
@@ -247,7 +247,7 @@ impl LogRecord {
             TRUNCATE => LogRecord::Truncate(take.u64()?),
             COUNT => LogRecord::Count(take.u64()?),
             PEER_COUNT => {
-                let (peer, count, run) = (take.peer()?, take.u64()?, take.u64()?);
+                let (peer, count, run) = (Peer::decode(&mut take)?, take.u64()?, take.u64()?);
                 LogRecord::PeerCount(peer, Remembered { count, run })
             }
             SAID => LogRecord::Said(Remembered { count: take.u64()?, run: take.u64()? }),
@@ -420,7 +420,7 @@ impl Stored {
                 self.counts.own = self.counts.own.max(count);
             }
             PEER_COUNT => {
-                let peer = take.peer().ok_or(short.clone())?;
+                let peer = Peer::decode(&mut take).ok_or(short.clone())?;
                 let (count, run) = take.u64().zip(take.u64()).ok_or(short)?;
                 let remembered = &mut self.counts.remembered;
                 if remembered.get(&peer).is_none_or(|known| known.count <= count) {

@@ -4,10 +4,10 @@
 //! folder too: the same node id with another folder is another member, which knows nothing of what its predecessor
 //! voted for or acknowledged.
 
-use super::codec::{Put, Take};
 use super::mutant::{self, Mutant};
 use crate::cold::ColdCollect;
 use raft::eraftpb::{ConfChangeV2, ConfState};
+use ringlog_storage::codec::{Put, Take};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -19,6 +19,17 @@ pub struct Peer {
     pub node: i32,
     /// The id of its data folder.
     pub directory: Uuid,
+}
+
+impl Peer {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.put_i32(self.node);
+        out.put_uuid(self.directory);
+    }
+
+    pub(super) fn decode(take: &mut Take<'_>) -> Option<Peer> {
+        Some(Peer { node: take.i32()?, directory: take.uuid()? })
+    }
 }
 
 /// The raft id of a node.
@@ -148,7 +159,7 @@ impl Members {
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.put_uuid(self.cluster);
-        out.put_list(self.founders.iter(), |out, peer| out.put_peer(*peer));
+        out.put_list(self.founders.iter(), |out, peer| peer.encode(out));
         for nodes in [&self.voters, &self.outgoing, &self.learners, &self.learners_next] {
             out.put_list(nodes.iter(), |out, node| out.put_i32(*node));
         }
@@ -157,7 +168,7 @@ impl Members {
     }
 
     pub(super) fn decode(take: &mut Take<'_>) -> Option<Members> {
-        let (cluster, founders) = (take.uuid()?, take.list(Take::peer)?);
+        let (cluster, founders) = (take.uuid()?, take.list(Peer::decode)?);
         let mut nodes = || Some(take.list(Take::i32)?.into_iter().collect::<BTreeSet<i32>>());
         let (voters, outgoing, learners, learners_next) = (nodes()?, nodes()?, nodes()?, nodes()?);
         let Folders { added, awaited } = Folders::decode(take)?;
@@ -189,12 +200,12 @@ impl Folders {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let awaited = self.awaited.iter().map(|node| Peer { node: *node, directory: NO_FOLDER });
         let all: Vec<Peer> = self.added.iter().copied().chain(awaited).collect();
-        out.put_list(all.iter(), |out, peer| out.put_peer(*peer));
+        out.put_list(all.iter(), |out, peer| peer.encode(out));
     }
 
     pub(super) fn decode(take: &mut Take<'_>) -> Option<Folders> {
         let (awaited, added): (Vec<Peer>, _) =
-            take.list(Take::peer)?.into_iter().partition(|peer| peer.directory == NO_FOLDER);
+            take.list(Peer::decode)?.into_iter().partition(|peer| peer.directory == NO_FOLDER);
         Some(Folders { added, awaited: awaited.iter().map(|peer| peer.node).collect() })
     }
 }

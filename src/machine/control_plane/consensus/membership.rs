@@ -30,8 +30,8 @@
 use super::member::{Folders, Members, Peer};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
-use super::codec::Take;
 use super::member::raft_id;
+use ringlog_storage::codec::Take;
 use std::collections::BTreeSet;
 
 /// Most members of a group, learners included.

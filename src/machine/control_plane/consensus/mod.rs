@@ -14,7 +14,6 @@
 
 mod action;
 mod bulk;
-mod codec;
 mod counting;
 pub mod formation;
 mod frame;

@@ -2,7 +2,7 @@
 //! run must never be taken for this one.
 
 use super::action::{Action, Actions, ReadId};
-use super::codec::{Put, Take};
+use ringlog_storage::codec::{Put, Take};
 use std::collections::BTreeSet;
 
 /// Most reads under way; a caller with more batches them.
