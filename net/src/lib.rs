@@ -17,6 +17,8 @@ pub mod produce;
 #[cfg(test)]
 mod request_tests;
 pub mod response;
-mod wire;
 
-pub use wire::{Cause, GuardError, NodeEndpoint, TopicRef};
+#[doc(hidden)]
+pub use ringlog_wire as wire;
+#[doc(inline)]
+pub use ringlog_wire::{Cause, GuardError, NodeEndpoint, TopicRef};

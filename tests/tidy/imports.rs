@@ -23,7 +23,7 @@ const RULES: &[Rule] = &[
         why: "storage knows nothing of requests, replication or sockets",
     },
     Rule {
-        folders: &["net"],
+        folders: &["net", "src/wire"],
         but_not: &[],
         forbidden: &["ringlog", "ringlog_storage", "glommio"],
         why: "net knows nothing of partitions, and its users drive the sockets",
@@ -186,7 +186,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 const CLOCK: &str = "src/server/clock.rs";
 
 /// The source directory of each library, and its name.
-const CRATES: [(&str, &str); 11] = [
+const CRATES: [(&str, &str); 12] = [
     ("src/api/", "ringlog_api"),
     ("src/cli/", "ringlog_cli"),
     ("src/client/", "ringlog_client"),
@@ -194,6 +194,7 @@ const CRATES: [(&str, &str); 11] = [
     ("src/schema/", "ringlog_schema"),
     ("src/server/", "ringlog_server"),
     ("src/transfer/", "ringlog_transfer"),
+    ("src/wire/", "ringlog_wire"),
     ("src/machine/", "ringlog_machine"),
     ("src/", "ringlog"),
     ("storage/src/", "ringlog_storage"),

@@ -26,7 +26,7 @@ const ROOT: &[&str] = &[
 /// What may lie in `src/`.
 const SRC: &[&str] = &[
     "api", "build.rs", "cli", "client", "compat", "lib.rs", "machine", "main.rs", "registry", "schema",
-    "server", "transfer",
+    "server", "transfer", "wire",
 ];
 /// What may lie in `tests/`.
 const TESTS: &[&str] = &[

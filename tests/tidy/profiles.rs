@@ -5,8 +5,15 @@ use super::files::{report, root};
 use toml::{Table, Value};
 
 /// `ringlog` is among them because it has the global allocator.
-const FULLY_OPTIMIZED: &[&str] =
-    &["glommio-ng", "ringlog", "ringlog-machine", "ringlog-net", "ringlog-server", "ringlog-storage"];
+const FULLY_OPTIMIZED: &[&str] = &[
+    "glommio-ng",
+    "ringlog",
+    "ringlog-machine",
+    "ringlog-net",
+    "ringlog-server",
+    "ringlog-storage",
+    "ringlog-wire",
+];
 
 /// Packages below level 2 that may call unoptimized code, because no request to a broker runs them.
 const OFF_THE_REQUEST_PATH: &[&str] = &["p12-keystore", "prost-reflect", "ringlog-registry", "x509-parser"];

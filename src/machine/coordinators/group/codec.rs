@@ -1,6 +1,7 @@
 //! Reads and writes the primitive types of Kafka's record schemas, in their plain and flexible (KIP-482) forms.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
+use ringlog_wire::{self as wire, Cause, Put};
 
 /// Why bytes are not what their schema says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +29,7 @@ impl std::fmt::Display for CodecError {
 
 impl std::error::Error for CodecError {}
 
-/// A cursor over the bytes of one key, value or protocol message. Byte fields are slices of the input.
+/// A [`wire::Reader`] that owns one key, value or protocol message. Byte fields are slices of the input.
 pub(crate) struct Reader {
     input: Bytes,
     flexible: bool,
@@ -48,18 +49,24 @@ impl Reader {
         self.input.len()
     }
 
-    fn take(&mut self, length: usize) -> Result<Bytes, CodecError> {
-        if length > self.input.len() {
-            return Err(CodecError::Truncated);
-        }
-        Ok(self.input.split_to(length))
+    /// Runs `read` on the remaining input, and consumes what it has read even if it fails.
+    fn read<T>(
+        &mut self,
+        read: impl FnOnce(&mut wire::Reader<'_>, &Bytes) -> Result<T, Cause>,
+    ) -> Result<T, CodecError> {
+        let mut reader = wire::Reader::new(&self.input);
+        let result = read(&mut reader, &self.input);
+        let length = self.input.len() - reader.rest().len();
+        self.input.advance(length);
+        result.map_err(|cause| match cause {
+            Cause::Truncated => CodecError::Truncated,
+            Cause::NotUtf8 => CodecError::BadString,
+            _ => CodecError::BadLength,
+        })
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        let bytes = self.take(N)?;
-        let mut array = [0; N];
-        array.copy_from_slice(&bytes);
-        Ok(array)
+        self.read(|reader, _| reader.array())
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, CodecError> {
@@ -78,41 +85,14 @@ impl Reader {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    fn varint(&mut self) -> Result<usize, CodecError> {
-        let mut value: u32 = 0;
-        for shift in (0..35).step_by(7) {
-            let [byte] = self.array::<1>()?;
-            if shift == 28 && byte > 0x0f {
-                return Err(CodecError::BadLength);
-            }
-            value |= u32::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value as usize);
-            }
-        }
-        Err(CodecError::BadLength)
-    }
-
-    /// A length of a compact field is stored plus one, so that 0 means null.
-    fn compact_length(&mut self) -> Result<Option<usize>, CodecError> {
-        Ok(self.varint()?.checked_sub(1))
-    }
-
-    fn plain_length(length: i64) -> Result<Option<usize>, CodecError> {
-        match length {
-            -1 => Ok(None),
-            0.. => usize::try_from(length).map(Some).map_err(|_| CodecError::BadLength),
-            _ => Err(CodecError::BadLength),
-        }
-    }
-
     pub(crate) fn nullable_string(&mut self) -> Result<Option<String>, CodecError> {
-        let length =
-            if self.flexible { self.compact_length()? } else { Self::plain_length(i64::from(self.i16()?))? };
-        let Some(length) = length else { return Ok(None) };
-        let bytes = self.take(length)?;
-        let text = std::str::from_utf8(&bytes).map_err(|_| CodecError::BadString)?;
-        Ok(Some(text.to_owned()))
+        let flexible = self.flexible;
+        self.read(|reader, _| {
+            // Unlike in a request, a compact string may be of any length.
+            let bytes =
+                if flexible { reader.nullable_bytes(true) } else { reader.nullable_string_bytes(false) }?;
+            bytes.map(|bytes| String::from_utf8(bytes.to_vec()).or(Err(Cause::NotUtf8))).transpose()
+        })
     }
 
     pub(crate) fn string(&mut self) -> Result<String, CodecError> {
@@ -120,9 +100,8 @@ impl Reader {
     }
 
     pub(crate) fn nullable_bytes(&mut self) -> Result<Option<Bytes>, CodecError> {
-        let length =
-            if self.flexible { self.compact_length()? } else { Self::plain_length(i64::from(self.i32()?))? };
-        length.map(|length| self.take(length)).transpose()
+        let flexible = self.flexible;
+        self.read(|reader, input| Ok(reader.nullable_bytes(flexible)?.map(|bytes| input.slice_ref(bytes))))
     }
 
     pub(crate) fn bytes(&mut self) -> Result<Bytes, CodecError> {
@@ -132,10 +111,9 @@ impl Reader {
     /// Number of elements of an array whose elements take at least `element_bytes_min` bytes each: a count that
     /// the remaining bytes cannot hold is refused before anything is reserved for it.
     pub(crate) fn array_length(&mut self, element_bytes_min: usize) -> Result<usize, CodecError> {
-        let length =
-            if self.flexible { self.compact_length()? } else { Self::plain_length(i64::from(self.i32()?))? };
-        let length = length.ok_or(CodecError::BadLength)?;
-        if length.saturating_mul(element_bytes_min.max(1)) > self.remaining() {
+        let flexible = self.flexible;
+        let length = self.read(|reader, _| reader.array_len(flexible))? as usize;
+        if length.saturating_mul(element_bytes_min) > self.remaining() {
             return Err(CodecError::Truncated);
         }
         Ok(length)
@@ -153,12 +131,11 @@ impl Reader {
         if !self.flexible {
             return Ok(());
         }
-        for _ in 0..self.varint()? {
-            let tag = self.varint()?;
-            let length = self.varint()?;
-            field(tag, &self.take(length)?);
-        }
-        Ok(())
+        let visit = |tag: u32, content: &mut wire::Reader<'_>| {
+            field(tag as usize, content.rest());
+            Ok(false)
+        };
+        self.read(|reader, _| reader.tagged_fields(visit).map(drop).map_err(|error| error.cause))
     }
 }
 
@@ -180,12 +157,8 @@ impl Writer {
         self.flexible = true;
     }
 
-    fn varint(&mut self, mut value: usize) {
-        while value >= 0x80 {
-            self.output.put_u8(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.output.put_u8(value as u8);
+    fn varint(&mut self, value: usize) {
+        wire::put_uvarint(&mut self.output, u32::try_from(value).expect("a record is smaller than 2 GiB"));
     }
 
     /// Ends a flexible struct with its only tagged field.
@@ -223,21 +196,15 @@ impl Writer {
     /// Panics where the string is longer than its 16-bit length can say; requests are checked for that before
     /// they become records.
     pub(crate) fn string(&mut self, value: &str) {
-        let length = i16::try_from(value.len()).expect("requests with longer strings are refused");
-        if self.flexible {
-            self.varint(value.len() + 1)
-        } else {
-            self.output.put_i16(length)
-        }
-        self.output.put_slice(value.as_bytes());
+        self.nullable_string(Some(value));
     }
 
     pub(crate) fn nullable_string(&mut self, value: Option<&str>) {
-        match value {
-            Some(value) => self.string(value),
-            None if self.flexible => self.varint(0),
-            None => self.output.put_i16(-1),
-        }
+        assert!(
+            value.map_or(0, str::len) <= wire::STRING_BYTES_MAX,
+            "requests with longer strings are refused"
+        );
+        wire::nullable_string(&mut self.output, self.flexible, value);
     }
 
     pub(crate) fn bytes(&mut self, value: &[u8]) {
@@ -246,10 +213,7 @@ impl Writer {
     }
 
     pub(crate) fn array_length(&mut self, length: usize) {
-        if self.flexible {
-            return self.compact_array_length(length);
-        }
-        self.output.put_i32(i32::try_from(length).expect("a record is smaller than 2 GiB"));
+        wire::array_len(&mut self.output, self.flexible, length);
     }
 
     pub(crate) fn list<T>(&mut self, items: &[T], mut write: impl FnMut(&mut Writer, &T)) {
@@ -280,6 +244,10 @@ mod tests {
         assert_eq!(flexible(&[3, b'o', b'k']).string(), Ok("ok".to_owned()));
         assert_eq!(flexible(&[0]).string(), Err(CodecError::BadLength));
         assert_eq!(flexible(&[4, b'o', b'k']).string(), Err(CodecError::Truncated));
+        assert_eq!(
+            flexible(&[&[0x81, 0x80, 2][..], &[b'a'; 1 << 15]].concat()).string(),
+            Ok("a".repeat(1 << 15))
+        );
         assert_eq!(flexible(&[0x80, 0x80, 0x80, 0x80, 0x10]).string(), Err(CodecError::BadLength));
     }
 

@@ -12,7 +12,7 @@ macro_rules! integers {
 }
 
 /// Like `bytes::BufMut`, whose implementation for `BytesMut` is not inlined: each integer would cost a call and a `memcpy`.
-pub(crate) trait Put {
+pub trait Put {
     fn put_slice(&mut self, bytes: &[u8]);
 
     integers!(put_u8: u8, put_u16: u16, put_u32: u32, put_i16: i16, put_i32: i32, put_i64: i64);

@@ -5,7 +5,7 @@ use bytes::BytesMut;
 
 /// Writes an unsigned variable-length integer.
 #[inline]
-pub(crate) fn put_uvarint(buf: &mut impl Put, mut value: u32) {
+pub fn put_uvarint(buf: &mut impl Put, mut value: u32) {
     while value >= 0x80 {
         buf.put_u8(value as u8 | 0x80);
         value >>= 7;
@@ -15,7 +15,7 @@ pub(crate) fn put_uvarint(buf: &mut impl Put, mut value: u32) {
 
 /// Writes the count of an array; compact in a flexible version.
 #[inline]
-pub(crate) fn array_len(buf: &mut impl Put, flexible: bool, len: usize) {
+pub fn array_len(buf: &mut impl Put, flexible: bool, len: usize) {
     let len =
         u32::try_from(len).ok().filter(|len| *len < i32::MAX as u32).expect("counts are bounded by frames");
     if flexible { put_uvarint(buf, len + 1) } else { buf.put_u32(len) }
@@ -23,7 +23,7 @@ pub(crate) fn array_len(buf: &mut impl Put, flexible: bool, len: usize) {
 
 /// Writes a string; compact in a flexible version.
 #[inline]
-pub(crate) fn string(buf: &mut impl Put, flexible: bool, value: &str) {
+pub fn string(buf: &mut impl Put, flexible: bool, value: &str) {
     nullable_string(buf, flexible, Some(value));
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn string(buf: &mut impl Put, flexible: bool, value: &str) {
 ///
 /// What is longer than Kafka's strings may be (a message made of many others) is cut at a character.
 #[inline]
-pub(crate) fn nullable_string(buf: &mut impl Put, flexible: bool, value: Option<&str>) {
+pub fn nullable_string(buf: &mut impl Put, flexible: bool, value: Option<&str>) {
     let Some(value) = value else {
         if flexible {
             buf.put_u8(0)
@@ -51,7 +51,7 @@ pub(crate) fn nullable_string(buf: &mut impl Put, flexible: bool, value: Option<
 
 /// Writes a tagged field's number and the size of the content that the caller writes next.
 #[inline]
-pub(crate) fn tag(buf: &mut impl Put, tag: u32, size: usize) {
+pub fn tag(buf: &mut impl Put, tag: u32, size: usize) {
     put_uvarint(buf, tag);
     put_uvarint(buf, u32::try_from(size).expect("tagged fields are small"));
 }
@@ -59,7 +59,7 @@ pub(crate) fn tag(buf: &mut impl Put, tag: u32, size: usize) {
 /// Starts a response frame: room for the length, then the response header (version 1 in a flexible version, else 0).
 /// Gives back where the frame starts, for [`end_frame`].
 #[inline]
-pub(crate) fn begin_frame(buf: &mut BytesMut, flexible: bool, correlation_id: i32) -> usize {
+pub fn begin_frame(buf: &mut BytesMut, flexible: bool, correlation_id: i32) -> usize {
     let start = buf.len();
     buf.put_u32(0);
     buf.put_i32(correlation_id);
@@ -71,14 +71,15 @@ pub(crate) fn begin_frame(buf: &mut BytesMut, flexible: bool, correlation_id: i3
 
 /// Ends the frame that began at `start`: writes its length, to which `elsewhere` bytes that are not in `buf` belong.
 #[inline]
-pub(crate) fn end_frame(buf: &mut BytesMut, start: usize, elsewhere: usize) {
+pub fn end_frame(buf: &mut BytesMut, start: usize, elsewhere: usize) {
     let len = buf.len() - start - 4 + elsewhere;
     let len = i32::try_from(len).expect("a response is bounded far below 2 GiB");
     buf[start..start + 4].copy_from_slice(&len.to_be_bytes());
 }
 
 /// Writes the tagged field that says where brokers are reached (KIP-951); nothing, if there are none.
-pub(crate) fn node_endpoints(buf: &mut BytesMut, number: u32, endpoints: &[NodeEndpoint<'_>]) {
+#[inline]
+pub fn node_endpoints(buf: &mut BytesMut, number: u32, endpoints: &[NodeEndpoint<'_>]) {
     if endpoints.is_empty() {
         return;
     }
@@ -90,7 +91,7 @@ pub(crate) fn node_endpoints(buf: &mut BytesMut, number: u32, endpoints: &[NodeE
 }
 
 /// Writes brokers' endpoints as a compact array.
-pub(crate) fn endpoint_array(buf: &mut BytesMut, endpoints: &[NodeEndpoint<'_>]) {
+pub fn endpoint_array(buf: &mut BytesMut, endpoints: &[NodeEndpoint<'_>]) {
     array_len(buf, true, endpoints.len());
     for endpoint in endpoints {
         buf.put_i32(endpoint.node_id);
@@ -104,7 +105,7 @@ pub(crate) fn endpoint_array(buf: &mut BytesMut, endpoints: &[NodeEndpoint<'_>])
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Reader;
+    use crate::Reader;
 
     #[test]
     fn a_string_longer_than_kafka_allows_is_cut_at_a_character() {

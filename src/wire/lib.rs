@@ -1,12 +1,15 @@
-//! The primitive types of the Kafka protocol over borrowed bytes: what the guard and the hot path's codecs share.
+//! The primitive types of the Kafka protocol over borrowed bytes: what `ringlog-net` and the coordinators' records share.
+//! It is a crate of its own so that the machines do not wait for `kafka-protocol` to compile.
 
+#[doc(hidden)]
 mod put;
+#[doc(hidden)]
 mod reader;
 mod writer;
 
-pub(crate) use put::Put;
-pub(crate) use reader::{At, Reader, STRING_BYTES_MAX};
-pub(crate) use writer::{
+pub use put::Put;
+pub use reader::{At, Reader, STRING_BYTES_MAX};
+pub use writer::{
     array_len, begin_frame, end_frame, endpoint_array, node_endpoints, nullable_string, put_uvarint, string,
     tag,
 };

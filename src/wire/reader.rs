@@ -4,10 +4,10 @@ use super::{Cause, GuardError};
 use uuid::Uuid;
 
 /// Kafka's limit on the length of a string, in bytes, also where the encoding could say more.
-pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Names the field in which a read failed.
-pub(crate) trait At<T> {
+pub trait At<T> {
     /// Turns the bare cause into an error that names `field`.
     fn at(self, field: &'static str) -> Result<T, GuardError>;
 }
@@ -21,65 +21,65 @@ impl<T> At<T> for Result<T, Cause> {
 
 /// The unread rest of a message.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
     #[inline]
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+    pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The bytes that were not read yet.
     #[inline]
-    pub(crate) fn rest(&self) -> &'a [u8] {
+    pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
     #[inline]
-    pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Cause> {
+    pub fn take(&mut self, len: usize) -> Result<&'a [u8], Cause> {
         let (head, rest) = self.rest.split_at_checked(len).ok_or(Cause::Truncated)?;
         self.rest = rest;
         Ok(head)
     }
 
     #[inline]
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Cause> {
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Cause> {
         let (head, rest) = self.rest.split_first_chunk::<N>().ok_or(Cause::Truncated)?;
         self.rest = rest;
         Ok(*head)
     }
 
     #[inline]
-    pub(crate) fn i8(&mut self) -> Result<i8, Cause> {
+    pub fn i8(&mut self) -> Result<i8, Cause> {
         self.array().map(i8::from_be_bytes)
     }
 
     #[inline]
-    pub(crate) fn i16(&mut self) -> Result<i16, Cause> {
+    pub fn i16(&mut self) -> Result<i16, Cause> {
         self.array().map(i16::from_be_bytes)
     }
 
     #[inline]
-    pub(crate) fn i32(&mut self) -> Result<i32, Cause> {
+    pub fn i32(&mut self) -> Result<i32, Cause> {
         self.array().map(i32::from_be_bytes)
     }
 
     #[inline]
-    pub(crate) fn i64(&mut self) -> Result<i64, Cause> {
+    pub fn i64(&mut self) -> Result<i64, Cause> {
         self.array().map(i64::from_be_bytes)
     }
 
     #[inline]
-    pub(crate) fn uuid(&mut self) -> Result<Uuid, Cause> {
+    pub fn uuid(&mut self) -> Result<Uuid, Cause> {
         self.array().map(Uuid::from_bytes)
     }
 
     /// An unsigned variable-length integer of at most five bytes. Like Kafka, takes encodings that are longer than
     /// needed; unlike it, refuses bits beyond the 32nd instead of dropping them.
     #[inline]
-    pub(crate) fn uvarint(&mut self) -> Result<u32, Cause> {
+    pub fn uvarint(&mut self) -> Result<u32, Cause> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.array()?;
@@ -111,13 +111,13 @@ impl<'a> Reader<'a> {
 
     /// A string or null; compact in a flexible version.
     #[inline(always)]
-    pub(crate) fn nullable_str(&mut self, flexible: bool) -> Result<Option<&'a str>, Cause> {
+    pub fn nullable_str(&mut self, flexible: bool) -> Result<Option<&'a str>, Cause> {
         self.nullable_string_bytes(flexible)?.map(std::str::from_utf8).transpose().map_err(|_| Cause::NotUtf8)
     }
 
     /// The bytes of a string, which may not be UTF-8, or null; compact in a flexible version.
     #[inline]
-    pub(crate) fn nullable_string_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, Cause> {
+    pub fn nullable_string_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, Cause> {
         let len = if flexible {
             self.compact_len()?.map(|len| len as usize)
         } else {
@@ -135,13 +135,13 @@ impl<'a> Reader<'a> {
 
     /// A string; compact in a flexible version.
     #[inline]
-    pub(crate) fn str(&mut self, flexible: bool) -> Result<&'a str, Cause> {
+    pub fn str(&mut self, flexible: bool) -> Result<&'a str, Cause> {
         self.nullable_str(flexible)?.ok_or(Cause::Null)
     }
 
     /// A byte string or null; compact in a flexible version.
     #[inline(always)]
-    pub(crate) fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, Cause> {
+    pub fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, Cause> {
         let len = if flexible { self.compact_len()? } else { self.i32_len()? };
         len.map(|len| self.take(len as usize)).transpose()
     }
@@ -149,7 +149,7 @@ impl<'a> Reader<'a> {
     /// How many elements an array has, `None` for null. Every element takes at least one byte, so a count above the
     /// bytes that are left is refused here, before anyone reserves room for it.
     #[inline]
-    pub(crate) fn nullable_array_len(&mut self, flexible: bool) -> Result<Option<u32>, Cause> {
+    pub fn nullable_array_len(&mut self, flexible: bool) -> Result<Option<u32>, Cause> {
         let len = if flexible { self.compact_len()? } else { self.i32_len()? };
         match len {
             Some(len) if len as usize > self.rest.len() => Err(Cause::Truncated),
@@ -159,14 +159,14 @@ impl<'a> Reader<'a> {
 
     /// How many elements an array has; null is refused.
     #[inline]
-    pub(crate) fn array_len(&mut self, flexible: bool) -> Result<u32, Cause> {
+    pub fn array_len(&mut self, flexible: bool) -> Result<u32, Cause> {
         self.nullable_array_len(flexible)?.ok_or(Cause::Null)
     }
 
     /// Walks the tagged fields at the end of a structure, giving each tag and its content to `field`. `Ok(false)`
     /// from it means that the tag is not known and its content is skipped; of a known one every byte must be read.
     #[inline]
-    pub(crate) fn tagged_fields(
+    pub fn tagged_fields(
         &mut self,
         mut field: impl FnMut(u32, &mut Reader<'a>) -> Result<bool, GuardError>,
     ) -> Result<u32, GuardError> {
@@ -185,7 +185,7 @@ impl<'a> Reader<'a> {
 
     /// Skips the tagged fields at the end of a structure in which none is known.
     #[inline]
-    pub(crate) fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), GuardError> {
+    pub fn skip_tagged_fields(&mut self, flexible: bool) -> Result<(), GuardError> {
         if flexible {
             self.tagged_fields(|_, _| Ok(false))?;
         }
