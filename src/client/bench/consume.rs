@@ -26,6 +26,7 @@ use crate::failure::Failure;
 use crate::output::{counted, print_json, progress};
 use crate::stop::Stop;
 use ringlog_machine::error::ErrorCode;
+use ringlog_net::wire::Reader;
 use ringlog_server::clock::monotonic_ns;
 
 /// A fetch that is not answered for so long ends its connection.
@@ -251,23 +252,23 @@ pub struct Batch {
 
 /// Walks an answer (Fetch version 4, from its correlation id on) and moves the cursors.
 fn parse(answer: &[u8], cursors: &mut [Cursor]) -> Result<Vec<Batch>, String> {
-    let mut walk = Walk(answer);
+    let (mut reader, truncated) = (Reader::new(answer), |_| "truncated response");
     let mut batches = Vec::new();
-    walk.skip(8)?;
-    for _ in 0..walk.i32()? {
-        let name = walk.i16()?;
-        walk.skip(usize::try_from(name).unwrap_or(0))?;
-        for _ in 0..walk.i32()? {
-            let partition = walk.i32()?;
-            let code = walk.i16()?;
+    reader.take(8).map_err(truncated)?;
+    for _ in 0..reader.i32().map_err(truncated)? {
+        let name = reader.i16().map_err(truncated)?;
+        reader.take(usize::try_from(name).unwrap_or(0)).map_err(truncated)?;
+        for _ in 0..reader.i32().map_err(truncated)? {
+            let partition = reader.i32().map_err(truncated)?;
+            let code = reader.i16().map_err(truncated)?;
             if code != 0 {
                 return Err(format!("partition {partition}: {}", ErrorCode(code)));
             }
-            walk.skip(16)?;
-            let aborted = walk.i32()?;
-            walk.skip(usize::try_from(aborted).unwrap_or(0) * 16)?;
-            let size = walk.i32()?;
-            let mut records = walk.take(usize::try_from(size).unwrap_or(0))?;
+            reader.take(16).map_err(truncated)?;
+            let aborted = reader.i32().map_err(truncated)?;
+            reader.take(usize::try_from(aborted).unwrap_or(0) * 16).map_err(truncated)?;
+            let size = reader.i32().map_err(truncated)?;
+            let mut records = reader.take(usize::try_from(size).unwrap_or(0)).map_err(truncated)?;
             while let Some(batch) = BatchHeader::parse(records)? {
                 batches.push(Batch {
                     partition,
@@ -283,29 +284,6 @@ fn parse(answer: &[u8], cursors: &mut [Cursor]) -> Result<Vec<Batch>, String> {
         }
     }
     Ok(batches)
-}
-
-/// Reads an answer with every length checked.
-struct Walk<'a>(&'a [u8]);
-
-impl<'a> Walk<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or("truncated response")?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    fn skip(&mut self, count: usize) -> Result<(), String> {
-        self.take(count).map(drop)
-    }
-
-    fn i16(&mut self) -> Result<i16, String> {
-        Ok(i16::from_be_bytes(self.take(2)?.try_into().expect("two bytes were taken")))
-    }
-
-    fn i32(&mut self) -> Result<i32, String> {
-        Ok(i32::from_be_bytes(self.take(4)?.try_into().expect("four bytes were taken")))
-    }
 }
 
 #[cfg(test)]

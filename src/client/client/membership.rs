@@ -10,7 +10,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::join_group_response::JoinGroupResponse;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -27,6 +27,7 @@ use super::offsets::Committer;
 use super::profile::Profile;
 use super::{Client, TopicPartition, caps, check, topic_name};
 use ringlog_machine::error::ErrorCode;
+use ringlog_net::wire::{Cause, Reader};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const ASSIGNOR: &str = "range";
@@ -345,9 +346,7 @@ fn versioned(message: &impl Encodable) -> Bytes {
 /// The topics of a member's subscription, whatever its version: later ones only add fields behind.
 /// Read by hand, because the library reserves memory for as many elements as another member announces.
 fn decode_subscription(bytes: &Bytes) -> std::result::Result<Vec<String>, String> {
-    let mut reader = MemberBytes::open(bytes)?;
-    let count = reader.i32()?;
-    (0..count).map(|_| reader.string()).collect()
+    read_versioned(bytes, |reader| (0..reader.i32()?).map(|_| read_topic(reader)).collect())
 }
 
 /// The partitions of an assignment; empty bytes are none.
@@ -356,45 +355,34 @@ pub fn decode_assignment(bytes: &Bytes) -> std::result::Result<Vec<TopicPartitio
     if bytes.is_empty() {
         return Ok(assigned);
     }
-    let mut reader = MemberBytes::open(bytes)?;
-    for _ in 0..reader.i32()? {
-        let topic = reader.string()?;
+    read_versioned(bytes, |reader| {
         for _ in 0..reader.i32()? {
-            assigned.push(TopicPartition::new(&topic, reader.i32()?));
+            let topic = read_topic(reader)?;
+            for _ in 0..reader.i32()? {
+                assigned.push(TopicPartition::new(&topic, reader.i32()?));
+            }
         }
-    }
-    Ok(assigned)
+        Ok(assigned)
+    })
 }
 
-/// What members tell each other through the coordinator, read with every length checked.
-struct MemberBytes(Bytes);
-
-impl MemberBytes {
-    /// Steps over the version.
-    fn open(bytes: &Bytes) -> std::result::Result<MemberBytes, String> {
-        let mut reader = MemberBytes(bytes.clone());
-        match reader.take(2)?.get_i16() {
-            version if version < 0 => Err(format!("a consumer protocol message of version {version}")),
-            _ => Ok(reader),
-        }
+/// Reads a consumer protocol message. `read` gets the fields after the version.
+fn read_versioned<T>(
+    bytes: &[u8],
+    read: impl FnOnce(&mut Reader<'_>) -> std::result::Result<T, Cause>,
+) -> std::result::Result<T, String> {
+    let mut reader = Reader::new(bytes);
+    match reader.i16() {
+        Ok(version @ ..0) => Err(format!("a consumer protocol message of version {version}")),
+        version => version.and_then(|_| read(&mut reader)).map_err(|cause| match cause {
+            Cause::Truncated => "a truncated consumer protocol message".to_owned(),
+            _ => "a null topic name".to_owned(),
+        }),
     }
+}
 
-    fn take(&mut self, count: usize) -> std::result::Result<Bytes, String> {
-        match count <= self.0.len() {
-            true => Ok(self.0.split_to(count)),
-            false => Err("a truncated consumer protocol message".to_owned()),
-        }
-    }
-
-    fn i32(&mut self) -> std::result::Result<i32, String> {
-        Ok(self.take(4)?.get_i32())
-    }
-
-    fn string(&mut self) -> std::result::Result<String, String> {
-        let length = self.take(2)?.get_i16();
-        let length = usize::try_from(length).map_err(|_| "a null topic name".to_owned())?;
-        Ok(String::from_utf8_lossy(&self.take(length)?).into_owned())
-    }
+fn read_topic(reader: &mut Reader<'_>) -> std::result::Result<String, Cause> {
+    Ok(String::from_utf8_lossy(reader.nullable_string_bytes(false)?.ok_or(Cause::Null)?).into_owned())
 }
 
 #[cfg(test)]
