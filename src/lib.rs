@@ -17,6 +17,8 @@ pub use ringlog_server::{objects::parse_s3_text, tls::parse_jks};
 
 /// The command line.
 pub mod cli {
+    #[doc(hidden)]
+    pub use ringlog_cli::parse_declared;
     pub use ringlog_cli::start_args;
     #[doc(hidden)]
     pub use ringlog_client::schema::decode_with_schema;

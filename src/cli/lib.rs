@@ -41,6 +41,9 @@ mod transaction;
 mod tune;
 mod user;
 
+#[doc(hidden)]
+pub use declared::parse_declared;
+
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};

@@ -31,3 +31,19 @@ mod yaml;
 
 pub(super) use apply::{ApplyArgs, apply};
 pub(super) use export::{ExportArgs, export};
+
+/// Reads one file of `ringlog apply`, for fuzzing, and returns whether it is valid. Panics if its export reads back as
+/// another state.
+pub fn parse_declared(text: &str) -> bool {
+    let read = |text: &str| {
+        let mut reader = read::Reader::default();
+        reader.file("file", text);
+        reader.finish(&[]);
+        reader.errors.is_empty().then_some(reader.declared.state)
+    };
+    let Some(state) = read(text) else { return false };
+    if let Some(again) = read(&write::yaml(&state, &model::Kind::SECTIONS)) {
+        assert_eq!(again, state);
+    }
+    true
+}

@@ -3,7 +3,7 @@
 //! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
 
 mod es512;
-mod groups;
+pub mod groups;
 mod redirect;
 pub mod signature;
 

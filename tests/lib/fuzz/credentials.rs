@@ -1,12 +1,16 @@
-//! JKS stores, the keys and tokens of OAuth, Kerberos rules, and the URLs, credentials files and responses of object stores.
+//! JKS stores, JAAS files, the keys, tokens and groups of OAuth, Kerberos rules and tickets, role changes, and the URLs,
+//! credentials files and responses of object stores.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringlog_client::client::token::unverified_claims;
+use ringlog_machine::config::security::jaas;
+use ringlog_machine::security::role::{RoleChange, Roles};
 use ringlog_server::objects::Location;
-use ringlog_server::security::kerberos::map_principal;
-use ringlog_server::security::oauth::verify_es512;
+use ringlog_server::security::kerberos::{map_principal, with_any_key_version};
+use ringlog_server::security::oauth::{groups, verify_es512};
 
-const TEXTS: [&str; 12] = [
+const TEXTS: [&str; 15] = [
     "s3://bucket/a/b",
     "gs://bucket",
     "az://container/a/",
@@ -18,6 +22,9 @@ const TEXTS: [&str; 12] = [
     r#"{"kty":"EC","crv":"P-521","kid":"k","x":"AAE=","y":"+/8"} {"alg":"ES512","kid":"k"} .e30.AAAA"#,
     r#"{"kty":"RSA","use":"sig","n":"AP//","e":"AQAB"} {"alg":"ES512"} .e30.AAAA"#,
     "jörg/h@B.TEST\nRULE:[1:$1]U,RULE:[2:$1/$2@$0](.*@\\QB.\\E\\p{Upper}+)s/(?<a>\\w*)\\W?/${a}\\$$1/g/L,DEFAULT",
+    "// a\nKafkaServer { a.B required c=\"d\\\"\" e=f; /* g */ h.I required; };\nClient { };",
+    r#"a.b.c {"a":{"b.c":["eng","ops"]},"_claim_names":{"a":"src1"}}"#,
+    r#"[{"create":{"role":"ops","members":["User:a:b","Group:eng"]}},{"delete":{"role":"a"}}]"#,
     super::metrics::SEED,
 ];
 
@@ -28,9 +35,12 @@ pub(super) fn run(input: &[u8]) -> bool {
             | location(text)
             | token(text)
             | kerberos_rules(text)
+            | jaas::parse_file(text).is_ok_and(|entries| !entries.is_empty())
+            | groups_claim(text)
+            | role_changes(text)
             | super::metrics::run(text)
     };
-    ringlog::parse_jks(input) || str::from_utf8(input).is_ok_and(is_valid)
+    ringlog::parse_jks(input) || ticket(input) || str::from_utf8(input).is_ok_and(is_valid)
 }
 
 fn location(url: &str) -> bool {
@@ -45,6 +55,35 @@ fn kerberos_rules(text: &str) -> bool {
     let Ok(name) = map_principal(rules, "A.TEST", principal) else { return false };
     assert!(name.is_none_or(|name| !name.contains(['/', '@'])));
     true
+}
+
+fn ticket(token: &[u8]) -> bool {
+    let Some(changed) = with_any_key_version(token) else { return false };
+    assert_eq!(with_any_key_version(&changed).as_ref(), Some(&changed));
+    true
+}
+
+/// The path of a claim, a space, and the claims before Base64.
+fn groups_claim(text: &str) -> bool {
+    let Some((path, claims)) = text.split_once(' ') else { return false };
+    let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims));
+    unverified_claims(&token).is_some_and(|claims| groups::read(&claims, path).is_ok())
+}
+
+/// The body of AlterRoles. A member that passes the check must be one that a role can store.
+fn role_changes(text: &str) -> bool {
+    let Ok(changes) = serde_json::from_str::<Vec<RoleChange>>(text) else { return false };
+    let is_valid = |change: &RoleChange| {
+        let ((_, role, members), mut roles) = (change.parts(), Roles::default());
+        if change.check().is_err() {
+            return false;
+        }
+        roles.set(role, None, true);
+        members.iter().for_each(|member| roles.set(role, Some(member.as_str()), true));
+        assert_eq!(roles.to_members()[role], members.iter().cloned().collect());
+        true
+    };
+    changes.iter().all(is_valid)
 }
 
 /// A key, a token's header before Base64, and the rest of the token, with spaces between them.
@@ -69,5 +108,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         &[0; 20],
     ];
     let credentials = "[default]\naws_access_key_id = a # <Code>c</Code>\nexport AWS_SECRET_ACCESS_KEY='b'\n";
-    [jks.concat(), credentials.into()].into_iter().chain(TEXTS.map(Vec::from)).collect()
+    // Only the DER elements around the key version.
+    let element = |contents: Vec<u8>, tag: u8| [vec![tag, 0x81, contents.len() as u8], contents].concat();
+    let request = [0x02, 0xa1, 0x30, 0xa3, 0x30, 0x61, 0xa3, 0x30, 0x6e].into_iter().fold(vec![3], element);
+    let ticket = element(super::seed(b"\x06\x01\x07\x01\0", &request), 0x60);
+    [jks.concat(), credentials.into(), ticket].into_iter().chain(TEXTS.map(Vec::from)).collect()
 }

@@ -18,6 +18,7 @@
 //! | `metadata`, `groups` | `metadata` |
 //! | `properties` | `properties`, `values` |
 //! | `credentials`, `metrics` | `credentials` |
+//! | `deployment` | `deployment` |
 //! | `schema`, `encoder` | `schema` |
 //! | `registry` | `registry` |
 //! | `backup` | `objects`, `catalog` |
@@ -25,6 +26,7 @@
 mod backup;
 mod batch;
 mod credentials;
+mod deployment;
 mod encoder;
 mod export;
 mod files;
@@ -53,7 +55,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 20] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -69,6 +71,7 @@ pub const TARGETS: [Target; 19] = [
     Target { name: "properties", run: properties::run, seeds: properties::seeds },
     Target { name: "values", run: properties::run_value, seeds: properties::value_seeds },
     Target { name: "credentials", run: credentials::run, seeds: credentials::seeds },
+    Target { name: "deployment", run: deployment::run, seeds: deployment::seeds },
     Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },
     Target { name: "catalog", run: backup::run_catalog, seeds: backup::catalog_seeds },
     Target { name: "schema", run: schema::run, seeds: schema::seeds },

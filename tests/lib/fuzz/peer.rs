@@ -4,6 +4,7 @@ use super::{put_u32, seed};
 use bytes::Bytes;
 use ringlog::shard::reencode_replication_frame;
 use ringlog_machine::consensus;
+use ringlog_machine::replica::repair::RepairCall;
 use ringlog_machine::share::call::{Load, Route, ShareCall};
 use ringlog_machine::transaction::Address;
 use ringlog_net::peer::{
@@ -11,6 +12,7 @@ use ringlog_net::peer::{
     Request, Stream, VERSION_HIGHEST, VERSIONS, Welcome,
 };
 use ringlog_storage::PartitionKey;
+use serde_json::json;
 use uuid::Uuid;
 
 /// The states of a control plane connection, by the first byte of the input.
@@ -27,6 +29,8 @@ const REPLICATION_HEAD_BYTES: usize = 12;
 /// The kind of replication frame whose checksum covers only its mark.
 const RECORDS: u32 = 8;
 const MARK_BYTES: usize = 24;
+const FORWARD: u32 = 18;
+const REPAIR: u32 = 19;
 
 /// The input is the connection's state and one frame.
 pub(super) fn run(input: &[u8]) -> bool {
@@ -83,7 +87,7 @@ fn encode(message: &Message) -> Vec<u8> {
 
 fn replication(bytes: &[u8]) -> bool {
     if let Some(again) = reencode_replication_frame(bytes) {
-        assert!(bytes.starts_with(&again));
+        assert!(bytes.starts_with(&again) || is_repair_call(bytes));
     }
     let Some((head, body)) = bytes.split_at_checked(REPLICATION_HEAD_BYTES) else { return false };
     let is_records = head[4..8] == RECORDS.to_le_bytes();
@@ -94,9 +98,30 @@ fn replication(bytes: &[u8]) -> bool {
     put_u32(&mut sealed, 8, crc);
 
     let Some(again) = reencode_replication_frame(&sealed) else { return false };
-    assert_eq!(again, sealed);
+    assert!(again == sealed || is_repair_call(&sealed));
+    assert_eq!(reencode_replication_frame(&again).as_ref(), Some(&again));
     assert_eq!(reencode_replication_frame(&sealed[..sealed.len() - 1]), None);
     true
+}
+
+/// Repair calls are MessagePack, which has several encodings of one value.
+fn is_repair_call(frame: &[u8]) -> bool {
+    let has_kind = |at: usize, kind: u32| frame[at..].starts_with(&kind.to_le_bytes());
+    has_kind(4, REPAIR) || (has_kind(4, FORWARD) && has_kind(REPLICATION_HEAD_BYTES + 4, REPAIR))
+}
+
+fn repair_calls(id: Uuid) -> Vec<RepairCall> {
+    let request = |purpose| {
+        json!({
+            "from": {"node": 1, "shard": 2}, "node": 3, "ticket": [id, 4], "topic": id, "partition": 0, "offset": 5,
+            "purpose": purpose,
+        })
+    };
+    let (fetch, verify) = (request(json!({"Fetch": {"max_bytes": 6}})), request(json!("Verify")));
+    let calls = json!([
+        {"Request": fetch}, {"Response": [fetch, {"Batches": [1, 2]}]}, {"Response": [verify, {"Verified": 7}]},
+    ]);
+    serde_json::from_value(calls).expect("they are calls")
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
@@ -139,8 +164,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let route = Route { from: Address { node: 1, shard: 2 }, coordinator: 3, group: "g".into() };
     let load = Load { key: PartitionKey { topic: id, partition: 0 }, leader_epoch: 4, ticket: 5 };
     let share_call = (15, ShareCall::Load(route, vec![load]).encode().to_vec());
-    let forward = (18, seed(&[3, 0, 0, 0, 15, 0, 0, 0], &share_call.1));
+    let forward = (FORWARD, seed(&[3, 0, 0, 0, 15, 0, 0, 0], &share_call.1));
     let bodies = sizes.map(|(kind, bytes)| (kind, vec![1; bytes])).chain([share_call, forward]);
+    let bodies = bodies.chain(repair_calls(id).into_iter().map(|call| (REPAIR, call.encode())));
     let replication = bodies.map(|(kind, body)| {
         let mut frame = seed(&[1; REPLICATION_HEAD_BYTES], &body);
         put_u32(&mut frame, 4, kind);

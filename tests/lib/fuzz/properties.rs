@@ -16,11 +16,14 @@ const SASL: &str = "listeners=SASL_SSL://127.0.0.1:9093\nringlog.tls.cert.file=a
     listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
     required user_alice=\"one\" user_bob='t\\\\\"wo';\n\
     sasl.oauthbearer.jwks.endpoint.url=file:///jwks.json\nsasl.oauthbearer.expected.issuer=issuer\n\
-    sasl.oauthbearer.expected.audience=a,b\nringlog.acl.mode=log\nsuper.users=User:admin;User:CN=a,O=b\n";
+    sasl.oauthbearer.expected.audience=a,b\nringlog.acl.mode=log\nsuper.users=User:admin;User:CN=a,O=b\n\
+    ringlog.oauth.groups.claim.name=$.access.roles\n";
 const KERBEROS: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:9093\nsasl.enabled.mechanisms=GSSAPI\n\
     sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
     keyTab=\"FILE:/a.keytab\" principal=\"kafka/a@A.TEST\";\n";
 const NUMBERS: &str = "num.partitions=3\nlog.retention.hours=1\nlog.segment.bytes=64MiB\n";
+const POLICY: &str = "ringlog.topic.policy.name.pattern=[a-z]+(-v[0-9]{1,3})?\nringlog.topic.policy.protected.topics=a,b-*\n\
+    max.connections.per.ip.overrides=a.example:1,[::1]:2\n";
 
 /// The input is the file.
 pub(super) fn run(input: &[u8]) -> bool {
@@ -52,7 +55,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
 
 /// The file, key and value of each sample setting.
 fn settings() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> + Clone {
-    [TLS, SASL, NUMBERS, KERBEROS].into_iter().flat_map(|file| {
+    [TLS, SASL, NUMBERS, KERBEROS, POLICY].into_iter().flat_map(|file| {
         file.lines().filter_map(|line| line.split_once('=')).map(move |(key, value)| (file, key, value))
     })
 }

@@ -31,6 +31,12 @@ oneof o{group G=2{}E e=3[default=A];}}enum E{A=1;}",
     ),
 ];
 
+/// Descriptors of edition 2023, in Base64: one that becomes proto3, and one that needs proto2.
+const EDITIONS: [&str; 2] = [
+    "IioKAU0SDgoBYRgBIAEoBUIDqgEAEhAKAWIYAiABKAVCBaoBAggBGgMKAUJCBZIDAggCYghlZGl0aW9uc3DoBw==",
+    "IkIKAU0SEAoBYRgBIAEoBUIFqgECCAMSFgoBYhgCIAEoCzIELk0uQkIFqgECKAISDgoBYxgDIAMoBUIDqgEAGgMKAUJCA5IDAGIIZWRpdGlvbnNw6Ac=",
+];
+
 /// As the first byte: records and requests.
 const HISTORY: u8 = 4;
 
@@ -76,6 +82,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         .chain([&descriptor[..]])
         .zip(0..)
         .map(|(bytes, selector)| seed(&[selector], bytes))
+        .chain(EDITIONS.map(|text| seed(&[3], &STANDARD.decode(text).expect("it is Base64"))))
         .chain(histories)
         .collect()
 }

@@ -65,6 +65,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         field("!=a", r#""\u00fc\ud83d\ude00\/\\\n""#),
         field(r#"/"a=b"/* < 7"#, r#"{"a=b":["8",{"@type":"int","value":6}]}"#),
         field("/t>2026-01-31T12:00:00Z", r#"{"t":"2026-01-31T13:00:00.5+01:00"}"#),
+        field("/t=2026-01-31T12:00:00", r#"{"t":"2026-01-31T12:00:00.000"}"#),
+        field("/t>12:00:00.5", r#"{"t":"12:00:01"}"#),
         field("/a == 1", "\0\0\0\0\x01a"),
         seed(json!({"fields": [{"pointer": "/*/0", "operator": "less_or_equal", "value": "15"}]})),
         seed(

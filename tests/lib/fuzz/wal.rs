@@ -135,6 +135,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Frame::InMemory { counts: true },
         Frame::QuorumDurability,
         Frame::Direct { segment: 0, position: 0, headers: header, last_block: b"last block" },
+        Frame::Direct { segment: 0, position: 0, headers: &[2; 2 * HEADER_BYTES], last_block: b"last block" },
         Frame::PurgeOffset { offset: 9 },
     ];
     let mut bodies: Vec<Vec<u8>> = frames.iter().map(|frame| encode(&key, frame)).collect();

@@ -24,6 +24,7 @@ mod rules;
 mod ticket;
 
 pub use rules::map_principal;
+pub use ticket::with_any_key_version;
 
 /// The library reports an unreadable keytab like an empty one.
 fn check_readable(keytab: &str) -> Result<(), String> {

@@ -13,7 +13,7 @@ const MECHANISM: u8 = 0x06;
 const TOKEN_ID: [u8; 2] = [1, 0];
 
 /// The token with key version 0, for which the library uses the principal's newest key of the ticket's encryption type.
-pub(super) fn with_any_key_version(token: &[u8]) -> Option<Vec<u8>> {
+pub fn with_any_key_version(token: &[u8]) -> Option<Vec<u8>> {
     let mut token = token.to_vec();
     let (MECHANISM, _, rest) = split(find(&mut token, FRAME)?)? else { return None };
     let (id, request) = rest.split_first_chunk_mut()?;

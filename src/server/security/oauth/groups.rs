@@ -4,7 +4,7 @@ use ringlog_machine::security::Groups;
 use serde_json::Value;
 
 /// The groups in the claim at `path`. A claim that cannot be read is an error, because an ACL may deny one of its groups.
-pub(super) fn read(claims: &Value, path: &str) -> Result<Groups, String> {
+pub fn read(claims: &Value, path: &str) -> Result<Groups, String> {
     let values = match find(claims, path).unwrap_or(&Value::Null) {
         // Entra ID sends such a reference for a user with more than 200 groups.
         Value::Null if !claims["_claim_names"][path].is_null() => {
