@@ -5,7 +5,6 @@ import re
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
-from typing import Any
 
 import waits
 from cluster import PARTITIONS, Cluster
@@ -44,7 +43,7 @@ class Flood:
         limits = {"queue.buffering.max.kbytes": 128 << 10, "message.timeout.ms": 4000, "socket.timeout.ms": 3000}
         self.producer = Producer(cluster.client | limits | {"acks": "all", "linger.ms": 0})
         self.topic, self.partitions, self.period_s = topic, partitions, len(VALUE) / 1e6 / mb_per_s
-        self.began, self.sent, self.acknowledged_mb = time.monotonic(), 0, 0.0
+        self.began, self.sent = time.monotonic(), 0
         stack.callback(delattr, self, "producer")
         waits.repeat(stack, self._send)
 
@@ -53,9 +52,5 @@ class Flood:
         waits.sleep_until(self.began + self.sent * self.period_s)
         partition = self.partitions[self.sent % len(self.partitions)]
         with suppress(BufferError):
-            self.producer.produce(self.topic, VALUE, partition=partition, on_delivery=self._delivered)
+            self.producer.produce(self.topic, VALUE, partition=partition)
         self.producer.poll(0)
-
-    def _delivered(self, error: Any, _: Any) -> None:
-        if error is None:
-            self.acknowledged_mb += len(VALUE) / 1e6

@@ -12,7 +12,6 @@ from pathlib import Path
 import calm
 import handover
 import hang
-import latency
 import power
 import waits
 
@@ -20,16 +19,15 @@ import waits
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/slow/run")
     commands = parser.add_subparsers(required=True)
-    for module in latency, power, hang, handover, calm:
+    for module in power, hang, handover, calm:
         command = commands.add_parser(
             module.__name__, help=module.__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
         )
         command.set_defaults(scenario=module)
         module.add_options(command)
         add = command.add_argument
-        if module is not latency:
-            add("--durability", choices=("quorum", "commit", "async"), default="quorum", help="the cluster's default")
-        add("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of Ringlog's brokers")
+        add("--durability", choices=("quorum", "commit", "async"), default="quorum", help="the cluster's default")
+        add("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the brokers")
         add("--patience", type=float, default=waits.patience_s, help="seconds after which a wait for a state fails")
         add("--keep", action="store_true", help="keep the logs of a run that passes")
     return parser.parse_args()
