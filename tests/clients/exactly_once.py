@@ -18,23 +18,22 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Producer
 from group_protocol import configure
-from harness import BROKER_SETTINGS, HERE, ROOT, Case, eventually, same
+from harness import BROKER_SETTINGS, HERE, ROOT, Case, same
 from members import LIBRARIES, program
-from ports import reserve
 from queue_load import Queue
-from secured import BINARY, Login
-from test_authorization import arguments
+from rig.brokers import BINARY, Broker, Cluster, Process, set_flags
+from rig.records import Sequences, consumer_of, record
+from rig.waits import PATIENCE_S
+from secured import Login
 
 PARTITIONS = 3
 KEYS = [f"k{n}" for n in range(12)]
 TICK_S = 0.05
-PATIENCE_S = 300
 JAVA_LOG = {"log4j2.configurationFile": f"{ROOT}/tools/peers/kafka/log4j2.properties"}
 PROTOCOLS = "classic", "consumer"
 STREAMS_PROTOCOLS = "classic", "streams"
@@ -49,45 +48,10 @@ SETTINGS = {
 }
 
 
-class Process:
-    """A broker or a worker. The kernel kills it if this script dies."""
-
-    def __init__(self, stack: contextlib.ExitStack, log: Path, command: list[str], name: str = "", stdin: str = ""):
-        self.log, self.command, self.starts = log, command, 0
-        self.name, self.stdin = name or log.stem, stdin
-        self.start()
-        stack.callback(self.kill)
-
-    def start(self) -> None:
-        with self.log.open("a") as log:
-            command = ["setpriv", "--pdeathsig", "KILL", *self.command]
-            self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, text=True)
-        print(self.stdin, end="", file=self.child.stdin, flush=True)
-        self.starts += 1
-        self.is_killed = False
-
-    def kill(self) -> None:
-        self.is_killed = True
-        self.child.kill()
-        self.child.wait()
-
-    def has_failed(self) -> bool:
-        return not self.is_killed and self.child.poll() is not None
-
-    def is_ready_broker(self) -> bool:
-        return self.log.read_text().count("ringlog ready") == self.starts
-
-
-def start_brokers(stack: contextlib.ExitStack, directory: Path) -> tuple[str, list[Process]]:
-    ports = [reserve((0, 1)) for _ in range(3)]
-    voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in enumerate(ports, 1))
-    brokers = []
-    for node, port in enumerate(ports, 1):
-        options = f"--node-id {node} --listen 127.0.0.1:{port} --peer-listen 127.0.0.1:{port + 1} --voters {voters}"
-        command = [BINARY, "start", "--data-dir", f"{directory}/{node}", "--http", "off", "--shards", "2"]
-        brokers.append(Process(stack, directory / f"broker{node}.log", command + options.split() + arguments(SETTINGS)))
-    eventually(lambda: all(broker.is_ready_broker() for broker in brokers), "the brokers are ready", PATIENCE_S)
-    return ",".join(f"127.0.0.1:{port}" for port in ports), brokers
+def start_brokers(stack: contextlib.ExitStack, directory: Path) -> tuple[str, list[Broker]]:
+    cluster = Cluster(stack, directory)
+    cluster.start("--shards=2", *set_flags(SETTINGS))
+    return cluster.bootstrap, list(cluster.brokers.values())
 
 
 class Records:
@@ -100,29 +64,26 @@ class Records:
         self.outputs = [*self.copies.values(), *self.counts.values()]
         common = {"bootstrap.servers": t.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 500}
         self.producer = Producer({**common, "enable.idempotence": True})
-        reading = {"isolation.level": "read_committed", "enable.auto.commit": False, "auto.offset.reset": "error"}
-        self.consumer = Consumer({**common, **reading, "group.id": t.name("g")})
-        self.consumer.assign([TopicPartition(o, n, OFFSET_BEGINNING) for o in self.outputs for n in range(PARTITIONS)])
-        self.written = 0
-        self.read: collections.Counter[tuple[str, str]] = collections.Counter()
+        starts = {(topic, n): OFFSET_BEGINNING for topic in self.outputs for n in range(PARTITIONS)}
+        self.consumer, self.written = consumer_of(common, starts), 0
+        self.read = {topic: Sequences(topic, KEYS, size=0, first=1, is_exact=True) for topic in self.outputs}
 
     def write(self) -> None:
         self.written += 1
         for key in KEYS:
-            self.producer.produce(self.input, str(self.written), key, on_delivery=lambda error, _: same(error, None))
+            value = record(key, self.written, size=0)
+            self.producer.produce(self.input, value, key, on_delivery=lambda error, _: same(error, None))
 
     def check(self) -> None:
         self.producer.poll(0)
-        m: Any
-        for m in self.consumer.consume(10_000, TICK_S):
-            same(m.error(), None, "the consumer's error")
-            sequence, place = (m.topic(), m.key().decode()), f"{m.topic()}-{m.partition()} at offset {m.offset()}"
-            self.read[sequence] += 1
-            same(int(m.value()), self.read[sequence], f"{m.key().decode()} in {place}")
-            assert self.read[sequence] <= self.written, f"more results than inputs in {place}"
+        for message in self.consumer.consume(10_000, TICK_S):
+            same(message.error(), None, "the consumer's error")
+            found = self.read[message.topic()]
+            found.add_message(message)
+            assert max(found.next.values()) <= self.written + 1, f"more results than inputs in {found.name}"
 
     def missing(self) -> dict[str, int]:
-        return {topic: sum(self.written - self.read[topic, key] for key in KEYS) for topic in self.outputs}
+        return {topic: sum(self.written + 1 - n for n in it.next.values()) for topic, it in self.read.items()}
 
 
 class Run:
@@ -181,7 +142,7 @@ class Run:
 
     def hangs(self) -> int:
         """How often a copier has ended itself because send_offsets_to_transaction overran its timeout."""
-        return sum(copier.log.read_text().count("Timeout (0:") for kind in PROTOCOLS for copier in self.workers[kind])
+        return sum(copier.log.text().count("Timeout (0:") for kind in PROTOCOLS for copier in self.workers[kind])
 
     def load(self, seconds: float) -> None:
         end = time.monotonic() + seconds
@@ -193,15 +154,15 @@ class Run:
             self.write()
             self.supervise_until(lambda: not any(self.missing().values()), writes=False)
 
-    def kill(self, victims: list[Process]) -> None:
+    def kill(self, victims: Sequence[Process]) -> None:
         for victim in victims:
             victim.kill()
         self.load(self.random.uniform(0, 1))
         for victim in victims:
             victim.start()
-        self.supervise_until(lambda: all(broker.is_ready_broker() for broker in self.brokers), writes=True)
+        self.supervise_until(lambda: all(broker.is_ready() for broker in self.brokers), writes=True)
 
-    def pause(self, victims: list[Process]) -> None:
+    def pause(self, victims: Sequence[Process]) -> None:
         for victim in victims:
             victim.child.send_signal(signal.SIGSTOP)
         self.load(self.pause_s)
@@ -212,7 +173,8 @@ class Run:
         """Each fault hits a broker and a worker of each kind while results flow. Returns what was done."""
         history = []
         for fault in self.random.sample([self.kill, self.pause], 2):
-            victims = [self.random.choice(kind) for kind in (self.brokers, *self.workers.values()) if kind]
+            kinds: list[Sequence[Process]] = [self.brokers, *self.workers.values()]
+            victims = [self.random.choice(kind) for kind in kinds if kind]
             history.append(" ".join([fault.__name__, *(victim.name for victim in victims)]))
             self.load(self.random.uniform(0.5, 1.5))
             fault(victims)
@@ -237,7 +199,7 @@ def main() -> int:
             while passed < options.rounds:
                 began, faults = time.monotonic(), run.round()
                 passed += 1
-                results = sum(run.records.read.values())
+                results = run.records.written * len(KEYS) * len(run.records.outputs)
                 queued = f"{len(run.queue.events.accepted)} accepted records, {len(run.queue.dead)} dead letters"
                 so_far = f"{results} exact results, {queued} and {run.hangs()} librdkafka hangs so far"
                 print(f"ok round{passed} {time.monotonic() - began:.1f} s: {faults}; {so_far}")

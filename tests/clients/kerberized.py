@@ -2,16 +2,15 @@
 
 import contextlib
 import os
-import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import ports
 import wire
-from harness import PEER, eventually
+from harness import PEER
 from kdc import Kdc
-from secured import BINARY
+from rig.brokers import BINARY, set_flags, single_broker
 
 # Each listener with Kerberos, and its service name.
 SERVICES = {"MAIN": "kafka", "REAUTH": "kafka", "MAPPED": "kafka", "ROTATED": "rotated", "RENUMBERED": "renumbered"}
@@ -29,7 +28,6 @@ class Broker:
         self.port = ports.reserve([*range(len(names)), 100])
         self.kdc, self.directory = kdc, kdc.directory / f"broker-{self.port}"
         self.addresses = {name: f"localhost:{self.port + n}" for n, name in enumerate(names)}
-        self.log = self.directory / "log"
         self.directory.mkdir()
         protocols = [f"{name}:SASL_PLAINTEXT" for name in SERVICES]
         listeners = ",".join(f"{name}://{address}" for name, address in sorted(self.addresses.items()))
@@ -68,29 +66,19 @@ class Broker:
     def admin(self, arguments: str) -> None:
         self.kdc.run(BINARY, *arguments.split(), "-b", self.addresses["PLAINTEXT"])
 
-    def start_command(self) -> list[str]:
-        config = self.write("server", self.settings | {"log.dirs": f"{self.directory}/data"})
-        return [BINARY, "start", "--config", str(config), "--http", "off", "--shards", "1", "--ephemeral"]
+    def flags(self) -> list[str]:
+        return [f"--config={self.write('server', self.settings)}", "--shards=1", "--ephemeral"]
 
     @contextlib.contextmanager
     def ringlog(self) -> Iterator["Broker"]:
-        with self.log.open("ab") as log:
-            process = subprocess.Popen(self.start_command(), stdout=log, stderr=log, env=os.environ | self.kdc.env)
-        try:
-            eventually(lambda: process.poll() is not None or "ringlog ready" in self.log.read_text(), "the start")
-            assert process.poll() is None, self.log.read_text()
+        with single_broker(*self.flags(), env=self.kdc.env) as broker:
+            self.log = broker.log
             yield self
-            process.terminate()
-            assert process.wait(60) == 0, self.log.read_text()[-4000:]
-        finally:
-            process.kill()
-            process.wait()
 
     @contextlib.contextmanager
     def kafka(self) -> Iterator["Broker"]:
         listeners = f"{self.settings['listeners']},CONTROLLER://127.0.0.1:{self.port + 100}"
-        settings = self.settings | {"listeners": listeners}
-        options = [word for name, value in settings.items() for word in ("--set", f"{name}={value}")]
+        options = set_flags(self.settings | {"listeners": listeners})
         try:
             self.kdc.run(PEER, "start", "--port", str(self.port), "--dir", self.directory / "kafka", *options)
             yield self

@@ -16,13 +16,15 @@ import traceback
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from exactly_once import JAVA_LOG, KEYS, PATIENCE_S, STREAMS_PROTOCOLS, Process, start_brokers
+from exactly_once import JAVA_LOG, KEYS, STREAMS_PROTOCOLS, start_brokers
 from harness import JAVA_FLAGS, ROOT, Case, eventually, same
 from installed import kafka_libs
 from ports import reserve
-from secured import BINARY
+from rig.brokers import BINARY, Process
+from rig.records import Sequences, scan
+from rig.waits import PATIENCE_S
 
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 PAGE = Path(ROOT, "docs/operating/migrating.md").read_text().splitlines()
@@ -102,21 +104,13 @@ def settings(bootstrap: str, more: dict[str, Any]) -> dict[str, Any]:
 
 def read(bootstrap: str, topics: list[str], isolation: str = "read_committed") -> list[tuple[Any, ...]]:
     """Topic, partition, offset, key, value, timestamp and headers of every record."""
-    options = {"group.id": "none", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True}
-    consumer = Consumer(settings(bootstrap, {**options, "isolation.level": isolation, "fetch.wait.max.ms": 10}))
-    known = consumer.list_topics(timeout=PATIENCE_S).topics
-    unfinished = {(topic, partition) for topic in topics for partition in known[topic].partitions}
-    consumer.assign([TopicPartition(*at, OFFSET_BEGINNING) for at in unfinished])
-    records = []
-    while unfinished:
-        m: Any = consumer.poll(PATIENCE_S)
-        assert m is not None, f"timed out reading {unfinished}"
-        if m.error():
-            same(m.error().code(), KafkaError._PARTITION_EOF, str(m.error()))
-            unfinished.discard((m.topic(), m.partition()))
-        else:
-            records.append((m.topic(), m.partition(), m.offset(), m.key(), m.value(), m.timestamp(), m.headers()))
-    consumer.close()
+    client, records = settings(bootstrap, {"isolation.level": isolation}), []
+    known = AdminClient(settings(bootstrap, {})).list_topics(timeout=PATIENCE_S).topics
+
+    def visit(m: Any) -> None:
+        records.append((m.topic(), m.partition(), m.offset(), m.key(), m.value(), m.timestamp(), m.headers()))
+
+    scan(client, {(topic, n): OFFSET_BEGINNING for topic in topics for n in known[topic].partitions}, visit)
     return sorted(records)
 
 
@@ -188,15 +182,15 @@ class Migration:
             records = read(bootstrap, ["counted"])
             return records if len(records) >= self.written * len(KEYS) else []
 
-        records = eventually(complete, "Streams has counted every record", 100, 0.2)
-        for key in KEYS:
-            counts = [int(record[4]) for record in records if record[3].decode() == key]
-            same(counts, list(range(1, self.written + 1)), f"the counts of {key}")
+        counts = Sequences("counted", KEYS, size=0, first=1, is_exact=True)
+        for _, _, offset, key, value, *_ in eventually(complete, "Streams has counted every record", 100, 0.2):
+            counts.add(key.decode(), value, offset)
+        same(counts.next, dict.fromkeys(KEYS, self.written + 1), "the next counts")
 
     def _await_no_lag(self) -> None:
         def has_caught_up() -> bool:
             if self.mirror.has_failed():
-                raise RuntimeError(self.mirror.log.read_text())
+                raise RuntimeError(self.mirror.log.text())
             topics = json.loads(run([*self._command("status"), "--json"]))["topics"]
             return all(topic["state"] == "mirroring" and topic["lag"] == 0 for topic in topics)
 

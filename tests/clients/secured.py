@@ -4,7 +4,6 @@ import base64
 import contextlib
 import json
 import os
-import re
 import subprocess
 import tempfile
 import time
@@ -12,17 +11,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import ROOT, eventually
 from installed import need
+from rig.brokers import BINARY, single_broker
 
-BINARY = os.environ.get("RINGLOG_BIN") or f"{ROOT}/target/release/ringlog"
 # SCRAM escapes these two punctuation marks in names, but not in passwords.
 PASSWORD = "open,sesame=1"
 # Each user may use only the topic of its name and the groups with that prefix, so a wrong principal fails a test.
 MECHANISMS = {"plain": "PLAIN", "scram256": "SCRAM-SHA-256", "scram512": "SCRAM-SHA-512", "token": "OAUTHBEARER"}
 
 SETTINGS = """
-log.dirs={directory}/data
 listeners=SASL://127.0.0.1:0,MTLS://127.0.0.1:0,REAUTH://127.0.0.1:0
 listener.security.protocol.map=SASL:SASL_SSL,MTLS:SSL,REAUTH:SASL_SSL
 ringlog.tls.cert.file={directory}/tls/node-1/server.pem
@@ -127,21 +124,6 @@ def _issue_token(directory: Path, subject: str) -> None:
     (directory / "token").write_text(token)
 
 
-def _addresses(process: "subprocess.Popen[bytes]", log: Path) -> dict[str, str]:
-    """Waits until the broker is ready, and returns each listener's address."""
-
-    def found() -> dict[str, str] | None:
-        text = log.read_text()
-        if process.poll() is not None:
-            raise RuntimeError(f"the secured broker exited:\n{text}")
-        first = re.search(r"^ringlog ready: (\S+)", text, re.MULTILINE)
-        others = dict(re.findall(r'listening listener="?(\w+)"? address="?([\d.:]+)', text))
-        return {**others, "SASL": first[1]} if first and {"MTLS", "REAUTH"} <= set(others) else None
-
-    addresses: dict[str, str] = eventually(found, "the secured broker is ready", timeout_s=60)
-    return addresses
-
-
 def _provision(directory: Path, addresses: dict[str, str]) -> Broker:
     ca, sasl = f"{directory}/tls/ca.pem", addresses["SASL"]
     token = (directory / "token").read_text()
@@ -170,15 +152,9 @@ def secured_broker() -> Iterator[Broker]:
         _issue_token(directory, "token")
         users = ["admin", "plain", "scram256", "scram512", "renewing"]
         (directory / "users").write_text("".join(f"{user}={PASSWORD}\n" for user in users))
-        config, log = directory / "server.properties", directory / "log"
+        config = directory / "server.properties"
         config.write_text(SETTINGS.format(directory=directory))
-        with log.open("ab") as output:
-            command = [BINARY, "start", "--config", str(config), "--http", "off", "--shards", "2", "--ephemeral"]
-            process = subprocess.Popen(command, stdout=output, stderr=output)
-        try:
-            yield _provision(directory, _addresses(process, log))
-            process.terminate()
-            assert process.wait(60) == 0, f"the secured broker did not stop cleanly:\n{log.read_text()[-4000:]}"
-        finally:
-            process.kill()
-            process.wait()
+        with single_broker(f"--config={config}", "--shards=2", "--ephemeral") as broker:
+            listening = r'listening listener="?{}"? address="?([\d.:]+)'
+            others = {name: broker.await_output(listening.format(name)) for name in ("MTLS", "REAUTH")}
+            yield _provision(directory, {"SASL": broker.address, **others})

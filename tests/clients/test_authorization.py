@@ -5,17 +5,15 @@ User:ANONYMOUS on the listener PLAINTEXT, and the users under test log in on the
 """
 
 import contextlib
-import os
-import subprocess
 import tempfile
 
 import batches
 import wire
-from harness import BROKER_SETTINGS, PEER, ROOT, create_topic, eventually, same, test
+from harness import BROKER_SETTINGS, PEER, create_topic, eventually, same, test
 from ports import reserve
 from protocol import NONE, UNKNOWN_TOPIC_OR_PARTITION, coordinator, fetch_body, offset_of, produce_body
+from rig.brokers import set_flags, single_broker
 
-BINARY = os.environ.get("RINGLOG_BIN") or os.path.join(ROOT, "target/release/ringlog")
 TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, TRANSACTION_DENIED = DENIALS = 29, 30, 31, 53
 TOPIC, GROUP, CLUSTER, TRANSACTION = 2, 3, 4, 5
 READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE = range(
@@ -65,29 +63,18 @@ def secured_broker(t):
         "offsets.topic.num.partitions": 1,
         "transaction.state.log.num.partitions": 1,
     }
+    if t.against == "ringlog":
+        with single_broker("--shards=2", "--set=ringlog.sasl.allow.plaintext=true", *set_flags(settings)):
+            yield admin, users
+        return
+    settings["listeners"] += f",CONTROLLER://127.0.0.1:{port + 100}"
+    settings["share.coordinator.state.topic.num.partitions"] = 1
     with tempfile.TemporaryDirectory() as directory:
-        data = os.path.join(directory, "data")
-        if t.against == "kafka":
-            settings["listeners"] += f",CONTROLLER://127.0.0.1:{port + 100}"
-            settings["share.coordinator.state.topic.num.partitions"] = 1
-            try:
-                t.run(PEER, "start", "--port", port, "--dir", data, *arguments(settings), timeout_s=240)
-                yield admin, users
-            finally:
-                t.run(PEER, "stop", "--dir", data, timeout_s=60)
-            return
-        settings["ringlog.sasl.allow.plaintext"] = "true"
-        command = [BINARY, "start", "--data-dir", data, "--http", "off", "--shards", "2", *arguments(settings)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as broker:
-            try:
-                assert broker.stdout.readline().startswith("ringlog ready"), "the broker did not start"
-                yield admin, users
-            finally:
-                broker.kill()
-
-
-def arguments(settings):
-    return [part for name, value in settings.items() for part in ("--set", f"{name}={value}")]
+        try:
+            t.run(PEER, "start", "--port", port, "--dir", f"{directory}/data", *set_flags(settings), timeout_s=240)
+            yield admin, users
+        finally:
+            t.run(PEER, "stop", "--dir", f"{directory}/data", timeout_s=60)
 
 
 def login(address, user):

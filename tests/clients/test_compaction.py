@@ -14,7 +14,7 @@ from confluent_kafka import KafkaError
 from harness import CACHE, HERE, eventually, same, test
 from installed import need
 from protocol import produced
-from secured import BINARY
+from rig.brokers import BINARY
 
 # Limits per partition and fetch: all batches in one response, and one batch in each.
 FETCH_BYTES = (1 << 20, 100)

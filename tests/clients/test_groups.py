@@ -10,8 +10,8 @@ from confluent_kafka import ConsumerGroupType
 from confluent_kafka.admin import AclBinding, AclBindingFilter, AdminClient
 from harness import eventually, same, test
 from members import LIBRARIES, PARTITIONS, Group, Members
-from ports import reserve
-from secured import BINARY, PASSWORD, Login
+from rig.brokers import BINARY, scratch
+from secured import PASSWORD, Login
 from test_security import librdkafka_settings
 
 # The delivery counts that each action of a share consumer leads to, with a limit of 3.
@@ -153,17 +153,14 @@ def secured_cluster(t):
         with test_authorization.secured_broker(t) as (admin, users):
             yield Login("anonymous", admin, ""), Login("mixed", users, "", "PLAIN", "pw")
         return
-    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
-        port, config = reserve(range(9)), f"--command-config={directory}/admin.properties"
-        brokers = test_together.start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
-        for broker in brokers:
-            stack.enter_context(broker)
-            stack.callback(broker.kill)
+    with scratch() as (stack, directory):
+        cluster = test_together.start(stack, directory)
+        config = f"--command-config={cluster.tls}/admin.properties"
         eventually(lambda: t.run(BINARY, "user", "create", "app", config, input=PASSWORD), "the admin can log in")
-        password = Path(directory, "admin.properties").read_text().split('password="')[1].split('"')[0]
-        access = f"127.0.0.1:{port}", f"{directory}/ca.pem", "SCRAM-SHA-512"
+        password = Path(cluster.tls, "admin.properties").read_text().split('password="')[1].split('"')[0]
+        access = cluster.brokers[1].address, f"{cluster.tls}/ca.pem", "SCRAM-SHA-512"
         yield Login("admin", *access, password), Login("app", *access, PASSWORD)
-        same([broker.poll() for broker in brokers], [None] * 3, "exit codes of the brokers")
+        cluster.check_alive()
 
 
 @test(timeout_s=200)

@@ -1,8 +1,6 @@
 """HdrHistogram's own reader for Python: what Ringlog writes as logs is read by others."""
 
 import json
-import os
-import re
 import signal
 import subprocess
 import tempfile
@@ -10,9 +8,9 @@ import tempfile
 from hdrh.histogram import HdrHistogram
 from hdrh.log import HistogramLogReader
 
-from harness import ROOT, same, test
+from harness import same, test
+from rig.brokers import ANY_PORT, BINARY, single_broker
 
-BINARY = os.environ.get("RINGLOG_BIN") or os.path.join(ROOT, "target/release/ringlog")
 HOUR_NS = 3600 * 10**9
 
 
@@ -34,11 +32,8 @@ def produced(told):
 def logs(t):
     """`ringlog bench --hdr` and `ringlog latency --record` write logs that say what the commands themselves do."""
     with tempfile.TemporaryDirectory() as folder:
-        broker = subprocess.Popen([BINARY, "start", "--data-dir", f"{folder}/data", "--listen", "127.0.0.1:0", "--http",
-                                   "127.0.0.1:0", "--log", "warn"], stdout=subprocess.PIPE, text=True)
-        try:
-            ready = broker.stdout.readline()
-            address, http = re.search(r"ready: (\S+) .* http (\S+),", ready).groups()
+        with single_broker(ANY_PORT) as broker:
+            address, http = broker.address, broker.http_address
             latency = subprocess.Popen([BINARY, "latency", "--http", http, "--interval", "300ms", "--json", "--record",
                                         f"{folder}/latency.hdr"], stdout=subprocess.PIPE, text=True)
             told = [json.loads(latency.stdout.readline())]  # it watches from here on
@@ -48,9 +43,6 @@ def logs(t):
                 told.append(json.loads(latency.stdout.readline()))
             latency.send_signal(signal.SIGINT)
             told += [json.loads(line) for line in latency.communicate()[0].splitlines()]
-        finally:
-            broker.kill()
-            broker.wait()
         sent = read(f"{folder}/bench.hdr")
         # Its log has all requests that were due, the last of which may have been answered after the end.
         same(sent[None][0], 300, "requests")

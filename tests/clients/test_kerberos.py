@@ -6,17 +6,17 @@ import re
 import struct
 import subprocess
 import time
+import urllib.parse
 import urllib.request
 from pathlib import Path
 
 import gss
-import ports
 import wire
 from harness import CACHE, JAVA_FLAGS, ROOT, Case, eventually, raises, same, test
 from installed import kafka_libs
 from kdc import MODULE, REALM, Kdc
 from kerberized import RULES, Broker, kerberized_broker
-from secured import BINARY
+from rig.brokers import BINARY, web_server
 
 kerberized = test(timeout_s=60, fixture=kerberized_broker)
 # Kafka closes the connection after some refusals, without a response.
@@ -47,7 +47,7 @@ def assert_refused(t: Case, broker: Broker, token: bytes, cause: str, listener: 
 
 def assert_logged(t: Case, broker: Broker, pattern: str) -> None:
     if t.against == "ringlog":
-        eventually(lambda: re.search(pattern, broker.log.read_text()), f"the log has {pattern}")
+        eventually(lambda: re.search(pattern, broker.log.text()), f"the log has {pattern}")
 
 
 @test()
@@ -230,7 +230,8 @@ def start_errors(t: Case, broker: Broker) -> None:
     ]:
         other = Broker(kdc)
         other.settings |= settings
-        output = t.run(*other.start_command(), env=kdc.env | env, check=False)
+        command = [BINARY, "start", f"--data-dir={other.directory}/data", "--http=off", *other.flags()]
+        output = t.run(*command, env=kdc.env | env, check=False)
         assert output.code == 1 and cause in output.err, output
 
 
@@ -282,11 +283,8 @@ def console_and_registry(t: Case, broker: Broker) -> None:
     os.environ.update(broker.kdc.env)
     file = broker.client("admin", broker.kdc.jaas("admin"))
     for command, path in [(["console"], ""), (["registry", "serve", "--allow-anonymous"], "subjects")]:
-        address = f"127.0.0.1:{ports.reserve()}"
-        process = subprocess.Popen([BINARY, *command, "-F", file, "--listen", address], stdout=subprocess.PIPE)
-        assert address.encode() in process.stdout.readline()
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        same(opener.open(f"http://{address}/{path}").status, 200)
-        process.kill()
+        with web_server(*command, "-F", str(file)) as url:
+            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            same(opener.open(urllib.parse.urljoin(url, f"/{path}")).status, 200)
     refused = t.run(BINARY, "console", "--login", "-F", file, "--listen", "127.0.0.1:0", check=False)
     assert "not Kerberos tickets" in refused.err, refused

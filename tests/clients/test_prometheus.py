@@ -2,55 +2,18 @@
 
 import json
 import os
-import re
 import subprocess
 import sys
-import tempfile
 import urllib.request
 
 from harness import CACHE, ROOT, eventually, same, test
 from installed import need
 from ports import reserve
-from test_hdr import BINARY
+from rig.brokers import BINARY, Cluster, Process, scratch
 
 PROMETHEUS = f"{CACHE}/prometheus/usr/bin/prometheus"
 PROMTOOL = f"{CACHE}/prometheus/usr/bin/promtool"
 BROKERS = 3
-
-
-class Cluster:
-    """Brokers over folders of their own, ended with the test."""
-
-    def __init__(self, folder):
-        ports = [reserve() for _ in range(3 * BROKERS)]
-        self.clients, self.https, peers = ports[:BROKERS], ports[BROKERS:2 * BROKERS], ports[2 * BROKERS:]
-        self.voters = ",".join(f"{n + 1}@127.0.0.1:{port}" for n, port in enumerate(peers))
-        self.peers, self.folder = peers, folder
-        self.processes = [self.start(n) for n in range(BROKERS)]
-        for n in range(BROKERS):
-            self.wait_ready(n)
-
-    def start(self, n):
-        options = {"--node-id": n + 1, "--listen": f"127.0.0.1:{self.clients[n]}", "--http": f"127.0.0.1:{self.https[n]}",
-                   "--peer-listen": f"127.0.0.1:{self.peers[n]}", "--voters": self.voters, "--data-dir": f"{self.folder}/{n}",
-                   "--shards": 1, "--log": "error", "--set": "default.replication.factor=3"}
-        args = [str(part) for option in options.items() for part in option]
-        return subprocess.Popen([BINARY, "start", *args], stdout=subprocess.PIPE, text=True)
-
-    def wait_ready(self, n):
-        assert re.match("ringlog ready: ", self.processes[n].stdout.readline())
-
-    def again(self, n):
-        """Kills a broker, and starts it again."""
-        self.processes[n].kill()
-        self.processes[n].wait()
-        self.processes[n] = self.start(n)
-        self.wait_ready(n)
-
-    def end(self):
-        for process in self.processes:
-            process.kill()
-            process.wait()
 
 
 @test()
@@ -64,28 +27,25 @@ def alert_rules(t):
 def board(t):
     """After some work, and a broker that was killed, each query of the board has an answer."""
     need("prometheus")
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = Cluster(folder)
+    with scratch() as (stack, folder):
+        cluster = Cluster(stack, folder, BROKERS)
+        cluster.start("--shards=1", "--set=default.replication.factor=3")
         port = reserve()
         url = f"http://127.0.0.1:{port}"
-        targets = [f"127.0.0.1:{http}" for http in cluster.https]
+        targets = [broker.http_address for broker in cluster.brokers.values()]
         with open(f"{folder}/prometheus.yml", "w") as file:
             json.dump({"global": {"scrape_interval": "1s"},
                        "scrape_configs": [{"job_name": "ringlog", "static_configs": [{"targets": targets}]}]}, file)
-        prometheus = subprocess.Popen([PROMETHEUS, f"--config.file={folder}/prometheus.yml", f"--web.listen-address=127.0.0.1:{port}",
-                                       f"--storage.tsdb.path={folder}/tsdb", "--log.level=error"])
-        try:
-            eventually(lambda: scraped(url) == BROKERS, "all brokers are scraped")
-            bootstrap = ",".join(f"127.0.0.1:{client}" for client in cluster.clients)
-            work(t, bootstrap)
-            t.run(BINARY, "backup", "create", f"file://{folder}/backup", "--bootstrap", bootstrap)
-            cluster.again(2)
-            work(t, bootstrap)
-            eventually(lambda: check(url), "each query of the board has an answer", timeout_s=60, every_s=3)
-        finally:
-            prometheus.kill()
-            prometheus.wait()
-            cluster.end()
+        flags = [f"--config.file={folder}/prometheus.yml", f"--storage.tsdb.path={folder}/tsdb"]
+        Process(stack, folder / "prometheus.log", [PROMETHEUS, *flags, f"--web.listen-address=127.0.0.1:{port}"])
+        eventually(lambda: scraped(url) == BROKERS, "all brokers are scraped")
+        work(t, cluster.bootstrap)
+        cluster.client("backup", "create", f"file://{folder}/backup")
+        cluster.brokers[3].kill()
+        cluster.brokers[3].start()
+        cluster.await_ready()
+        work(t, cluster.bootstrap)
+        eventually(lambda: check(url), "each query of the board has an answer", timeout_s=60, every_s=3)
 
 
 def scraped(url):

@@ -8,7 +8,6 @@ import contextlib
 import json
 import os
 import pty
-import re
 import subprocess
 import tempfile
 from pathlib import Path
@@ -17,7 +16,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.serialization import SerializationContext
 from harness import CACHE, HERE, same, test
 from installed import need
-from test_schemas import BINARY, running
+from rig.brokers import ANY_PORT, BINARY, single_broker, web_server
 
 # An order has a customer, which is a reference, and these fields. The values give the types.
 V1 = {"total": 5}
@@ -29,11 +28,9 @@ INCOMPATIBLE = {**V3, "total": "five"}
 
 @contextlib.contextmanager
 def servers():
-    flags = ["--http=off", "--log=error", "--shards=1", "--set=group.initial.rebalance.delay.ms=0"]
-    with tempfile.TemporaryDirectory() as directory, running("start", "--data-dir", directory, *flags) as ready:
-        address = re.search(r"ready: (\S+) ", ready).group(1)
-        with running("registry", "serve", "-b", address, "--json") as serving:
-            yield address, json.loads(serving)["url"]
+    with single_broker(ANY_PORT, "--shards=1", "--set=group.initial.rebalance.delay.ms=0") as broker:
+        with web_server("registry", "serve", "-b", broker.address) as url:
+            yield broker.address, url
 
 
 def order(fields):

@@ -15,8 +15,8 @@ from urllib.parse import quote, urlencode, urlsplit
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from harness import HERE, same, test
+from rig.brokers import BINARY
 from test_registry import servers
-from test_schemas import BINARY
 
 # With ids in headers, the client does not send `Confluent-Accept-Unknown-Properties`.
 HEADERS = {"Content-Type": "application/vnd.schemaregistry.v1+json"}

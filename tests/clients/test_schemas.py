@@ -19,11 +19,11 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 from confluent_kafka.serialization import SerializationContext
-from harness import ROOT, same, test
+from harness import same, test
+from rig.brokers import ANY_PORT, BINARY, single_broker, web_server
 
 from registry import mock_registry
 
-BINARY = os.environ.get("RINGLOG_BIN") or os.path.join(ROOT, "target/release/ringlog")
 LARGE = 2**63 - 1
 NOON = datetime.datetime(2026, 1, 2, 12, tzinfo=datetime.timezone.utc)
 
@@ -82,21 +82,8 @@ NESTED_DESCRIPTOR = """name: 'nested.proto' syntax: 'proto3' message_type { name
 
 @contextlib.contextmanager
 def broker():
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        running("start", "--data-dir", directory, "--http", "off", "--log", "error") as ready,
-    ):
-        yield re.search(r"ready: (\S+) ", ready).group(1)
-
-
-@contextlib.contextmanager
-def running(*args):
-    """Runs a server on a free port, and yields the first line that it prints."""
-    with subprocess.Popen([BINARY, *args, "--listen", "127.0.0.1:0"], stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process.stdout.readline()
-        finally:
-            process.kill()
+    with single_broker(ANY_PORT) as running:
+        yield running.address
 
 
 def write(t, address, records):
@@ -155,8 +142,8 @@ def protobuf_records(client, registry):
 
 
 def console_search(t, url, parameters):
-    with running("console", "--json", "-b", t.bootstrap, "--schema-registry", url) as ready:
-        origin, token = json.loads(ready)["url"].split("/#token=")
+    with web_server("console", "-b", t.bootstrap, "--schema-registry", url) as console:
+        origin, token = console.split("/#token=")
         connection = http.client.HTTPConnection(origin.removeprefix("http://"))
 
         def call(route, body):

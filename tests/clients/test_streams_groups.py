@@ -8,7 +8,7 @@ import protocol as p
 from group_protocol import ConsumerMember, StreamsMember
 from harness import Case, create_topic, eventually, same, test
 from protocol import NONE
-from secured import BINARY
+from rig.brokers import BINARY
 from test_authorization import secured_broker
 from wire import Connection
 

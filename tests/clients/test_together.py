@@ -1,6 +1,7 @@
 """Security, transactions, compaction and balancing at once, on the cluster of docs/operating/security.md."""
 
 import asyncio
+import contextlib
 import dataclasses
 import functools
 import json
@@ -16,8 +17,8 @@ import confluent_kafka
 import kafka
 from harness import BROKER_SETTINGS, CACHE, HERE, JAVA_FLAGS, PEER, Case, eventually, same, test
 from installed import need
-from ports import reserve
-from secured import BINARY, PASSWORD, Broker, Login
+from rig.brokers import BINARY, Cluster
+from secured import PASSWORD, Broker, Login
 from test_security import librdkafka_settings
 
 TOPIC, PARTITIONS = "orders", 8
@@ -31,16 +32,14 @@ SETTINGS = [
     "ringlog.balance.disk.max.percent=100",
     "transaction.state.log.num.partitions=3",
 ]
+FLAGS = ["--shards=2", *(f"--set={setting}" for setting in SETTINGS)]
 
 
-def start(t, directory, ports):
-    """Creates the files of these nodes, starts them, and waits until they are ready."""
-    t.run(BINARY, "tls", "init", "--dir", directory, *(f"--node={n}=127.0.0.1:{port}" for n, port in ports.items()))
-    common = [BINARY, "start", "--shards=2", *(f"--set={setting}" for setting in SETTINGS)]
-    own = [[f"--config={directory}/node-{n}/server.properties", f"--data-dir={directory}/data-{n}"] for n in ports]
-    brokers = [subprocess.Popen(common + flags, stdout=subprocess.PIPE, text=True) for flags in own]
-    assert all(broker.stdout.readline().startswith("ringlog ready") for broker in brokers)
-    return brokers
+def start(stack, directory, size=3):
+    """Starts brokers 1 to 3 of a secured cluster."""
+    cluster = Cluster(stack, Path(tempfile.mkdtemp(dir=directory)), size)
+    cluster.start_secured([1, 2, 3], *FLAGS)
+    return cluster
 
 
 def transact(producer, keys, round_name, commits=True):
@@ -128,17 +127,16 @@ def every_client_reads_after_a_broker_joins(t, directory):
     """Each client reads a compacted, transactional topic to its end, after a fourth broker has taken its share."""
 
     def admin(line, **options):
-        return t.run(BINARY, *line.split(), "--command-config", f"{directory}/admin.properties", **options).out
+        return t.run(BINARY, *line.split(), "--command-config", cluster.tls / "admin.properties", **options).out
 
     need("java", "kcat", "node", "go")
-    port = reserve(range(12))
-    brokers = start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
+    cluster = start(contextlib.ExitStack(), directory, size=4)
     eventually(lambda: "admin" in admin("user list"), "the admin can log in")
     admin("user create app", input=PASSWORD)
     admin(f"acl add --user app --producer --topic {TOPIC} --transactional-id app")
     admin(f"acl add --user app --consumer --topic {TOPIC} --group app --prefixed")
     admin(f"topic create {TOPIC} --partitions {PARTITIONS} --config cleanup.policy=compact")
-    login = Login("app", f"127.0.0.1:{port}", f"{directory}/ca.pem", "SCRAM-SHA-512", PASSWORD)
+    login = Login("app", cluster.brokers[1].address, f"{cluster.tls}/ca.pem", "SCRAM-SHA-512", PASSWORD)
     producer = confluent_kafka.Producer({**librdkafka_settings(login), "transactional.id": "app"})
     producer.init_transactions()
     kept = transact(producer, ["once"], "first")
@@ -158,7 +156,7 @@ def every_client_reads_after_a_broker_joins(t, directory):
         return all(len(partition.replicas) == 3 for partition in partitions)
 
     eventually(is_compacted, "the topic is compacted", timeout_s=60, every_s=0.3)
-    brokers += start(t, directory, {4: port + 9})
+    cluster.start_secured([4], *FLAGS)
     eventually(is_balanced, "broker 4 has its share", timeout_s=60, every_s=0.3)
     eventually(is_compacted, "the new leaders' logs are compacted", timeout_s=60, every_s=0.3)
 
@@ -167,19 +165,18 @@ def every_client_reads_after_a_broker_joins(t, directory):
             print(f"reading with {name}", flush=True)
             same(by_partition([next(reader) for _ in values]), by_partition(values), name)
 
-    clients = readers(directory, login)
+    clients = readers(cluster.tls, login)
     expect(clients, kept)
     # Only a client that has passed the emptied end of each log receives these.
     expect(clients, transact(producer, ["new"], "late"))
-    same([broker.poll() for broker in brokers], [None] * 4, "exit codes of the brokers")
+    cluster.check_alive()
 
 
 @test(timeout_s=90, fixture=tempfile.TemporaryDirectory)
 def kafkas_tool_removes_the_controller(t: Case, shared: str) -> None:
     """remove-controller --unregister leaves a learner. --bootstrap-controller fails and names the flag that works."""
-    directory = tempfile.mkdtemp(dir=shared)
-    port, config = reserve(range(9)), f"--command-config={directory}/admin.properties"
-    start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
+    cluster = start(contextlib.ExitStack(), shared)
+    address, config = cluster.brokers[1].address, f"--command-config={cluster.tls}/admin.properties"
 
     def member(role: str) -> tuple[int, str] | None:
         members = json.loads(t.run(BINARY, "cluster", "status", "--json", config).out)["members"]
@@ -187,7 +184,7 @@ def kafkas_tool_removes_the_controller(t: Case, shared: str) -> None:
 
     node, directory_id = eventually(lambda: member("leader"), "a controller")
     remove = [config, "remove-controller", f"--controller-id={node}", f"--controller-directory-id={directory_id}"]
-    refused = t.tool("MetadataQuorumCommand", f"--bootstrap-controller=127.0.0.1:{port}", *remove, check=False)
+    refused = t.tool("MetadataQuorumCommand", f"--bootstrap-controller={address}", *remove, check=False)
     assert refused.code == 1 and "use --bootstrap-server" in refused.err, refused
-    t.tool("MetadataQuorumCommand", f"--bootstrap-server=127.0.0.1:{port}", *remove, "--unregister")
+    t.tool("MetadataQuorumCommand", f"--bootstrap-server={address}", *remove, "--unregister")
     same(member("learner"), (node, directory_id))

@@ -4,11 +4,10 @@ from argparse import ArgumentParser, Namespace
 from contextlib import ExitStack
 from pathlib import Path
 
-import waits
 from choices import names_of
-from cluster import NODES, PARTITIONS
+from cluster import DEGRADED, NODES, PARTITIONS, SlowCluster
 from flood import Bench
-from ringlog_cluster import DEGRADED, Ringlog
+from rig import waits
 
 PHASES = {"saturation": ["balanced"], "skew": ["skewed", "single"]}
 
@@ -20,7 +19,7 @@ def add_options(parser: ArgumentParser) -> None:
 
 
 def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
-    cluster = Ringlog(stack, directory, options.durability, options.set)
+    cluster = SlowCluster(stack, directory, options)
     cluster.create("balanced", keep_all=False)
     cluster.create("skewed", [list(NODES)] * PARTITIONS, keep_all=False)
     cluster.create("single", [[NODES[0]]] * PARTITIONS, keep_all=False)

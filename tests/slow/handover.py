@@ -5,25 +5,24 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from choices import names_of
-from cluster import NODES, PARTITIONS
-from records import Reader, Writer
-from ringlog_cluster import Ringlog
+from cluster import NODES, PARTITIONS, SlowCluster
+from rig.records import Reader, Writer
 
 TOPIC = "numbers"
 
 
-def reorder(cluster: Ringlog, _: int) -> None:
+def reorder(cluster: SlowCluster, _: int) -> None:
     for number, partition in cluster.partitions(TOPIC).items():
         first, second, third = partition.replicas
-        cluster.command(f"cluster move {TOPIC} {number} --to {second},{third},{first} --no-wait")
+        cluster.client("cluster", "move", TOPIC, number, f"--to={second},{third},{first}", "--no-wait")
 
 
-def maintenance(cluster: Ringlog, node: int) -> None:
-    cluster.command(f"cluster maintenance {node}")
-    cluster.command(f"cluster maintenance {node} --end")
+def maintenance(cluster: SlowCluster, node: int) -> None:
+    cluster.client("cluster", "maintenance", node)
+    cluster.client("cluster", "maintenance", node, "--end")
 
 
-WAYS = {"reorder": reorder, "maintenance": maintenance, "shutdown": Ringlog.restart}
+WAYS = {"reorder": reorder, "maintenance": maintenance, "shutdown": SlowCluster.restart}
 
 
 def add_options(parser: ArgumentParser) -> None:
@@ -33,9 +32,10 @@ def add_options(parser: ArgumentParser) -> None:
 
 
 def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
-    cluster = Ringlog(stack, directory, options.durability, options.set)
+    cluster = SlowCluster(stack, directory, options)
     cluster.create(TOPIC)
-    writers = [Writer(stack, cluster, TOPIC, options.rate // 2, range(n, PARTITIONS, 2), acks="1") for n in (0, 1)]
+    client = cluster.settings | {"acks": "1"}
+    writers = [Writer(stack, client, TOPIC, range(n, PARTITIONS, 2), options.rate / 2) for n in (0, 1)]
     for number in range(options.rounds):
         for way in options.ways:
             for writer in writers:
@@ -46,7 +46,7 @@ def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
     for writer in writers:
         writer.stop()
     missing = sum(len(Reader(writer).missing()) for writer in writers)
-    epochs = sum(it["leader_epoch"] for it in cluster.json(f"topic describe {TOPIC}")["topics"][0]["partitions"])
+    epochs = sum(it["leader_epoch"] for it in cluster.describe(TOPIC)["partitions"])
     result = f"{missing} of {sum(map(Writer.count, writers))} acknowledged records are missing"
     print(f"{result} after {epochs} new leader epochs")
     assert not missing, result

@@ -1,19 +1,16 @@
 """One of a broker's two drives hangs, which must affect only the replicas on that drive."""
 
-import base64
 import time
-import uuid
 from argparse import ArgumentParser, Namespace
 from contextlib import ExitStack
 from pathlib import Path
 
-import waits
-from cluster import BALANCED, PARTITIONS
+from cluster import BALANCED, MEMORY_MIB, PARTITIONS, SlowCluster
 from confluent_kafka import Producer
-from drive import Drive
 from flood import Flood
-from records import Reader, Writer
-from ringlog_cluster import MEMORY_MIB, Ringlog
+from rig import waits
+from rig.drive import Drive
+from rig.records import Reader, Writer
 
 REPLICATED = "replicated", "bulk"
 
@@ -24,9 +21,9 @@ def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--victim", choices=("controller", "other"), default="other", help="the faulty broker")
 
 
-def create_files(cluster: Ringlog, topic: str) -> None:
+def create_files(cluster: SlowCluster, topic: str) -> None:
     """A replica gets its directory with its first records. `Reader` skips records that have a key."""
-    producer, partitions = Producer(cluster.client), cluster.partitions(topic)
+    producer, partitions = Producer(cluster.settings), cluster.partitions(topic)
     for number in partitions:
         producer.produce(topic, bytes(500_000), key="first", partition=number)
     waits.until(lambda: producer.flush(0.1) == 0, f"{topic} accepts records")
@@ -35,13 +32,11 @@ def create_files(cluster: Ringlog, topic: str) -> None:
     waits.until(lambda: sum(len(partitions_on(cluster, it, topic)) for it in drives) == replicas, f"{topic} has files")
 
 
-def partitions_on(cluster: Ringlog, drive: Drive, topic: str) -> list[int]:
-    (described,) = cluster.json(f"topic describe {topic}")["topics"]
-    topic_id = uuid.UUID(bytes=base64.urlsafe_b64decode(described["id"] + "=="))
-    return sorted(int(path.name) for path in drive.path.glob(f"data/topics/{topic_id}/*"))
+def partitions_on(cluster: SlowCluster, drive: Drive, topic: str) -> list[int]:
+    return drive.partitions(cluster.topic_directory(topic))
 
 
-def check_unaffected(cluster: Ringlog, victim: int, partitions: dict[str, list[int]]) -> None:
+def check_unaffected(cluster: SlowCluster, victim: int, partitions: dict[str, list[int]]) -> None:
     for topic, numbers in partitions.items():
         for it in map(cluster.partitions(topic).get, numbers):
             assert victim in it.isrs, f"the healthy drive has left the ISR of {topic}-{it.id}"
@@ -50,7 +45,7 @@ def check_unaffected(cluster: Ringlog, victim: int, partitions: dict[str, list[i
 
 
 def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
-    cluster = Ringlog(stack, directory, options.durability, options.set, drives=2)
+    cluster = SlowCluster(stack, directory, options, drives=2)
     victim = cluster.victim(options.victim)
     healthy, hung = cluster.drives[victim]
     assert (healthy.path / "data/metadata").exists(), "the metadata log is not on the first drive"
@@ -65,9 +60,9 @@ def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
     assert len(led & set(unaffected["replicated"])) == 1, "each of the victim's drives must lead a partition"
     for topic in "single", "single-bulk":
         assert len(partitions_on(cluster, hung, topic)) == 1, f"each drive must have one partition of {topic}"
-    replicated = Writer(stack, cluster, "replicated", 500)
+    replicated = Writer(stack, cluster.settings, "replicated", range(PARTITIONS), 500)
     single, blocked = (
-        Writer(stack, cluster, "single", 100, partitions_on(cluster, drive, "single")) for drive in (healthy, hung)
+        Writer(stack, cluster.settings, "single", partitions_on(cluster, it, "single"), 100) for it in (healthy, hung)
     )
     with ExitStack() as floods:
         Flood(floods, cluster, "bulk", range(PARTITIONS), options.flood)

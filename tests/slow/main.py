@@ -13,7 +13,7 @@ import calm
 import handover
 import hang
 import power
-import waits
+from rig import waits
 
 
 def parse_options() -> argparse.Namespace:
@@ -28,7 +28,7 @@ def parse_options() -> argparse.Namespace:
         add = command.add_argument
         add("--durability", choices=("quorum", "commit", "async"), default="quorum", help="the cluster's default")
         add("--set", action="append", default=[], metavar="NAME=VALUE", help="a setting of the brokers")
-        add("--patience", type=float, default=waits.patience_s, help="seconds after which a wait for a state fails")
+        add("--patience", type=float, default=120, help="seconds after which a wait for a state fails")
         add("--keep", action="store_true", help="keep the logs of a run that passes")
     return parser.parse_args()
 

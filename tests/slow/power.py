@@ -7,10 +7,9 @@ from argparse import ArgumentParser, Namespace
 from contextlib import ExitStack
 from pathlib import Path
 
-import waits
-from cluster import NODES
-from records import Reader, Writer
-from ringlog_cluster import DEGRADED, Ringlog
+from cluster import DEGRADED, NODES, PARTITIONS, SlowCluster
+from rig import waits
+from rig.records import Reader, Writer
 
 
 def add_options(parser: ArgumentParser) -> None:
@@ -20,7 +19,7 @@ def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="selects the stalls and restarts")
 
 
-def cut_power(cluster: Ringlog) -> None:
+def cut_power(cluster: SlowCluster) -> None:
     # Stop the brokers first, so that none reacts to an I/O error or to the exit of another.
     for broker in cluster.brokers.values():
         broker.is_killed = True
@@ -34,16 +33,16 @@ def cut_power(cluster: Ringlog) -> None:
         drive.power_on()
 
 
-def isr_removals(cluster: Ringlog) -> int:
+def isr_removals(cluster: SlowCluster) -> int:
     return len(cluster.logged("ISR shrank") + cluster.logged(DEGRADED))
 
 
 def run(stack: ExitStack, directory: Path, options: Namespace) -> None:
     print(f"seed {options.seed}")
     rng = random.Random(options.seed)
-    cluster = Ringlog(stack, directory, options.durability, options.set, write_cache=True)
+    cluster = SlowCluster(stack, directory, options, write_cache=True)
     cluster.create("numbers")
-    writer = Writer(stack, cluster, "numbers", options.rate)
+    writer = Writer(stack, cluster.settings, "numbers", range(PARTITIONS), options.rate)
     reader, total = Reader(writer), 0
     for cut in range(1, options.cuts + 1):
         began = time.monotonic()

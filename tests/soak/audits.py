@@ -1,37 +1,26 @@
 """Checks that read old records again during the faults: from the archive, by searches, and after compaction."""
 
-import contextlib
 import random
 import time
 from collections.abc import Callable
 from typing import Any
 
-from brokers import Cluster, CommandFailed
-from confluent_kafka import OFFSET_BEGINNING, KafkaError, TopicPartition
+from cluster import SoakCluster
+from confluent_kafka import OFFSET_BEGINNING
 from harness import raises, same
-from ledger import KEYS, PARTITIONS, PERMANENT_KEYS, STEPS, Sequences, Table
-from workload import FORBIDDEN, TABLE, TIERED, TOMBSTONE_S, Workload, reader
+from ledger import KEYS, PARTITIONS, PERMANENT_KEYS, STEPS, Table
+from rig import records
+from rig.brokers import CommandFailed
+from rig.records import Sequences
+from workload import FORBIDDEN, TABLE, TIERED, TOMBSTONE_S, Workload, reader_settings
 
 
-def scan(cluster: Cluster, topic: str, starts: list[int], visit: Callable[[Any], None]) -> None:
+def scan(cluster: SoakCluster, topic: str, starts: list[int], visit: Callable[[Any], None]) -> None:
     """Reads each partition from its offset in `starts` to its end."""
-    unfinished = set(range(len(starts)))
-
-    def has_ended() -> bool:
-        for message in consumer.consume(1000, 0.1):
-            if message.error():
-                same(message.error().code(), KafkaError._PARTITION_EOF, f"reading {topic}: {message.error()}")
-                unfinished.discard(message.partition())
-            elif message.partition() in unfinished:
-                visit(message)
-        return not unfinished
-
-    with contextlib.closing(reader(cluster, reports_end=True)) as consumer:
-        consumer.assign([TopicPartition(topic, *start) for start in enumerate(starts)])
-        cluster.tasks.until(has_ended, f"{topic} is read to its end", every_s=0)
+    records.scan(reader_settings(cluster), {(topic, n): start for n, start in enumerate(starts)}, visit)
 
 
-def check_static(cluster: Cluster, topic: str, values: list[list[bytes]]) -> None:
+def check_static(cluster: SoakCluster, topic: str, values: list[list[bytes]]) -> None:
     """The partitions must hold exactly these values."""
     found: list[list[bytes]] = [[] for _ in values]
     scan(cluster, topic, [0] * len(values), lambda it: found[it.partition()].append(it.value()))
@@ -39,7 +28,7 @@ def check_static(cluster: Cluster, topic: str, values: list[list[bytes]]) -> Non
     same(found, values, f"the records of {topic}")
 
 
-def read_table(cluster: Cluster) -> list[Table]:
+def read_table(cluster: SoakCluster) -> list[Table]:
     tables = [Table(partition) for partition in range(PARTITIONS)]
     starts = [OFFSET_BEGINNING] * PARTITIONS
     scan(cluster, TABLE, starts, lambda it: tables[it.partition()].add(it.key().decode(), it.value(), it.offset()))
@@ -47,7 +36,7 @@ def read_table(cluster: Cluster) -> list[Table]:
 
 
 class Audits:
-    def __init__(self, cluster: Cluster, load: Workload, seed: int) -> None:
+    def __init__(self, cluster: SoakCluster, load: Workload, seed: int) -> None:
         self.cluster, self.load, self.work, self.random = cluster, load, cluster.tasks.work, random.Random(seed)
 
     def audit(self) -> None:
@@ -67,17 +56,17 @@ class Audits:
         return [(int(partition), int(offset), key, value.encode()) for partition, offset, key, value in rows]
 
     def reread(self, topic: str) -> None:
-        partitions = self.cluster.json("topic", "describe", topic)["topics"][0]["partitions"]
+        partitions = self.cluster.describe(topic)["partitions"]
         local = [(it.get("tiered_storage") or {}).get("local_start_offset") or 0 for it in partitions]
         expired = f"expired offsets of {topic}"
         self.work[expired] = max(self.work[expired], sum(it["log_start_offset"] or 0 for it in partitions))
 
         def visit(message: Any) -> None:
-            found.add(message.key().decode(), message.value(), message.offset())
+            found.add_message(message)
             self.work[f"archived records of {topic}"] += message.offset() < local[message.partition()]
 
         with self.load.history() as (tick, timestamp):
-            found, end = Sequences(f"the history of {topic}", self.load.size, tick), self.load.finished()
+            found, end = Sequences(f"the history of {topic}", KEYS, self.load.size, tick), self.load.finished()
             first = "consume", topic, f"--from=@{timestamp}", "--count=1"
             scan(self.cluster, topic, [self._records(*first, f"-p{n}")[0][1] for n in range(PARTITIONS)], visit)
         found.require(end)
@@ -86,7 +75,7 @@ class Audits:
         key = self.random.choice(KEYS)
         condition = self.random.choice([f"--key={key}", f"--contains= {key} ", rf"--regex=^\d+ {key} "])
         with self.load.history() as (tick, timestamp):
-            found, end = Sequences(f"search {topic} {condition}", self.load.size, tick, [key]), self.load.finished()
+            found, end = Sequences(f"search {topic} {condition}", [key], self.load.size, tick), self.load.finished()
             for _, offset, key, value in self._records("search", topic, condition, "--remote", f"--since={timestamp}"):
                 found.add(key, value, offset)
                 self.work["search matches"] += 1

@@ -5,11 +5,12 @@ from typing import Any
 
 import members
 from audits import read_table, scan
-from brokers import Cluster
+from cluster import SoakCluster
 from confluent_kafka import OFFSET_BEGINNING
 from harness import same
-from ledger import PARTITIONS, Sequences, keys_of
+from ledger import KEYS, PARTITIONS, keys_of
 from queue_load import ACTIONS
+from rig.records import Sequences
 from schemas import VERSIONS, Instance, Schemas
 from workload import COPIES, EVENTS, HISTORY, JOBS, SCHEMAS, TABLE, TICKS_PER_JOB, TIERED, Workload, group_offsets
 
@@ -17,7 +18,7 @@ TOPICS = [f"--topic={name}" for name in (*TIERED, TABLE, JOBS, members.DEAD_LETT
 
 
 class Backups:
-    def __init__(self, cluster: Cluster, load: Workload, schemas: Schemas) -> None:
+    def __init__(self, cluster: SoakCluster, load: Workload, schemas: Schemas) -> None:
         self.cluster, self.load, self.schemas = cluster, load, schemas
         self.directory = cluster.directory / "data/backup"
         self.url = f"file://{self.directory}"
@@ -38,7 +39,8 @@ class Backups:
     def restore(self) -> None:
         old = self.cluster
         old.run("backup", "verify", self.url, "--deep")
-        with contextlib.closing(Cluster(old.tasks, old.binary, old.directory / "restored", voters=1, spares=0)) as new:
+        with contextlib.ExitStack() as stack:
+            new = SoakCluster(stack, old.tasks, old.binary, old.directory / "restored", voters=1, spares=0)
             new.form()
             new.client("restore", self.url, "--config=retention.bytes=-1")
             # These reads also need the restored user and ACLs.
@@ -53,23 +55,23 @@ class Backups:
                 table.require(self.progress["producer"])
             self._check_jobs(new)
             self._check_schemas(new)
-            new.stop(*new.processes)
+            new.stop(*new.members)
             new.check()
 
-    def _read(self, cluster: Cluster, topic: str) -> Sequences:
-        found, starts = Sequences(f"the restored {topic}", self.load.size, self.first), [OFFSET_BEGINNING] * PARTITIONS
-        scan(cluster, topic, starts, lambda it: found.add(it.key().decode(), it.value(), it.offset()))
+    def _read(self, cluster: SoakCluster, topic: str) -> Sequences:
+        found = Sequences(f"the restored {topic}", KEYS, self.load.size, self.first)
+        scan(cluster, topic, [OFFSET_BEGINNING] * PARTITIONS, found.add_message)
         same(found.started, set(found.next), f"the keys of {found.name}")
         found.require(self.progress[topic])
         return found
 
-    def _check_schemas(self, cluster: Cluster) -> None:
+    def _check_schemas(self, cluster: SoakCluster) -> None:
         with contextlib.ExitStack() as stack:
             registry = Instance(stack, cluster, "registry")
             registry.check(self.schema_ids)
             registry.register(max(self.schemas.ids) + VERSIONS, above=max(self.schema_ids.values()))
 
-    def _check_jobs(self, cluster: Cluster) -> None:
+    def _check_jobs(self, cluster: SoakCluster) -> None:
         ends: dict[int, int] = {}
 
         def visit(message: Any) -> None:

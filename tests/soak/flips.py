@@ -7,14 +7,17 @@ import shutil
 from typing import Any
 
 from audits import check_static, read_table
-from brokers import MIB, Broker, Cluster, CommandFailed
-from ledger import PARTITIONS, PERMANENT_KEYS, STEPS, event, table_record
+from cluster import MIB, SoakCluster
+from ledger import PARTITIONS, PERMANENT_KEYS, STEPS, table_record
+from rig import waits
+from rig.brokers import Broker, CommandFailed
+from rig.records import record
 from workload import COLD, TABLE
 
-COLD_VALUES = [event("cold", n, 10_000) for n in range(250)]
+COLD_VALUES = [record("cold", n, 10_000) for n in range(250)]
 
 
-def create_cold_topic(cluster: Cluster) -> None:
+def create_cold_topic(cluster: SoakCluster) -> None:
     cluster.client("topic", "create", COLD, "--partitions=1", f"--config=segment.bytes={MIB}")
     cluster.client("produce", COLD, stdin=b"\n".join(COLD_VALUES).decode())
 
@@ -22,7 +25,7 @@ def create_cold_topic(cluster: Cluster) -> None:
 class Flip:
     """One bit of a record that is never deleted."""
 
-    def __init__(self, cluster: Cluster, broker: Broker, topic: str, partition: int, value: bytes) -> None:
+    def __init__(self, cluster: SoakCluster, broker: Broker, topic: str, partition: int, value: bytes) -> None:
         self.cluster, self.broker, self.topic, self.partition = cluster, broker, topic, partition
         self.directory = f"{cluster.topic_directory(topic)}/{partition}"
         self.label = f"topic={topic} partition={partition} "
@@ -32,7 +35,7 @@ class Flip:
         cluster.client("cluster", "move", topic, partition, "--to", ",".join(map(str, replicas)))
 
     def _state(self) -> Any:
-        return self.cluster.json("topic", "describe", self.topic)["topics"][0]["partitions"][self.partition]
+        return self.cluster.describe(self.topic)["partitions"][self.partition]
 
     def is_leader(self) -> bool:
         return bool(self._state()["leader"] == self.broker.node)
@@ -55,7 +58,7 @@ class Flip:
         return False
 
 
-def flip_bits(cluster: Cluster, broker: Broker, chooser: random.Random) -> None:
+def flip_bits(cluster: SoakCluster, broker: Broker, chooser: random.Random) -> None:
     """A fetch finds the bit in COLD. In TABLE, the cleaner, the audits, the backup and the scrub compete for it."""
     tasks, start, partition = cluster.tasks, broker.log.end(), chooser.randrange(PARTITIONS)
     _, permanent = table_record(partition, chooser.randrange(PERMANENT_KEYS) * STEPS)
@@ -76,21 +79,21 @@ def flip_bits(cluster: Cluster, broker: Broker, chooser: random.Random) -> None:
     for flip in flips:
         flip.inject(chooser)
     broker.log.expected = [name for flip in flips for name in (flip.label, f"{flip.directory}/")]
-    cluster.processes[broker.node].start()
-    tasks.until(read_cold, f"broker {broker.node} detects the bit in {COLD}", every_s=3)
+    broker.start()
+    waits.until(read_cold, f"broker {broker.node} detects the bit in {COLD}", every_s=3)
     tasks.work["flipped bits that a fetch found"] += bool(broker.log.find(start, "cannot read partition", cold.label))
     with contextlib.suppress(CommandFailed):  # it fails if it finds damage
         cluster.client("disk", "scrub", broker.node)
-    tasks.until(lambda: all(is_detected(it) and it.is_repaired() for it in flips), "the damage is repaired", 1)
+    waits.until(lambda: all(is_detected(it) and it.is_repaired() for it in flips), "the damage is repaired", 1)
     cluster.await_health()
     broker.log.check()
     broker.log.expected = []
 
-    tasks.until(lambda: all(flip.is_leader() for flip in flips), "the repaired replicas lead", every_s=1)
+    waits.until(lambda: all(flip.is_leader() for flip in flips), "the repaired replicas lead", every_s=1)
     read_cold()
     assert permanent in read_table(cluster)[partition].values.values(), f"the repair lost a key of {TABLE}-{partition}"
     cluster.client("disk", "scrub", broker.node)
-    tasks.until(lambda: broker.metric("corrupt_replicas") == 0, "no replica is corrupt", every_s=1)
+    waits.until(lambda: broker.metric("corrupt_replicas") == 0, "no replica is corrupt", every_s=1)
     tasks.work["repaired replicas"] += len(flips)
     for directory in broker.files("stray/damaged/*"):
         shutil.rmtree(directory)

@@ -4,14 +4,13 @@ The load advances in ticks. Tick n writes record n of each key of the events top
 partition of the compacted table.
 """
 
-import hashlib
 import itertools
 import zlib
-from collections.abc import Iterable
 
 from harness import same
 from members import Events
 from queue_load import has_result
+from rig.records import record
 
 PARTITIONS = 4
 KEYS_PER_PARTITION = 3
@@ -30,43 +29,13 @@ def keys_of(partition: int) -> list[str]:
 KEYS = [key for partition in range(PARTITIONS) for key in keys_of(partition)]
 
 
-def event(key: str, tick: int, size: int) -> bytes:
-    head = f"{tick} {key} ".encode()
-    return head + hashlib.shake_128(head).hexdigest(size // 2).encode()[len(head) :]
-
-
-class Sequences:
-    """Checks that each key's events are unaltered, in order and without gaps or duplicates, from `first` or earlier."""
-
-    def __init__(self, name: str, size: int, first: int = 0, keys: Iterable[str] = KEYS) -> None:
-        self.name, self.size = name, size
-        self.next = dict.fromkeys(keys, first)
-        self.started: set[str] = set()
-
-    def add(self, key: str, value: bytes, offset: int) -> None:
-        tick, place = int(value.partition(b" ")[0]), f"{key} at offset {offset} of {self.name}"
-        assert key in self.next, f"unexpected key {place}"
-        if key in self.started or tick > self.next[key]:
-            same(tick, self.next[key], f"the tick of {place}")
-        same(value, event(key, tick, self.size), f"the value of {place}")
-        self.started.add(key)
-        self.next[key] = tick + 1
-
-    def end(self) -> int:
-        """The first tick that is not complete."""
-        return min(self.next.values())
-
-    def require(self, end: int) -> None:
-        assert self.end() >= end, f"{self.name} must reach tick {end}, but ends at {self.next}"
-
-
 def table_record(partition: int, offset: int) -> tuple[str, bytes | None]:
     """Each tick creates a key, updates an older one and deletes the oldest."""
     tick, step = divmod(offset, STEPS)
     number = tick - step * KEY_LIFETIME // 2
     if step > 0 and number < PERMANENT_KEYS:
         return "absent", None
-    return str(number), None if step == 2 else event(str(partition), offset, 300)
+    return str(number), None if step == 2 else record(str(partition), offset, 300)
 
 
 class Table:

@@ -7,7 +7,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from brokers import MIB, NEVER_KILLED, NEVER_REMOVED, SHARDS, WAL_MIB, Broker, Cluster
+from cluster import MIB, NEVER_KILLED, NEVER_REMOVED, SHARDS, WAL_MIB, WITHOUT_IO_URING, SoakCluster
+from rig.brokers import Broker
 from workload import Workload
 
 SAMPLE_S = 5
@@ -66,7 +67,7 @@ def trim(log: Path) -> None:
 
 
 class Monitor:
-    def __init__(self, cluster: Cluster, load: Workload, backup: Path) -> None:
+    def __init__(self, cluster: SoakCluster, load: Workload, backup: Path) -> None:
         self.cluster, self.load, self.tasks = cluster, load, cluster.tasks
         self.stores = {"disk/archive": cluster.archive, "disk/backup": backup}
         self.path, self.samples = cluster.directory / "samples.csv", 0
@@ -86,8 +87,8 @@ class Monitor:
         row["p99/broker fault" if self.was_faulty else "p99/stable cluster"] = p99_ms
         self.was_faulty = self.is_faulty
         row |= {f"{kind}/soak test": value for kind, value in usage(os.getpid()).items()}
-        for node, process in list(self.cluster.processes.items()):
-            used = {**usage(process.child.pid), "disk": broker_disk_mib(self.cluster.brokers[node])}
+        for node, broker in list(self.cluster.members.items()):
+            used = {**usage(broker.child.pid), "disk": broker_disk_mib(broker)}
             row |= {f"{kind}/broker {node}": value for kind, value in used.items()}
         row |= {name: disk_mib(path) for name, path in self.stores.items()}
         with self.path.open("a", newline="") as file:
@@ -114,7 +115,7 @@ class Monitor:
             replicas = re.findall(r"(?m)^ringlog_directory_replicas\b.* [1-9][\d.]*$", metrics)
             self.tasks.work["samples with replicas in both directories"] += len(replicas) == 2
         for broker in self.cluster.brokers.values():
-            if broker.is_portable and broker.metric("io_backend_info", 'backend="portable"'):
+            if WITHOUT_IO_URING in broker.wrappers and broker.metric("io_backend_info", 'backend="portable"'):
                 is_used = bool(broker.metric("produce_records_total"))
                 self.tasks.work["samples with a leader without io_uring"] += is_used
 

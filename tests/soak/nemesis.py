@@ -6,9 +6,10 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 
-from brokers import NEVER_KILLED, NEVER_REMOVED, SHARDS, Cluster
+from cluster import NEVER_KILLED, NEVER_REMOVED, SHARDS, SoakCluster
 from flips import flip_bits
 from monitor import SAMPLE_S, Monitor
+from rig import waits
 from schemas import Schemas
 from skew import skew_load
 from stalls import stall_drive
@@ -18,10 +19,10 @@ from workload import TIERED, Workload, assign_durabilities
 class Faults:
     """One fault at a time. They run on the main thread, because a process dies with the thread that started it."""
 
-    def __init__(self, cluster: Cluster, load: Workload, schemas: Schemas, monitor: Monitor, seed: int) -> None:
+    def __init__(self, cluster: SoakCluster, load: Workload, schemas: Schemas, monitor: Monitor, seed: int) -> None:
         self.cluster, self.load, self.monitor, self.tasks = cluster, load, monitor, cluster.tasks
         self.schemas, self.random = schemas, random.Random(seed)
-        self.with_drives = [broker for broker in cluster.brokers.values() if broker.drive]
+        self.with_drives = [cluster.brokers[node] for node in cluster.drives]
         self.random.shuffle(self.with_drives)
         self.round = [self.kill, self.pause, self.kill_worker, self.kill_registry, self.flip, self.skew]
         self.round += [self.stall] if self.with_drives else []
@@ -43,26 +44,26 @@ class Faults:
         self.load.catch_up()
         self.monitor.is_faulty = False
         self.tasks.work[fault.__name__] += 1
-        self.tasks.sleep(self.random.uniform(1, 3 * SAMPLE_S))
+        waits.sleep(self.random.uniform(1, 3 * SAMPLE_S))
 
     def _victim(self, action: str, *spared: int) -> int:
-        node = self.random.choice([node for node in self.cluster.processes if node not in spared])
+        node = self.random.choice([node for node in self.cluster.members if node not in spared])
         self.tasks.log(f"{action} broker {node}")
         return node
 
     def _outage(self) -> None:
         """Some outages end before the broker is fenced, and some outlast the transaction timeout."""
-        self.tasks.sleep(self.random.uniform(0.2, 12))
+        waits.sleep(self.random.uniform(0.2, 12))
 
     def kill(self) -> None:
-        process = self.cluster.processes[self._victim("killing", NEVER_KILLED)]
-        assert not process.has_failed(), f"{process.name} has exited"
+        process = self.cluster.members[self._victim("killing", NEVER_KILLED)]
+        process.check_alive()
         process.kill()
         self._outage()
         process.start()
 
     def pause(self) -> None:
-        child = self.cluster.processes[self._victim("pausing")].child
+        child = self.cluster.members[self._victim("pausing")].child
         child.send_signal(signal.SIGSTOP)
         self._outage()
         child.send_signal(signal.SIGCONT)
@@ -86,8 +87,8 @@ class Faults:
     def kill_registry(self) -> None:
         process = self.random.choice(self.schemas.instances).process
         self.tasks.log(f"killing {process.name}")
-        assert not process.has_failed(), f"{process.name} has exited"
-        self.tasks.until(self.schemas.lock.locked, "a registration is in progress", every_s=0.005)
+        process.check_alive()
+        waits.until(self.schemas.lock.locked, "a registration is in progress", every_s=0.005)
         time.sleep(self.random.uniform(0, 0.05))
         process.kill()
         process.start()

@@ -9,10 +9,11 @@ import threading
 from http.client import HTTPException, HTTPSConnection
 from typing import Any
 
-from brokers import Cluster, Log
-from exactly_once import Process
+from cluster import SoakCluster
 from harness import same
 from ports import reserve
+from rig import waits
+from rig.brokers import Process
 from workload import PREFIX, SCHEMAS, configs
 
 VERSIONS = 5
@@ -31,13 +32,13 @@ def schema(number: int) -> dict[str, Any]:
 class Instance:
     """A registry with HTTPS and logins."""
 
-    def __init__(self, stack: contextlib.ExitStack, cluster: Cluster, name: str) -> None:
-        self.cluster, self.port, self.log = cluster, reserve(), Log(cluster.directory / f"{name}.log")
+    def __init__(self, stack: contextlib.ExitStack, cluster: SoakCluster, name: str) -> None:
+        self.cluster, self.port = cluster, reserve()
         self.tls = ssl.create_default_context(cafile=cluster.login.ca)
-        command = [str(cluster.binary), "registry", "serve", f"--listen=127.0.0.1:{self.port}", "--login"]
+        command = [cluster.binary, "registry", "serve", f"--listen=127.0.0.1:{self.port}", "--login"]
         command += ["-b", cluster.bootstrap, "-F", f"{cluster.tls}/admin.properties"]
         command += [f"--cert={cluster.tls}/node-1/server.pem", f"--key={cluster.tls}/node-1/server.key"]
-        self.process = Process(stack, self.log.path, command)
+        self.process = Process(stack, cluster.directory / f"{name}.log", command)
 
     def call(self, method: str, route: str, body: object = None) -> Any:
         """Retries like a client: only if the instance or the brokers are unavailable."""
@@ -45,8 +46,8 @@ class Instance:
         headers = {"Authorization": "Basic " + base64.b64encode(f"{login.name}:{login.password}".encode()).decode()}
 
         def has_responded() -> bool:
-            self.log.check()
-            assert not self.process.has_failed(), f"{self.process.name} has exited"
+            self.process.log.check()
+            self.process.check_alive()
             http = HTTPSConnection("127.0.0.1", self.port, timeout=120, context=self.tls)
             with contextlib.suppress(OSError, HTTPException), contextlib.closing(http):
                 http.request(method, route, json.dumps(body) if body else None, headers)
@@ -55,7 +56,7 @@ class Instance:
             tasks.work["registry retries"] += not responses
             return bool(responses)
 
-        tasks.until(has_responded, f"{self.process.name} responds to {method} {route}", every_s=0.5)
+        waits.until(has_responded, f"{self.process.name} responds to {method} {route}", every_s=0.5)
         ((status, document),) = responses
         # An earlier attempt may have deleted the subject.
         assert status == 200 or (method, status) == ("DELETE", 404), f"{method} {route}: {status} {document}"
@@ -76,7 +77,7 @@ class Instance:
 
 
 class Schemas:
-    def __init__(self, stack: contextlib.ExitStack, cluster: Cluster, seed: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, cluster: SoakCluster, seed: int) -> None:
         cluster.client("acl", "add", "--user=app", "--operation=all", "--prefixed", f"--subject={PREFIX}")
         self.work, self.random = cluster.tasks.work, random.Random(seed)
         self.instances = [Instance(stack, cluster, f"registry{n}") for n in range(2)]

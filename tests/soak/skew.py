@@ -3,9 +3,10 @@
 import time
 from typing import Any
 
-from brokers import NEVER_KILLED, SHARDS, Cluster
+from cluster import NEVER_KILLED, SHARDS, SoakCluster
 from confluent_kafka import Producer
 from harness import same
+from rig import waits
 from workload import SCRATCH, TIERED, client_settings, create_topic
 
 # Twice the traffic of the tiered topics.
@@ -14,7 +15,7 @@ RECORDS_PER_S = 300
 TURN_S = 45
 
 
-def skew_load(cluster: Cluster, size: int, first: int) -> None:
+def skew_load(cluster: SoakCluster, size: int, first: int) -> None:
     tasks, broker = cluster.tasks, cluster.brokers[NEVER_KILLED]
     topic, start = f"{SCRATCH}hot-{tasks.work['skew']}", broker.log.end()
     create_topic(cluster, topic, [[broker.node]] * SHARDS, {"segment.ms": "5000", "retention.ms": "5000"})
@@ -34,6 +35,6 @@ def skew_load(cluster: Cluster, size: int, first: int) -> None:
         moves = broker.log.find(start, "moved the replica to another shard")
         return any(f"topic={name} " in move for move in moves for name in TIERED)
 
-    tasks.until(has_moved, "a tiered partition has moved to another shard", every_s=0.05)
-    tasks.until(lambda: producer.flush(0.2) == 0, f"{topic} acknowledges")
+    waits.until(has_moved, "a tiered partition has moved to another shard", every_s=0.05)
+    waits.until(lambda: producer.flush(0.2) == 0, f"{topic} acknowledges")
     cluster.client("topic", "delete", topic)

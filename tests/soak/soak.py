@@ -14,7 +14,7 @@ from pathlib import Path
 
 from audits import Audits
 from backups import Backups
-from brokers import NEVER_KILLED, NEVER_REMOVED, Cluster
+from cluster import NEVER_KILLED, NEVER_REMOVED, WITHOUT_IO_URING, SoakCluster
 from flips import create_cold_topic
 from growth import SAMPLES_MIN, growth, levels
 from harness import ROOT, same
@@ -23,8 +23,10 @@ from ledger import PERMANENT_KEYS
 from members import LIBRARIES
 from monitor import COUNTERS, SAMPLE_S, TOLERANCES, Monitor
 from nemesis import Faults
+from rig import waits
+from rig.waits import Task
 from schemas import Schemas
-from tasks import Task, Tasks
+from tasks import Tasks
 from warm_up import fill_pools
 from workload import COPIES, JOBS, TIERED, Workload, provision
 
@@ -70,17 +72,16 @@ class Soak:
         self.results.append(is_ok)
         print("ok" if is_ok else "FAIL", message)
 
-    def _start_cluster(self, stack: contextlib.ExitStack, binary: Path) -> Cluster:
-        cluster = Cluster(self.tasks, binary, self.directory, voters=3, spares=2)
-        permanent = [cluster.brokers[node] for node in (NEVER_REMOVED, NEVER_KILLED)]
-        permanent[self.options.seed % 2].is_portable = True
-        for index, broker in enumerate(permanent if self.options.drives else []):
-            broker.mount_drive(stack, index, DRIVE_MIB * self.options.record_bytes // RECORD_BYTES)
-        stack.callback(cluster.close)
+    def _start_cluster(self, stack: contextlib.ExitStack, binary: str) -> SoakCluster:
+        cluster = SoakCluster(stack, self.tasks, binary, self.directory, voters=3, spares=2)
+        permanent = NEVER_REMOVED, NEVER_KILLED
+        cluster.brokers[permanent[self.options.seed % 2]].wrappers.append(WITHOUT_IO_URING)
+        for index, node in enumerate(permanent if self.options.drives else []):
+            cluster.mount_drive(node, index, DRIVE_MIB * self.options.record_bytes // RECORD_BYTES)
         cluster.form()
         return cluster
 
-    def run(self, stack: contextlib.ExitStack, binary: Path) -> None:
+    def run(self, stack: contextlib.ExitStack, binary: str) -> None:
         tasks, seed, cluster = self.tasks, self.options.seed, self._start_cluster(stack, binary)
         provision(cluster, self.options.record_bytes)
         create_cold_topic(cluster)
@@ -90,10 +91,10 @@ class Soak:
         stack.callback(lambda: tasks.log(f"{load.writer.ticks} ticks written; finished: {load.progress()}"))
         audits, backups = Audits(cluster, load, seed), Backups(cluster, load, schemas)
         monitor = Monitor(cluster, load, backups.directory)
-        loading, sampling = Task(tasks, load.step, 0), Task(tasks, monitor.sample, SAMPLE_S)
-        tasks.until(lambda: load.finished() > PERMANENT_KEYS, "all clients work")
-        background = [Task(tasks, backups.back_up, 20), Task(tasks, audits.audit, 20), sampling]
-        background.append(Task(tasks, schemas.step, 2))
+        loading, sampling = Task(load.step, 0), Task(monitor.sample, SAMPLE_S)
+        waits.until(lambda: load.finished() > PERMANENT_KEYS, "all clients work")
+        background = [Task(backups.back_up, 20), Task(audits.audit, 20), sampling]
+        background.append(Task(schemas.step, 2))
         halfway = self._inject(Faults(cluster, load, schemas, monitor, seed))
         for task in background:
             task.stop()
@@ -110,7 +111,7 @@ class Soak:
             client.kill()
         for topic in TIERED:
             cluster.client("remote", "verify", topic, "--deep")
-        cluster.stop(*cluster.processes)
+        cluster.stop(*cluster.members)
         cluster.check()
         self.report(True, "brokers: no errors logged; the archive and the data directories are intact")
         backups.restore()
@@ -132,7 +133,7 @@ class Soak:
                 faults.inject(faults.stall)
         return halfway
 
-    def _drain(self, cluster: Cluster, load: Workload) -> None:
+    def _drain(self, cluster: SoakCluster, load: Workload) -> None:
         with load.lock:
             load.is_writing = False
         load.catch_up()
@@ -142,7 +143,7 @@ class Soak:
             same(sorted(group["type"] for group in groups), ["classic", "consumer", "share"], "the groups' types")
             return all(group["lag"] == group["partitions_without_lag"] == 0 for group in groups)
 
-        self.tasks.until(has_no_lag, "no group lags", every_s=1)
+        waits.until(has_no_lag, "no group lags", every_s=1)
 
     def _check_work(self, halfway: dict[str, int]) -> None:
         work = self.tasks.work
@@ -200,9 +201,9 @@ def main() -> int:
         try:
             (directory / "data").mkdir()
             # A build during the run must not change the brokers that restart.
-            soak.run(stack, Path(shutil.copy(binary or TARGET / "release/ringlog", directory / "data/ringlog")))
+            soak.run(stack, str(shutil.copy(binary or TARGET / "release/ringlog", directory / "data/ringlog")))
         except (Exception, KeyboardInterrupt) as error:
-            soak.tasks.failures.append(error)
+            waits.failures.append(error)
             traceback.print_exc()
             soak.report(False, f"run: {type(error).__name__}: {error}")
     soak.plot()

@@ -4,10 +4,12 @@ import re
 from typing import Any
 
 from audits import check_static
-from brokers import Broker, Cluster
+from cluster import SoakCluster
 from confluent_kafka import Producer
 from harness import same
-from ledger import event
+from rig import waits
+from rig.brokers import Broker
+from rig.records import record
 from workload import DURABILITIES, SCRATCH, Workload, client_settings, create_topic
 
 # One for each of a broker's directories.
@@ -20,9 +22,9 @@ SYMPTOMS = 'symptom="drive_stalls"', 'symptom="drive_hangs"'
 class Probe:
     """A topic of one durability, which the broker with the drive follows."""
 
-    def __init__(self, cluster: Cluster, broker: Broker, durability: str) -> None:
+    def __init__(self, cluster: SoakCluster, broker: Broker, durability: str) -> None:
         self.cluster, self.broker, self.durability = cluster, broker, durability
-        self.others = [node for node in cluster.processes if node != broker.node][:2]
+        self.others = [node for node in cluster.members if node != broker.node][:2]
         self.topic = f"{SCRATCH}{durability}-{cluster.tasks.work['stall']}"
         replicas = [[*self.others, broker.node]] * PARTITIONS
         create_topic(cluster, self.topic, replicas, {"ringlog.durability": durability})
@@ -33,16 +35,15 @@ class Probe:
             self.send(partition, RECORD_BYTES)
         self.flush()
         name = cluster.topic_directory(self.topic)
-        cluster.tasks.until(lambda: len(broker.files(f"topics/{name}/*")) >= PARTITIONS, f"{self.topic} has files")
-        assert broker.drive
-        self.on_drive = [int(path.name) for path in broker.drive.path.glob(f"*/topics/{name}/*")]
+        waits.until(lambda: len(broker.files(f"topics/{name}/*")) >= PARTITIONS, f"{self.topic} has files")
+        self.on_drive = cluster.drives[broker.node].partitions(name)
 
     def send(self, partition: int, size: int = 100) -> None:
         def on_delivery(error: Any, _: Any) -> None:
             same(error, None, f"the error of a write to {self.topic}")
 
         values = self.values[partition]
-        values.append(event(str(partition), len(values), size))
+        values.append(record(str(partition), len(values), size))
         self.producer.produce(self.topic, values[-1], partition=partition, on_delivery=on_delivery)
 
     def write_to_drive(self) -> None:
@@ -50,31 +51,29 @@ class Probe:
             self.send(partition)
 
     def flush(self) -> None:
-        self.cluster.tasks.until(lambda: self.producer.flush(0.2) == 0, f"{self.topic} acknowledges", every_s=0)
+        waits.until(lambda: self.producer.flush(0.2) == 0, f"{self.topic} acknowledges", every_s=0)
 
     def is_drive_in_sync(self) -> bool:
         """One broker's metadata may lag, so both possible leaders must agree."""
-        views = (self.cluster.json("topic", "describe", self.topic, node=node)["topics"][0] for node in self.others)
+        views = (self.cluster.describe(self.topic, node=node) for node in self.others)
         return all(any(self.broker.node in it["partitions"][n]["isr"] for n in self.on_drive) for it in views)
 
     def check_stalled_replicas(self) -> None:
         """Removes the other replicas, so that the records are read from the broker with the drive."""
 
         def has_single_replicas() -> bool:
-            (topic,) = self.cluster.json("topic", "describe", self.topic)["topics"]
-            return all(len(it["isr"]) == 1 for it in topic["partitions"])
+            return all(len(it["isr"]) == 1 for it in self.cluster.describe(self.topic)["partitions"])
 
         self.cluster.client("topic", "alter", self.topic, "--config=min.insync.replicas=1")
         for partition in range(PARTITIONS):
             self.cluster.client("cluster", "move", self.topic, partition, f"--to={self.broker.node}")
-        self.cluster.tasks.until(has_single_replicas, f"{self.topic} has single replicas", every_s=0.5)
+        waits.until(has_single_replicas, f"{self.topic} has single replicas", every_s=0.5)
         check_static(self.cluster, self.topic, self.values)
 
 
-def stall_drive(cluster: Cluster, load: Workload, broker: Broker, seconds: float) -> None:
+def stall_drive(cluster: SoakCluster, load: Workload, broker: Broker, seconds: float) -> None:
     """The stall lasts until the drive is demoted and all clients have progressed, and then for `seconds`."""
-    tasks, drive, start = cluster.tasks, broker.drive, broker.log.end()
-    assert drive
+    tasks, drive, start = cluster.tasks, cluster.drives[broker.node], broker.log.end()
     probes = [Probe(cluster, broker, durability) for durability in DURABILITIES]
     # On a slow host only the first probe is checked before the demotion, so quorum and async take turns.
     if tasks.work["stall"] % 2:
@@ -101,9 +100,9 @@ def stall_drive(cluster: Cluster, load: Workload, broker: Broker, seconds: float
             probe.flush()
             delay, in_sync[probe] = tasks.seconds() - began, probe.is_drive_in_sync()
             tasks.log(f"{probe.durability}: acknowledged within {delay:.1f} s; drive in sync: {in_sync[probe]}")
-        tasks.until(is_degraded, f"the drive of broker {broker.node} is degraded", every_s=1)
+        waits.until(is_degraded, f"the drive of broker {broker.node} is degraded", every_s=1)
         load.catch_up()
-        tasks.sleep(seconds)
+        waits.sleep(seconds)
     finally:
         drive.thaw()
     for probe in probes:

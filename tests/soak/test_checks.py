@@ -5,11 +5,12 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from brokers import Log
 from growth import growth
-from ledger import KEY_LIFETIME, STEPS, Jobs, Sequences, Table, event, table_record
+from ledger import KEY_LIFETIME, STEPS, Jobs, Table, table_record
 from members import Events
 from monitor import LOG_BYTES_MAX, trim
+from rig.brokers import Log
+from rig.records import Sequences, record
 
 
 class Growth(unittest.TestCase):
@@ -32,9 +33,9 @@ class Growth(unittest.TestCase):
 
 class Records(unittest.TestCase):
     def read(self, ticks):
-        found = Sequences("t", 50, first=1, keys=["k"])
+        found = Sequences("t", ["k"], 50, first=1)
         for tick in ticks:
-            found.add("k", event("k", tick, 50), tick)
+            found.add("k", record("k", tick, 50), tick)
         found.require(4)
         return found
 
@@ -46,7 +47,7 @@ class Records(unittest.TestCase):
             self.assertRaises(AssertionError, self.read, ticks)
 
     def test_altered_and_foreign_records_are_found(self):
-        for key, value in ("k", event("k", 4, 50)[:-1] + b"x"), ("k", event("j", 4, 50)), ("j", event("j", 4, 50)):
+        for key, value in ("k", record("k", 4, 50)[:-1] + b"x"), ("k", record("j", 4, 50)), ("j", record("j", 4, 50)):
             self.assertRaises(AssertionError, self.read([1, 2, 3]).add, key, value, 4)
 
 

@@ -6,10 +6,10 @@ that it would look like a leak.
 
 import contextlib
 
-from brokers import MIB, NEVER_KILLED, Cluster
+from cluster import MIB, NEVER_KILLED, SoakCluster
 from confluent_kafka import Consumer, Producer, TopicPartition
-from exactly_once import PATIENCE_S
 from harness import same
+from rig.waits import PATIENCE_S
 from workload import PREFIX, client_settings, create_topic
 
 TOPIC = PREFIX + "warm-up"
@@ -17,7 +17,7 @@ TOPIC = PREFIX + "warm-up"
 PARTITIONS, RECORDS, RECORD_BYTES = 4, 400, 60_000
 
 
-def fill_pools(cluster: Cluster) -> None:
+def fill_pools(cluster: SoakCluster) -> None:
     settings = client_settings(cluster)
     producer = Producer({**settings, "batch.num.messages": 1})
     create_topic(cluster, TOPIC, [[NEVER_KILLED]] * PARTITIONS, {})

@@ -17,13 +17,16 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import members
-from brokers import Cluster
-from confluent_kafka import Consumer, Producer, TopicPartition
+from cluster import SoakCluster
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from exactly_once import PROTOCOLS, Process
+from exactly_once import PROTOCOLS
 from harness import HERE, same
-from ledger import KEYS, KEYS_PER_PARTITION, PARTITIONS, STEPS, Jobs, Sequences, event, table_record
+from ledger import KEYS, KEYS_PER_PARTITION, PARTITIONS, STEPS, Jobs, table_record
 from queue_load import Queue
+from rig import waits
+from rig.brokers import Process
+from rig.records import Sequences, consumer_of, record
 from test_security import librdkafka_settings
 
 PREFIX = "soak."
@@ -45,20 +48,15 @@ TOMBSTONE_S = 60
 SESSION_MS = 6000
 
 
-def client_settings(cluster: Cluster) -> dict[str, Any]:
+def client_settings(cluster: SoakCluster) -> dict[str, Any]:
     return {**librdkafka_settings(cluster.login), "log_level": 0, "reconnect.backoff.max.ms": 1000}
 
 
-def reader(cluster: Cluster, reports_end: bool) -> Any:
-    settings = {"isolation.level": "read_committed", "enable.auto.commit": False, "auto.offset.reset": "error"}
-    settings |= {"group.id": PREFIX + "reader", "check.crcs": True, "enable.partition.eof": reports_end}
-    if reports_end:
-        # librdkafka reports the end only after an empty fetch, so the wait must be shorter than a tick.
-        settings["fetch.wait.max.ms"] = 20
-    return Consumer(client_settings(cluster) | settings)
+def reader_settings(cluster: SoakCluster) -> dict[str, Any]:
+    return client_settings(cluster) | {"group.id": PREFIX + "reader"}
 
 
-def group_offsets(cluster: Cluster, group: str) -> list[int]:
+def group_offsets(cluster: SoakCluster, group: str) -> list[int]:
     partitions = cluster.json("group", "describe", group)["groups"][0]["partitions"]
     return [it["committed_offset"] or 0 for it in sorted(partitions, key=lambda it: it["partition"])]
 
@@ -67,18 +65,18 @@ def configs(settings: Mapping[str, object]) -> list[str]:
     return [f"--config={name}={value}" for name, value in settings.items()]
 
 
-def create_topic(cluster: Cluster, name: str, replicas: list[list[int]], settings: dict[str, str]) -> None:
+def create_topic(cluster: SoakCluster, name: str, replicas: list[list[int]], settings: dict[str, str]) -> None:
     admin = AdminClient(client_settings(cluster))
     admin.create_topics([NewTopic(name, len(replicas), replica_assignment=replicas, config=settings)])[name].result()
 
 
-def assign_durabilities(cluster: Cluster, turn: int) -> None:
+def assign_durabilities(cluster: SoakCluster, turn: int) -> None:
     """Only one broker fails at a time, so no durability may lose a record."""
     for n, topic in enumerate([*TIERED, TABLE, JOBS], turn):
         cluster.client("topic", "alter", topic, f"--config=ringlog.durability={DURABILITIES[n % len(DURABILITIES)]}")
 
 
-def provision(cluster: Cluster, size: int) -> None:
+def provision(cluster: SoakCluster, size: int) -> None:
     cluster.client("user", "create", "app", stdin=cluster.login.password)
     resources = [f"--{kind}={PREFIX}" for kind in ("topic", "group", "transactional-id")]
     resources += [f"--{kind}={members.DEAD_LETTERS}{PREFIX}" for kind in ("topic", "group")]
@@ -95,7 +93,7 @@ def provision(cluster: Cluster, size: int) -> None:
     cluster.client("group", "config", "set", COPIES[-1], f"consumer.session.timeout.ms={SESSION_MS}")
 
 
-def start_workers(stack: contextlib.ExitStack, cluster: Cluster, queue: Queue) -> list[Process]:
+def start_workers(stack: contextlib.ExitStack, cluster: SoakCluster, queue: Queue) -> list[Process]:
     workers = []
     for library in members.LIBRARIES:
         command = members.program(library, cluster.login, cluster.tls)
@@ -111,7 +109,7 @@ def start_workers(stack: contextlib.ExitStack, cluster: Cluster, queue: Queue) -
 class Writer:
     """Writes the events and the table. Each record must be acknowledged, at the offset that follows from its tick."""
 
-    def __init__(self, cluster: Cluster, size: int) -> None:
+    def __init__(self, cluster: SoakCluster, size: int) -> None:
         self.producer = Producer({**client_settings(cluster), "enable.idempotence": True, "linger.ms": 2})
         self.size, self.ticks = size, 0
         self.pending: collections.Counter[int] = collections.Counter()  # records by tick
@@ -125,7 +123,7 @@ class Writer:
         self.timestamps.pop(tick - RETAINED, None)
         for index, key in enumerate(KEYS):
             partition, place = divmod(index, KEYS_PER_PARTITION)
-            self._send(EVENTS, partition, tick * KEYS_PER_PARTITION + place, key, event(key, tick, self.size))
+            self._send(EVENTS, partition, tick * KEYS_PER_PARTITION + place, key, record(key, tick, self.size))
         for partition in range(PARTITIONS):
             for offset in range(tick * STEPS, (tick + 1) * STEPS):
                 self._send(TABLE, partition, offset, *table_record(partition, offset))
@@ -149,16 +147,16 @@ class Writer:
 
 
 class Workload:
-    def __init__(self, stack: contextlib.ExitStack, cluster: Cluster, size: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, cluster: SoakCluster, size: int) -> None:
         self.cluster, self.tasks, self.size = cluster, cluster.tasks, size
         self.queue = Queue(JOBS, cluster.login, cluster.directory, SESSION_MS)
         small = configs({"retention.bytes": 12_000, "segment.ms": 30_000})
         cluster.client("topic", "alter", JOBS, members.DEAD_LETTERS + JOBS, *small)
         self.jobs = Jobs(self.queue.group.written, self.queue.events, self.queue.dead, kept=3000)
         self.workers = start_workers(stack, cluster, self.queue)
-        self.writer, self.consumer = Writer(cluster, size), reader(cluster, reports_end=False)
-        self.consumer.assign([TopicPartition(topic, n, 0) for topic in TIERED for n in range(PARTITIONS)])
-        self.read = {topic: Sequences(topic, size) for topic in TIERED}
+        starts = {(topic, n): 0 for topic in TIERED for n in range(PARTITIONS)}
+        self.writer, self.consumer = Writer(cluster, size), consumer_of(reader_settings(cluster), starts)
+        self.read = {topic: Sequences(topic, KEYS, size) for topic in TIERED}
         self.is_writing, self.due, self.steps = True, time.monotonic(), 0
         self.pin: int | None = None
         # The share group's start offsets have passed this tick. Retention would hide a later job that is stuck.
@@ -176,12 +174,12 @@ class Workload:
 
     def catch_up(self) -> None:
         ticks = self.writer.ticks
-        self.tasks.until(lambda: self.finished() >= ticks, f"all clients have finished tick {ticks}")
+        waits.until(lambda: self.finished() >= ticks, f"all clients have finished tick {ticks}")
 
         def is_settled() -> bool:
             return min(group_offsets(self.cluster, JOBS), default=0) * TICKS_PER_JOB >= ticks
 
-        self.tasks.until(is_settled, f"the share group has settled tick {ticks}", every_s=1)
+        waits.until(is_settled, f"the share group has settled tick {ticks}", every_s=1)
         self.settled = ticks
 
     @contextlib.contextmanager
@@ -206,7 +204,7 @@ class Workload:
             pass
         for message in self.consumer.consume(1000, 0):
             same(message.error(), None, "the consumer's error")
-            self.read[message.topic()].add(message.key().decode(), message.value(), message.offset())
+            self.read[message.topic()].add_message(message)
             self.tasks.work[f"records of {message.topic()}"] += 1
         self.steps += 1
         if self.steps % TICKS_PER_JOB == 0:

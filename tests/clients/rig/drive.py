@@ -2,7 +2,7 @@
 
     the broker's XFS -> loop device -> image on the backing XFS -> loop device -> image on tmpfs
 
-Freezing the backing file system blocks the device's writes, but not the broker's page cache, which is fair to Kafka.
+Freezing the backing file system blocks the device's writes, but not the broker's page cache.
 Shutting it down fails the blocked writes, and discards what the device has not flushed.
 """
 
@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
-from waits import until
+from .waits import until
 
 FIFREEZE, FITHAW, FS_IOC_SHUTDOWN = 0xC0045877, 0xC0045878, 0x8004587D
 NO_LOG_FLUSH = struct.pack("I", 2)
@@ -69,6 +69,10 @@ class Drive:
         call("mount", "-t", "xfs", "-o", "loop,noatime", self.backing / "image", self.path)
         if not self.write_cache:
             call("losetup", "--direct-io=on", call("findmnt", "--noheadings", "--output=SOURCE", self.path))
+
+    def partitions(self, topic_directory: str) -> list[int]:
+        """The partitions of a topic that have files in the data directory `data`."""
+        return sorted(int(path.name) for path in self.path.glob(f"data/topics/{topic_directory}/*"))
 
     def stall(self) -> None:
         self.is_stalled = True
