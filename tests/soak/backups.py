@@ -43,7 +43,7 @@ class Backups:
             new = SoakCluster(stack, old.tasks, old.binary, old.directory / "restored", voters=1, spares=0)
             new.form()
             new.client("restore", self.url, "--config=retention.bytes=-1")
-            # These reads also need the restored user and ACLs.
+            # These reads also need the restored user, role and ACLs.
             events = self._read(new, EVENTS)
             events.require(self.progress["producer"])
             for topic in COPIES:

@@ -18,6 +18,8 @@ NEVER_KILLED = 1
 # This broker keeps its directories, with whatever its kills leave there.
 NEVER_REMOVED = 2
 SHARDS, WAL_MIB = 2, 16
+# The steady load uses a small part of both.
+DRIVE_BYTES_PER_S, DRIVE_OPERATIONS_PER_S = 10_000_000, 1500
 WITHOUT_IO_URING = f"{ROOT}/tests/without-io-uring"
 SETTINGS = {
     **exactly_once.SETTINGS,
@@ -64,6 +66,7 @@ class SoakCluster(Cluster):
         self.stack, self.tasks, self.archive = stack, tasks, directory / "data/archive"
         self.founders, self.spares = list(self.brokers)[:voters], list(self.brokers)[voters:]
         self.drives: dict[int, Drive] = {}
+        self.metered: list[int] = []
         for broker in self.brokers.values():
             broker.directories = [broker.data / name for name in "ab"]
         for nodes in self.founders, self.spares:
@@ -72,7 +75,7 @@ class SoakCluster(Cluster):
         self.login.java_properties(self.tls)
 
     def mount_drive(self, node: int, index: int, mib: int) -> None:
-        """Puts a directory on a drive that can stall. Directory 0 has the metadata log."""
+        """Puts a directory on a metered drive that can stall. Directory 0 has the metadata log."""
         broker = self.brokers[node]
         root = broker.directories[index]
         broker.data.mkdir()
@@ -81,6 +84,11 @@ class SoakCluster(Cluster):
         broker.directories[index].mkdir()
         # A failed run keeps its data, but the drive is in memory.
         self.stack.callback(shutil.copytree, broker.directories[index], root.with_suffix(".copy"))
+        try:
+            broker.wrappers += self.drives[node].limit(self.stack, DRIVE_BYTES_PER_S, DRIVE_OPERATIONS_PER_S)
+            self.metered.append(node)
+        except OSError as error:
+            print(f"SKIP saturate cannot limit a drive with a cgroup: {error}")
 
     def form(self) -> None:
         for node in self.founders:

@@ -12,7 +12,7 @@ from ledger import PARTITIONS, PERMANENT_KEYS, STEPS, table_record
 from rig import waits
 from rig.brokers import Broker, CommandFailed
 from rig.records import record
-from workload import COLD, TABLE
+from workload import COLD, SCRATCH, TABLE, create_topic
 
 COLD_VALUES = [record("cold", n, 10_000) for n in range(250)]
 
@@ -30,9 +30,12 @@ class Flip:
         self.directory = f"{cluster.topic_directory(topic)}/{partition}"
         self.label = f"topic={topic} partition={partition} "
         self.value, self.flipped = value, bytearray(value)
-        # The balancer leaves a manual assignment alone.
-        replicas = [broker.node, *(node for node in self._state()["replicas"] if node != broker.node)][:3]
-        cluster.client("cluster", "move", topic, partition, "--to", ",".join(map(str, replicas)))
+
+    def assign(self) -> None:
+        """Makes the broker the preferred leader. The balancer leaves a manual assignment alone."""
+        node = self.broker.node
+        replicas = [node, *(other for other in self._state()["replicas"] if other != node)][:3]
+        self.cluster.client("cluster", "move", self.topic, self.partition, "--to", ",".join(map(str, replicas)))
 
     def _state(self) -> Any:
         return self.cluster.describe(self.topic)["partitions"][self.partition]
@@ -65,6 +68,8 @@ def flip_bits(cluster: SoakCluster, broker: Broker, chooser: random.Random) -> N
     assert permanent
     cold = Flip(cluster, broker, COLD, 0, chooser.choice(COLD_VALUES))
     flips = cold, Flip(cluster, broker, TABLE, partition, permanent)
+    for flip in flips:
+        flip.assign()
     cluster.await_health()
 
     def is_detected(flip: Flip) -> bool:
@@ -92,8 +97,42 @@ def flip_bits(cluster: SoakCluster, broker: Broker, chooser: random.Random) -> N
     waits.until(lambda: all(flip.is_leader() for flip in flips), "the repaired replicas lead", every_s=1)
     read_cold()
     assert permanent in read_table(cluster)[partition].values.values(), f"the repair lost a key of {TABLE}-{partition}"
+    await_intact(cluster, broker)
+    tasks.work["repaired replicas"] += len(flips)
+
+
+def flip_both_replicas(cluster: SoakCluster, pair: list[Broker], chooser: random.Random) -> None:
+    """Each of two replicas gets a flipped bit in another batch, so each must be patched from the other."""
+    topic = f"{SCRATCH}flipped-{cluster.tasks.work['flip_pair']}"
+    create_topic(cluster, topic, [[broker.node for broker in pair]], {"segment.bytes": str(MIB)})
+    cluster.client("produce", topic, stdin=b"\n".join(COLD_VALUES).decode())
+    # A batch holds about 100 of these values at most.
+    values = chooser.choice(COLD_VALUES[:50]), chooser.choice(COLD_VALUES[160:200])
+    flips = [Flip(cluster, broker, topic, 0, value) for broker, value in zip(pair, values, strict=True)]
+    for flip in flips:
+        cluster.await_health()
+        cluster.shut_down(flip.broker.node)
+        flip.inject(chooser)
+        flip.broker.log.expected = [flip.label, f"{flip.directory}/"]
+        flip.broker.start()
+    cluster.await_health()
+    cluster.tasks.work["pairs with both replicas damaged"] += not any(flip.is_repaired() for flip in flips)
+    check_static(cluster, topic, [COLD_VALUES])
+    for broker in pair:
+        with contextlib.suppress(CommandFailed):
+            cluster.client("disk", "scrub", broker.node)
+    waits.until(lambda: all(flip.is_repaired() for flip in flips), "both replicas are repaired", every_s=1)
+    for broker in pair:
+        await_intact(cluster, broker)
+    check_static(cluster, topic, [COLD_VALUES])
+    cluster.client("topic", "delete", topic)
+    for broker in pair:
+        broker.log.check()
+        broker.log.expected = []
+
+
+def await_intact(cluster: SoakCluster, broker: Broker) -> None:
     cluster.client("disk", "scrub", broker.node)
     waits.until(lambda: broker.metric("corrupt_replicas") == 0, "no replica is corrupt", every_s=1)
-    tasks.work["repaired replicas"] += len(flips)
     for directory in broker.files("stray/damaged/*"):
         shutil.rmtree(directory)

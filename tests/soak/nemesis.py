@@ -6,10 +6,12 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 
-from cluster import NEVER_KILLED, NEVER_REMOVED, SHARDS, SoakCluster
-from flips import flip_bits
+from cluster import NEVER_KILLED, NEVER_REMOVED, SHARDS
+from flips import flip_bits, flip_both_replicas
 from monitor import SAMPLE_S, Monitor
+from pairs import Pairs
 from rig import waits
+from saturation import saturate_drive
 from schemas import Schemas
 from skew import skew_load
 from stalls import stall_drive
@@ -19,17 +21,21 @@ from workload import TIERED, Workload, assign_durabilities
 class Faults:
     """One fault at a time. They run on the main thread, because a process dies with the thread that started it."""
 
-    def __init__(self, cluster: SoakCluster, load: Workload, schemas: Schemas, monitor: Monitor, seed: int) -> None:
+    def __init__(self, load: Workload, pairs: Pairs, schemas: Schemas, monitor: Monitor, seed: int) -> None:
+        cluster, self.pairs = load.cluster, pairs
         self.cluster, self.load, self.monitor, self.tasks = cluster, load, monitor, cluster.tasks
         self.schemas, self.random = schemas, random.Random(seed)
         self.with_drives = [cluster.brokers[node] for node in cluster.drives]
         self.random.shuffle(self.with_drives)
         self.round = [self.kill, self.pause, self.kill_worker, self.kill_registry, self.flip, self.skew]
+        self.round += [self.kill_replica, self.flip_pair]
         self.round += [self.stall] if self.with_drives else []
+        self.round += [self.saturate] if cluster.metered else []
 
     def schedule(self) -> Iterator[Callable[[], None]]:
         for turn, resize in enumerate(itertools.cycle([self.add, self.remove])):
             assign_durabilities(self.cluster, turn)
+            self.pairs.renew(turn)
             yield resize
             yield from self.random.sample(self.round, len(self.round))
 
@@ -42,6 +48,7 @@ class Faults:
         fault()
         self.cluster.await_health()
         self.load.catch_up()
+        self.pairs.check()
         self.monitor.is_faulty = False
         self.tasks.work[fault.__name__] += 1
         waits.sleep(self.random.uniform(1, 3 * SAMPLE_S))
@@ -61,6 +68,13 @@ class Faults:
         process.kill()
         self._outage()
         process.start()
+
+    def kill_replica(self) -> None:
+        broker = self.cluster.members[self._victim("killing, beside two replicas,", NEVER_KILLED)]
+        broker.check_alive()
+        broker.kill()
+        self.pairs.check_outage(broker)
+        broker.start()
 
     def pause(self) -> None:
         child = self.cluster.members[self._victim("pausing")].child
@@ -101,6 +115,17 @@ class Faults:
 
     def flip(self) -> None:
         flip_bits(self.cluster, self.cluster.brokers[self._victim("flipping bits of", NEVER_KILLED)], self.random)
+
+    def flip_pair(self) -> None:
+        nodes = self.random.sample([node for node in self.cluster.members if node != NEVER_KILLED], 2)
+        self.tasks.log(f"flipping bits of both replicas on brokers {nodes}")
+        flip_both_replicas(self.cluster, [self.cluster.brokers[node] for node in nodes], self.random)
+
+    def saturate(self) -> None:
+        # The first turn is of the broker that is never killed, so that its buffers grow during the warm-up.
+        node = sorted(self.cluster.metered)[self.tasks.work["saturate"] % len(self.cluster.metered)]
+        self.tasks.log(f"saturating a drive of broker {node}")
+        saturate_drive(self.cluster, self.cluster.brokers[node])
 
     def skew(self) -> None:
         self.tasks.log(f"overloading a shard of broker {NEVER_KILLED}")

@@ -78,7 +78,6 @@ class Instance:
 
 class Schemas:
     def __init__(self, stack: contextlib.ExitStack, cluster: SoakCluster, seed: int) -> None:
-        cluster.client("acl", "add", "--user=app", "--operation=all", "--prefixed", f"--subject={PREFIX}")
         self.work, self.random = cluster.tasks.work, random.Random(seed)
         self.instances = [Instance(stack, cluster, f"registry{n}") for n in range(2)]
         self.ids: dict[int, int] = {}  # by number, from the acknowledgement until the deletion starts

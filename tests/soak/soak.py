@@ -15,6 +15,7 @@ from pathlib import Path
 from audits import Audits
 from backups import Backups
 from cluster import NEVER_KILLED, NEVER_REMOVED, WITHOUT_IO_URING, SoakCluster
+from declared import Declared
 from flips import create_cold_topic
 from growth import SAMPLES_MIN, growth, levels
 from harness import ROOT, same
@@ -23,8 +24,10 @@ from ledger import PERMANENT_KEYS
 from members import LIBRARIES
 from monitor import COUNTERS, SAMPLE_S, TOLERANCES, Monitor
 from nemesis import Faults
+from pairs import Pairs
 from rig import waits
 from rig.waits import Task
+from saturation import WRITTEN_ONCE
 from schemas import Schemas
 from tasks import Tasks
 from warm_up import fill_pools
@@ -40,23 +43,31 @@ TICKS_MIN = 1200
 WARM_UP_TICKS = 2400
 # A run of this length always checks growth. On a slow host it continues until it has enough samples.
 GROWTH_MINUTES = 20
-# Each must occur at least once.
-FLIP_EVENTS = ["flipped bits that a fetch found"]
-STALL_EVENTS = [
-    "commit writes that waited for a stalled drive",
-    *(f"{durability} writes that passed a stalled drive" for durability in ("quorum", "async")),
-]
-# On a slow host, the drive can be demoted before the test has seen these.
-STALL_RETRIES = 4
+# By fault. Each must occur at least once.
+EVENTS = {
+    "flip": ["flipped bits that a fetch found"],
+    "flip_pair": ["pairs with both replicas damaged"],
+    "kill_replica": [f"writes that one of two replicas {result}" for result in ("accepted", "refused")],
+    "saturate": [WRITTEN_ONCE],
+    "stall": [
+        "commit writes that waited for a stalled drive",
+        *(f"{durability} writes that passed a stalled drive" for durability in ("quorum", "async")),
+    ],
+}
+# A fault can miss its events: on a slow host, for example, a drive can be demoted before the test has seen them.
+RETRIES = 4
 # Each must advance in the second half of the run.
 FEATURES = [
     *(f"{what} of {topic}" for what in ("records", "archived records", "expired offsets") for topic in TIERED),
     *(f"jobs accepted by {library}" for library in LIBRARIES),
     *("records removed by compaction", "search matches", "backups", "denied writes", "schemas", "deleted subjects"),
+    *(f"records with two replicas and min ISR {min_isr}" for min_isr in (1, 2)),
+    *("applied exports", "refusals by a topic policy"),
     "samples with a leader without io_uring",
     "samples with replicas in both directories",
     *COUNTERS,
 ]
+SECOND_HALF = [*FEATURES, WRITTEN_ONCE]
 
 
 def can_check_growth(monitor: Monitor) -> bool:
@@ -86,6 +97,7 @@ class Soak:
         provision(cluster, self.options.record_bytes)
         create_cold_topic(cluster)
         fill_pools(cluster)
+        declared, pairs = Declared(cluster), Pairs(stack, cluster)
         schemas = Schemas(stack, cluster, seed)
         load = Workload(stack, cluster, self.options.record_bytes)
         stack.callback(lambda: tasks.log(f"{load.writer.ticks} ticks written; finished: {load.progress()}"))
@@ -94,10 +106,12 @@ class Soak:
         loading, sampling = Task(load.step, 0), Task(monitor.sample, SAMPLE_S)
         waits.until(lambda: load.finished() > PERMANENT_KEYS, "all clients work")
         background = [Task(backups.back_up, 20), Task(audits.audit, 20), sampling]
-        background.append(Task(schemas.step, 2))
-        halfway = self._inject(Faults(cluster, load, schemas, monitor, seed))
+        background += [Task(schemas.step, 2), Task(declared.step, 20)]
+        faults = Faults(load, pairs, schemas, monitor, seed)
+        halfway = self._inject(faults)
         for task in background:
             task.stop()
+        pairs.finish()
         self._drain(cluster, load)
         audits.audit()
         monitor.count_work()
@@ -105,7 +119,7 @@ class Soak:
         self.report(True, "records: every acknowledged record is accounted for")
         schemas.check()
         self.report(True, "registry: every acknowledged schema kept its id and text")
-        self._check_work(halfway)
+        self._check_work(faults, halfway)
         self._check_growth(monitor)
         for client in *load.workers, *(it.process for it in schemas.instances):
             client.kill()
@@ -128,9 +142,9 @@ class Soak:
                 break
             if done < 0.5:
                 halfway = dict(self.tasks.work)
-        for _ in range(STALL_RETRIES if self.options.drives else 0):
-            if not all(self.tasks.work[it] for it in STALL_EVENTS):
-                faults.inject(faults.stall)
+        for fault in faults.round * RETRIES:
+            if self._idle(EVENTS.get(fault.__name__, []), halfway):
+                faults.inject(fault)
         return halfway
 
     def _drain(self, cluster: SoakCluster, load: Workload) -> None:
@@ -145,13 +159,15 @@ class Soak:
 
         waits.until(has_no_lag, "no group lags", every_s=1)
 
-    def _check_work(self, halfway: dict[str, int]) -> None:
-        work = self.tasks.work
-        for name, count in sorted(work.items()):
+    def _idle(self, names: list[str], halfway: dict[str, int]) -> list[str]:
+        return [it for it in names if self.tasks.work[it] <= (halfway.get(it, 0) if it in SECOND_HALF else 0)]
+
+    def _check_work(self, faults: Faults, halfway: dict[str, int]) -> None:
+        for name, count in sorted(self.tasks.work.items()):
             print(f"{count:15,} {name}")
-        events = FLIP_EVENTS + (STALL_EVENTS if self.options.drives else [])
-        idle = [it for it in FEATURES if work[it] <= halfway.get(it, 0)] + [it for it in events if not work[it]]
-        complete = "every feature and fault took part" + ("" if self.options.drives else ", except stalled drives")
+        idle = self._idle(FEATURES + [it for fault in faults.round for it in EVENTS.get(fault.__name__, [])], halfway)
+        skipped = [name for name in EVENTS if not self.tasks.work[name]]
+        complete = "every feature and fault took part" + (f", except {skipped}" if skipped else "")
         self.report(not idle, f"work: none for {idle}" if idle else f"work: {complete}")
 
     def _check_growth(self, monitor: Monitor) -> None:

@@ -30,6 +30,8 @@ from rig.records import Sequences, consumer_of, record
 from test_security import librdkafka_settings
 
 PREFIX = "soak."
+# The user `app` has its access only through this role.
+ROLE = "soak"
 EVENTS, TABLE, JOBS = (PREFIX + name for name in ("events", "table", "jobs"))
 # The name of each is also that of the group which writes it.
 COPIES = [PREFIX + protocol for protocol in PROTOCOLS]
@@ -78,9 +80,10 @@ def assign_durabilities(cluster: SoakCluster, turn: int) -> None:
 
 def provision(cluster: SoakCluster, size: int) -> None:
     cluster.client("user", "create", "app", stdin=cluster.login.password)
-    resources = [f"--{kind}={PREFIX}" for kind in ("topic", "group", "transactional-id")]
+    cluster.client("role", "create", ROLE, "User:app")
+    resources = [f"--{kind}={PREFIX}" for kind in ("topic", "group", "transactional-id", "subject")]
     resources += [f"--{kind}={members.DEAD_LETTERS}{PREFIX}" for kind in ("topic", "group")]
-    cluster.client("acl", "add", "--user=app", "--operation=all", "--prefixed", *resources)
+    cluster.client("acl", "add", f"--principal=Role:{ROLE}", "--operation=all", "--prefixed", *resources)
     create = functools.partial(cluster.client, "topic", "create", f"--partitions={PARTITIONS}")
     tiered = {"remote.storage.enable": "true", "local.retention.ms": 10_000, "segment.ms": 10_000}
     # With the largest overhead of a record: a batch of its own. The copies also hold aborted records.

@@ -1,4 +1,4 @@
-"""A drive in memory that can stall and lose power.
+"""A drive in memory that can stall, lose power, and have limits on bytes and operations.
 
     the broker's XFS -> loop device -> image on the backing XFS -> loop device -> image on tmpfs
 
@@ -69,6 +69,31 @@ class Drive:
         call("mount", "-t", "xfs", "-o", "loop,noatime", self.backing / "image", self.path)
         if not self.write_cache:
             call("losetup", "--direct-io=on", call("findmnt", "--noheadings", "--output=SOURCE", self.path))
+
+    def limit(self, stack: ExitStack, bytes_per_s: int, operations_per_s: int) -> list[str]:
+        """Returns a prefix for commands whose reads and writes each get these limits, from a cgroup of their own.
+
+        Raises OSError if the host does not permit that.
+        """
+        device, name = self.path.stat().st_dev, f"ringlog-test-{os.getpid()}"
+        number = f"{os.major(device)}:{os.minor(device)}"
+        own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+        rates = {"bps": bytes_per_s, "iops": operations_per_s}
+        limits = [(way, unit, rate) for way in ("read", "write") for unit, rate in rates.items()]
+        if "blkio" in own:
+            parent = Path(f"/sys/fs/cgroup/blkio{own['blkio']}")
+            writes = [(f"blkio.throttle.{way}_{unit}_device", str(rate)) for way, unit, rate in limits]
+        else:
+            # In v2 a cgroup with processes cannot give controllers to its children, so the new one is a sibling.
+            parent = Path(f"/sys/fs/cgroup{os.path.dirname(own.get('', '/'))}")
+            writes = [("io.max", f"{way[0]}{unit}={rate}") for way, unit, rate in limits]
+        group = parent / f"{name}-{os.minor(device)}"
+        group.mkdir()
+        stack.callback(group.rmdir)
+        for file, limit in writes:
+            with (group / file).open("r+") as control:
+                control.write(f"{number} {limit}")
+        return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', f"{group}/cgroup.procs"]
 
     def partitions(self, topic_directory: str) -> list[int]:
         """The partitions of a topic that have files in the data directory `data`."""
