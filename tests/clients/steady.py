@@ -8,6 +8,7 @@ from contextlib import ExitStack
 
 import harness
 from confluent_kafka.admin import AdminClient
+from installed import CACHE
 from rig import waits
 from rig.records import Reader, Writer
 
@@ -37,7 +38,7 @@ def backlog(topic: str, bootstrap: str) -> None:
 
 def java(topic: str, bootstrap: str) -> None:
     libs = subprocess.run([harness.PEER, "libs"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
-    classes = f"{libs}/*:{harness.CACHE}/clients.jar"
+    classes = f"{libs}/*:{CACHE}/clients.jar"
     command = ["java", *harness.JAVA_FLAGS.split(), "-cp", classes, "ClientTest", bootstrap, topic, "Data.steady"]
     os.execvp("java", command)
 
