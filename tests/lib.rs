@@ -28,6 +28,8 @@ pub mod loop_device;
 pub mod old_metadata;
 #[path = "lib/ports.rs"]
 pub mod ports;
+#[path = "lib/process.rs"]
+pub mod process;
 #[path = "lib/registry.rs"]
 pub mod registry;
 #[path = "lib/released/mod.rs"]

@@ -3,40 +3,24 @@
 
 use crate::clock::Clocks;
 use crate::net::Net;
-use ringlog::clock::monotonic_ms;
-use ringlog_tests::broker::{PATIENCE, binary, eventually, folder};
+use ringlog_tests::broker::{binary, eventually, folder};
+use ringlog_tests::process::{Line, Output, Process};
 use ringlog_tests::tls::Ca;
-use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use tempfile::TempDir;
 
 /// Lines of each broker that a failed test prints at the most.
 const LINES_SHOWN: usize = 150;
 const KILLED: i32 = 9;
 
-/// A line on stderr, and when it was read.
-#[derive(Clone)]
-pub(crate) struct Line {
-    pub at_ms: u64,
-    pub text: String,
-}
-
-/// Everything that a node's brokers wrote to stderr, life after life.
-type Lines = Arc<Mutex<Vec<Line>>>;
-
-struct Running {
-    child: Child,
-    ready: Receiver<String>,
-}
-
 struct Node {
     data: PathBuf,
-    running: Option<Running>,
-    lines: Lines,
+    running: Option<Process>,
+    /// The standard error of all its processes.
+    log: Arc<Output>,
 }
 
 /// Who leads, as a broker said it last.
@@ -59,15 +43,6 @@ pub(crate) struct Cluster {
     pub net: Net,
     /// Goes last.
     _folder: TempDir,
-}
-
-fn follow(stream: impl Read + Send + 'static, lines: Lines) {
-    std::thread::spawn(move || {
-        for text in BufReader::new(stream).lines().map_while(Result::ok) {
-            let line = Line { at_ms: monotonic_ms(), text };
-            lines.lock().unwrap_or_else(PoisonError::into_inner).push(line);
-        }
-    });
 }
 
 /// The controller that a `became controller` or `discovered controller` log line names.
@@ -97,7 +72,7 @@ impl Cluster {
         let node = |id: usize| Node {
             data: data.get(id - 1).cloned().unwrap_or_else(|| folder.path().join(id.to_string())),
             running: None,
-            lines: Lines::default(),
+            log: Arc::default(),
         };
         let uses_tls = std::env::var("RINGLOG_CHAOS_TLS").map_or(size == 5, |value| value == "1");
         let peer_ca = uses_tls.then(Ca::new);
@@ -163,47 +138,30 @@ impl Cluster {
         if let Some(clocks) = &self.clocks {
             clocks.give(id, &mut command);
         }
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("ip runs: the network was made with it");
-        follow(child.stderr.take().expect("stderr is piped"), Arc::clone(&self.nodes[id - 1].lines));
-        let (tell, ready) = mpsc::channel();
-        let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
-        std::thread::spawn(move || {
-            stdout.lines().map_while(Result::ok).for_each(|line| drop(tell.send(line)));
-        });
-        self.nodes[id - 1].running = Some(Running { child, ready });
+        let node = &mut self.nodes[id - 1];
+        // `ip netns exec` becomes the program that it runs.
+        node.running = Some(Process::spawn_logging_to(command.stdin(Stdio::null()), Arc::clone(&node.log)));
     }
 
     /// Waits until a node's broker is in service.
     pub(crate) fn wait_ready(&mut self, id: usize) {
-        let running = self.nodes[id - 1].running.as_ref().expect("it was started");
-        let line = running.ready.recv_timeout(PATIENCE);
-        assert!(line.is_ok(), "broker {id} does not get ready: {line:?}");
+        assert!(self.process(id).await_ready(|| false).is_some(), "broker {id} does not get ready");
     }
 
-    fn pid(&self, id: usize) -> u32 {
-        // `ip netns exec` becomes the program that it runs.
-        self.nodes[id - 1].running.as_ref().expect("it runs").child.id()
+    fn process(&self, id: usize) -> &Process {
+        self.nodes[id - 1].running.as_ref().expect("it runs")
     }
 
     /// Sends a node's broker a signal, by its name.
     pub(crate) fn signal(&self, id: usize, name: &str) {
-        let sent = Command::new("kill").args([format!("-{name}"), self.pid(id).to_string()]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "broker {id} is gone before its {name}");
+        self.process(id).signal(name);
     }
 
     fn wait(&mut self, id: usize) -> ExitStatus {
-        let mut running = self.nodes[id - 1].running.take().expect("it runs");
-        let mut ended = None;
-        eventually(&format!("broker {id} ends"), || {
-            ended = running.child.try_wait().expect("it is ours");
-            ended.is_some()
-        });
-        ended.expect("it has ended")
+        let running = &mut self.nodes[id - 1].running;
+        let status = running.as_mut().expect("it runs").await_exit();
+        *running = None;
+        status
     }
 
     /// kill -9, and its end.
@@ -228,14 +186,12 @@ impl Cluster {
 
     /// Whether a node's broker has not ended.
     pub(crate) fn runs(&mut self, id: usize) -> bool {
-        let running = self.nodes[id - 1].running.as_mut();
-        running.is_some_and(|running| running.child.try_wait().is_ok_and(|ended| ended.is_none()))
+        self.nodes[id - 1].running.as_mut().is_some_and(Process::is_running)
     }
 
     /// What a node's brokers wrote to stderr since then.
     pub(crate) fn lines_since(&self, id: usize, at_ms: u64) -> Vec<Line> {
-        let lines = self.nodes[id - 1].lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.iter().filter(|line| line.at_ms >= at_ms).cloned().collect()
+        self.nodes[id - 1].log.lines_since(at_ms)
     }
 
     /// Who leads, as a node said it last, and when.
@@ -276,10 +232,6 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.show(0);
-        }
-        for running in self.nodes.iter_mut().filter_map(|node| node.running.as_mut()) {
-            let _ = running.child.kill();
-            let _ = running.child.wait();
         }
     }
 }

@@ -1,13 +1,13 @@
 //! A broker of one's own: the real binary on free ports over a folder on the disk, ended with the value.
 
 use crate::client::Client;
-use std::io::{BufRead, BufReader, Read, Write};
+use crate::process::{Process, Ready, metric};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, mpsc};
-use std::thread::JoinHandle;
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -146,11 +146,12 @@ impl Start {
     /// # Panics
     /// When it does not get ready.
     pub fn ready(self) -> Broker {
-        let (broker, line) = self.spawn();
-        match line {
-            Some(_) => broker,
-            None => panic!("the broker did not start: {}", broker.stderr()),
-        }
+        let mut broker = self.begun();
+        let Some(Ready { line, address, http }) = broker.process.await_ready(|| false) else {
+            panic!("the broker did not start: {}", broker.stderr())
+        };
+        (broker.ready_line, broker.address, broker.http) = (line, address, http);
+        broker
     }
 
     /// Starts what must not start: gives the exit code and stderr.
@@ -158,7 +159,8 @@ impl Start {
     /// # Panics
     /// When it gets ready.
     pub fn refused(self) -> (Option<i32>, String) {
-        let (mut broker, line) = self.spawn();
+        let mut broker = self.begun();
+        let line = broker.process.await_ready(|| false).map(|ready| ready.line);
         assert_eq!(line, None, "it started where it must not");
         let status = broker.wait();
         (status.code(), broker.stderr())
@@ -167,53 +169,10 @@ impl Start {
     /// Starts it and does not wait until it is ready: where it listens is not known then.
     #[must_use]
     pub fn begun(self) -> Broker {
-        self.launch().0
-    }
-
-    fn spawn(self) -> (Broker, Option<String>) {
-        let (mut broker, told) = self.launch();
-        let ready = match told.recv_timeout(PATIENCE) {
-            Ok(line) => Some(line),
-            Err(mpsc::RecvTimeoutError::Disconnected) => None,
-            Err(mpsc::RecvTimeoutError::Timeout) => panic!("the broker neither started nor ended"),
-        };
-        let field = |name: &str| {
-            let line = ready.as_deref()?;
-            line.split_once(name)?.1.split([' ', ',']).next().map(str::to_owned)
-        };
-        broker.address = field("ready: ").unwrap_or_default();
-        broker.http = field(", http ").unwrap_or_default();
-        broker.ready_line = ready.clone().unwrap_or_default();
-        (broker, ready)
-    }
-
-    /// Starts it. Its lines on stdout are told; the first says that it is ready.
-    fn launch(self) -> (Broker, mpsc::Receiver<String>) {
         let Start { mut command, data } = self.complete();
-        let mut child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary runs");
-        let errors = Arc::new(Output::default());
-        let reader = errors.follow(child.stderr.take().expect("stderr is piped"));
-        let (tell, told) = mpsc::channel();
-        let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
-        std::thread::spawn(move || {
-            stdout.lines().map_while(Result::ok).for_each(|line| drop(tell.send(line)))
-        });
-        let broker = Broker {
-            address: String::new(),
-            http: String::new(),
-            ready_line: String::new(),
-            data,
-            child,
-            ended: None,
-            errors,
-            reader: Some(reader),
-        };
-        (broker, told)
+        let process = Process::spawn(command.stdin(Stdio::null()));
+        let [address, http, ready_line] = Default::default();
+        Broker { address, http, ready_line, data, process, is_exit_known: false }
     }
 }
 
@@ -231,50 +190,6 @@ pub fn get(address: &str, path: &str) -> (u16, String) {
     (status, body.to_owned())
 }
 
-/// What a process wrote, with a way to wait for more.
-#[derive(Default)]
-pub(crate) struct Output {
-    text: Mutex<(String, bool)>,
-    more: Condvar,
-}
-
-impl Output {
-    pub(crate) fn follow(self: &Arc<Self>, stream: impl Read + Send + 'static) -> JoinHandle<()> {
-        let output = Arc::clone(self);
-        std::thread::spawn(move || {
-            let mut stream = BufReader::new(stream);
-            let mut line = Vec::new();
-            while stream.read_until(b'\n', &mut line).is_ok_and(|n| n > 0) {
-                let mut text = output.text.lock().unwrap_or_else(PoisonError::into_inner);
-                text.0.push_str(&String::from_utf8_lossy(&line));
-                line.clear();
-                output.more.notify_all();
-            }
-            output.text.lock().unwrap_or_else(PoisonError::into_inner).1 = true;
-            output.more.notify_all();
-        })
-    }
-
-    pub(crate) fn text(&self) -> String {
-        self.text.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
-    }
-
-    /// Waits until the text is so; false where it ends without, or nothing more comes.
-    pub(crate) fn wait(&self, found: impl Fn(&str) -> bool) -> bool {
-        let text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.more.wait_timeout_while(text, PATIENCE, |(text, over)| !found(text) && !*over);
-        let (text, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        found(&text.0)
-    }
-
-    /// Waits until all was written; false where it does not end.
-    pub(crate) fn wait_over(&self) -> bool {
-        let text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self.more.wait_timeout_while(text, PATIENCE, |(_, over)| !*over);
-        waited.unwrap_or_else(PoisonError::into_inner).0.1
-    }
-}
-
 /// A running broker, killed when the value goes.
 pub struct Broker {
     /// Where clients connect.
@@ -285,10 +200,9 @@ pub struct Broker {
     pub ready_line: String,
     /// Its data folder.
     pub data: PathBuf,
-    child: Child,
-    ended: Option<ExitStatus>,
-    errors: Arc<Output>,
-    reader: Option<JoinHandle<()>>,
+    process: Process,
+    /// Whether the test has seen its exit.
+    is_exit_known: bool,
 }
 
 impl Broker {
@@ -311,12 +225,12 @@ impl Broker {
 
     /// Its process.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     /// All that it wrote to stderr so far.
     pub fn stderr(&self) -> String {
-        self.errors.text()
+        self.process.err.text()
     }
 
     /// Waits until stderr holds this many lines with `what`.
@@ -324,7 +238,8 @@ impl Broker {
     /// # Panics
     /// When they do not come.
     pub fn wait_stderr(&self, what: &str, times: usize) {
-        let found = self.errors.wait(|text| text.lines().filter(|line| line.contains(what)).count() >= times);
+        let found =
+            self.process.err.wait(|text| text.lines().filter(|line| line.contains(what)).count() >= times);
         assert!(found, "{times} lines with {what:?} were due on stderr: {}", self.stderr());
     }
 
@@ -341,17 +256,13 @@ impl Broker {
     /// # Panics
     /// When the process is gone.
     pub fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([format!("-{name}"), self.pid().to_string()]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "kill -{name} failed");
+        self.process.signal(name);
     }
 
     /// Whether it has not ended.
-    ///
-    /// # Panics
-    /// When the system does not know the process.
     pub fn runs(&mut self) -> bool {
-        self.ended = self.ended.or(self.child.try_wait().expect("the process is ours"));
-        self.ended.is_none()
+        self.is_exit_known = !self.process.is_running();
+        !self.is_exit_known
     }
 
     /// Waits for its end.
@@ -359,15 +270,8 @@ impl Broker {
     /// # Panics
     /// When the system does not know the process.
     pub fn wait(&mut self) -> ExitStatus {
-        if let Some(status) = self.ended {
-            return status;
-        }
-        let status = self.child.wait().expect("the process is ours");
-        self.ended = Some(status);
-        if let Some(reader) = self.reader.take() {
-            let _ = reader.join();
-        }
-        status
+        self.is_exit_known = true;
+        self.process.wait()
     }
 
     /// SIGTERM, and a clean end.
@@ -376,8 +280,7 @@ impl Broker {
     /// When it does not end, or not with 0.
     pub fn stop(mut self) {
         self.signal("TERM");
-        let child = &mut self.child;
-        eventually("the broker stops", || child.try_wait().is_ok_and(|status| status.is_some()));
+        self.process.await_exit();
         let status = self.wait();
         assert_eq!(status.code(), Some(0), "a stop is clean: {}", self.stderr());
     }
@@ -419,24 +322,18 @@ impl Broker {
     /// When it is not there.
     pub fn metric(&self, name: &str) -> f64 {
         let (_, text) = self.get("/metrics");
-        let is_it = |line: &&str| {
-            line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{') || rest.starts_with(' '))
-        };
-        let values: Vec<f64> =
-            text.lines().filter(is_it).filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
-        assert!(!values.is_empty(), "no metric {name} in {text}");
-        values.iter().sum()
+        metric(&text, name).unwrap_or_else(|| panic!("no metric {name} in {text}"))
     }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        let is_known = self.ended.is_some();
+        let is_known = self.is_exit_known;
         if std::thread::panicking() {
             // After a fatal error the broker closes its connections first and logs the cause afterwards.
             std::thread::sleep(Duration::from_millis(500));
         }
-        let _ = self.child.kill();
+        self.process.kill();
         let status = self.wait();
         if !std::thread::panicking() {
             let errors = self.stderr();

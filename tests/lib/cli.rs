@@ -1,12 +1,11 @@
 //! The command line as a process: arguments and standard input in; exit status, standard output and standard error
 //! out.
 
-use crate::broker::{Broker, Output, binary};
+use crate::broker::{Broker, binary};
+use crate::process::Process;
 use serde_json::Value;
 use std::io::Write;
-use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::process::{Command, Stdio};
 
 /// What a finished process left.
 #[derive(Debug)]
@@ -40,10 +39,7 @@ pub fn measured(mut bench: impl FnMut(u64) -> Ran) -> Ran {
 /// A process that runs, killed when the value goes.
 pub struct Running {
     line: String,
-    child: Child,
-    out: Arc<Output>,
-    err: Arc<Output>,
-    readers: Vec<JoinHandle<()>>,
+    process: Process,
 }
 
 impl Running {
@@ -54,14 +50,7 @@ impl Running {
     pub fn start(args: &[&str]) -> Running {
         let mut command = Command::new(binary());
         command.env("AWS_EC2_METADATA_DISABLED", "true");
-        command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("the binary runs");
-        let (out, err) = (Arc::new(Output::default()), Arc::new(Output::default()));
-        let readers = vec![
-            out.follow(child.stdout.take().expect("stdout is piped")),
-            err.follow(child.stderr.take().expect("stderr is piped")),
-        ];
-        Running { line: args.join(" "), child, out, err, readers }
+        Running { line: args.join(" "), process: Process::spawn(command.args(args).stdin(Stdio::piped())) }
     }
 
     /// Writes to its standard input. Whoever reads none is fed nothing.
@@ -69,7 +58,7 @@ impl Running {
     /// # Panics
     /// When it was closed.
     pub fn write(&mut self, input: &str) {
-        let stdin = self.child.stdin.as_mut().expect("stdin is open until the end");
+        let stdin = self.process.stdin().as_mut().expect("stdin is open until the end");
         let _ = stdin.write_all(input.as_bytes()).and_then(|()| stdin.flush());
     }
 
@@ -79,8 +68,14 @@ impl Running {
     /// When it does not come.
     #[track_caller]
     pub fn wait_out(&self, what: &str) {
-        let found = self.out.wait(|text| text.contains(what));
-        assert!(found, "{}: {what:?} was due: {}{}", self.line, self.out.text(), self.err.text());
+        let found = self.process.out.wait(|text| text.contains(what));
+        assert!(
+            found,
+            "{}: {what:?} was due: {}{}",
+            self.line,
+            self.process.out.text(),
+            self.process.err.text()
+        );
     }
 
     /// The same for standard error.
@@ -89,13 +84,13 @@ impl Running {
     /// When it does not come.
     #[track_caller]
     pub fn wait_err(&self, what: &str) {
-        let found = self.err.wait(|text| text.contains(what));
-        assert!(found, "{}: {what:?} was due: {}", self.line, self.err.text());
+        let found = self.process.err.wait(|text| text.contains(what));
+        assert!(found, "{}: {what:?} was due: {}", self.line, self.process.err.text());
     }
 
     /// Its standard output so far.
     pub fn out(&self) -> String {
-        self.out.text()
+        self.process.out.text()
     }
 
     /// Ctrl-C.
@@ -103,8 +98,7 @@ impl Running {
     /// # Panics
     /// When the process is gone.
     pub fn interrupt(&self) {
-        let sent = Command::new("kill").args(["-INT", &self.child.id().to_string()]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "{}: it is gone", self.line);
+        self.process.signal("INT");
     }
 
     /// Closes its standard input, waits for its end and gives what it left.
@@ -113,7 +107,7 @@ impl Running {
     /// When it does not end.
     #[track_caller]
     pub fn end(mut self) -> Ran {
-        drop(self.child.stdin.take());
+        drop(self.process.stdin().take());
         self.wait_end()
     }
 
@@ -123,17 +117,14 @@ impl Running {
     /// When it does not end.
     #[track_caller]
     pub fn wait_end(mut self) -> Ran {
-        assert!(self.out.wait_over(), "{} does not end: {}", self.line, self.err.text());
-        let status = self.child.wait().expect("the process is ours");
-        self.readers.drain(..).for_each(|reader| drop(reader.join()));
-        Ran { line: self.line.clone(), status: status.code(), out: self.out.text(), err: self.err.text() }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        assert!(self.process.out.wait_over(), "{} does not end: {}", self.line, self.process.err.text());
+        let status = self.process.wait();
+        Ran {
+            line: self.line.clone(),
+            status: status.code(),
+            out: self.process.out.text(),
+            err: self.process.err.text(),
+        }
     }
 }
 
