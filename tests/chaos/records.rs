@@ -7,11 +7,8 @@ use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::{PATIENCE, eventually};
 use ringlog_tests::client::{Client, decode, frame, read_frame};
 use ringlog_tests::requests::{PREFERRED, batches, create_topic, fetch, fetched};
-use ringlog_tests::writer::{Writer, value};
+use ringlog_tests::writer::{Writer, Writers};
 use std::io::{self, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 pub(crate) const TOPIC: &str = "records";
@@ -24,11 +21,8 @@ const PAUSE: Duration = Duration::from_millis(3);
 /// See the module's documentation.
 pub(crate) struct Records {
     addresses: Vec<String>,
-    is_over: Arc<AtomicBool>,
-    writing: Vec<JoinHandle<Writer>>,
+    writing: Option<Writers>,
     resting: Vec<Writer>,
-    /// The least size of a value.
-    padded: usize,
 }
 
 /// Creates a topic of three replicas.
@@ -59,10 +53,8 @@ impl Records {
         create(addresses, TOPIC, PARTITIONS, book);
         let writer = |partition| Writer::new(addresses, TOPIC, partition).padding_to(padded);
         Records {
-            padded,
             addresses: addresses.to_vec(),
-            is_over: Arc::default(),
-            writing: Vec::new(),
+            writing: None,
             resting: (0..PARTITIONS).map(writer).collect(),
         }
     }
@@ -77,17 +69,7 @@ impl Records {
 
     /// Begins to write.
     pub(crate) fn go(&mut self) {
-        self.is_over.store(false, Ordering::Relaxed);
-        for mut writer in self.resting.drain(..) {
-            (writer.last_ms, writer.gap_ms) = (None, 0);
-            let is_over = Arc::clone(&self.is_over);
-            self.writing.push(std::thread::spawn(move || {
-                while writer.write(|| is_over.load(Ordering::Relaxed)) {
-                    std::thread::sleep(PAUSE);
-                }
-                writer
-            }));
-        }
+        self.writing.get_or_insert_with(|| Writers::start(self.resting.drain(..), PAUSE));
     }
 
     /// Writes some records to every partition, however long that takes within the tests' patience.
@@ -101,8 +83,7 @@ impl Records {
 
     /// Ends it. Gives each partition's longest time without an acknowledgement, ms, and how many there were in all.
     pub(crate) fn rest(&mut self) -> (Vec<u64>, i32) {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.resting = self.writing.drain(..).map(|writer| writer.join().expect("none panics")).collect();
+        self.resting.extend(self.writing.take().into_iter().flat_map(Writers::stop));
         let gaps_ms = self.resting.iter().map(|writer| writer.gap_ms).collect();
         (gaps_ms, self.resting.iter().map(|writer| writer.next).sum())
     }
@@ -116,21 +97,7 @@ impl Records {
                 values = self.read(partition).unwrap_or_default();
                 values.len() >= usize::try_from(writer.next).expect("it is counted up")
             });
-            let expected = (0..).map(value).map(|mut value| {
-                value.resize(value.len().max(self.padded), 0);
-                value
-            });
-            if let Some((at, _)) = values.iter().zip(expected).enumerate().find(|(_, (is, due))| *is != due) {
-                found.push(format!("record {at} of partition {partition} is {:?}", values[at]));
-            }
-            // The last one may be there although nobody waited for its answer.
-            let least = usize::try_from(writer.next).expect("it is counted up");
-            if !(least..=least + 1).contains(&values.len()) {
-                found.push(format!(
-                    "partition {partition} has {} records of {least} acknowledged",
-                    values.len()
-                ));
-            }
+            found.extend(writer.check(&values).err());
         }
         found
     }
@@ -169,12 +136,5 @@ impl Records {
                 }
             }
         }
-    }
-}
-
-impl Drop for Records {
-    fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
-        self.writing.drain(..).for_each(|writer| drop(writer.join()));
     }
 }

@@ -16,51 +16,22 @@ use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
 use ringlog_tests::released::fixture::format_of;
 use ringlog_tests::released::state::State;
 use ringlog_tests::requests::{Stored, batches};
-use ringlog_tests::writer::{Writer, value};
+use ringlog_tests::writer::{Writer, Writers, value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 const IDS: [i32; 3] = [1, 2, 3];
 const PARTITIONS: usize = 6;
 /// Records that each partition must acknowledge while a broker is down, and again after it is back.
-const RECORDS_PER_PHASE: usize = 100;
+const RECORDS_PER_PHASE: i32 = 100;
 
-/// One idempotent producer for each partition, which writes consecutive numbers with `acks=all`.
+/// The topic to which one idempotent producer for each partition writes consecutive numbers with `acks=all`.
 struct Load {
     topic: String,
-    acknowledged: [AtomicUsize; PARTITIONS],
-    is_over: AtomicBool,
-}
-
-/// Ends the producers, also when a check panics.
-struct EndOnDrop<'a>(&'a Load);
-
-impl Drop for EndOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.is_over.store(true, SeqCst);
-    }
 }
 
 impl Load {
-    fn produce(&self, addresses: &[String], partition: usize) {
-        let mut writer = Writer::new(addresses, &self.topic, partition as i32);
-        while writer.write(|| self.is_over.load(SeqCst)) {
-            self.acknowledged[partition].fetch_add(1, SeqCst);
-        }
-    }
-
-    fn counts(&self) -> [usize; PARTITIONS] {
-        self.acknowledged.each_ref().map(|count| count.load(SeqCst))
-    }
-
-    fn wait_for_progress(&self) {
-        let before = self.counts();
-        eventually("every partition acknowledges records", || {
-            self.counts().iter().zip(before).all(|(now, before)| *now >= before + RECORDS_PER_PHASE)
-        });
-    }
-
     /// Reads at least `count` batches from the start of a partition, from whichever broker leads it.
     fn read(&self, cluster: &Cluster, partition: usize, count: usize) -> Vec<Stored> {
         let mut log: Vec<Stored> = Vec::new();
@@ -77,9 +48,9 @@ impl Load {
     }
 
     /// Asserts that offset N holds number N, and that the batches which were read before have the same bytes now.
-    fn verify(&self, cluster: &Cluster, seen: &mut [Vec<Stored>]) {
-        for (partition, count) in self.counts().into_iter().enumerate() {
-            let log = self.read(cluster, partition, count.max(seen[partition].len()));
+    fn verify(&self, cluster: &Cluster, counts: &[i32], seen: &mut [Vec<Stored>]) {
+        for (partition, count) in counts.iter().enumerate() {
+            let log = self.read(cluster, partition, (*count as usize).max(seen[partition].len()));
             assert!(log.starts_with(&seen[partition]), "partition {partition}: a batch was altered");
             for (number, batch) in (0..).zip(&log) {
                 let records = records_of(&batch.bytes, usize::MAX).expect("the batch is valid");
@@ -156,7 +127,7 @@ pub fn run(release: Release, released: &Path) {
     state.create(&cluster);
     let topic = format!("{UNREAD_PREFIX}load");
     contents.create_topic(&topic, PARTITIONS as i32, &[("segment.bytes", "1048576")]);
-    let load = Load { topic, acknowledged: Default::default(), is_over: AtomicBool::new(false) };
+    let load = Load { topic };
 
     let directions = [("current", current), ("released", released)];
     let passes = ["SIGTERM", "SIGKILL"].into_iter().flat_map(|signal| directions.map(|to| (signal, to)));
@@ -164,36 +135,32 @@ pub fn run(release: Release, released: &Path) {
     let mut seen = vec![Vec::new(); PARTITIONS];
     let mut versions =
         Versions { running: IDS.map(|id| (id, "released")).into(), forwarded: BTreeSet::new() };
-    std::thread::scope(|scope| {
-        let _end = EndOnDrop(&load);
-        for partition in 0..PARTITIONS {
-            let (load, addresses) = (&load, &addresses);
-            scope.spawn(move || load.produce(addresses, partition));
+    let writer = |partition| Writer::new(&addresses, &load.topic, partition);
+    let writers = Writers::start((0..PARTITIONS as i32).map(writer), Duration::ZERO);
+    for (round, &(signal, (name, binary), id)) in (0..).zip(&steps) {
+        println!("[{}/{}] broker {id}: {signal}, then the {name} binary", round + 1, steps.len());
+        state.write(&cluster, round);
+        cluster.agreed();
+        let expected = contents.read();
+        stop(&mut cluster, id, signal, release);
+        writers.await_progress(RECORDS_PER_PHASE);
+        cluster.use_binary(id, binary);
+        cluster.start_again(&[id]);
+        IDS.iter().for_each(|id| Contents(&cluster.broker(*id).address).wait_in_sync(IDS.len()));
+        writers.await_progress(RECORDS_PER_PHASE);
+        contents.assert_equal(&expected);
+        if release.has_features {
+            versions.running.insert(id, name);
+            versions.change_through_every_broker(&cluster);
         }
-        for (round, &(signal, (name, binary), id)) in (0..).zip(&steps) {
-            println!("[{}/{}] broker {id}: {signal}, then the {name} binary", round + 1, steps.len());
-            state.write(&cluster, round);
-            cluster.agreed();
-            let expected = contents.read();
-            stop(&mut cluster, id, signal, release);
-            load.wait_for_progress();
-            cluster.use_binary(id, binary);
-            cluster.start_again(&[id]);
-            IDS.iter().for_each(|id| Contents(&cluster.broker(*id).address).wait_in_sync(IDS.len()));
-            load.wait_for_progress();
-            contents.assert_equal(&expected);
-            if release.has_features {
-                versions.running.insert(id, name);
-                versions.change_through_every_broker(&cluster);
-            }
-            state.verify(&cluster);
-            load.verify(&cluster, &mut seen);
-            let (records, seconds) =
-                (seen.iter().map(Vec::len).sum::<usize>(), (monotonic_ms() - started_ms) / 1000);
-            println!("  all replicas in sync, {records} records verified, {seconds} s");
-        }
-    });
-    load.verify(&cluster, &mut seen);
+        state.verify(&cluster);
+        load.verify(&cluster, &writers.counts(), &mut seen);
+        let (records, seconds) =
+            (seen.iter().map(Vec::len).sum::<usize>(), (monotonic_ms() - started_ms) / 1000);
+        println!("  all replicas in sync, {records} records verified, {seconds} s");
+    }
+    let counts: Vec<i32> = writers.stop().iter().map(|writer| writer.next).collect();
+    load.verify(&cluster, &counts, &mut seen);
     if release.has_features {
         assert_eq!(versions.forwarded.len(), 4, "a pair of versions is untested: {:?}", versions.forwarded);
     }
@@ -202,8 +169,5 @@ pub fn run(release: Release, released: &Path) {
         roles::upgrade(&mut cluster, current);
     }
     IDS.iter().for_each(|id| cluster.take(*id).stop());
-    println!(
-        "ok: {} acknowledged records, none lost, reordered or altered",
-        load.counts().iter().sum::<usize>()
-    );
+    println!("ok: {} acknowledged records, none lost, reordered or altered", counts.iter().sum::<i32>());
 }

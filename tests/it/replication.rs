@@ -12,8 +12,8 @@ use ringlog_tests::cluster::{Cluster, rack};
 use ringlog_tests::requests::{
     FETCH, Resource, Stored, batches, create_topic, fetch, fetched, produce, produced, record,
 };
-use ringlog_tests::writer::{Writer, value};
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use ringlog_tests::writer::{Writer, Writers, value};
+use std::time::Duration;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -143,42 +143,23 @@ fn whoever_is_killed_under_load_nothing_acknowledged_is_lost_doubled_or_altered(
     let mut cluster = Cluster::start(3);
     replicated(&mut cluster.client(1), "t", 1);
     whole(&cluster, "t");
-    let (is_over, written) = (AtomicBool::new(false), AtomicI32::new(0));
-    let mut writer = Writer::new(&addresses(&cluster), "t", 0);
-    let (gap_ms, count) = std::thread::scope(|scope| {
-        let writing = scope.spawn(|| {
-            while writer.write(|| is_over.load(Ordering::Relaxed)) {
-                written.store(writer.next, Ordering::Relaxed);
-            }
-            (writer.gap_ms, writer.next)
-        });
-        let more = || {
-            let before = written.load(Ordering::Relaxed);
-            eventually("records are acknowledged", || written.load(Ordering::Relaxed) >= before + AFTER);
-        };
-        for round in 0..ROUNDS {
-            more();
-            let leader = whole(&cluster, "t");
-            let victim = if round % 2 == 0 { leader } else { leader % 3 + 1 };
-            cluster.take(victim).kill();
-            more();
-            cluster.start_again(&[victim]);
-        }
-        more();
-        is_over.store(true, Ordering::Relaxed);
-        writing.join().unwrap()
-    });
-    println!("{count} records, at most {gap_ms} ms between two acknowledgements");
+    let writers = Writers::start([Writer::new(&addresses(&cluster), "t", 0)], Duration::ZERO);
+    for round in 0..ROUNDS {
+        writers.await_progress(AFTER);
+        let leader = whole(&cluster, "t");
+        let victim = if round % 2 == 0 { leader } else { leader % 3 + 1 };
+        cluster.take(victim).kill();
+        writers.await_progress(AFTER);
+        cluster.start_again(&[victim]);
+    }
+    writers.await_progress(AFTER);
+    let writer = writers.stop().remove(0);
+    println!("{} records, at most {} ms between two acknowledgements", writer.next, writer.gap_ms);
     for _ in 0..2 {
         let leader = whole(&cluster, "t");
         let mut client = cluster.client(leader);
         eventually("all is committed", || client.list_offset("t", 0, -1).0 == 0);
-        let found = read(&mut client, "t");
-        // The last one may be there although nobody waited for its answer.
-        assert!((count as usize..=count as usize + 1).contains(&found.len()), "{count}: {}", found.len());
-        for (number, found) in (0..).zip(&found) {
-            assert_eq!(*found, value(number));
-        }
+        assert_eq!(writer.check(&read(&mut client, "t")), Ok(()));
         cluster.take(leader).stop();
         cluster.start_again(&[leader]);
     }
@@ -468,7 +449,7 @@ fn the_replica_that_came_last_is_named() {
         let (slow, mut client) = (leader % 3 + 1, cluster.client(leader));
         cluster.broker(slow).signal("STOP");
         let id = client.send(&produce(-1, &[("t", 0, record(b"x"))]), 9);
-        std::thread::sleep(std::time::Duration::from_millis(200));
+        std::thread::sleep(Duration::from_millis(200));
         cluster.broker(slow).signal("CONT");
         let _ = client.receive::<ProduceRequest>(9, id);
         let http = &cluster.broker(leader).http;

@@ -1,6 +1,7 @@
 //! A producer that is sure of its records: it writes numbers to a partition, one after the other and each until it is
 //! acknowledged by all replicas that are in sync, whoever leads it and whatever fails meanwhile.
 
+use crate::broker::eventually;
 use crate::client::{decode, frame, read_frame};
 use crate::requests::{batch, produce, produced, topic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -9,6 +10,9 @@ use kafka_protocol::protocol::Request;
 use ringlog::clock::{monotonic_ms, wall_ms};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering::SeqCst};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// How long an answer is waited for, before the leader is looked for again. That costs a broker that is only slow
@@ -104,9 +108,33 @@ impl Writer {
                 Ok(error) => panic!("{}-{}: number {}: error {error}", self.name, self.partition, self.next),
                 Err(_) => self.leader = None,
             }
-            std::thread::sleep(AGAIN);
+            thread::sleep(AGAIN);
         }
         false
+    }
+
+    /// Checks that the values of its partition are its own, once each and in order. The last one may be unacknowledged.
+    ///
+    /// # Errors
+    /// The first record that differs, or the wrong count.
+    pub fn check(&self, values: &[Vec<u8>]) -> Result<(), String> {
+        let (partition, least) = (self.partition, self.next as usize);
+        if let Some((at, found)) = (0..).zip(values).find(|(at, found)| **found != self.value(*at)) {
+            return Err(format!("record {at} of partition {partition} is {found:?}"));
+        }
+        if !(least..=least + 1).contains(&values.len()) {
+            return Err(format!(
+                "partition {partition} has {} records of {least} acknowledged",
+                values.len()
+            ));
+        }
+        Ok(())
+    }
+
+    fn value(&self, number: i32) -> Vec<u8> {
+        let mut value = value(number);
+        value.resize(value.len().max(self.padded), 0);
+        value
     }
 
     fn attempt(&mut self) -> io::Result<i16> {
@@ -122,9 +150,8 @@ impl Writer {
         if self.leader.is_none() {
             self.leader = self.find_leader()?;
         }
+        let value = self.value(self.next);
         let (Some(stream), Some((id, epoch))) = (&mut self.leader, self.producer) else { return Ok(5) };
-        let mut value = value(self.next);
-        value.resize(value.len().max(self.padded), 0);
         let records = batch(&[&value], wall_ms(), Some((id, epoch, self.next)));
         let request: ProduceRequest = produce(-1, &[(&self.name, self.partition, records)]);
         let answer = ask(stream, &request.with_timeout_ms(TIMEOUT_MS), 9)?;
@@ -149,5 +176,83 @@ impl Writer {
         };
         let address = format!("{}:{}", &*broker.host, broker.port).parse().map_err(io::Error::other)?;
         connect(address).map(Some)
+    }
+}
+
+/// Writers that each write on a thread of their own, until they are stopped or dropped.
+pub struct Writers {
+    is_over: Arc<AtomicBool>,
+    threads: Vec<(Arc<Progress>, JoinHandle<Writer>)>,
+}
+
+/// The fields of a running [`Writer`] with these names.
+struct Progress {
+    next: AtomicI32,
+    gap_ms: AtomicU64,
+}
+
+impl Writers {
+    /// Each writer sleeps for `pause` after every acknowledgement.
+    pub fn start(writers: impl IntoIterator<Item = Writer>, pause: Duration) -> Writers {
+        let is_over = Arc::new(AtomicBool::new(false));
+        let start = |mut writer: Writer| {
+            let progress = Arc::new(Progress { next: writer.next.into(), gap_ms: 0.into() });
+            let (is_over, shared) = (Arc::clone(&is_over), Arc::clone(&progress));
+            let write = move || {
+                (writer.last_ms, writer.gap_ms) = (None, 0);
+                while writer.write(|| is_over.load(SeqCst)) {
+                    shared.gap_ms.fetch_max(std::mem::take(&mut writer.gap_ms), SeqCst);
+                    shared.next.store(writer.next, SeqCst);
+                    thread::sleep(pause);
+                }
+                writer.gap_ms = shared.gap_ms.load(SeqCst);
+                writer
+            };
+            (progress, thread::spawn(write))
+        };
+        let threads = writers.into_iter().map(start).collect();
+        Writers { is_over, threads }
+    }
+
+    /// Each writer's acknowledged records.
+    #[must_use]
+    pub fn counts(&self) -> Vec<i32> {
+        self.threads.iter().map(|(progress, _)| progress.next.load(SeqCst)).collect()
+    }
+
+    /// Waits until each writer has this many more acknowledgements.
+    ///
+    /// # Panics
+    /// If one does not get them.
+    #[track_caller]
+    pub fn await_progress(&self, records: i32) {
+        let before = self.counts();
+        eventually("every partition acknowledges records", || {
+            assert!(!self.threads.iter().any(|(_, thread)| thread.is_finished()), "a writer has failed");
+            self.counts().iter().zip(&before).all(|(now, before)| *now >= before + records)
+        });
+    }
+
+    /// Each writer's longest time between two acknowledgements since the last call.
+    #[must_use]
+    pub fn take_gaps_ms(&self) -> Vec<u64> {
+        self.threads.iter().map(|(progress, _)| progress.gap_ms.swap(0, SeqCst)).collect()
+    }
+
+    /// Ends the writers, and returns them.
+    ///
+    /// # Panics
+    /// If one has failed.
+    #[must_use]
+    pub fn stop(mut self) -> Vec<Writer> {
+        self.is_over.store(true, SeqCst);
+        self.threads.drain(..).map(|(_, thread)| thread.join().expect("a writer has failed")).collect()
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        self.is_over.store(true, SeqCst);
+        self.threads.drain(..).for_each(|(_, thread)| drop(thread.join()));
     }
 }
