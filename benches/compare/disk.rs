@@ -10,6 +10,7 @@ use std::time::Duration;
 use ringlog::clock::monotonic_ns;
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_tests::rng::Rng;
+use ringlog_tests::small_disk::SmallDisk;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, syncfs};
 
 use super::Outcome;
@@ -27,6 +28,8 @@ const STREAM_WRITE_BYTES: usize = 4 << 20;
 /// A stream's file is allocated in steps of this size.
 const STREAM_EXTENT_BYTES: u64 = 256 << 20;
 
+const DRIVE_BYTES: u64 = 8 << 30;
+
 const READ_BYTES: usize = 4 << 20;
 const READERS: usize = 4;
 
@@ -35,6 +38,18 @@ const SECTORS_READ: usize = 2;
 const SECTORS_WRITTEN: usize = 6;
 const REQUESTS_IN_FLIGHT: usize = 8;
 const SECTORS_DISCARDED: usize = 13;
+
+/// A loop device with ext4, which stands in for a drive. It needs root.
+pub fn drive(parent: &Path) -> Outcome<SmallDisk> {
+    let create = |image: &Path| File::create(image)?.set_len(DRIVE_BYTES);
+    Ok(SmallDisk::direct(parent, "mkfs.ext4 -q -O ^has_journal", create)?)
+}
+
+/// A loop device with XFS. Its image is fully written, so the disk under it neither allocates nor discards. It needs root.
+pub fn written_drive(parent: &Path, bytes: u64) -> Outcome<SmallDisk> {
+    let create = |image: &Path| write_while(image, &random_buffer(), |position| position < bytes).map(drop);
+    Ok(SmallDisk::direct(parent, "mkfs.xfs -q -f -K", create)?)
+}
 
 /// The sysfs directory of the block device under `dir`. It does not exist for file systems without one, such as btrfs.
 pub fn device(dir: &Path) -> io::Result<PathBuf> {
@@ -126,25 +141,32 @@ pub fn direct_read_seconds(files: &[PathBuf]) -> io::Result<f64> {
 /// The MB/s of large sequential `O_DIRECT` writes into newly allocated blocks, including a final fsync.
 pub fn stream(parent: &Path, seconds: f64) -> Outcome<f64> {
     let dir = tempfile::tempdir_in(parent)?;
-    // A virtual disk may skip blocks of zeros.
-    let mut buffer = AlignedBuffer::zeroed(STREAM_WRITE_BYTES);
-    buffer.copy_from_slice(&Rng::new(1).bytes(STREAM_WRITE_BYTES));
+    let buffer = random_buffer();
     let began_ns = monotonic_ns();
     let end_ns = began_ns + (seconds * 1e9) as u64;
     let bytes: &[u8] = &buffer;
     let written = thread::scope(|scope| {
         let paths = (0..STREAMS).map(|index| dir.path().join(index.to_string()));
-        let writers: Vec<_> =
-            paths.map(|path| scope.spawn(move || write_until(&path, bytes, end_ns))).collect();
+        let writers: Vec<_> = paths
+            .map(|path| scope.spawn(move || write_while(&path, bytes, |_| monotonic_ns() < end_ns)))
+            .collect();
         writers.into_iter().map(|writer| writer.join().expect("it does not panic")).sum::<io::Result<u64>>()
     })?;
     Ok(written as f64 / 1e6 / seconds_since(began_ns))
 }
 
-fn write_until(path: &Path, bytes: &[u8], end_ns: u64) -> io::Result<u64> {
+/// A virtual disk may skip blocks of zeros.
+fn random_buffer() -> AlignedBuffer {
+    let mut buffer = AlignedBuffer::zeroed(STREAM_WRITE_BYTES);
+    buffer.copy_from_slice(&Rng::new(1).bytes(STREAM_WRITE_BYTES));
+    buffer
+}
+
+/// Appends `bytes` to a new file while `continues` holds for its size, and returns that size.
+fn write_while(path: &Path, bytes: &[u8], continues: impl Fn(u64) -> bool) -> io::Result<u64> {
     let file = File::options().write(true).create_new(true).custom_flags(libc::O_DIRECT).open(path)?;
     let mut position = 0_u64;
-    while position == 0 || monotonic_ns() < end_ns {
+    while position == 0 || continues(position) {
         if position.is_multiple_of(STREAM_EXTENT_BYTES) {
             fallocate(&file, FallocateFlags::empty(), position, STREAM_EXTENT_BYTES)?;
         }

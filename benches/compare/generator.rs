@@ -146,8 +146,8 @@ impl<'a> Topic<'a> {
     /// Deletes it. For Kafka this waits until the files are gone, so that their dirty pages are never written.
     pub fn delete(self) -> Outcome<()> {
         self.server.cli(&format!("topic delete {}", self.name))?;
-        let is_gone =
-            || Ok(!self.server.peer.is_kafka() || !kafka::has_files_of(&self.server.dir, &self.name)?);
+        let dir = self.server.log_dirs.first().cloned().unwrap_or_else(|| self.server.dir.join("data0"));
+        let is_gone = || Ok(!self.server.peer.is_kafka() || !kafka::has_files_of(&dir, &self.name)?);
         process::wait_until("Kafka has removed a topic's files", is_gone)
     }
 

@@ -61,12 +61,12 @@ pub fn start(
     Ok(process::output(&mut command)?.trim().to_owned())
 }
 
-/// Starts the first node again over its data, and waits until it accepts clients.
-pub fn revive(dir: &Path) -> Outcome<()> {
+/// Starts a node again over its data, and waits until it accepts clients. Ids begin at 1.
+pub fn revive(dir: &Path, id: i32) -> Outcome<()> {
     // A killed broker can register again only when its old session has expired, so this start needs the default.
-    let settings = dir.join("node0.properties");
+    let settings = dir.join(format!("node{}.properties", id - 1));
     fs::write(&settings, fs::read_to_string(&settings)?.replace(LONG_SESSION, ""))?;
-    process::output(script().args(["revive", "1", "--dir"]).arg(dir)).map(drop)
+    process::output(script().args(["revive", &id.to_string(), "--dir"]).arg(dir)).map(drop)
 }
 
 /// Milliseconds since the script started the first node's JVM, which excludes the formatting before it.
@@ -81,18 +81,18 @@ pub fn pids(dir: &Path) -> Outcome<Vec<u32>> {
     printed.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
 }
 
-/// Kills nodes, and waits until their ports and locks are released.
-pub fn kill(pids: &[u32]) -> Outcome<()> {
+/// Sends nodes a signal, and waits until their ports and locks are released.
+pub fn end(pids: &[u32], signal: &str) -> Outcome<()> {
     let exists = |pid: &u32| Path::new(&format!("/proc/{pid}")).exists();
     for pid in pids.iter().filter(|pid| exists(pid)) {
-        process::signal(&[*pid], "KILL")?;
+        process::signal(&[*pid], signal)?;
     }
     process::wait_until("Kafka has ended", || Ok(!pids.iter().any(exists)))
 }
 
-/// Whether the first node still has a directory of this topic.
+/// Whether a data directory still has a directory of this topic.
 pub fn has_files_of(dir: &Path, topic: &str) -> Outcome<bool> {
-    let mut entries = fs::read_dir(dir.join("data0"))?.flatten();
+    let mut entries = fs::read_dir(dir)?.flatten();
     Ok(entries.any(|entry| entry.file_name().to_string_lossy().starts_with(&format!("{topic}-"))))
 }
 

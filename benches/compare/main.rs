@@ -1,13 +1,14 @@
 //! Ringlog, Kafka and other peers in turn, on one machine and under the same load generator (`ringlog bench`).
 //!
 //! ```sh
+//! cargo bench --bench compare -- --readme         # the README's table, in about 22 minutes
 //! cargo bench --bench compare -- --background     # produce p99 beside each kind of background work
 //! cargo bench --bench compare -- --steady         # throughput, CPU and p99 while retention deletes
 //! cargo bench --bench compare -- --metered        # the share of a drive with limits; --drive local, --file-system ext4
-//! cargo bench --bench compare -- --report         # writes their saved results into the manual
+//! cargo bench --bench compare -- --report         # writes the saved results of --readme and --background into the manual
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
-//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry
+//! cargo bench --bench compare -- --moves          # or --failover, --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry
 //! cargo bench --bench compare -- --tailing --builds OLD,NEW   # Java clients, small batches, end-to-end latency
 //! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
@@ -22,7 +23,7 @@
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
 //! | `jvm` | loads of Java clients |
-//! | `background/`, `steady/`, `metered/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
+//! | `readme`, `failover`, `background/`, `steady/`, `metered/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -38,6 +39,7 @@ mod compaction;
 mod counts;
 mod directories;
 mod disk;
+mod failover;
 mod feature_page;
 mod generator;
 mod groups;
@@ -54,6 +56,7 @@ mod peers;
 mod plot;
 mod probe;
 mod process;
+mod readme;
 mod registry;
 mod report;
 mod results;
@@ -81,6 +84,7 @@ use std::sync::Arc;
 use std::thread;
 
 use clap::Parser;
+use ringlog_tests::small_disk::SmallDisk;
 
 use peers::Peer;
 use results::Results;
@@ -92,6 +96,12 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 #[derive(Parser, Debug, Clone)]
 #[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
+    /// Measure the rows of the README's table; needs root, 20 GiB of disk and 24 GiB of memory
+    #[arg(long, group = "suite", conflicts_with_all = ["baseline", "label"])]
+    readme: bool,
+    /// Measure how long producers wait when one of three brokers is killed or stopped under load
+    #[arg(long, group = "suite", conflicts_with_all = ["seconds", "label"])]
+    failover: bool,
     /// Measure produce latency beside deletion, compaction, backlog reads, starts and replica copies
     #[arg(long, group = "suite", conflicts_with = "seconds")]
     background: bool,
@@ -101,10 +111,10 @@ struct Args {
     /// Measure throughput and latency on a drive in memory that has limits on bytes and operations; needs root
     #[arg(long, group = "suite", conflicts_with = "seconds")]
     metered: bool,
-    /// Measure nothing: write the saved results of --background and --steady into this repository's pages
+    /// Measure nothing: write the saved results of --readme and --background into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
-    /// Number of rounds (1 with --background, --steady or --metered; 3 with --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (1 with --background, --steady or --metered; 3 with --readme, --failover, --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
@@ -112,6 +122,8 @@ struct Args {
         default_value_if("background", "true", "1"),
         default_value_if("steady", "true", "1"),
         default_value_if("metered", "true", "1"),
+        default_value_if("readme", "true", "3"),
+        default_value_if("failover", "true", "3"),
         default_value_if("moves", "true", "3"),
         default_value_if("directories", "true", "3"),
         default_value_if("groups", "true", "3"),
@@ -184,6 +196,10 @@ struct Args {
     /// Seconds to measure each load (10 with --tailing)
     #[arg(long, value_name = "N", default_value_t = 2, default_value_if("tailing", "true", "10"), value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
+    /// Seconds of load in which a new Kafka cluster's JVMs compile: with --tailing, --failover (60) and --readme (240)
+    #[arg(long, value_name = "N", default_value_t = 900)]
+    #[arg(default_value_if("failover", "true", "60"), default_value_if("readme", "true", "240"))]
+    jvm_warm_up: u64,
     /// Smoke test: one small round without Kafka; the figures are meaningless
     #[arg(long)]
     quick: bool,
@@ -199,7 +215,7 @@ struct Args {
     /// Directory for the brokers' data [default: --out]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Add rounds to the earlier results in --out. Without it, --background, --steady and --metered replace the rows that they measure
+    /// Add rounds to the earlier results in --out. Without it, --readme, --failover, --background, --steady and --metered replace the rows that they measure
     #[arg(long)]
     add: bool,
     /// Run the bare path server at this address, with its data in --out
@@ -208,7 +224,7 @@ struct Args {
     /// Passed by `cargo bench`; without it (`cargo test --benches`) the smoke test runs
     #[arg(long, hide = true)]
     bench: bool,
-    #[command(flatten, next_help_heading = "Options of --background, --steady and --metered")]
+    #[command(flatten, next_help_heading = "Options of --readme, --background, --steady and --metered")]
     headline: HeadlineArgs,
     #[command(flatten, next_help_heading = "Options of --metered")]
     drive: metered::MeteredArgs,
@@ -221,8 +237,9 @@ struct HeadlineArgs {
     /// Scale all durations
     #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     time: u32,
-    /// Scale the background work and the retained bytes
+    /// Scale the background work and the retained bytes (150 with --readme)
     #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=400))]
+    #[arg(default_value_if("readme", "true", "150"))]
     size: u32,
     /// Measure the speed of the background work without load instead
     #[arg(long, requires = "background")]
@@ -242,6 +259,8 @@ impl Args {
     /// The subdirectory of --out. Each suite keeps its results apart, so that `--add` never mixes them.
     fn suite(&self) -> Option<&'static str> {
         let suites = [
+            (self.readme, "readme"),
+            (self.failover, "failover"),
             (self.background, "background"),
             (self.steady, "steady"),
             (self.metered, "metered"),
@@ -271,6 +290,8 @@ fn main() -> ExitCode {
     }
     let mut args = Args::parse_from(ringlog_tests::runner::bench_args());
     args.quick |= !(args.bench
+        || args.readme
+        || args.failover
         || args.background
         || args.steady
         || args.metered
@@ -295,7 +316,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs four suites at once, because their small forms mostly wait.
+/// Runs five suites at once, because their small forms mostly wait.
 fn smoke_test(args: &Args) -> Outcome<()> {
     // The step `all` has a restart and every kind of background work.
     let only = ["start", "all"].map(str::to_owned).to_vec();
@@ -304,6 +325,7 @@ fn smoke_test(args: &Args) -> Outcome<()> {
         Args { background: true, only, ..args.clone() },
         Args { steady: true, ..args.clone() },
         Args { registry: true, ..args.clone() },
+        Args { failover: true, ..args.clone() },
     ];
     let threads = suites.map(|args| thread::spawn(|| measure(args).map_err(|error| error.to_string())));
     for outcome in threads.map(thread::JoinHandle::join) {
@@ -313,18 +335,16 @@ fn smoke_test(args: &Args) -> Outcome<()> {
 }
 
 fn publish(args: &Args, source: &Path, target: &Path) -> Outcome<()> {
-    for suite in ["background", "steady"] {
-        let out = args.out.join(suite);
-        let mut results = Results::load(&out)?;
+    let load = |suite: &str| -> Outcome<Results> {
+        let mut results = Results::load(&args.out.join(suite))?;
         if results.figures.is_empty() {
-            eprintln!("no results in {}", out.display());
+            eprintln!("no results in {}", args.out.join(suite).display());
         }
-        print!("{}", headline_table(&results, &out, args.headline.png)?);
         // The manual describes one build.
         results.remove_baseline();
-        manual::update(source, target, &results)?;
-    }
-    Ok(())
+        Ok(results)
+    };
+    manual::update(source, target, &load("readme")?, &load("background")?)
 }
 
 /// Returns the table of `--background` or `--steady`, and draws its picture in `out`.
@@ -363,14 +383,19 @@ fn complete(mut args: Args) -> Outcome<Setup> {
 }
 
 fn measure(args: Args) -> Outcome<()> {
-    let setup = &complete(args)?;
-    let args = &setup.args;
+    let mut setup = complete(args)?;
+    let disk = if setup.args.readme { readme::prepare(&setup.args)? } else { None };
+    setup.args.data_dir = disk.as_ref().map(SmallDisk::mount_point).or(setup.args.data_dir);
+    let (setup, args) = (&setup, &setup.args);
     let is_headline = args.background || args.steady;
-    let is_continued = args.add || ((is_headline || args.metered) && !args.quick);
+    let replaces_rows = is_headline || args.metered || args.readme || args.failover;
+    let is_continued = args.add || (replaces_rows && !args.quick);
     let results = if is_continued { Results::load(&args.out)? } else { Results::start_over(&args.out)? };
     let mut runner = Runner::new(setup, results)?;
     if is_headline {
         runner.row_by_row(if args.background { steps::BACKGROUND } else { steps::STEADY })?;
+    } else if args.readme || args.failover {
+        runner.site_by_site(if args.readme { steps::README } else { steps::FAILOVER })?;
     } else if args.metered {
         runner.row_by_row(steps::METERED)?;
     } else if args.moves {
@@ -400,7 +425,8 @@ fn measure(args: Args) -> Outcome<()> {
     }
     let (results, failures) = runner.finish();
     let tables = match args {
-        Args { metered: true, .. } => metered::page::table(&results),
+        Args { readme: true, .. } => format!("\n{}", readme::ranges(&results)),
+        Args { metered: true, .. } | Args { failover: true, .. } => metered::page::table(&results),
         Args { moves: true, .. } => moves::page::tables(&results),
         Args { security: true, .. } => security::page::tables(&results),
         Args { compaction: true, .. } => compaction::page::tables(&results),

@@ -94,6 +94,14 @@ pub fn cpu_during<T>(pids: &[u32], work: impl FnOnce() -> Outcome<T>) -> Outcome
     Ok((used_ns as f64 / 1e9, result))
 }
 
+/// The CPU seconds of the JIT compilers of JVMs.
+pub fn compiler_seconds(pids: &[u32]) -> Outcome<f64> {
+    let is_compiler = |id: &str| {
+        fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|name| name.contains(" Compiler"))
+    };
+    Ok(thread_times(pids)?.iter().filter(|(id, _)| is_compiler(id)).map(|(_, ns)| *ns as f64 / 1e9).sum())
+}
+
 /// Each thread's id and CPU time in nanoseconds.
 fn thread_times(pids: &[u32]) -> Outcome<Vec<(String, u64)>> {
     let mut times = Vec::new();

@@ -94,16 +94,15 @@ impl Results {
     pub fn merge(&mut self, found: Results) {
         self.figures.extend(found.figures);
         for (row, series) in found.series {
-            let by_peer = self.series.entry(row).or_default();
-            for (peer, seconds) in series {
-                let all = by_peer.entry(peer).or_default();
-                let start_s = all.last().map_or(0.0, |last| last.end_s);
-                all.extend(
-                    seconds.into_iter().map(|second| Second { end_s: start_s + second.end_s, ..second }),
-                );
-            }
+            series.into_iter().for_each(|(peer, seconds)| self.append_series(row.clone(), peer, seconds));
         }
         self.skipped.extend(found.skipped);
+    }
+
+    pub fn append_series(&mut self, row: String, peer: Peer, seconds: Vec<Second>) {
+        let all = self.series.entry(row).or_default().entry(peer).or_default();
+        let start_s = all.last().map_or(0.0, |last| last.end_s);
+        all.extend(seconds.into_iter().map(|second| Second { end_s: start_s + second.end_s, ..second }));
     }
 
     pub fn remove(&mut self, row: &str, peer: Peer) {

@@ -8,15 +8,15 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringlog::clock::monotonic_ms;
+use ringlog::clock::{monotonic_ms, monotonic_ns};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::peers::Peer;
 use super::results::{Figure, Results, SINGLE_PASS, Second, shown, with_label};
 use super::scale::Scale;
 use super::server::{Layout, Server};
-use super::steps::{self, Action, Step};
-use super::{Args, Outcome, background, manual, process, warm};
+use super::steps::{self, Action, Site, Step};
+use super::{Args, Outcome, background, manual, metered, process, readme, warm};
 
 /// What is fixed for the whole run.
 #[derive(Clone)]
@@ -51,6 +51,11 @@ impl Setup {
         if self.args.headline.idle { background::page::idle_row(&row) } else { row }
     }
 
+    /// The seconds of one round of a continuous load, which has `seconds` in its own suite.
+    pub fn round_seconds(&self, seconds: f64) -> f64 {
+        self.scale.timed(if self.args.readme { readme::ROUND_SECONDS } else { seconds })
+    }
+
     /// Ringlog and Kafka, as far as `--peers` selects them.
     pub fn brokers(&self) -> impl Iterator<Item = Peer> {
         [Peer::Ringlog, Peer::Kafka].into_iter().filter(|peer| self.args.peers.contains(peer))
@@ -63,10 +68,33 @@ pub struct Turn<'a> {
     pub step: &'static str,
     pub peer: Peer,
     pub round: usize,
+    /// The number of rounds that [`repeat`](Self::repeat) runs.
+    rounds: usize,
     found: Results,
 }
 
 impl Turn<'_> {
+    /// Runs the part of a step that follows its warm-up, once for each round of this turn.
+    ///
+    /// If `pids` are Kafka's, it also records how busy their JIT compilers still are, in percent of a core.
+    pub fn repeat(&mut self, pids: &[u32], mut run: impl FnMut(&mut Self) -> Outcome<()>) -> Outcome<()> {
+        let watches_jvms = self.peer.is_kafka() && !pids.is_empty();
+        let compiled_s = || if watches_jvms { process::compiler_seconds(pids) } else { Ok(0.0) };
+        for round in self.round..self.round + self.rounds {
+            if self.setup.is_interrupted() {
+                break;
+            }
+            self.round = round;
+            let (before_s, began_ns) = (compiled_s()?, monotonic_ns());
+            run(self)?;
+            if watches_jvms {
+                let percent = 100.0 * (compiled_s()? - before_s).max(0.0) / process::seconds_since(began_ns);
+                self.record_own("jit_percent", percent);
+            }
+        }
+        Ok(())
+    }
+
     /// Records a figure.
     pub fn record(&mut self, row: &str, metric: &str, value: f64) {
         // JSON has no NaN or infinity, and the saved results must stay readable.
@@ -99,9 +127,9 @@ impl Turn<'_> {
         }
     }
 
-    /// Records a time series in the step's own row.
+    /// Appends to the time series of the step's own row.
     pub fn record_series(&mut self, seconds: Vec<Second>) {
-        self.found.series.entry(self.setup.row(self.step)).or_default().insert(self.peer, seconds);
+        self.found.append_series(self.setup.row(self.step), self.peer, seconds);
     }
 }
 
@@ -111,6 +139,8 @@ pub struct Runner<'a> {
     results: Results,
     /// Warm brokers, started at their first use.
     shared: BTreeMap<Peer, Server>,
+    /// The rounds that one turn covers.
+    rounds_per_turn: usize,
     failures: Vec<String>,
 }
 
@@ -120,7 +150,7 @@ impl<'a> Runner<'a> {
         for signal in [SIGINT, SIGTERM, SIGHUP] {
             signal_hook::flag::register(signal, Arc::clone(&setup.interrupted))?;
         }
-        Ok(Runner { setup, results, shared: BTreeMap::new(), failures: Vec::new() })
+        Ok(Runner { setup, results, shared: BTreeMap::new(), rounds_per_turn: 1, failures: Vec::new() })
     }
 
     /// Runs the rounds, then the single pass.
@@ -175,24 +205,52 @@ impl<'a> Runner<'a> {
         let first = if args.add { self.results.last_round() + 1 } else { 1 };
         for round in first..first + args.rounds {
             for step in &steps {
-                let (row, mut peers) = (setup.row(step.name), step.peers(round));
+                let mut peers = step.peers(round);
                 if setup.names_peers && !peers.contains(&Peer::Baseline) {
                     peers.push(Peer::Baseline);
                 }
-                for peer in
-                    peers.into_iter().filter(|peer| args.peers.contains(peer) && !setup.is_interrupted())
-                {
-                    if round == 1 {
-                        self.results.remove(&row, peer);
-                    }
-                    let earlier = self.results.figures.len();
-                    self.turn(step, peer, round)?;
-                    let found = self.results.figures[earlier..].iter();
-                    let found: Vec<_> =
-                        found.map(|one| format!("{}={}", one.metric, shown(one.value))).collect();
-                    println!("{row}, {}: {}", peer.name(), found.join(" "));
+                for peer in peers {
+                    self.replace_row(step, peer, round)?;
+                    self.shared.clear();
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Runs the steps of `--readme` or `--failover`, with all rounds in one turn. Only one peer's brokers run at a time.
+    pub fn site_by_site(&mut self, all: &'static [Step]) -> Outcome<()> {
+        let args = &self.setup.args;
+        self.results.machine = manual::machine(self.setup.scale.cores)?;
+        self.rounds_per_turn = args.rounds;
+        let first = if args.add { self.results.last_round() + 1 } else { 1 };
+        for steps in self.wanted(all)?.chunk_by(|one, next| one.site == next.site) {
+            for peer in [Peer::Ringlog, Peer::Baseline, Peer::Kafka] {
+                for step in steps {
+                    self.replace_row(step, peer, first)?;
+                    self.end_round();
+                }
+                self.shared.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a turn, and prints its figures. Round 1 replaces the peer's saved figures of that row.
+    fn replace_row(&mut self, step: &Step, peer: Peer, round: usize) -> Outcome<()> {
+        if self.setup.is_interrupted() || !self.setup.args.peers.contains(&peer) {
+            return Ok(());
+        }
+        let row = self.setup.row(step.name);
+        if round == 1 {
+            self.results.remove(&row, peer);
+        }
+        let earlier = self.results.figures.len();
+        self.turn(step, peer, round)?;
+        for figures in self.results.figures[earlier..].chunk_by(|one, next| one.round == next.round) {
+            let found: Vec<_> =
+                figures.iter().map(|one| format!("{}={}", one.metric, shown(one.value))).collect();
+            println!("{row}, {}: {}", peer.name(), found.join(" "));
         }
         Ok(())
     }
@@ -207,15 +265,7 @@ impl<'a> Runner<'a> {
 
     /// The steps that `--only` selects.
     fn wanted(&self, all: &'static [Step]) -> Outcome<Vec<&'static Step>> {
-        let only = &self.setup.args.only;
-        let selects = |text: &str, step: &Step| {
-            step.name == text || (step.name.contains(text) && all.iter().all(|other| other.name != text))
-        };
-        if let Some(text) = only.iter().find(|text| !all.iter().any(|step| selects(text, step))) {
-            let names: Vec<&str> = all.iter().map(|step| step.name).collect();
-            return Err(format!("--only {text} matches no step; the steps are {}", names.join(", ")).into());
-        }
-        Ok(all.iter().filter(|step| only.is_empty() || only.iter().any(|text| selects(text, step))).collect())
+        steps::selected(all, &self.setup.args.only)
     }
 
     /// Stores what the report says about the run, and refuses to mix in rounds of another kind.
@@ -245,10 +295,17 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
         let began_ms = monotonic_ms();
-        let mut turn = Turn { setup: self.setup, step: step.name, peer, round, found: Results::default() };
+        let mut turn = Turn {
+            setup: self.setup,
+            step: step.name,
+            peer,
+            round,
+            rounds: self.rounds_per_turn,
+            found: Results::default(),
+        };
         let outcome = guarded(|| match step.action {
             Action::Own(run) => run(&mut turn),
-            Action::Shared(run) => self.with_shared(peer, |server| run(&mut turn, server)),
+            Action::Shared(run) => self.with_shared(step.site, peer, |server| run(&mut turn, server)),
         });
         // A signal also ends the generator, which then reports a partial load.
         if self.setup.is_interrupted() {
@@ -270,29 +327,46 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs a step on the peer's warm broker. After a failure the broker is replaced, unless it is a running Kafka.
-    fn with_shared(&mut self, peer: Peer, run: impl FnOnce(&mut Server) -> Outcome<()>) -> Outcome<()> {
+    fn with_shared(
+        &mut self,
+        site: Site,
+        peer: Peer,
+        run: impl FnOnce(&mut Server) -> Outcome<()>,
+    ) -> Outcome<()> {
         let owner = if peer.is_kafka() { Peer::Kafka } else { peer };
+        // Steps that run all their rounds leave their topics.
+        let has_leftovers = self.setup.args.readme && self.shared.contains_key(&owner);
         let server = match self.shared.entry(owner) {
             Entry::Occupied(entry) => entry.into_mut(),
-            // The step warms its brokers up itself.
-            Entry::Vacant(entry) if self.setup.args.moves => {
-                entry.insert(Server::start(self.setup, owner, Layout::Three)?)
-            }
-            Entry::Vacant(entry) => {
-                let layout = if self.setup.args.replicated { Layout::Three } else { Layout::Default };
-                let server = Server::start(self.setup, owner, layout)?;
-                warm::up(&server, &self.setup.scale)?;
-                server.await_idle()?;
-                entry.insert(server)
-            }
+            Entry::Vacant(entry) => entry.insert(start(self.setup, site, owner)?),
         };
-        let outcome = guarded(|| server.resume().and_then(|()| run(server)));
+        let outcome = guarded(|| {
+            server.resume()?;
+            if has_leftovers {
+                server.delete_topics()?;
+            }
+            run(server)
+        });
         let paused = server.pause();
         if paused.is_err() || (outcome.is_err() && owner != Peer::Kafka) {
             self.shared.remove(&owner);
         }
         outcome.and(paused)
     }
+}
+
+fn start(setup: &Setup, site: Site, peer: Peer) -> Outcome<Server> {
+    let layout = match site {
+        Site::Drives(brokers) => return metered::start(setup, peer, brokers, 0),
+        Site::Cluster => return Server::start(setup, peer, Layout::Three),
+        Site::Disk if setup.args.replicated => Layout::Three,
+        Site::Disk if setup.args.readme => Layout::Observed,
+        Site::Disk => Layout::Default,
+    };
+    let server = Server::start(setup, peer, layout)?;
+    warm::up(&server, &setup.scale)?;
+    server.await_idle()?;
+    Ok(server)
 }
 
 /// Turns a panic into an error: the tests' client panics when a broker fails.

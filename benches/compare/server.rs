@@ -2,21 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::{OnceLock, mpsc};
-use std::thread;
+use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use kafka_protocol::messages::MetadataRequest;
 use ringlog::clock::monotonic_ns;
 use ringlog_tests::broker::get;
+use ringlog_tests::client::Client;
+use ringlog_tests::drive::mount::Mount;
 use ringlog_tests::ports::free_address;
+use ringlog_tests::process::{Process, metric};
 use serde_json::Value;
 
 use super::counts::COUNTS_FILE;
+use super::generator::Topic;
 use super::peers::Peer;
-use super::process::{self, PATIENCE, seconds_since};
+use super::process::{self, seconds_since};
 use super::run::Setup;
 use super::{Outcome, disk, kafka};
 
@@ -92,9 +96,7 @@ pub struct Server {
     pub peer: Peer,
     /// Client addresses, separated by commas.
     pub bootstrap: String,
-    /// The address of `/metrics`, or `off`.
-    pub http: String,
-    /// The same for each broker.
+    /// Each broker's address of `/metrics`, or `off`.
     pub all_http: Vec<String>,
     pub pids: Vec<u32>,
     /// Shards per broker; 1 for other peers than Ringlog.
@@ -117,7 +119,9 @@ pub struct Server {
     pub is_smoke_test: bool,
     /// One per broker. Kafka has none: its script starts it.
     commands: Vec<Command>,
-    children: Vec<Child>,
+    children: Vec<Process>,
+    /// The modelled drives under `log_dirs`, if any.
+    pub mounts: Vec<Mount>,
 }
 
 impl Server {
@@ -156,6 +160,15 @@ impl Server {
         Server::start_any(setup, peer, Layout::OnDrives { brokers: log_dirs.len(), shards }, None, log_dirs)
     }
 
+    /// Starts a broker on each of these modelled drives.
+    pub fn start_on_mounts(setup: &Setup, peer: Peer, shards: usize, mounts: Vec<Mount>) -> Outcome<Server> {
+        let mut server =
+            Server::start_on_drives(setup, peer, shards, mounts.iter().map(Mount::data_dir).collect())?;
+        server.mounts = mounts;
+        server.register_pids();
+        Ok(server)
+    }
+
     fn start_any(
         setup: &Setup,
         peer: Peer,
@@ -167,7 +180,6 @@ impl Server {
             peer,
             log_dirs,
             bootstrap: String::new(),
-            http: String::new(),
             all_http: Vec::new(),
             pids: Vec::new(),
             shards: 1,
@@ -182,6 +194,7 @@ impl Server {
             settles: setup.scale.is_full && !peer.is_counted(),
             commands: Vec::new(),
             children: Vec::new(),
+            mounts: Vec::new(),
         };
         if setup.args.drive.tls && layout.brokers() == 1 {
             server.tls = Some(TlsListener::new(&server.dir.join("tls"))?);
@@ -239,10 +252,53 @@ impl Server {
         if !self.peer.is_kafka() {
             return self.launch();
         }
-        let revived = kafka::revive(&self.dir);
-        self.pids = kafka::pids(&self.dir)?;
+        self.revive_broker(1)?;
         self.start_ms = kafka::ms_since_launch(&self.dir)?;
+        Ok(())
+    }
+
+    /// Sends one broker a signal, and waits until it has exited. Ids begin at 1.
+    pub fn end_broker(&mut self, id: i32, signal: &str) -> Outcome<()> {
+        let index = id as usize - 1;
+        self.mounts.get(index).inspect(|mount| mount.set_broker(None));
+        if self.peer.is_kafka() {
+            return kafka::end(&self.pids[index..=index], signal);
+        }
+        process::signal(&self.pids[index..=index], signal)?;
+        process::wait_until("the broker has exited", || Ok(!self.children[index].is_running()))
+    }
+
+    /// Starts one broker again over its data, and waits until it accepts clients.
+    pub fn revive_broker(&mut self, id: i32) -> Outcome<()> {
+        let index = id as usize - 1;
+        if !self.peer.is_kafka() {
+            return self.launch_range(index..index + 1);
+        }
+        let revived = kafka::revive(&self.dir, id);
+        self.pids = kafka::pids(&self.dir)?;
+        self.register_pids();
         revived
+    }
+
+    /// Lets each modelled drive kill its broker if this process dies.
+    fn register_pids(&self) {
+        for (index, mount) in self.mounts.iter().enumerate() {
+            mount.set_broker(self.pids.get(index).copied());
+        }
+    }
+
+    /// A connection to one of the brokers that it started with.
+    pub fn client(&self, id: i32) -> Client {
+        Client::connect(self.bootstrap.split(',').nth(id as usize - 1).expect("there is such a broker"))
+    }
+
+    /// Deletes the topics that earlier steps have left.
+    pub fn delete_topics(&mut self) -> Outcome<()> {
+        self.backlog = None;
+        let topics = self.client(1).call(&MetadataRequest::default().with_topics(None), 12).topics;
+        let mut names = topics.into_iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name);
+        names.try_for_each(|name| Topic::existing(self, &name).delete())?;
+        self.settle()
     }
 
     /// Ends a turn: waits until it is idle, and stops a single Kafka broker so that it uses no CPU in other turns. Three
@@ -259,7 +315,7 @@ impl Server {
 
     /// Waits until the disk has written all that is pending.
     pub fn settle(&self) -> Outcome<()> {
-        let own_drives = self.log_dirs.iter().filter(|_| self.layout == Layout::Three);
+        let own_drives = self.log_dirs.iter().filter(|_| self.has_drive_per_broker());
         own_drives.chain([&self.dir]).filter(|_| self.settles).try_for_each(|dir| disk::settle(dir))
     }
 
@@ -285,10 +341,7 @@ impl Server {
     /// The sums of metrics over all brokers and labels. A metric that this build lacks is 0.
     pub fn metrics<const N: usize>(&self, names: [&str; N]) -> [f64; N] {
         let text: String = self.all_http.iter().map(|address| get(address, "/metrics").1).collect();
-        names.map(|name| {
-            let series = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix([' ', '{']));
-            series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum()
-        })
+        names.map(|name| metric(&text, name).unwrap_or(0.0))
     }
 
     /// Prints each broker's slowest requests since its start.
@@ -306,7 +359,11 @@ impl Server {
     }
 
     fn is_pausable(&self) -> bool {
-        self.peer.is_kafka() && self.layout != Layout::Three
+        self.peer.is_kafka() && self.layout.brokers() == 1
+    }
+
+    fn has_drive_per_broker(&self) -> bool {
+        matches!(self.layout, Layout::Three | Layout::OnDrives { .. })
     }
 
     /// A new cluster raises its metadata level shortly after its start, and only then uses all its features.
@@ -378,7 +435,7 @@ impl Server {
         command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
         command.args(options.split(' '));
         let home = self.dir.join(format!("node{index}"));
-        if self.log_dirs.is_empty() || matches!(self.layout, Layout::Three | Layout::OnDrives { .. }) {
+        if self.log_dirs.is_empty() || self.has_drive_per_broker() {
             command.arg("--data-dir").arg(self.log_dirs.get(index).unwrap_or(&home));
         } else {
             command.args([
@@ -403,43 +460,48 @@ impl Server {
 
     /// Starts the brokers that do not run.
     pub fn launch(&mut self) -> Outcome<()> {
-        let (began_ns, running) = (monotonic_ns(), self.children.len());
-        self.all_http.truncate(running);
-        let (sender, first_lines) = mpsc::channel();
-        for command in &mut self.commands[running..] {
-            let mut child = command.stdout(Stdio::piped()).spawn()?;
-            let (stdout, sender) = (child.stdout.take().expect("it is piped"), sender.clone());
-            self.pids.push(child.id());
-            self.children.push(child);
-            thread::spawn(move || sender.send(BufReader::new(stdout).lines().next().and_then(Result::ok)));
+        self.launch_range(self.children.len()..self.commands.len())
+    }
+
+    fn launch_range(&mut self, indexes: Range<usize>) -> Outcome<()> {
+        let began_ns = monotonic_ns();
+        for index in indexes.clone() {
+            let process = Process::spawn_verbose(&mut self.commands[index])?;
+            if index < self.children.len() {
+                self.children[index] = process;
+            } else {
+                self.children.push(process);
+            }
         }
-        for _ in running..self.commands.len() {
-            let line =
-                first_lines.recv_timeout(PATIENCE).ok().flatten().filter(|line| line.contains("ready"));
-            let line = line.ok_or_else(|| format!("{} did not start", self.peer.name()))?;
-            let http = line.split(", ").find_map(|part| part.strip_prefix("http "));
-            self.http = http.unwrap_or("off").to_owned();
-            self.all_http.push(self.http.clone());
-            let shards = line.split(", ").find_map(|part| part.strip_suffix(" shards")?.parse().ok());
+        self.pids = self.children.iter().map(Process::pid).collect();
+        self.register_pids();
+        self.all_http.resize(self.children.len(), String::new());
+        for index in indexes {
+            let ready = self.children[index].await_ready(|| false);
+            let ready = ready.ok_or_else(|| format!("{} did not start", self.peer.name()))?;
+            let shards = ready.line.split(", ").find_map(|part| part.strip_suffix(" shards")?.parse().ok());
             self.shards = shards.unwrap_or(1);
+            self.all_http[index] = ready.http;
         }
         self.start_ms = seconds_since(began_ns) * 1e3;
         Ok(())
     }
 
     /// Whether the first broker has exited.
-    pub fn has_exited(&mut self) -> Outcome<bool> {
-        Ok(self.children[0].try_wait()?.is_some())
+    pub fn has_exited(&mut self) -> bool {
+        !self.children[0].is_running()
     }
 
     /// Sends SIGKILL to all brokers.
     pub fn kill(&mut self) -> Outcome<()> {
         let pids = std::mem::take(&mut self.pids);
+        self.register_pids();
         if self.peer.is_kafka() {
-            return kafka::kill(&pids);
+            return kafka::end(&pids, "KILL");
         }
-        self.children.iter_mut().try_for_each(Child::kill)?;
-        Ok(self.children.drain(..).try_for_each(|mut child| child.wait().map(drop))?)
+        self.children.iter_mut().for_each(Process::kill);
+        self.children.clear();
+        Ok(())
     }
 
     fn remove(&mut self) -> Outcome<()> {
@@ -480,7 +542,11 @@ fn broker(setup: &Setup) -> PathBuf {
 fn cluster_options(setup: &Setup, index: usize, peer_address: &str) -> String {
     format!(
         "--http {} --node-id {} --peer-listen {peer_address} --shards {} --set default.replication.factor=3",
-        if setup.args.moves || setup.args.steady || setup.args.metered { "127.0.0.1:0" } else { "off" },
+        if setup.args.moves || setup.args.steady || setup.args.metered || setup.args.readme {
+            "127.0.0.1:0"
+        } else {
+            "off"
+        },
         index + 1,
         setup.args.tail.shards.unwrap_or((setup.scale.cores / 4).max(1)),
     )

@@ -17,7 +17,7 @@ pub fn used(turn: &mut Turn) -> Outcome<()> {
         "produce --partitions {SPREAD} --records-per-request 1 --rate 200/s --duration 500ms --warmup 0s"
     );
     Topic::new(&server, "spread").run(&load)?;
-    let (_, metrics) = get(&server.http, "/metrics");
+    let (_, metrics) = get(&server.all_http[0], "/metrics");
     let series: Vec<&str> =
         metrics.lines().filter(|line| line.starts_with("ringlog_produce_bytes_total{")).collect();
     if series.len() != SPREAD {

@@ -7,8 +7,8 @@ use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, K
 use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
-    Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, metered, moves,
-    partitions, registry, search, security, shards, steady, tailing, tiered, transactions, transfers,
+    Outcome, background, backlog, clients, compaction, counts, directories, failover, groups, loads, metered,
+    moves, partitions, registry, search, security, shards, steady, tailing, tiered, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -17,6 +17,7 @@ pub struct Step {
     /// What `--only` matches.
     pub name: &'static str,
     pub action: Action,
+    pub site: Site,
     /// The peers of every round.
     every_round: &'static [Peer],
     /// The peers of rounds 1, 3, 5 and so on: their figures are secondary.
@@ -34,9 +35,36 @@ pub enum Action {
     Own(fn(&mut Turn) -> Outcome<()>),
 }
 
+/// Where the brokers of an [`Action::Shared`] run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Site {
+    /// On the disk, warmed up: one broker, or three with `--replicated`. At the other sites, the steps warm them up.
+    Disk,
+    /// Three brokers on the disk.
+    Cluster,
+    /// This many brokers, each on a modelled drive.
+    Drives(usize),
+}
+
+/// The steps that the texts of `--only` select.
+pub fn selected(all: &'static [Step], only: &[String]) -> Outcome<Vec<&'static Step>> {
+    let selects = |text: &str, step: &Step| {
+        step.name == text || (step.name.contains(text) && all.iter().all(|other| other.name != text))
+    };
+    if let Some(text) = only.iter().find(|text| !all.iter().any(|step| selects(text, step))) {
+        let names: Vec<&str> = all.iter().map(|step| step.name).collect();
+        return Err(format!("--only {text} matches no step; the steps are {}", names.join(", ")).into());
+    }
+    Ok(all.iter().filter(|step| only.is_empty() || only.iter().any(|text| selects(text, step))).collect())
+}
+
 impl Step {
     const fn new(name: &'static str, action: Action) -> Step {
-        Step { name, action, every_round: &[], odd_rounds: &[], once: &[] }
+        Step { name, action, site: Site::Disk, every_round: &[], odd_rounds: &[], once: &[] }
+    }
+
+    const fn at(self, site: Site) -> Step {
+        Step { site, ..self }
     }
 
     const fn every(self, every_round: &'static [Peer]) -> Step {
@@ -66,6 +94,34 @@ const LOAD: Action = Shared(loads::run);
 const BROKERS: &[Peer] = &[Ringlog, Baseline, Kafka];
 const BUILDS: &[Peer] = &[Ringlog, Baseline];
 
+/// The steps of `--readme`. Each runs its own rounds. At a site, Kafka's JVMs also profit from the earlier steps.
+pub const README: &[Step] = &[
+    Step::new("produce-one-record", Shared(|turn, server| in_rounds(turn, server, loads::run))),
+    Step::new("produce-one-in-flight", Shared(|turn, server| in_rounds(turn, server, loads::run))),
+    Step::new("consume-backlog", Shared(|turn, server| in_rounds(turn, server, backlog::consume))),
+    Step::new("saturated", Shared(steady::saturated)),
+    Step::new("fixed-rate", Shared(steady::fixed_rate)),
+    Step::new("java", Shared(metered::java)).at(Site::Drives(1)),
+    Step::new("backlog", Shared(|turn, server| metered::backlog::beside_producers(turn, server, 100)))
+        .at(Site::Drives(1)),
+    Step::new("tailing", Shared(tailing::one_load)).at(Site::Drives(3)),
+    Step::new("stall", Shared(metered::cluster::stall)).at(Site::Drives(3)),
+    Step::new("replicated", Shared(metered::cluster::saturated)).at(Site::Drives(3)),
+    // The last, because it loses warm JVMs.
+    Step::new("kill", Shared(failover::kill)).at(Site::Drives(3)),
+];
+
+fn in_rounds(
+    turn: &mut Turn,
+    server: &mut Server,
+    run: fn(&mut Turn, &mut Server) -> Outcome<()>,
+) -> Outcome<()> {
+    turn.repeat(&server.pids.clone(), |turn| run(turn, server))
+}
+
+/// The step of `--failover`, which runs its own rounds.
+pub const FAILOVER: &[Step] = &[Step::new("faults", Shared(failover::all_faults)).at(Site::Cluster)];
+
 /// The steps of `--background`. Here and in [`STEADY`], `--peers` can add the baseline to any step.
 pub const BACKGROUND: &[Step] = &[
     Step::new("retention", Own(|turn| beside(turn, &[Kind::Retention]))).every(&[Ringlog]),
@@ -88,10 +144,13 @@ pub const STEADY: &[Step] = &[
     Step::new("one-record", Own(steady::costs::one_record)).every(&[Bare, Ringlog, Baseline]),
     Step::new("tls", Own(steady::costs::tls)).every(&[Ringlog]),
     Step::new("partitions", Own(steady::costs::partitions)).every(&[Ringlog]),
-    Step::new("eight-producers", Own(steady::eight_producers)).every(BUILDS),
+    Step::new("eight-producers", Own(|turn| steady::on_new_broker(turn, steady::eight_producers)))
+        .every(BUILDS),
     Step::new("large", Own(steady::large)).every(&[Disk, Bare, Ringlog]),
-    Step::new("fixed-rate", Own(steady::fixed_rate)).every(&[Bare, Ringlog, Kafka]),
-    Step::new("saturated", Own(steady::saturated)).every(&[Bare, Ringlog, Kafka]),
+    Step::new("fixed-rate", Own(|turn| steady::on_new_broker(turn, steady::fixed_rate)))
+        .every(&[Bare, Ringlog, Kafka]),
+    Step::new("saturated", Own(|turn| steady::on_new_broker(turn, steady::saturated)))
+        .every(&[Bare, Ringlog, Kafka]),
     Step::new("clients", Own(steady::clients::measure)).every(&[Ringlog, Kafka]),
 ];
 
@@ -140,7 +199,7 @@ pub const REPLICATED: &[Step] = &[
 pub const MOVES: &[Step] = &[
     Step::new("plan", Own(moves::plan::measure)).every(&[Ringlog]),
     Step::new("rebalance", Own(moves::rebalance::measure)).every(&[Ringlog]),
-    Step::new("idle-move", Shared(moves::idle::measure)).every(&[Ringlog, Kafka]),
+    Step::new("idle-move", Shared(moves::idle::measure)).at(Site::Cluster).every(&[Ringlog, Kafka]),
 ];
 
 /// The steps of `--directories`.
@@ -219,10 +278,10 @@ pub const TAILING: &[Step] = &[Step::new("java", Own(tailing::measure))];
 /// The steps of `--metered`.
 pub const METERED: &[Step] = &[
     Step::new("16k", Own(metered::batches_of_16_kib)).every(BROKERS),
-    Step::new("java", Own(metered::java)).every(BROKERS),
+    Step::new("java", Shared(metered::java)).at(Site::Drives(1)).every(BROKERS),
     Step::new("2k", Own(metered::batches_of_2_kib)).every(BROKERS),
     Step::new("125k", Own(metered::batches_of_125_kib)).every(BROKERS),
-    Step::new("replicated", Own(metered::cluster::saturated)).every(BROKERS),
+    Step::new("replicated", Shared(metered::cluster::saturated)).at(Site::Drives(3)).every(BROKERS),
     Step::new("at-0.32", Own(|turn| metered::at_share(turn, 0.32))).every(BROKERS),
     Step::new("at-0.6", Own(|turn| metered::at_share(turn, 0.6))).every(BROKERS),
     Step::new("1-shard", Own(|turn| metered::small_commits(turn, 1))).every(BUILDS),
@@ -231,8 +290,12 @@ pub const METERED: &[Step] = &[
     Step::new("quiet", Own(metered::quiet_topic)).every(BUILDS),
     Step::new("overload", Own(metered::overload)).every(BUILDS),
     Step::new("catch-up", Own(metered::cluster::catch_up)).every(BUILDS),
-    Step::new("backlog", Own(|turn| metered::backlog::beside_producers(turn, 100))).every(BROKERS),
-    Step::new("backlog-500", Own(|turn| metered::backlog::beside_producers(turn, 500))).every(BUILDS),
+    Step::new("backlog", Shared(|turn, server| metered::backlog::beside_producers(turn, server, 100)))
+        .at(Site::Drives(1))
+        .every(BROKERS),
+    Step::new("backlog-500", Shared(|turn, server| metered::backlog::beside_producers(turn, server, 500)))
+        .at(Site::Drives(1))
+        .every(BUILDS),
     Step::new("shared", Own(metered::backlog::shared)).every(BROKERS),
     Step::new("recent", Own(metered::backlog::recent)).every(BROKERS),
 ];

@@ -1,10 +1,12 @@
-//! A small ext4 of a test's own, mounted from a file, to be filled or to fail.
+//! A file system on a loop device, to be filled or to fail.
 //!
 //! Where this user may not mount, the test is skipped. In CI it fails, unless `RINGLOG_NO_MOUNT=1` is set.
 
 use crate::broker::{eventually, folder};
 use crate::runner::{skip, skip_unless_ci};
-use std::path::PathBuf;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -41,35 +43,39 @@ pub fn run(command: &str, args: &[&str]) -> Result<(), String> {
 }
 
 impl SmallDisk {
-    /// Makes and mounts one.
-    ///
-    /// # Errors
-    /// What the system says, as where this user may not.
-    pub fn new() -> Result<SmallDisk, String> {
-        SmallDisk::of(DISK_BYTES)
-    }
-
-    /// The same of another size.
-    ///
-    /// # Errors
-    /// As [`new`](Self::new).
-    pub fn of(bytes: u64) -> Result<SmallDisk, String> {
-        SmallDisk::create(bytes, false)
-    }
-
-    fn create(bytes: u64, is_in_memory: bool) -> Result<SmallDisk, String> {
+    /// A small ext4.
+    fn small(is_in_memory: bool) -> Result<SmallDisk, String> {
         let disk = SmallDisk { folder: folder(), is_in_memory };
         if is_in_memory {
             run("mount", &["-t", "tmpfs", "tmpfs", &disk.folder.path().display().to_string()])?;
         }
-        let image = disk.folder.path().join("image");
-        std::fs::create_dir(disk.mount_point()).map_err(|e| e.to_string())?;
-        let file = std::fs::File::create(&image).map_err(|e| e.to_string())?;
-        file.set_len(bytes).map_err(|e| e.to_string())?;
-        let (image, point) = (image.display().to_string(), disk.mount_point().display().to_string());
-        run("mkfs.ext4", &["-q", "-m", "0", &image])?;
-        run("mount", &["-o", "loop", &image, &point])?;
+        disk.format("mkfs.ext4 -q -m 0", |image| File::create(image)?.set_len(DISK_BYTES))
+    }
+
+    /// A disk for benchmarks, whose device bypasses the page cache. `create` writes its image, which is in `parent`.
+    ///
+    /// # Errors
+    /// If this user may not mount, or the command `mkfs` fails.
+    pub fn direct(
+        parent: &Path,
+        mkfs: &str,
+        create: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> Result<SmallDisk, String> {
+        let folder = parent.canonicalize().and_then(|parent| TempDir::with_prefix_in("drive-", parent));
+        let disk = SmallDisk { folder: folder.map_err(|e| e.to_string())?, is_in_memory: false };
+        let disk = disk.format(mkfs, create)?;
+        run("losetup", &["--direct-io=on", &disk.device().display().to_string()])?;
         Ok(disk)
+    }
+
+    fn format(self, mkfs: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> Result<SmallDisk, String> {
+        let image = self.folder.path().join("image");
+        std::fs::create_dir(self.mount_point()).and_then(|()| create(&image)).map_err(|e| e.to_string())?;
+        let (image, point) = (image.display().to_string(), self.mount_point().display().to_string());
+        let words: Vec<&str> = mkfs.split(' ').chain([image.as_str()]).collect();
+        run(words[0], &words[1..])?;
+        run("mount", &["-o", "loop", &image, &point])?;
+        Ok(self)
     }
 
     /// Where it is.
@@ -161,7 +167,7 @@ pub fn with_memory_disks(count: usize, test: impl FnOnce(&[SmallDisk])) {
 }
 
 fn with_disks(count: usize, is_in_memory: bool, test: impl FnOnce(&[SmallDisk])) {
-    match (0..count).map(|_| SmallDisk::create(DISK_BYTES, is_in_memory)).collect::<Result<Vec<_>, _>>() {
+    match (0..count).map(|_| SmallDisk::small(is_in_memory)).collect::<Result<Vec<_>, _>>() {
         Ok(disks) => test(&disks),
         Err(error) => {
             println!("{error}");

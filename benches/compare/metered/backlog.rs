@@ -1,10 +1,11 @@
 //! Consumers that are behind: beside producers on a drive with limits, and on recent records on the host's own disk.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use ringlog::clock::monotonic_ns;
 
-use super::{BATCHES_OF_16_KIB, PARTITIONS, Rig, durations};
+use super::{BATCHES_OF_16_KIB, PARTITIONS, durations, load_at, print_state, single, topic};
 use crate::generator::{Topic, number, without_errors};
 use crate::process::seconds_since;
 use crate::run::Turn;
@@ -18,24 +19,30 @@ const PRODUCER_SHARE: f64 = 0.36;
 const TRICKLE: &str = "produce --partitions 1 --connections 1 --batch-bytes 16KiB --rate 5MB/s";
 /// A load that is stopped runs at most this long.
 const LOAD_SECONDS_MAX: f64 = 600.0;
+const SHORT_FILL_SECONDS: f64 = 6.0;
 const READERS: usize = 4;
 const RECENT_PARTITIONS: i32 = 16;
 const RECENT_BYTES: f64 = 2e9;
 
-/// Saturates the drive for the time of a warm-up, and returns the topic's name.
-fn fill(turn: &Turn, rig: &Rig, partitions: i32) -> Outcome<String> {
-    let topic = rig.topic(partitions, &[])?;
+/// Saturates the drive for this long, and returns the topic's name.
+fn fill(server: &Server, partitions: i32, seconds: f64) -> Outcome<String> {
+    let topic = topic(server, partitions, &[])?;
     let shape = format!("--partitions {partitions} --connections 1 {BATCHES_OF_16_KIB} --in-flight 20");
-    topic.run(&format!("produce {shape} {}", timing(0.0, durations(turn).0)))?;
-    evict(rig)?;
+    topic.run(&format!("produce {shape} {}", timing(0.0, seconds)))?;
+    evict(server)?;
     Ok(topic.name)
 }
 
-fn evict(rig: &Rig) -> Outcome<()> {
-    let dir = rig.mounts[0].data_dir();
-    disk::settle(&dir)?;
-    disk::evict(&disk::segments(&dir));
+fn evict(server: &Server) -> Outcome<()> {
+    disk::settle(&server.log_dirs[0])?;
+    disk::evict(&disk::segments(&server.log_dirs[0]));
     Ok(())
+}
+
+/// The seconds for which a backlog is written. Kafka's warm-up is part of that, unless an earlier step has used its JVM.
+fn fill_seconds(turn: &Turn) -> f64 {
+    let setup = turn.setup;
+    if setup.args.readme { setup.scale.timed(SHORT_FILL_SECONDS) } else { durations(setup, turn.peer).0 }
 }
 
 /// Reads a topic with several consumers at once. Returns the size of the topic, and the MB/s of all together.
@@ -56,40 +63,40 @@ fn read_bytes(dir: &Path) -> Outcome<f64> {
 }
 
 /// One consumer reads the backlog of a topic, while producers write to 100 of its partitions. Only bytes from the drive count.
-pub fn beside_producers(turn: &mut Turn, partitions: i32) -> Outcome<()> {
-    let mut rig = Rig::single(turn)?;
+pub fn beside_producers(turn: &mut Turn, server: &mut Server, partitions: i32) -> Outcome<()> {
     if !turn.peer.is_kafka() {
-        rig.restart(&["--set", "ringlog.cache.backlog.bytes=0"])?;
+        server.restart_with(&["--set", "ringlog.cache.backlog.bytes=0"], &BTreeMap::new())?;
     }
-    let (topic, dir) =
-        (Topic::existing(&rig.server, &fill(turn, &rig, partitions)?), rig.mounts[0].data_dir());
-    let load = rig.load_at(PRODUCER_SHARE);
-    let producers = Recording::start(&topic, &load, durations(turn).0 / 2.0, LOAD_SECONDS_MAX)?;
-    let (before, began_ns) = (read_bytes(&dir)?, monotonic_ns());
-    consume(&topic, 1)?;
-    turn.record_own("backlog_mb_per_s", (read_bytes(&dir)? - before) / 1e6 / seconds_since(began_ns));
-    let intervals = producers.stop()?;
-    turn.record_own("p99_ms", timeline::quantile_ms(&timeline::merge(&intervals)?, 0.99));
-    if turn.setup.args.headline.verbose {
-        timeline::print_p99(turn.step, &intervals, |_| true);
-        rig.print_state(turn)?;
-    }
-    Ok(())
+    let (server, fill_s) = (&*server, fill_seconds(turn));
+    let (dir, load) = (&server.log_dirs[0], load_at(turn.setup.args.drive.limits(), PRODUCER_SHARE));
+    turn.repeat(&server.pids, |turn| {
+        let topic = Topic::existing(server, &fill(server, partitions, fill_s)?);
+        let producers = Recording::start(&topic, &load, fill_s / 2.0, LOAD_SECONDS_MAX)?;
+        let (before, began_ns) = (read_bytes(dir)?, monotonic_ns());
+        consume(&topic, 1)?;
+        turn.record_own("backlog_mb_per_s", (read_bytes(dir)? - before) / 1e6 / seconds_since(began_ns));
+        let intervals = producers.stop()?;
+        turn.record_own("p99_ms", timeline::quantile_ms(&timeline::merge(&intervals)?, 0.99));
+        if turn.setup.args.headline.verbose {
+            timeline::print_p99(turn.step, &intervals, |_| true);
+        }
+        print_state(turn, server)
+    })
 }
 
 /// Several consumers read one uncached backlog beside a small producer.
 pub fn shared(turn: &mut Turn) -> Outcome<()> {
-    let mut rig = Rig::single(turn)?;
-    let name = fill(turn, &rig, PARTITIONS)?;
+    let mut server = single(turn)?;
+    let name = fill(&server, PARTITIONS, fill_seconds(turn))?;
     if !turn.peer.is_kafka() {
-        rig.restart(&[])?;
-        evict(&rig)?;
+        server.restart_killed()?;
+        evict(&server)?;
     }
-    let (other, dir) = (rig.topic(1, &[])?, rig.mounts[0].data_dir());
+    let (other, dir) = (topic(&server, 1, &[])?, &server.log_dirs[0]);
     let producer = Recording::start(&other, TRICKLE, 0.5, LOAD_SECONDS_MAX)?;
-    let before = read_bytes(&dir)?;
-    let (bytes, mb_per_s) = consume(&Topic::existing(&rig.server, &name), READERS)?;
-    turn.record_own("device_bytes_per_byte", (read_bytes(&dir)? - before) / bytes);
+    let before = read_bytes(dir)?;
+    let (bytes, mb_per_s) = consume(&Topic::existing(&server, &name), READERS)?;
+    turn.record_own("device_bytes_per_byte", (read_bytes(dir)? - before) / bytes);
     turn.record_own("all_readers_mb_per_s", mb_per_s);
     producer.stop().map(drop)
 }

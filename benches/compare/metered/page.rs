@@ -1,4 +1,4 @@
-//! The table of `--metered`.
+//! The table of `--metered` and `--failover`.
 
 use std::collections::BTreeSet;
 

@@ -29,7 +29,7 @@ use super::server::Server;
 
 /// A connection to the first broker.
 pub fn connect(server: &Server) -> Client {
-    Client::connect(server.bootstrap.split(',').next().expect("there is a broker"))
+    server.client(1)
 }
 
 /// A topic's partitions, with their leaders and replicas.

@@ -56,7 +56,7 @@ pub fn librdkafka_producer(turn: &mut Turn, topic: &Topic, settings: &[&str]) ->
 }
 
 /// A client that never ends. It is measured by the records that the brokers commit.
-struct Producer<'a> {
+pub struct Producer<'a> {
     topic: &'a Topic<'a>,
     partitions: i32,
     client: Load,
@@ -65,7 +65,7 @@ struct Producer<'a> {
 
 impl<'a> Producer<'a> {
     /// Returns once it has produced for `settle_s`.
-    fn start(
+    pub fn start(
         topic: &'a Topic,
         partitions: i32,
         mut command: Command,
@@ -94,7 +94,7 @@ impl<'a> Producer<'a> {
     }
 
     /// Returns the MB/s of the next seconds, and the brokers' CPU seconds per GB.
-    fn measure(mut self, seconds: f64) -> Outcome<(f64, f64)> {
+    pub fn measure(&mut self, seconds: f64) -> Outcome<(f64, f64)> {
         self.progress()?;
         let pids = &self.topic.server.pids;
         let (began_ns, cpu_before) = (monotonic_ns(), cpu_seconds(pids)?);
@@ -108,20 +108,9 @@ fn committed(topic: &Topic, partitions: i32) -> Option<i64> {
     offsets(topic, partitions, LATEST).map(|ends| ends.iter().sum())
 }
 
-/// The rate of a client that never ends.
-pub fn committed_mb_per_s(
-    topic: &Topic,
-    partitions: i32,
-    client: Command,
-    settle_s: f64,
-    seconds: f64,
-) -> Outcome<f64> {
-    Ok(Producer::start(topic, partitions, client, settle_s)?.measure(seconds)?.0)
-}
-
 fn run(turn: &mut Turn, topic: &Topic, name: &str, command: Command, settle_s: f64) -> Outcome<()> {
     let scale = &turn.setup.scale;
-    let producer = Producer::start(topic, scale.client_partitions, command, settle_s)?;
+    let mut producer = Producer::start(topic, scale.client_partitions, command, settle_s)?;
     let counters = Counters::read(turn, topic.server);
     let (mb_per_s, cpu_s_per_gb) = producer.measure(scale.timed(MEASURED_SECONDS / 2.0))?;
     turn.record_own(&format!("{name}_cpu_s_per_gb"), cpu_s_per_gb);

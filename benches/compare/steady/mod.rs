@@ -32,6 +32,8 @@ use crate::{Outcome, disk, kafka};
 /// From retention's first deletion to the measurement, and the length of that.
 const SETTLE_SECONDS: f64 = 30.0;
 const MEASURED_SECONDS: f64 = 30.0;
+/// The unmeasured start of each later round on the same topic.
+const NEXT_ROUND_SECONDS: f64 = 0.5;
 const DISK_SECONDS: f64 = 5.0;
 /// At the fixed rate, records stay for longer than the kernel's 30 s before writeback, so that Kafka has to write them.
 const RETAINED_BYTES: f64 = 6e9;
@@ -39,17 +41,27 @@ const RETAINED_SEGMENTS: u64 = 5;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-pub fn saturated(turn: &mut Turn) -> Outcome<()> {
-    measure(turn, "--batch-bytes 64KiB --connections 4 --in-flight 5", 4, 1.0)
+const SATURATING: &str = "--batch-bytes 64KiB --connections 4 --in-flight 5";
+
+/// Runs a step on a new broker, once the machine is quiet.
+pub fn on_new_broker(turn: &mut Turn, run: fn(&mut Turn, &mut Server) -> Outcome<()>) -> Outcome<()> {
+    let _probe = quiet(turn)?;
+    let mut server = Server::start(turn.setup, turn.peer, Layout::Observed)?;
+    run(turn, &mut server)
 }
 
-pub fn fixed_rate(turn: &mut Turn) -> Outcome<()> {
-    measure(turn, &format!("--batch-bytes 64KiB --rate {}", turn.setup.scale.steady_rate), 4, 1.0)
+pub fn saturated(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    measure(turn, server, SATURATING, 4, 1.0)
+}
+
+pub fn fixed_rate(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    measure(turn, server, &format!("--batch-bytes 64KiB --rate {}", turn.setup.scale.steady_rate), 4, 1.0)
 }
 
 pub fn large(turn: &mut Turn) -> Outcome<()> {
     if turn.peer != Peer::Disk {
-        return measure(turn, "--batch-bytes 900KiB --connections 4 --in-flight 5", 4, 1.0);
+        const SHAPE: &str = "--batch-bytes 900KiB --connections 4 --in-flight 5";
+        return on_new_broker(turn, |turn, server| measure(turn, server, SHAPE, 4, 1.0));
     }
     let (setup, _probe) = (turn.setup, quiet(turn)?);
     let seconds = if setup.scale.is_full { setup.scale.timed(DISK_SECONDS) } else { 0.0 };
@@ -57,24 +69,29 @@ pub fn large(turn: &mut Turn) -> Outcome<()> {
     Ok(())
 }
 
-pub fn eight_producers(turn: &mut Turn) -> Outcome<()> {
-    measure(turn, "--batch-bytes 250KiB --connections 8 --in-flight 1", 8, 1.0 / 3.0)
+pub fn eight_producers(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    measure(turn, server, "--batch-bytes 250KiB --connections 8 --in-flight 1", 8, 1.0 / 3.0)
 }
 
 /// `factor` scales the durations and the retained bytes.
-fn measure(turn: &mut Turn, shape: &str, partitions: i32, factor: f64) -> Outcome<()> {
-    let (scale, _probe) = (&turn.setup.scale, quiet(turn)?);
-    let server = Server::start(turn.setup, turn.peer, Layout::Observed)?;
-    let topic = Topic::new(&server, "steady");
-    let (settle_s, seconds) = if turn.peer == Peer::Bare {
-        (scale.timed(1.0), MEASURED_SECONDS / 3.0)
+fn measure(turn: &mut Turn, server: &Server, shape: &str, partitions: i32, factor: f64) -> Outcome<()> {
+    let (setup, topic) = (turn.setup, Topic::new(server, "steady"));
+    let (mut settle_s, seconds) = if turn.peer == Peer::Bare {
+        (setup.scale.timed(1.0), MEASURED_SECONDS / 3.0)
     } else {
-        fill(turn, &topic, shape, partitions, RETAINED_BYTES * factor, RETAINED_SEGMENTS)?;
+        let filling = if setup.args.readme { SATURATING } else { shape };
+        fill(turn, &topic, filling, partitions, RETAINED_BYTES * factor, RETAINED_SEGMENTS)?;
         (settle_seconds(turn, factor), MEASURED_SECONDS * factor)
     };
     let options = format!("produce {shape} --partitions {partitions}");
-    let load = Recording::start(&topic, &options, settle_s, scale.timed(seconds))?;
-    let counters = Counters::read(turn, &server);
+    turn.repeat(&server.pids, |turn| {
+        let warm_up_s = std::mem::replace(&mut settle_s, setup.scale.timed(NEXT_ROUND_SECONDS));
+        record(turn, server, Recording::start(&topic, &options, warm_up_s, setup.round_seconds(seconds))?)
+    })
+}
+
+fn record(turn: &mut Turn, server: &Server, load: Recording) -> Outcome<()> {
+    let counters = Counters::read(turn, server);
     let (report, intervals) = load.finish()?;
     for metric in ["mb_per_s", "broker_cpu_s_per_gb", "p50_us", "p99_us", "p999_us"] {
         turn.record_own(metric, number(&report, metric)?);
@@ -86,11 +103,15 @@ fn measure(turn: &mut Turn, shape: &str, partitions: i32, factor: f64) -> Outcom
         println!("  MB/s per second: {}", rates.join(" "));
     }
     turn.record_series(seconds);
-    counters.map_or(Ok(()), |counters| counters.print_change(&server))
+    counters.map_or(Ok(()), |counters| counters.print_change(server))
 }
 
 /// The unmeasured load after retention has begun. Kafka's is longer, so that it removes files and its JVM is warm.
 fn settle_seconds(turn: &Turn, factor: f64) -> f64 {
+    // There Kafka is warm already, and removes files at once.
+    if turn.setup.args.readme {
+        return turn.setup.scale.timed(SETTLE_SECONDS / 2.0);
+    }
     let delay = if turn.peer.is_kafka() { kafka::DELETE_DELAY_SECONDS } else { 0.0 };
     delay + turn.setup.scale.timed(SETTLE_SECONDS * factor)
 }

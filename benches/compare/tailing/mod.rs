@@ -12,10 +12,10 @@ pub mod page;
 use std::path::PathBuf;
 
 use clap::{ValueEnum, value_parser};
+use ringlog_tests::small_disk::SmallDisk;
 use tempfile::TempDir;
 
 use self::counts::Counter;
-use crate::directories::drive::Drive;
 use crate::generator::Topic;
 use crate::jvm::{Figures, Jvm};
 use crate::peers::Peer;
@@ -23,7 +23,7 @@ use crate::process::cpu_seconds;
 use crate::results::shown;
 use crate::run::{Setup, Turn};
 use crate::server::Server;
-use crate::{Args, Outcome};
+use crate::{Args, Outcome, disk, readme};
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/compare/tailing/Tail.java");
 const TOPIC: &str = "tailing";
@@ -44,7 +44,7 @@ pub struct TailingArgs {
     keys: Vec<Keys>,
     /// Records per second; 300 with --lockstep, which cannot send many more
     #[arg(long, value_name = "N", default_value_t = 5000, value_parser = value_parser!(u32).range(1..))]
-    #[arg(default_value_if("lockstep", "true", "300"))]
+    #[arg(default_value_if("lockstep", "true", "300"), default_value_if("readme", "true", "500"))]
     rate: u32,
     /// Send a record only when the last one is delivered, and count what it costs; needs root and perf
     #[arg(long)]
@@ -53,11 +53,8 @@ pub struct TailingArgs {
     #[arg(long, value_name = "N", default_value_t = 2)]
     warmup: u64,
     /// Seconds of load on each new Ringlog cluster, in which its caches and WAL grow
-    #[arg(long, value_name = "N", default_value_t = 60)]
+    #[arg(long, value_name = "N", default_value_t = 60, default_value_if("readme", "true", "25"))]
     first_warmup: u64,
-    /// Seconds of load on each new Kafka cluster, in which its JVMs compile
-    #[arg(long, value_name = "N", default_value_t = 900)]
-    jvm_warm_up: u64,
     /// Shards of each Ringlog broker [default: a quarter of the cores]
     #[arg(long, value_name = "N")]
     pub shards: Option<usize>,
@@ -122,21 +119,26 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
         let mut clients = Jvm::start(&[SOURCE])?;
         for subject in &subjects {
             let cluster = Cluster::start(setup, subject, partitions)?;
-            let warmup_s = if subject.peer.is_kafka() { options.jvm_warm_up } else { options.first_warmup };
-            // With keys, every partition gets records.
-            cluster.run(setup, &mut clients, Keys::Random, warmup_s, 0)?;
+            warm_up(setup, &cluster.server, &mut clients)?;
             clusters.push((subject, cluster));
         }
         for round in 1..=setup.args.rounds {
             for &keys in &options.keys {
                 for (subject, cluster) in &clusters {
-                    let mut figures =
-                        cluster.run(setup, &mut clients, keys, options.warmup, setup.scale.load_ms())?;
+                    let mut figures = run(
+                        setup,
+                        &cluster.server,
+                        &mut clients,
+                        keys,
+                        options.warmup,
+                        setup.scale.load_ms(),
+                    )?;
                     let is_counted = options.lockstep && !subject.peer.is_kafka();
                     // In runs of their own, because counting costs time.
                     for counts_calls in [false, true].into_iter().filter(|_| is_counted) {
                         let counter = Counter::start(&cluster.server.pids, counts_calls)?;
-                        let counted = cluster.run(setup, &mut clients, keys, 0, setup.scale.load_ms())?;
+                        let counted =
+                            run(setup, &cluster.server, &mut clients, keys, 0, setup.scale.load_ms())?;
                         figures.extend(counter.finish(counted["records"])?);
                     }
                     let row = subject.row(partitions, keys);
@@ -152,52 +154,74 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     Ok(())
 }
 
+/// The load of `--readme`: random keys on the first of `--partitions`.
+pub fn one_load(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    let (setup, mut clients) = (turn.setup, Jvm::start(&[SOURCE])?);
+    create_topic(server, setup.args.tail.partitions[0])?;
+    warm_up(setup, server, &mut clients)?;
+    let measured_ms = (setup.scale.timed(readme::ROUND_SECONDS) * 1e3) as u64;
+    turn.repeat(&server.pids, |turn| {
+        let figures = run(setup, server, &mut clients, Keys::Random, 1, measured_ms)?;
+        figures.iter().for_each(|(metric, value)| turn.record_own(metric, *value));
+        Ok(())
+    })
+}
+
 /// The fields are dropped in this order: the brokers end before their drives are removed.
 struct Cluster {
     server: Server,
     _directories: Vec<TempDir>,
-    _devices: Vec<Drive>,
+    _devices: Vec<SmallDisk>,
 }
 
 impl Cluster {
     fn start(setup: &Setup, subject: &Subject, partitions: i32) -> Outcome<Cluster> {
         let options = &setup.args.tail;
         let count = if options.loop_devices { BROKERS } else { 0 };
-        let devices = (0..count).map(|_| Drive::create(setup.data_dir())).collect::<Outcome<Vec<_>>>()?;
-        let parents = devices.iter().map(Drive::path).chain(options.drives.iter().cloned());
+        let devices = (0..count).map(|_| disk::drive(setup.data_dir())).collect::<Outcome<Vec<_>>>()?;
+        let parents = devices.iter().map(SmallDisk::mount_point).chain(options.drives.iter().cloned());
         let directories =
             parents.map(|parent| TempDir::with_prefix_in("data-", parent)).collect::<Result<Vec<_>, _>>()?;
         let mut setup = setup.clone();
         setup.args.broker.clone_from(&subject.binary);
         let paths = directories.iter().map(|directory| directory.path().to_owned()).collect();
         let server = Server::start_three_on(&setup, subject.peer, paths)?;
-        Topic::existing(&server, TOPIC).create(partitions, &["min.insync.replicas=2"])?;
+        create_topic(&server, partitions)?;
         Ok(Cluster { server, _directories: directories, _devices: devices })
     }
+}
 
-    fn run(
-        &self,
-        setup: &Setup,
-        clients: &mut Jvm,
-        keys: Keys,
-        warmup_s: u64,
-        measured_ms: u64,
-    ) -> Outcome<Figures> {
-        if setup.is_interrupted() {
-            return Err("interrupted".into());
-        }
-        let Server { bootstrap, pids, .. } = &self.server;
-        let (has_keys, TailingArgs { rate, lockstep, .. }) = (keys == Keys::Random, &setup.args.tail);
-        let warmup_ms = if setup.scale.is_full { warmup_s * 1000 } else { 0 };
-        clients
-            .send(&format!("{bootstrap} {TOPIC} {has_keys} {lockstep} {rate} {warmup_ms} {measured_ms}"))?;
-        clients.await_line("measuring")?;
-        let before = cpu_seconds(pids)?;
-        let mut figures = clients.await_figures()?;
-        figures.insert(CPU.to_owned(), (cpu_seconds(pids)? - before) * 1e6 / figures["records"]);
-        figures.insert("p99_over_p50".to_owned(), figures["p99_us"] / figures["p50_us"]);
-        // Kafka's writeback must not delay Ringlog's fsyncs in the next load.
-        self.server.settle()?;
-        Ok(figures)
+fn create_topic(server: &Server, partitions: i32) -> Outcome<()> {
+    Topic::existing(server, TOPIC).create(partitions, &["min.insync.replicas=2"])
+}
+
+fn warm_up(setup: &Setup, server: &Server, clients: &mut Jvm) -> Outcome<()> {
+    let seconds = if server.peer.is_kafka() { setup.args.jvm_warm_up } else { setup.args.tail.first_warmup };
+    // With keys, every partition gets records.
+    run(setup, server, clients, Keys::Random, seconds, 0).map(drop)
+}
+
+fn run(
+    setup: &Setup,
+    server: &Server,
+    clients: &mut Jvm,
+    keys: Keys,
+    warmup_s: u64,
+    measured_ms: u64,
+) -> Outcome<Figures> {
+    if setup.is_interrupted() {
+        return Err("interrupted".into());
     }
+    let Server { bootstrap, pids, .. } = server;
+    let (has_keys, TailingArgs { rate, lockstep, .. }) = (keys == Keys::Random, &setup.args.tail);
+    let warmup_ms = if setup.scale.is_full { warmup_s * 1000 } else { 0 };
+    clients.send(&format!("{bootstrap} {TOPIC} {has_keys} {lockstep} {rate} {warmup_ms} {measured_ms}"))?;
+    clients.await_line("measuring")?;
+    let before = cpu_seconds(pids)?;
+    let mut figures = clients.await_figures()?;
+    figures.insert(CPU.to_owned(), (cpu_seconds(pids)? - before) * 1e6 / figures["records"]);
+    figures.insert("p99_over_p50".to_owned(), figures["p99_us"] / figures["p50_us"]);
+    // Kafka's writeback must not delay Ringlog's fsyncs in the next load.
+    server.settle()?;
+    Ok(figures)
 }

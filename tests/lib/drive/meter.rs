@@ -35,6 +35,11 @@ impl Meter {
         Meter { limits, used_ns: [0; 2] }
     }
 
+    /// Delays every request that arrives before `until_ns` until then.
+    pub fn stall(&mut self, until_ns: u64) {
+        self.used_ns = self.used_ns.map(|used_ns| used_ns.max(until_ns));
+    }
+
     /// Returns when a request that arrives now is done.
     pub fn charge(&mut self, now_ns: u64, bytes: u64) -> u64 {
         let Limits { bytes_per_s, operations_per_s, latency_ns } = self.limits;

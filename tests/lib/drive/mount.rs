@@ -158,6 +158,12 @@ impl Mount {
         *self.meter.lock().unwrap_or_else(PoisonError::into_inner) = limits.map(Meter::new);
     }
 
+    /// Makes a drive that has limits serve no new request for this long. It returns at once.
+    pub fn stall(&self, duration: Duration) {
+        let mut meter = self.meter.lock().unwrap_or_else(PoisonError::into_inner);
+        meter.as_mut().expect("the drive has limits").stall(monotonic_ns() + duration.as_nanos() as u64);
+    }
+
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("mount/data")
     }

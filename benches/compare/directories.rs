@@ -1,10 +1,4 @@
 //! The steps of `--directories`, and their tables.
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `drive` | loop devices |
-
-pub mod drive;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,9 +7,9 @@ use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDi
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use ringlog::clock::monotonic_ns;
 use ringlog_tests::client::Client;
-use ringlog_tests::requests;
+use ringlog_tests::small_disk::SmallDisk;
+use ringlog_tests::{loop_device, requests};
 
-use crate::Outcome;
 use crate::feature_page::{self, pair};
 use crate::generator::{Topic, number};
 use crate::moves::connect;
@@ -26,7 +20,7 @@ use crate::run::Turn;
 use crate::server::Server;
 use crate::throttle::Throttle;
 use crate::timeline::{Recording, merge, print_p99, quantile_ms, timing};
-use drive::Drive;
+use crate::{Outcome, disk};
 
 /// Four drives together must stay well below what the real disk under them can write.
 const DRIVE_BYTES_PER_S: u64 = 20_000_000;
@@ -37,9 +31,9 @@ const LOAD_SECONDS_MAX: f64 = 330.0;
 /// Two partitions move at a time while all grow. At the least rate, 1.5 times the producers', that takes about 220 s.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(300);
 
-fn start_on_drives(turn: &Turn, shards: usize, count: usize) -> Outcome<(Vec<Drive>, Server)> {
-    let drives = (0..count).map(|_| Drive::create(turn.setup.data_dir())).collect::<Outcome<Vec<_>>>()?;
-    let server = Server::start_on(turn.setup, shards, drives.iter().map(Drive::path).collect())?;
+fn start_on_drives(turn: &Turn, shards: usize, count: usize) -> Outcome<(Vec<SmallDisk>, Server)> {
+    let drives = (0..count).map(|_| disk::drive(turn.setup.data_dir())).collect::<Outcome<Vec<_>>>()?;
+    let server = Server::start_on(turn.setup, shards, drives.iter().map(SmallDisk::mount_point).collect())?;
     Ok((drives, server))
 }
 
@@ -119,17 +113,17 @@ pub fn failure(turn: &mut Turn) -> Outcome<()> {
             scale.brief(3.0),
             LOAD_SECONDS_MAX,
         )?;
-        if has_failure {
-            drives[3].fail()?;
-        }
+        let failing = has_failure.then(|| loop_device::fail(&drives[3].device())).transpose()?;
         let began_ns = monotonic_ns();
         poll_until("the broker has exited", Duration::from_millis(1), || {
-            Ok(!has_failure || server.has_exited()?)
+            Ok(!has_failure || server.has_exited())
         })?;
         server.kill()?;
         drop(load);
         server.launch()?;
-        Ok(seconds_since(began_ns) * 1e3)
+        let outage_ms = seconds_since(began_ns) * 1e3;
+        drop(failing);
+        Ok(outage_ms)
     };
     let (killed, failed) = (outage_ms(false)?, outage_ms(true)?);
     turn.record_pair(killed, failed);
