@@ -11,9 +11,11 @@ pub use ringlog_api as api;
 #[doc(hidden)]
 pub use ringlog_machine::files::version_file;
 pub use ringlog_machine::limits;
-pub use ringlog_server::{broker, clock, config, control, host, node, shard, telemetry};
+#[doc(inline)]
+pub use ringlog_platform::clock;
 #[doc(hidden)]
-pub use ringlog_server::{objects::parse_s3_text, tls::parse_jks};
+pub use ringlog_platform::{objects::parse_s3_text, tls::parse_jks};
+pub use ringlog_server::{broker, config, control, host, node, shard, telemetry};
 
 /// The command line.
 pub mod cli {
@@ -26,7 +28,7 @@ pub mod cli {
 
     /// Runs the command line of this process and returns its exit status: 0 done, 1 failed, 2 wrong usage.
     pub fn run() -> std::process::ExitCode {
-        ringlog_server::version::set(env!("BUILD_VERSION"));
+        ringlog_platform::version::set(env!("BUILD_VERSION"));
         ringlog_cli::run()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! This crate is never optimized. Commands that loop over records are in `ringlog-client`.
 
-// `eprintln!` panics where standard error cannot be written; `telemetry::stderr` does not.
+// `eprintln!` panics where standard error cannot be written; `ringlog_platform::stderr` does not.
 #![deny(clippy::print_stderr)]
 
 mod acl;
@@ -49,7 +49,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use ringlog_client::failure::Failure;
 use ringlog_client::{check, consume, dump, output, produce, search};
-use ringlog_server::telemetry::stderr;
+use ringlog_platform::stderr;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -62,7 +62,7 @@ Run `ringlog help COMMAND` for the options of a command.";
 
 /// A durable message broker that speaks the Apache Kafka protocol.
 #[derive(Parser, Debug)]
-#[command(name = "ringlog", version = ringlog_server::version::get(), propagate_version = true, after_help = EXAMPLES)]
+#[command(name = "ringlog", version = ringlog_platform::version::get(), propagate_version = true, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -186,7 +186,7 @@ pub fn run() -> ExitCode {
         Command::Tune(args) => tune::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
-        Command::Version => output::print_line(&format!("ringlog {}", ringlog_server::version::get())),
+        Command::Version => output::print_line(&format!("ringlog {}", ringlog_platform::version::get())),
     };
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,

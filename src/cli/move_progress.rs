@@ -6,7 +6,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, progress, warn};
 use ringlog_client::stop::Stop;
 use ringlog_machine::balance::Status;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

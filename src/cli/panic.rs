@@ -1,6 +1,6 @@
 //! What a bug looks like from outside: one line on standard error and exit status 1.
 
-use ringlog_server::telemetry::stderr;
+use ringlog_platform::stderr;
 use std::panic::PanicHookInfo;
 
 /// A violated invariant ends the process, whichever thread finds it: going on could break a promise.

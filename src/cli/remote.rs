@@ -16,7 +16,7 @@ use ringlog_client::client::{Client, TopicInfo, caps};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_escaped, print_json, print_line};
 use ringlog_client::transfer::{self, Endpoints};
-use ringlog_server::objects::Access;
+use ringlog_platform::objects::Access;
 use ringlog_transfer::backup::archives::{Check, Checked};
 use ringlog_transfer::backup::verify::PROBLEMS_MAX;
 

@@ -12,8 +12,8 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json, print_line};
 use ringlog_client::transfer::{self, Endpoints, TopicArgs};
 use ringlog_client::units::{self, Position};
-use ringlog_server::clock::wall_ms;
-use ringlog_server::objects::Access;
+use ringlog_platform::clock::wall_ms;
+use ringlog_platform::objects::Access;
 use ringlog_transfer::restore::{At, Limits, Options, Restore, Restored};
 
 /// Options of `ringlog restore`.

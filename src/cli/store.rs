@@ -9,7 +9,7 @@ use ringlog_api::describe_archive::StoreInfo;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::warn;
 use ringlog_machine::objects::StoreError;
-use ringlog_server::objects::{
+use ringlog_platform::objects::{
     Access, Addressing, BucketOptions, Checksum, Credentials, Location, Store, retrying,
 };
 

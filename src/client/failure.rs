@@ -5,8 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use ringlog_server::escape;
-use ringlog_server::host;
+use ringlog_platform::{escape, owner};
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.
 #[derive(Debug)]
@@ -35,7 +34,7 @@ impl Failure {
 
     /// A place in a data folder that cannot be read, with what to do where it is another user's.
     pub fn unreadable(path: &Path, error: &io::Error) -> Failure {
-        Failure::failed(format!("{} cannot be read: {}", path.display(), host::explained(path, error)))
+        Failure::failed(format!("{} cannot be read: {}", path.display(), owner::explained(path, error)))
     }
 
     /// What an error while writing to standard output means.

@@ -3,7 +3,7 @@
 //! This crate is optimized, and `ringlog-cli` is not. A generic function is compiled at its caller's level, so a loop over
 //! records needs an entry point that is not generic.
 
-// `eprintln!` panics where standard error cannot be written; `telemetry::stderr` does not.
+// `eprintln!` panics where standard error cannot be written; `ringlog_platform::stderr` does not.
 #![deny(clippy::print_stderr)]
 
 #[doc(hidden)]

@@ -9,8 +9,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
 
 use super::failure::Failure;
-use ringlog_server::escape;
-use ringlog_server::telemetry::stderr::say;
+use ringlog_platform::escape;
+use ringlog_platform::stderr::say;
 
 /// Prints one JSON document on one line.
 pub fn print_json(value: &Value) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use ringlog_machine::security::Secret;
-use ringlog_server::text;
+use ringlog_platform::text;
 
 /// The longest file with a secret.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -3,8 +3,8 @@
 
 use chrono::NaiveDate;
 
-use ringlog_server::units::split_unit;
-pub use ringlog_server::units::{bytes, duration_ms};
+use ringlog_platform::units::split_unit;
+pub use ringlog_platform::units::{bytes, duration_ms};
 
 /// A size that fits the signed 32-bit lengths of the protocol and is not zero.
 pub fn bytes_i32(text: &str) -> Result<i32, String> {

@@ -16,8 +16,8 @@ use crate::topic::{Reader, Writer};
 use crate::write::{Call, Write, backoff_ms};
 use ringlog_client::client::Client;
 use ringlog_machine::backoff::Backoff;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::logging;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::logging;
 
 const UNPOISONED: &str = "a panic ends the process";
 /// The pause between the attempts of the first load.
@@ -27,7 +27,7 @@ const PROBLEMS_MAX: usize = 100;
 
 /// Ringlog's version and commit.
 pub(crate) fn version() -> (&'static str, &'static str) {
-    let text = ringlog_server::version::get();
+    let text = ringlog_platform::version::get();
     text.trim_end_matches(')').split_once(" (").unwrap_or((text, "unknown"))
 }
 

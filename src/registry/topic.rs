@@ -18,8 +18,8 @@ use ringlog_client::client::records::Batches;
 use ringlog_client::client::{Client, TopicPartition, caps, check, check_led, topic_name, wire_text};
 use ringlog_client::settings::Resource;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::wall_ms;
-use ringlog_server::logging;
+use ringlog_platform::clock::wall_ms;
+use ringlog_platform::logging;
 use ringlog_storage::batch::BatchBuilder;
 
 pub const DEFAULT_TOPIC: &str = "_schemas";

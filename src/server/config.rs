@@ -12,7 +12,6 @@
 //! | `keys` | the keys that stand for flags of `ringlog start` |
 //! | `listeners` | Kafka's lists of listeners |
 //! | `settings` | validates entries against the table of settings |
-//! | `providers` | Kafka's config providers |
 //! | `templates` | placeholders and empty values that a template left behind |
 //! | `units` | sizes and durations with units |
 //! | `unknown` | unknown keys: ignored or refused |
@@ -29,8 +28,6 @@ pub mod keys;
 pub mod listeners;
 mod properties;
 #[doc(hidden)]
-pub mod providers;
-#[doc(hidden)]
 pub mod settings;
 #[doc(hidden)]
 pub mod source;
@@ -38,8 +35,7 @@ pub mod source;
 pub mod templates;
 mod toml_file;
 mod units;
-#[doc(hidden)]
-pub mod unknown;
+mod unknown;
 
 use std::fmt;
 use std::path::Path;
@@ -90,7 +86,8 @@ pub fn parse(text: &str, overrides: &[String]) -> Result<Settings, ConfigError> 
 #[doc(hidden)]
 pub fn check_properties(bytes: &[u8]) -> Result<Settings, Vec<String>> {
     let whole = Origin::File { path: "<text>".to_owned(), line: None };
-    let text = file::decode(bytes).map_err(|why| vec![whole.problem(why).to_string()])?;
+    let text =
+        ringlog_platform::properties::decode(bytes).map_err(|why| vec![whole.problem(why).to_string()])?;
     let (mut entries, mut problems) = (Entries::default(), Vec::new());
     entries.extend(properties::read("<text>", &text, &mut problems));
     let listeners::Listeners { bound, advertised } = listeners::take(&mut entries, &mut problems);

@@ -25,6 +25,7 @@ pub(crate) mod write_lock;
 use crate::logging;
 pub(crate) use drives::total_bytes;
 use file_system::Medium;
+pub use ringlog_platform::owner::{explained, explained_to_broker, user};
 use ringlog_storage::disk::is_full;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::ffi::CString;
@@ -138,12 +139,6 @@ fn check_rings(executors: u64) -> Result<(), String> {
         ));
     }
     check_io_uring()
-}
-
-/// The user as which this process runs.
-pub fn user() -> u32 {
-    // SAFETY: a system call without arguments that cannot fail.
-    unsafe { libc::geteuid() }
 }
 
 /// How much memory this process must be allowed to lock for so many executors.
@@ -371,34 +366,6 @@ fn refuse_root(dir: &Path, own: u32) -> Result<(), String> {
     }
 }
 
-/// The owner of a place in a data folder, where an error says that it is denied to this process as another user's.
-fn denied_by(place: &Path, error: &io::Error) -> Option<u32> {
-    // What may not even be looked at lies in a folder that may be: its owner is who gets further.
-    let owner = place.ancestors().find_map(|at| std::fs::metadata(at).ok())?.uid();
-    (error.kind() == io::ErrorKind::PermissionDenied && owner != user()).then_some(owner)
-}
-
-/// An error met at a place in a data folder, with what to do where that is another user's.
-pub fn explained(place: &Path, error: &io::Error) -> String {
-    match denied_by(place, error) {
-        Some(owner) => {
-            format!("{error}; it belongs to another user: put `sudo -u '#{owner}'` before the command")
-        }
-        None => error.to_string(),
-    }
-}
-
-/// The same for a broker that starts. It needs no root: a folder of root's, as on a disk that was just mounted, is given
-/// to the broker's user.
-pub fn explained_to_broker(place: &Path, error: &io::Error) -> String {
-    if denied_by(place, error) != Some(0) {
-        return explained(place, error);
-    }
-    let folder = if place.is_dir() { place } else { place.parent().unwrap_or(place) };
-    let (user, folder) = (user(), folder.display());
-    format!("{error}; it belongs to root: make this user the owner with `sudo chown -R {user} {folder}`")
-}
-
 /// Bytes of the file system that holds `dir`.
 pub fn file_system_bytes(dir: &Path) -> Option<u64> {
     let path = CString::new(dir.as_os_str().as_bytes()).ok()?;
@@ -480,29 +447,6 @@ mod tests {
         assert!(is_full(&refused), "{refused}");
         let _lock = lock(folder.path(), explained).unwrap();
         assert_eq!(owner_of_new(folder.path(), full()).unwrap(), user());
-    }
-
-    #[test]
-    fn who_is_denied_what_is_anothers_is_told_whose_it_is() {
-        let folder = tempfile::tempdir().unwrap();
-        let own = folder.path().join("not/there");
-        let denied = io::Error::from(io::ErrorKind::PermissionDenied);
-        assert_eq!(explained(&own, &denied), denied.to_string());
-        // Only root can give a folder away. To all others that of root is another's.
-        let owner = user() + 1;
-        let (place, owner) = match std::os::unix::fs::chown(folder.path(), Some(owner), None) {
-            Ok(()) => (own.as_path(), owner),
-            Err(_) => (Path::new("/not/there"), 0),
-        };
-        let told = explained(place, &denied);
-        assert!(told.ends_with(&format!("put `sudo -u '#{owner}'` before the command")), "{told}");
-        let to_broker = explained_to_broker(place, &denied);
-        match owner {
-            0 => assert!(to_broker.ends_with(&format!("`sudo chown -R {} /not`", user())), "{to_broker}"),
-            _ => assert_eq!(to_broker, told),
-        }
-        let missing = io::Error::from(io::ErrorKind::NotFound);
-        assert_eq!(explained(place, &missing), missing.to_string());
     }
 
     #[test]

@@ -25,10 +25,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
-use crate::address::unmapped;
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::tls::{FailureLog, HANDSHAKE_RECORD, HandshakeError, ServerTls};
+use ringlog_platform::address::unmapped;
 
 /// How long a TLS handshake may take from its first byte. It needs up to two round trips.
 const HANDSHAKE_MS_MAX: u64 = 2_000;

@@ -35,6 +35,7 @@ const RULES: &[Rule] = &[
             "ringlog",
             "ringlog_api",
             "ringlog_net",
+            "ringlog_platform",
             "ringlog_server",
             "glommio",
             "futures_lite",
@@ -72,6 +73,7 @@ const RULES: &[Rule] = &[
         forbidden: &[
             "kafka_protocol",
             "ringlog_client::client",
+            "ringlog_platform",
             "ringlog_server",
             "std::sync::Mutex",
             "Uuid::new_v4",
@@ -81,7 +83,7 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["src/api"],
         but_not: &[],
-        forbidden: &["ringlog_server", "glommio", "tracing"],
+        forbidden: &["ringlog_platform", "ringlog_server", "glommio", "tracing"],
         why: "an API is check, plan and reply; the shell waits",
     },
     Rule {
@@ -92,7 +94,7 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folders: &["src"],
-        but_not: &["src/server/logging.rs", "src/server/control/start.rs"],
+        but_not: &["src/platform/logging.rs", "src/server/control/start.rs"],
         forbidden: &[
             "tracing::debug",
             "tracing::error",
@@ -101,7 +103,7 @@ const RULES: &[Rule] = &[
             "tracing::trace",
             "tracing::warn",
         ],
-        why: "logger names are released: use the macros of src/server/logging.rs",
+        why: "logger names are released: use the macros of src/platform/logging.rs",
     },
     Rule {
         folders: &["src/server/shard", "src/api"],
@@ -136,7 +138,7 @@ const RULES: &[Rule] = &[
         why: "the runtime and the transport know nothing about requests, partitions or metadata",
     },
     Rule {
-        folders: &["src/api", "src/server"],
+        folders: &["src/api", "src/platform", "src/server"],
         but_not: &[],
         forbidden: &["ringlog_transfer", "clap"],
         why: "they run in a command, not in a broker",
@@ -150,7 +152,7 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["tests/sim"],
         but_not: &[],
-        forbidden: &["glommio", "ringlog", "ringlog_server", "std::thread"],
+        forbidden: &["glommio", "ringlog", "ringlog_platform", "ringlog_server", "std::thread"],
         why: "the simulator runs machines and pure storage, repeatably",
     },
 ];
@@ -183,13 +185,14 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 ];
 
 /// The one file that reads clocks.
-const CLOCK: &str = "src/server/clock.rs";
+const CLOCK: &str = "src/platform/clock.rs";
 
 /// The source directory of each library, and its name.
 const CRATES: [(&str, &str); 12] = [
     ("src/api/", "ringlog_api"),
     ("src/cli/", "ringlog_cli"),
     ("src/client/", "ringlog_client"),
+    ("src/platform/", "ringlog_platform"),
     ("src/registry/", "ringlog_registry"),
     ("src/schema/", "ringlog_schema"),
     ("src/server/", "ringlog_server"),
@@ -299,7 +302,7 @@ fn one_file_reads_the_clock() {
             }
         }
     }
-    report("time is an argument; only src/server/clock.rs reads it", &found);
+    report("time is an argument; only src/platform/clock.rs reads it", &found);
 }
 
 #[test]

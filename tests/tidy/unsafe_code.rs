@@ -15,6 +15,8 @@ const MAY: &[(&str, &str)] = &[
     ("storage/src/disk/", "O_DIRECT needs aligned memory, mapping and preallocation need system calls"),
     ("storage/src/prefetch.rs", "the prefetch instruction has no safe form"),
     ("src/cli/bench/sweep/process.rs", "signals child processes, also when their parent dies"),
+    ("src/platform/kerberos/gssapi.rs", "loads and calls the system's GSSAPI library"),
+    ("src/platform/owner.rs", "std does not return the process's user id"),
     ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
     ("src/server/host/name.rs", "std's getaddrinfo does not return the canonical name"),
     (
@@ -34,7 +36,6 @@ const MAY: &[(&str, &str)] = &[
     ("src/server/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
     ("src/server/transport/tcp_info.rs", "reads a socket option whose size depends on the kernel"),
     ("src/server/transport/timestamp.rs", "receives a timestamp with recvmsg"),
-    ("src/server/security/kerberos/gssapi.rs", "loads and calls the system's GSSAPI library"),
     ("src/server/runtime/fd.rs", "registers a descriptor with tokio"),
     ("src/server/runtime/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),
 ];

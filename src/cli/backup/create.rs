@@ -11,7 +11,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_json, print_line, warn};
 use ringlog_client::transfer::{self, Endpoints, TopicArgs};
 use ringlog_client::{ConnectArgs, units};
-use ringlog_server::objects::Access;
+use ringlog_platform::objects::Access;
 
 /// The most partitions that a warning names.
 const NAMED_MAX: usize = 10;

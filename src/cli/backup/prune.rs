@@ -10,8 +10,8 @@ use crate::store::StoreArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{confirm, counted, print_json, print_line, warn};
 use ringlog_client::transfer::{self, Endpoints};
-use ringlog_server::objects::Access;
-use ringlog_server::units;
+use ringlog_platform::objects::Access;
+use ringlog_platform::units;
 
 #[derive(Args, Debug)]
 pub(super) struct PruneArgs {

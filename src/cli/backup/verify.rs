@@ -9,7 +9,7 @@ use crate::store::StoreArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_escaped, print_json, print_line};
 use ringlog_client::transfer::{self, Endpoints};
-use ringlog_server::objects::Access;
+use ringlog_platform::objects::Access;
 
 #[derive(Args, Debug)]
 pub(super) struct VerifyArgs {

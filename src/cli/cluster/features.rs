@@ -13,7 +13,7 @@ use ringlog_client::client::error::Result;
 use ringlog_client::client::{Client, caps, check};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json};
-use ringlog_server::telemetry::stderr::say;
+use ringlog_platform::stderr::say;
 
 /// Kafka's numbers of what may happen to a level.
 const UPGRADE: i8 = 1;

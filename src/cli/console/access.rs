@@ -20,8 +20,8 @@ use ringlog_client::client::token::TokenSource;
 use ringlog_client::failure::Failure;
 use ringlog_client::secret;
 use ringlog_machine::config::security::Mechanism;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::logging;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::logging;
 
 const SESSION_MS_MAX: u64 = 8 * 60 * 60 * 1_000;
 

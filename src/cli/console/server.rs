@@ -23,8 +23,8 @@ use super::session::Session;
 use crate::serving::bodies::{Bodies, LARGE_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::serving::headers::header;
 use ringlog_machine::config::security::is_sensitive;
+use ringlog_platform::logging;
 use ringlog_server::http::{Config, Context, Server, acquire};
-use ringlog_server::logging;
 use ringlog_server::tls::ServerTls;
 
 /// The path, media type and content of each file in `web/`.
@@ -96,7 +96,7 @@ impl Console {
                 "read_only": self.is_read_only,
                 "schema_registry": session.decoder.is_some(),
                 "schema_changes": session.registry.as_ref().is_some_and(|access| access.allows_changes()),
-                "version": ringlog_server::version::get(),
+                "version": ringlog_platform::version::get(),
             })),
             "logout" => {
                 self.access.log_out(session, address);

@@ -26,7 +26,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_escaped, print_json, warn};
 use ringlog_client::stop::Stop;
-use ringlog_server::clock::{monotonic_ms, wall_ms};
+use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use ringlog_server::telemetry::get::get_with;
 
 const EXAMPLES: &str = "\
@@ -100,7 +100,7 @@ pub(super) fn run(
 
     failures.iter().for_each(|(name, error)| warn(format_args!("{name}: {error}")));
     let manifest = json!({
-        "version": ringlog_server::version::get(),
+        "version": ringlog_platform::version::get(),
         "created_ms": created_ms,
         "files": files.iter().map(|(name, _)| name.as_str()).collect::<Value>(),
         "failures": failures.iter().map(|(name, error)| json!({ "file": name, "error": error })).collect::<Value>(),

@@ -22,7 +22,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{confirm, counted, print_escaped, print_json, progress, warn};
 use ringlog_client::stop::Stop;
 use ringlog_client::{ConnectArgs, settings};
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// More errors than this are only counted.
 const SHOWN_ERRORS_MAX: usize = 50;

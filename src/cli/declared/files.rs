@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::read::Reader;
 use super::yaml::Remark;
-use ringlog_server::text;
+use ringlog_platform::text;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// It also ends a loop of symbolic links.

@@ -12,7 +12,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json};
 use ringlog_client::partition;
 use ringlog_client::units::Position;
-use ringlog_server::telemetry::stderr::say;
+use ringlog_platform::stderr::say;
 
 /// The offsets of a group before and after a reset.
 pub struct Plan {

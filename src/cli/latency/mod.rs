@@ -21,7 +21,7 @@ use ringlog_client::hdr;
 use ringlog_client::security::HttpSecurityArgs;
 use ringlog_client::stop::Stop;
 use ringlog_client::units;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_server::telemetry::get::get_with;
 use ringlog_server::telemetry::io::LatencyReport;
 

@@ -8,7 +8,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_escaped, print_json, print_line};
 use ringlog_machine::io::Class;
 use ringlog_machine::latency::Stage;
-use ringlog_server::escape;
+use ringlog_platform::escape;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
 use ringlog_server::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
 

@@ -16,12 +16,12 @@ use super::Options;
 use super::users::{User, Users};
 use crate::serving::bodies::Bodies;
 use crate::serving::headers::{client_address, header, is_loopback};
+use ringlog_platform::logging;
 use ringlog_registry::acl::{Anonymous, Caller};
 use ringlog_registry::api;
 use ringlog_registry::error::{Code, Result};
 use ringlog_registry::store::Store;
 use ringlog_server::http::{Config, Context, Server, acquire};
-use ringlog_server::logging;
 use ringlog_server::tls::ServerTls;
 
 const CONFIG: Config = Config {

@@ -16,10 +16,10 @@ use ringlog_client::client::Client;
 use ringlog_client::client::profile::Login;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::acl::Operation;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::logging;
 use ringlog_registry::acl::{self, Caller, Operations};
 use ringlog_registry::error::{Code, Error, Result};
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::logging;
 
 /// How long the result of a login counts. One client that repeats a wrong password stays below the limit of its address.
 const LOGIN_MS: u64 = 10_000;

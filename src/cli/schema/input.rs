@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::Value;
 
-use ringlog_server::text;
+use ringlog_platform::text;
 
 /// Stops a wrong path early. The registry applies its own limit.
 const FILE_BYTES_MAX: u64 = 8 << 20;

@@ -15,7 +15,7 @@ use ringlog_client::security::ClientSettings;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// The longest user name, which also bounds the log message of a failed login.
 const USER_BYTES_MAX: usize = 1_024;

@@ -31,7 +31,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{print_json, print_line};
 use ringlog_client::stop;
 use ringlog_machine::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
-use ringlog_server::address;
+use ringlog_platform::address;
 use ringlog_server::tls::{Reloader, ServerTls};
 
 /// How often the certificate is checked for a change.

@@ -11,10 +11,10 @@ use crate::start_args::LogFormat;
 use crate::{console, registry};
 use ringlog_client::client::bracketed;
 use ringlog_machine::config::security::{ListenerConfig, Mechanism, Protocol};
-use ringlog_server::address::listen;
+use ringlog_platform::address::listen;
+use ringlog_platform::logging;
+use ringlog_platform::tls::trust_anchor_pem;
 use ringlog_server::broker::Broker;
-use ringlog_server::logging;
-use ringlog_server::tls::trust_anchor_pem;
 
 /// An address, `on` or `off`.
 fn address(text: &str, default: &str) -> Result<Option<SocketAddr>, String> {

@@ -1,8 +1,8 @@
 //! What the broker logs about a valid configuration. The log starts only once the configuration is known.
 
+use ringlog_platform::logging;
 use ringlog_server::config::environment::Unread;
 use ringlog_server::config::kafka_image::Warning;
-use ringlog_server::logging;
 
 /// One log message.
 #[derive(Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use ringlog_machine::backoff::Backoff;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::logging;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::logging;
 use ringlog_server::telemetry::children::ChildMetrics;
 
 const FIRST_WAIT_MS: u64 = 1_000;

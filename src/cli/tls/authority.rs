@@ -8,7 +8,7 @@ use rcgen::{
 };
 use ringlog_client::failure::Failure;
 use ringlog_client::output::warn;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_server::tls::node_uri;
 use std::time::Duration;
 use uuid::Uuid;

@@ -5,7 +5,7 @@ use ringlog_client::client::{Client, PartitionInfo, TopicInfo, caps};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_escaped};
 use ringlog_machine::replica::CompactionStatus;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

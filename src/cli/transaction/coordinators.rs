@@ -14,7 +14,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::{Status, TRANSACTION_TOPIC};
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 
 /// The most ids in one DescribeTransactions request.
 const BATCH_IDS: usize = 500;

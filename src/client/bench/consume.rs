@@ -27,7 +27,7 @@ use crate::output::{counted, print_json, progress};
 use crate::stop::Stop;
 use ringlog_machine::error::ErrorCode;
 use ringlog_net::wire::Reader;
-use ringlog_server::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 /// A fetch that is not answered for so long ends its connection.
 const ANSWER_NS: u64 = 30_000_000_000;

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::output::progress;
 use crate::stop::Stop;
 use crate::units::Rate;
-use ringlog_server::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 /// Bytes of one answer at most, and of one partition in it: as consumers ask by default.
 const MAX_BYTES: (i32, i32) = (50 << 20, 1 << 20);

@@ -16,7 +16,7 @@ use super::stats::{Counts, Stats, Window};
 use crate::failure::Failure;
 use crate::hdr::{self, new_histogram};
 use crate::stop::Stop;
-use ringlog_server::clock::{monotonic_ns, sleep_until_ns};
+use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 
 /// How often the threads are looked at.
 const LOOK_NS: u64 = 20_000_000;

@@ -32,7 +32,7 @@ use super::client::{Client, TopicPartition, caps, check, topic_name};
 use super::failure::Failure;
 use super::{ConnectArgs, units};
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// The subcommands of `ringlog bench` that generate load.
 #[doc(hidden)]

@@ -26,7 +26,7 @@ use crate::output::{counted, progress};
 use crate::stop::Stop;
 use crate::units::Rate;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::{monotonic_ns, sleep_until_ns};
+use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 
 /// After the measured time answers are waited for so long.
 const DRAIN_NS: u64 = 30_000_000_000;

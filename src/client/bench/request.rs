@@ -10,7 +10,7 @@ use ringlog_storage::random::SplitMix;
 
 use crate::client::codec::Codec;
 use crate::client::records::{self, ProducerTag, Record};
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 
 /// Version of Produce that is sent.
 pub const PRODUCE_VERSION: i16 = 8;

@@ -24,7 +24,7 @@ use super::failure::Failure;
 use super::output;
 use report::{Finding, Report};
 use ringlog_machine::files::version_file;
-use ringlog_server::escape;
+use ringlog_platform::escape;
 use ringlog_server::host;
 
 /// What `ringlog check` takes.

@@ -38,7 +38,7 @@ use crate::partition;
 use ringlog_machine::files::version_file;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::search::index;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 
 const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";
 

@@ -4,7 +4,7 @@ use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
 use ringlog_machine::metadata::Image;
-use ringlog_server::escape;
+use ringlog_platform::escape;
 
 /// Offsets of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,8 +23,8 @@ use super::{login, mismatch};
 use ringlog_api::table::SPECS;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::features::METADATA_LEVEL;
-use ringlog_server::address;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::address;
+use ringlog_platform::clock::monotonic_ms;
 
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;

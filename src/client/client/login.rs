@@ -14,7 +14,7 @@ use super::profile::{Login, Profile};
 use crate::secret;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::scram::ScramClient;
-use ringlog_server::security::kerberos::initiator::{Initiator, NoTicket};
+use ringlog_platform::kerberos::initiator::{Initiator, NoTicket};
 
 /// Authenticates, or re-authenticates. Returns the session's lifetime in milliseconds, if it is limited.
 pub fn log_in(connection: &mut Connection, login: &Login, timeout_ms: u64) -> Result<Option<u64>> {

@@ -12,7 +12,7 @@ use super::error::{ClientError, Result};
 use super::{BACKOFF_MS, Client, bracketed, caps, check, topic_name};
 use crate::output::counted;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// How long a topic may stay unknown after its first use.
 const CREATION_MS: u64 = 5_000;

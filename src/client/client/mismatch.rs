@@ -56,7 +56,7 @@ fn describe(error: &Error) -> (String, &'static str) {
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => (error.to_string(), "connect to a name in the certificate, or add this name to it"),
         Error::InvalidCertificate(CertificateError::Other(_)) => {
-            (ringlog_server::tls::explain(error), "this is the server's certificate")
+            (ringlog_platform::tls::explain(error), "this is the server's certificate")
         }
         Error::InvalidCertificate(_) => {
             (error.to_string(), "check the server's certificate and this host's clock")

@@ -39,7 +39,7 @@ use error::{ClientError, Result};
 pub use metadata::{PartitionInfo, TopicInfo, TopicPartition};
 use profile::Profile;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// The highest version of each API used here: names instead of topic ids, one group or key a request.
 pub mod caps {

@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::error::{ClientError, Result};
 use super::{Client, TopicPartition, caps, check, check_led, topic_name};
 use crate::units::Position;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 
 /// ListOffsets' timestamp that stands for the log end.
 pub const LATEST: i64 = -1;

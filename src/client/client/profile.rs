@@ -8,7 +8,7 @@ use super::token::TokenSource;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
-use ringlog_server::security::kerberos::initiator::Initiator;
+use ringlog_platform::kerberos::initiator::Initiator;
 
 /// The default `client.id`.
 pub const CLIENT_ID: &str = "ringlog-cli";

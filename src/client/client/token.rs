@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::secret;
 use ringlog_machine::security::Secret;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// The longest response of a token endpoint.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
@@ -119,7 +119,7 @@ mod tests {
     fn endpoint(status: &str, body: &str) -> (TokenSource, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = Endpoint {
-            agent: ringlog_server::tls::http_agent(None).unwrap(),
+            agent: ringlog_platform::tls::http_agent(None).unwrap(),
             url: format!("http://{}/token", listener.local_addr().unwrap()),
             client_id: "id".to_owned(),
             client_secret: Secret::new("secret"),

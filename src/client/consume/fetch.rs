@@ -14,8 +14,8 @@ use crate::client::records::{Batches, Record};
 use crate::client::{Client, TopicPartition, caps, check_led, topic_name};
 use crate::failure::Failure;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::telemetry::stderr::say;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::stderr::say;
 
 /// So long a broker may hold a fetch that finds nothing; with several brokers less, because their answers
 /// are read one after the other.

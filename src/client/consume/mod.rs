@@ -29,8 +29,8 @@ use export::{Completeness, incomplete};
 use fetch::{FailingSince, Fetched};
 pub(super) use printer::{FormatArgs, Printer};
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::telemetry::stderr::say;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::stderr::say;
 
 const EXAMPLES: &str = r"Examples:
   ringlog consume orders --exit-at-end

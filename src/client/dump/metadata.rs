@@ -8,9 +8,9 @@ use super::{Lines, Source};
 use crate::failure::Failure;
 use ringlog_machine::consensus::log::{HardState, LogRecord, Snapshot};
 use ringlog_machine::metadata::{Batch, DecodeError, Record};
+use ringlog_platform::escape;
 use ringlog_server::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use ringlog_server::control::raft_log;
-use ringlog_server::escape;
 
 /// Prints a snapshot, a log file, or which of them count, whichever it is.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Lines, groups};
 use crate::failure::Failure;
-use ringlog_server::escape;
+use ringlog_platform::escape;
 
 /// Bytes of a key or value shown to people; `--json` shows all.
 const SHOWN_BYTES: usize = 200;

@@ -15,9 +15,9 @@ use crate::failure::Failure;
 use crate::property;
 use crate::record_json::{self, Form, Line};
 use crate::schema::Part;
-use ringlog_server::clock::wall_ms;
-use ringlog_server::telemetry::stderr;
-use ringlog_server::text;
+use ringlog_platform::clock::wall_ms;
+use ringlog_platform::stderr;
+use ringlog_platform::text;
 
 /// From so many bytes of large records on, no other one is read ahead of the sender.
 const AHEAD_BYTES_MAX: usize = 32 << 20;

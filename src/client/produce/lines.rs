@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, Read};
 
-use ringlog_server::text::{self, Cause, LINE_BYTES_MAX};
+use ringlog_platform::text::{self, Cause, LINE_BYTES_MAX};
 
 /// The lines of the input.
 pub enum Lines<R> {

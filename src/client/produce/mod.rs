@@ -29,7 +29,7 @@ use super::{ConnectArgs, units};
 use input::{Ahead, Input, Item};
 use plain::Plain;
 pub use plain::encoded_parts;
-use ringlog_server::telemetry::stderr::say;
+use ringlog_platform::stderr::say;
 use schemas::{SchemaArgs, Schemas};
 use sender::Sender;
 pub use sender::send_one;

@@ -15,7 +15,7 @@ use crate::client::{Client, PartitionInfo, TopicInfo, TopicPartition, caps, chec
 use crate::failure::Failure;
 use crate::record_json::Line;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// The topic's partitions are counted so often: some may have been added.
 const COUNT_MS: u64 = 60_000;

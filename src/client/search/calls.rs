@@ -14,7 +14,7 @@ use crate::client::records::Record;
 use crate::transfer::partitions;
 use crate::units::Position;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_transfer::search::{Call, Fault, Reply, Scan, Scanned};
 use ringlog_transfer::transfer::kafka::{PerPartition, TopicPartition};
 

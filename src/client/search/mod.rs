@@ -29,7 +29,7 @@ use super::schema::RegistryArgs;
 use super::stop::Stop;
 use super::units::{self, Position};
 use report::Report;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_transfer::search::{Order, Plan};
 
 const BUFFER_BYTES: usize = 256 << 20;

@@ -11,7 +11,7 @@ use crate::consume::Printer;
 use crate::failure::Failure;
 use crate::output::{counted, progress, reader_is_gone, warn};
 use crate::stop::Stop;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_transfer::search::{Gap, Totals};
 
 /// The bar appears after this long without output to the terminal.

@@ -23,7 +23,7 @@ use super::output::warn;
 use super::units;
 use properties::Properties;
 use ringlog_machine::config::security::{Mechanism, Protocol};
-use ringlog_server::config::file;
+use ringlog_platform::properties::read_text;
 
 /// The heading of these options in `--help`.
 const HEADING: &str = "Security options";
@@ -175,7 +175,7 @@ impl HttpSecurityArgs {
     fn properties(&self) -> Result<Properties, Failure> {
         let mut properties = match &self.command_config {
             Some(path) => {
-                let text = file::read_text(path)
+                let text = read_text(path)
                     .map_err(|why| Failure::failed(format!("cannot read {}: {why}", path.display())))?;
                 Properties::parse(&text)
                     .map_err(|why| Failure::failed(format!("{}: {why}", path.display())))?

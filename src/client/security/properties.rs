@@ -3,8 +3,8 @@
 use java_properties::{LineContent, PropertiesIter};
 
 use ringlog_machine::security::Secret;
-use ringlog_server::config::providers::{self, Providers};
-use ringlog_server::config::unknown::is_misspelling;
+use ringlog_platform::properties::is_misspelling;
+use ringlog_platform::providers::{self, Providers};
 
 /// How the names of the properties that commands read begin. The others may have any value.
 const USED: &[&str] = &[

@@ -17,8 +17,8 @@ use ringlog_machine::config::security::kerberos::{self, ModuleOptions};
 use ringlog_machine::config::security::{Mechanism, Passwords, PemSource, jaas};
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
-use ringlog_server::escape;
-use ringlog_server::security::kerberos::initiator::Initiator;
+use ringlog_platform::escape;
+use ringlog_platform::kerberos::initiator::Initiator;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_SASL_PASSWORD";
 const TOKEN_VARIABLE: &str = "RINGLOG_SASL_TOKEN";
@@ -226,7 +226,7 @@ fn endpoint(
     });
     let trust =
         take_pem(properties, &["https.ca.location", "https.ca.pem"], &Passwords::default()).or(in_jaas);
-    let agent = ringlog_server::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?;
+    let agent = ringlog_platform::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?;
     Ok(Endpoint { agent, url, client_id, client_secret, scope, cached: Default::default() })
 }
 

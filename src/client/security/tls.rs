@@ -61,7 +61,7 @@ impl TlsFlags {
         }
         let identity =
             certificate.as_ref().map(|certificate| (certificate, key.as_ref().unwrap_or(certificate)));
-        ringlog_server::tls::client_config(trust.as_ref(), identity, checks_host_name(properties)?)
+        ringlog_platform::tls::client_config(trust.as_ref(), identity, checks_host_name(properties)?)
             .map_err(Failure::failed)
     }
 }

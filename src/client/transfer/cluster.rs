@@ -13,7 +13,7 @@ use ringlog_api::import::{AlterImportsRequest, DescribeImportsRequest};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export;
 use ringlog_machine::metadata::ApiError;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_transfer::transfer::{CallError, CallResult, Reply, Request};
 
 /// A connection that was unused for this long is replaced, since the broker or a firewall may have closed it.

@@ -25,8 +25,8 @@ use super::client::Client;
 use super::failure::Failure;
 use super::stop::Stop;
 use display::Display;
-use ringlog_server::clock::{monotonic_ms, monotonic_ns, wall_ms};
-use ringlog_server::objects::Store;
+use ringlog_platform::clock::{monotonic_ms, monotonic_ns, wall_ms};
+use ringlog_platform::objects::Store;
 use ringlog_transfer::transfer::{self, Calls, Machine, Selection, Time};
 use workers::Workers;
 

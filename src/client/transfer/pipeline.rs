@@ -14,7 +14,7 @@ use kafka_protocol::protocol::Request as _;
 use ringlog_api::import::ImportMessage;
 use ringlog_machine::import::codec;
 use ringlog_machine::import::request::ImportRequest;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Reply, Request};
 
 /// The most requests in flight. Further calls wait.

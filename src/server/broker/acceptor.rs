@@ -1,13 +1,13 @@
 //! The threads that accept clients, one for each listener: glommio's own listener shares its port, which would hide that it is in use.
 
 use super::listen::Taken;
-use crate::address::unmapped;
 use crate::clock::{monotonic_ms, monotonic_ns};
 use crate::logging;
 use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::shard::{self, NodeState};
 use ringlog_machine::security::quota::QuotaKey;
+use ringlog_platform::address::unmapped;
 use socket2::SockRef;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Addresses of this process: taken early, so that nothing is begun where one is in use, and listened at as soon as there is
 //! somebody to answer.
 
-use crate::address::{Bound, Families, resolve};
 use crate::clock::monotonic_ms;
+use ringlog_platform::address::{Bound, Families, resolve};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;

@@ -3,7 +3,6 @@
 use super::Options;
 use super::listen::Taken;
 use super::peering;
-use crate::address::Families;
 use crate::logging;
 use crate::security::Security;
 use crate::tls::{PEER_PORT, ReloadEvent, Reloader};
@@ -14,6 +13,7 @@ use ringlog_machine::config::security::{
 use ringlog_machine::metadata::{BrokerState, Image};
 use ringlog_machine::peer;
 use ringlog_machine::security::acl::AclMode;
+use ringlog_platform::address::Families;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -17,7 +17,8 @@ mod volumes;
 
 use super::listeners::{ADVERTISED, LISTENERS};
 use super::source::{Entries, Origin, Problem};
-use super::{file, properties};
+use super::properties;
+use ringlog_platform::properties::read_text;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -53,7 +54,7 @@ impl Files<'_> {
     }
 
     fn read_text(self, path: &str) -> Result<String, String> {
-        file::read_text(&self.at(path)).map_err(|why| unreadable(path, &why))
+        read_text(&self.at(path)).map_err(|why| unreadable(path, &why))
     }
 }
 

@@ -1,13 +1,14 @@
 //! Validates entries against the table of broker settings.
 
 use super::source::{Entries, Entry, Origin, Problem};
-use super::{keys, providers, units, unknown};
+use super::{keys, units, unknown};
 use ringlog_machine::config::security::{Invalid, SECURITY_OPTIONS};
 use ringlog_machine::config::{
     BROKER_OPTIONS, CLEANER_OPTIONS, Layers, QuorumConfig, Settings, TRANSACTION_LOG_OPTIONS,
     TRANSACTION_OPTIONS, broker_setting, canonical, check_static_setting, has_effect, kafka,
     static_conflicts,
 };
+use ringlog_platform::providers;
 
 /// Released versions start with any value of a setting in these families.
 const LENIENT_PREFIXES: [&str; 3] = ["group.consumer.", "group.share.", "group.streams."];

@@ -1,9 +1,9 @@
 //! Values that a template or one of Kafka's config providers should have filled in. Taken literally, they would start the
 //! broker on the wrong directory or with the wrong identity.
 
-use super::providers::Providers;
 use super::settings::is_used;
 use super::source::{Entries, Entry, Problem};
+use ringlog_platform::providers::Providers;
 use std::ffi::OsString;
 
 /// Keys whose default must not stand in for an empty value.

@@ -1,8 +1,8 @@
 //! Sizes and durations with units, such as `512MiB` and `7d`. Only the static configuration takes them: the admin API keeps
 //! Kafka's plain numbers.
 
-use crate::units::{bytes, duration_ms};
 use ringlog_machine::config::{Kind, OptionDef, Unit};
+use ringlog_platform::units::{bytes, duration_ms};
 
 /// The value as a plain number in the setting's own unit. A value without a unit is returned unchanged.
 ///

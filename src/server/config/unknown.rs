@@ -4,6 +4,7 @@
 use super::settings;
 use super::source::{Entry, Origin};
 use ringlog_machine::config::{kafka, nearest_broker_option, topic_option, without_listener_prefix};
+use ringlog_platform::properties::{is_misspelling, normalized};
 
 /// A key asks for security if one of its words starts with one of these.
 const SECURITY_WORDS: &[&str] = &[
@@ -33,22 +34,12 @@ const FOREIGN_WORDS: &[&str] = &["consumer", "jmx", "producer", "registry", "rep
 /// Keys of Kafka's clients that resemble a broker's.
 const CLIENT_KEYS: &[&str] = &["fetch.min.bytes"];
 
-/// In lower case, with dots between the words.
-fn normalized(name: &str) -> String {
-    name.to_ascii_lowercase().replace(['_', '-'], ".")
-}
-
 /// Whether the name of a key or a variable is about the broker's authentication, authorization or encryption.
 pub(super) fn asks_for_security(name: &str) -> bool {
     let name = normalized(name);
     let mut words =
         name.split('.').take_while(|word| name.starts_with("listener") || !FOREIGN_WORDS.contains(word));
     words.any(|word| SECURITY_WORDS.iter().any(|start| word.starts_with(start)))
-}
-
-/// Whether a name differs from a known one only in case, separators, or a letter or two.
-pub fn is_misspelling(name: &str, known: &str) -> bool {
-    strsim::damerau_levenshtein(&normalized(name), known) <= (known.len() / 4).min(2)
 }
 
 /// The setting that a key misspells, or names with a wrong prefix or unit.

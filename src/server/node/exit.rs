@@ -1,6 +1,6 @@
 //! Ends the process with one message. If several threads do so at once, only the first message is written.
 
-use crate::telemetry::stderr;
+use ringlog_platform::stderr;
 
 pub(super) fn fatal(what: &str) {
     stderr::last(&format!(

@@ -1,8 +1,8 @@
 //! The settings of the store. Errors do not quote values, which may contain secrets.
 
-use crate::objects::{Addressing, BucketOptions, Checksum, Credentials, Location};
 use ringlog_machine::config::RemoteConfig;
 use ringlog_machine::objects::StoreError;
+use ringlog_platform::objects::{Addressing, BucketOptions, Checksum, Credentials, Location};
 
 /// The stores' messages are written for commands. These are the phrases that differ for a broker.
 const PHRASES: [(&str, &str); 8] = [

@@ -6,7 +6,7 @@
 //! | `admission` | the limit on unauthenticated connections |
 //! | `connection_rates` | the limits on the rate of new connections |
 //! | `oauth` | validates OAUTHBEARER tokens |
-//! | `kerberos` | both sides of GSSAPI |
+//! | `kerberos` | the broker's side of GSSAPI |
 //! | `quotas` | what the shards share of the client quotas |
 //! | `audit` | the audit log |
 

@@ -122,7 +122,7 @@ impl Source {
         let url = &config.jwks_url;
         Ok(match url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
             Some(path) => Source::File(path.to_owned()),
-            None => Source::Http(crate::tls::http_agent(config.jwks_trust.as_ref())?, url.clone()),
+            None => Source::Http(ringlog_platform::tls::http_agent(config.jwks_trust.as_ref())?, url.clone()),
         })
     }
 

@@ -2,7 +2,6 @@
 
 use super::Shard;
 use super::upload_reads::Logs;
-use crate::objects::Pace;
 use crate::remote::pace::SharedPace;
 use crate::remote::{self, CHECK_TIMEOUT_MS};
 use crate::runtime::blocking::blocking;
@@ -10,6 +9,7 @@ use crate::runtime::perturb::{Step, pause};
 use ringlog_machine::io::Debt;
 use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
 use ringlog_machine::replica::archive::ArchiveJob;
+use ringlog_platform::objects::Pace;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -2,10 +2,10 @@
 
 use crate::device::with_class;
 use crate::node::DataDirs;
-use crate::objects::{Pace, STEP_BYTES};
 use bytes::Bytes;
 use ringlog_machine::io::Class;
 use ringlog_machine::replica::archive::LogReader;
+use ringlog_platform::objects::{Pace, STEP_BYTES};
 use ringlog_storage::disk::Disk;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::{ColdRecords, Segments};

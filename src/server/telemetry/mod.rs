@@ -39,10 +39,11 @@ pub mod requests;
 pub mod sample;
 pub(crate) mod scrub;
 pub(crate) mod security;
-pub mod stderr;
 #[doc(hidden)]
 pub mod subscriber;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
 pub use compat::socket;
+#[doc(inline)]
+pub use ringlog_platform::stderr;

@@ -1,9 +1,13 @@
 //! The log's filter and formats. They run on the thread that logs, which can be a shard's.
 
-use super::{levels, stderr};
-use crate::escape::LogFields;
+use super::levels;
+use ringlog_platform::{escape, stderr};
+use std::fmt;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 pub fn filter_of(directives: &str) -> Result<EnvFilter, String> {
     // The filter takes any other word for a target, and all else would be silent.
@@ -56,6 +60,17 @@ pub fn install(levels: &str, filter: EnvFilter, is_json: bool) {
             });
             builder.init();
         }
+    }
+}
+
+/// Formats the message and fields of a text log event with [`escape::terminal`], so that an event is always one line.
+struct LogFields;
+
+impl<'writer> FormatFields<'writer> for LogFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape::terminal(&text))
     }
 }
 

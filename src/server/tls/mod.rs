@@ -1,13 +1,8 @@
-//! TLS for the client, peer and HTTP ports and for commands, on rustls. Nothing here owns a socket.
+//! TLS for the client, peer and HTTP ports, on rustls. [`ringlog_platform::tls`] reads the certificates. Nothing here owns a socket.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `store` | reads certificates and keys, and explains what is wrong with a file |
-//! | `certificate` | the properties of one certificate |
-//! | `identity` | a key and its certificate chain |
-//! | `trust` | decides whether the other side's certificate is trusted |
-//! | `https` | the HTTP client for everything except object stores |
-//! | `server`, `peer`, `client` | the configuration of a listener, of mutual TLS between brokers, and of a client |
+//! | `server`, `peer` | the configuration of a listener, and of mutual TLS between brokers |
 //! | `reload` | replaces a configuration when its files change |
 //! | `alter` | which ports an AlterConfigs request reloads |
 //! | `principal` | the subject of a client certificate, and `ssl.principal.mapping.rules` |
@@ -15,35 +10,23 @@
 //! | `testing` | configurations for tests |
 
 pub(crate) mod alter;
-mod certificate;
-mod client;
-mod https;
-mod identity;
 mod peer;
 mod principal;
 mod reload;
 mod server;
-mod store;
 mod stream;
 #[cfg(test)]
 pub(crate) mod testing;
-mod trust;
 
-pub use client::{client_config, trust_anchor_pem};
-pub(crate) use https::store_config;
-pub use https::{http_agent, http_agent_with};
 pub use peer::{PeerTls, node_uri};
 pub(crate) use reload::ReloadRequests;
 pub use reload::{ReloadEvent, Reloader};
 pub use server::{ServerTls, is_valid_for_host};
-pub use store::parse_jks;
 pub(crate) use stream::Stream;
-pub use trust::{explain, explain_io};
 
 use crate::clock::monotonic_ms;
 use crate::logging;
-use rustls::CipherSuite;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use ringlog_platform::tls::explain_io;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -121,16 +104,4 @@ impl FailureLog {
             logging::debug!(port, %address, reason = error.to_string(), "TLS handshake failed");
         }
     }
-}
-
-/// The cryptography of all connections. AES-128-GCM comes first, because it costs the least CPU.
-fn provider() -> CryptoProvider {
-    let mut provider = aws_lc_rs::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| !suite_name(suite.suite()).contains("AES_128"));
-    provider
-}
-
-/// The IANA name of a cipher suite.
-fn suite_name(suite: CipherSuite) -> String {
-    suite.as_str().unwrap_or_default().replace("TLS13_", "TLS_")
 }

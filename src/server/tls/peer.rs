@@ -1,13 +1,13 @@
 //! Mutual TLS between brokers. A certificate names a node id, not a host, so a broker may change its address.
 
 use super::Stream;
-use super::client;
 use super::reload::{Certificates, Parts, Reloadable, Sources};
 use super::server::server_config;
-use super::store::problem;
-use super::trust::{ClientVerifier, Role, explain};
 use crate::runtime::pool::CryptoPool;
 use ringlog_machine::config::security::{PeerTlsConfig, PeerTlsMode};
+use ringlog_platform::tls::store::problem;
+use ringlog_platform::tls::trust::{ClientVerifier, Role, explain};
+use ringlog_platform::tls::{self, client};
 use rustls::client::Resumption;
 use rustls::pki_types::UnixTime;
 use rustls::version::TLS13;
@@ -108,7 +108,7 @@ impl PeerTls {
 }
 
 fn build(Parts { chain, resolver, trust }: Parts<'_>, node_id: i32) -> Result<Configs, String> {
-    let (trust, provider) = (trust.expect("peers always have a CA file"), Arc::new(super::provider()));
+    let (trust, provider) = (trust.expect("peers always have a CA file"), Arc::new(tls::provider()));
     let (leaf, intermediates) = chain.split_first().expect("a chain has a certificate");
     if !names_node(leaf, node_id) {
         return Err(format!(

@@ -1,12 +1,13 @@
 //! Replaces a TLS configuration when its files change. Established connections are not affected.
 
-use super::identity::Identity;
-use super::store::read_trusted;
-use super::trust::Trust;
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::oneshot;
 use ringlog_machine::config::security::PemSource;
+use ringlog_platform::tls;
+use ringlog_platform::tls::identity::Identity;
+use ringlog_platform::tls::store::read_trusted;
+use ringlog_platform::tls::trust::Trust;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use std::collections::BTreeSet;
@@ -70,7 +71,7 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
         sources: Sources,
         build: impl Fn(Parts<'_>) -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Arc<Reloadable<T>>, String> {
-        let (contents, provider) = (sources.read()?, super::provider());
+        let (contents, provider) = (sources.read()?, tls::provider());
         // The first random bytes of a process are slow, because aws-lc collects entropy. No handshake should wait for that.
         provider.secure_random.fill(&mut [0]).map_err(|_| "cannot get random bytes from the system")?;
         let config = build(sources.check(&contents)?)?;

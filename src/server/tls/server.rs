@@ -1,12 +1,13 @@
 //! The server side of TLS on a client listener or the HTTP port.
 
-use super::certificate::common_name_matches;
-use super::identity::Identity;
 use super::principal::{Rules, subject};
 use super::reload::{Certificates, Parts, Reloadable, Sources};
-use super::trust::ClientVerifier;
-use super::{HandshakeError, Stream, suite_name};
+use super::{HandshakeError, Stream};
 use ringlog_machine::config::security::{ClientAuth, TlsConfig};
+use ringlog_platform::tls::certificate::common_name_matches;
+use ringlog_platform::tls::identity::Identity;
+use ringlog_platform::tls::trust::ClientVerifier;
+use ringlog_platform::tls::{self, suite_name};
 use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
@@ -94,7 +95,7 @@ pub fn is_valid_for_host(config: &TlsConfig, host: &str) -> bool {
 
 /// The provider with the suites of `ssl.cipher.suites`, in that order. A list for Java may also name suites that rustls lacks.
 fn provider_for(names: &[String]) -> Result<CryptoProvider, String> {
-    let mut provider = super::provider();
+    let mut provider = tls::provider();
     if names.is_empty() {
         return Ok(provider);
     }

@@ -1,7 +1,8 @@
 //! Configurations for tests.
 
-use super::{ServerTls, client_config};
+use super::ServerTls;
 use ringlog_machine::config::security::{ClientAuth, PemSource, TlsConfig};
+use ringlog_platform::tls::client_config;
 use ringlog_tests::tls::Ca;
 use std::path::Path;
 use std::sync::Arc;

@@ -16,7 +16,8 @@ from render import Json, Renderer, angled, has_unnameable, named_parameters
 
 FORMAT_VERSION = 57
 # Their items are public only at the paths where another crate re-exports them.
-INTERNAL = {"ringlog_api", "ringlog_cli", "ringlog_client", "ringlog_machine", "ringlog_server", "ringlog_wire"}
+INTERNAL = {"ringlog_api", "ringlog_cli", "ringlog_client", "ringlog_machine", "ringlog_platform", "ringlog_server",
+            "ringlog_wire"}
 # Traits that are unstable or internal to a library, and Drop, which no caller can depend on.
 IGNORED_TRAITS = {"Drop", "Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ringlog_client::failure::Failure;
 use ringlog_client::output::warn;
-use ringlog_server::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_storage::disk::{Disk, RealDisk};
 
 /// The space that a broker needs on each drive for its reserve, its first WAL files and a short load.

@@ -21,8 +21,8 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, warn};
 use ringlog_client::{ConnectArgs, units};
 use ringlog_machine::config::Settings;
+use ringlog_platform::stderr;
 use ringlog_server::host::{self, sizing::Limits};
-use ringlog_server::telemetry::stderr;
 
 use plan::Layout;
 use report::Report;

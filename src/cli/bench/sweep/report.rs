@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use chrono::DateTime;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
+use ringlog_platform::version;
 use ringlog_server::host::backend::Backend;
-use ringlog_server::version;
 use serde_json::{Map, Value, json};
 
 use super::SweepArgs;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use ringlog_client::failure::Failure;
 use ringlog_client::stop;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::telemetry::stderr;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::stderr;
 use serde_json::{Map, Value};
 
 use super::SweepArgs;

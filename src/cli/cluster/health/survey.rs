@@ -9,7 +9,7 @@ use ringlog_api::describe_latency::DescribeLatencyRequest;
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps};
 use ringlog_machine::latency::Query;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_server::telemetry::readings::Readings;
 
 /// A frozen broker must not cost the whole `--timeout`. A scrape itself waits up to 2 s for other brokers.

@@ -16,7 +16,7 @@ use crate::console::lock;
 use crate::group::listing::{self, Listing};
 use crate::topic::{self, Catalog};
 use ringlog_client::client::Client;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 /// A list is reused for one millisecond per partition or group, up to this time.
 const REUSE_MS_MAX: u64 = 15_000;

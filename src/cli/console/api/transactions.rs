@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Params, Result, Route, Session, lists};
 use crate::transaction;
 use ringlog_client::client::TopicPartition;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("transactions/list", list),

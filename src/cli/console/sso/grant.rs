@@ -7,8 +7,8 @@ use super::provider::{Issued, Provider, TokenError};
 use crate::serving::lock;
 use ringlog_client::client::token::RenewedToken;
 use ringlog_machine::security::Secret;
-use ringlog_server::clock::monotonic_ms;
-use ringlog_server::logging;
+use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::logging;
 
 /// The pause after a renewal has failed without a refusal.
 const RETRY_MS: u64 = 2_000;

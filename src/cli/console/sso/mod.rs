@@ -37,8 +37,8 @@ use provider::{Issued, Provider, TokenError, describe, quoted};
 use ringlog_client::client::token::{RenewedToken, unverified_claims};
 use ringlog_client::failure::Failure;
 use ringlog_client::secret;
-use ringlog_server::clock::{monotonic_ms, wall_ms};
-use ringlog_server::logging;
+use ringlog_platform::clock::{monotonic_ms, wall_ms};
+use ringlog_platform::logging;
 
 /// The time that a user has at the provider.
 const PENDING_MS_MAX: u64 = 10 * 60 * 1_000;

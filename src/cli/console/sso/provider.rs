@@ -24,7 +24,7 @@ use ringlog_client::client::token::unverified_claims;
 use ringlog_client::secret;
 use ringlog_machine::config::security::{Passwords, PemSource};
 use ringlog_machine::security::Secret;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_server::security::oauth::signature::signed_claims;
 
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
@@ -89,7 +89,7 @@ impl Provider {
             path,
             passwords: Passwords::default(),
         });
-        let agent = ringlog_server::tls::http_agent(trust.as_ref())?;
+        let agent = ringlog_platform::tls::http_agent(trust.as_ref())?;
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let document = get_json(&agent, &url)
             .map_err(|why| format!("cannot load {url}: {why}; check --oidc-issuer and --oidc-ca"))?;

@@ -3,7 +3,7 @@
 /** @typedef {Node | string | number | bigint | boolean | null | undefined} Leaf */
 /** @typedef {Leaf | Leaf[] | unknown[]} Child Arrays are flattened. Booleans, null and undefined are left out. */
 
-// The characters of src/server/escape.rs.
+// The characters of src/platform/escape.rs.
 const INVISIBLE = /[\p{Cc}\u061c\u200b\u200e\u200f\u2028-\u202e\u2060\u2066-\u2069\ufeff]/gu;
 const SHORT_ESCAPES = new Map([['\n', '\\n'], ['\r', '\\r'], ['\t', '\\t']]);
 

@@ -16,7 +16,7 @@ use clap::Args;
 use read::Run;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::print_line;
-use ringlog_server::escape;
+use ringlog_platform::escape;
 
 /// Options of `ringlog latency plot`.
 #[derive(Args, Debug)]

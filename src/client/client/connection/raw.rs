@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Encodable, VersionRange};
 
 use super::{Connection, Outgoing};
 use crate::client::error::Result;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 const VERSIONS: VersionRange = VersionRange { min: 0, max: 0 };
 const REQUEST_HEADER_VERSION: i16 = 1;

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::client::error::Result;
 use crate::client::{Client, caps, check, shown_id, topic_name, wire_text};
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;

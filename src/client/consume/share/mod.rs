@@ -28,7 +28,7 @@ use crate::output::{counted, reader_is_gone, warn};
 use crate::stop::Stop;
 use member::Member;
 use ringlog_machine::error::ErrorCode;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use session::{Partitions, Session};
 
 /// How long an idle member waits for records in one round over all leaders.

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::{Document, Reference, Registry, RegistryError, percent_encoded};
 use crate::schema::cache::FAILURE_MS;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_schema::{NAME_BYTES_MAX, SOURCE_BYTES_MAX};
-use ringlog_server::clock::monotonic_ms;
 
 /// The limits for one schema together with all that it references.
 const REFERENCES_MAX: usize = 500;

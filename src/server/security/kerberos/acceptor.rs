@@ -1,11 +1,12 @@
 //! The broker's side of a Kerberos login. It reads the keytab and writes the replay cache, and never contacts the KDC.
 
-use super::gssapi::{self, Context, Credential, Name, Usage};
 use super::rules::Rules;
 use super::ticket::with_any_key_version;
 use crate::security::admission::Problem;
 use ringlog_machine::config::security::kerberos::{KerberosConfig, RULES};
 use ringlog_machine::security::sasl::{Failure, KerberosStep, NO_SECURITY_LAYER, allows_no_security_layer};
+use ringlog_platform::kerberos::check_readable;
+use ringlog_platform::kerberos::gssapi::{self, Context, Credential, Name, Usage};
 
 /// The library adds this to the error codes of RFC 4120, section 7.5.9, which follow.
 const ERROR_BASE: i32 = -1_765_328_384;
@@ -45,7 +46,7 @@ impl Acceptor {
         Name::principal(principal).map_err(|error| {
             format!("cannot use the principal {principal}: {}; check it and krb5.conf", error.text)
         })?;
-        super::check_readable(keytab)?;
+        check_readable(keytab)?;
         let acceptor = Acceptor { config: config.clone(), rules };
         acceptor.keys().map_err(|error| {
             format!("wrong keytab for {principal}: {}; `klist -k {keytab}` lists its principals", error.text)
@@ -103,7 +104,7 @@ impl Exchange {
 /// `ktutil` and `ktpass` write the version that the operator gives them, which often is not the KDC's.
 fn accept(keys: &Credential, token: &[u8]) -> gssapi::Result<(Context, (String, Vec<u8>))> {
     let attempt = |token: &[u8]| {
-        let mut context = Context::new();
+        let mut context = Context::default();
         context.accept(keys, token).map(|accepted| (context, accepted))
     };
     let has_code = |error: &gssapi::Error, code| error.code.wrapping_sub(ERROR_BASE) == code;

@@ -5,7 +5,7 @@ mod sampler;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session};
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_server::telemetry::history::{Area, KEPT_SECONDS};
 use sampler::{Sampler, SeriesKey};
 

@@ -19,7 +19,7 @@ use crate::console::lock;
 use crate::latency::describe;
 use ringlog_client::client::Client;
 use ringlog_client::client::error::ClientError;
-use ringlog_server::clock::{monotonic_ms, wall_ms};
+use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use ringlog_server::telemetry::history::{History, KEPT_SECONDS};
 use ringlog_server::telemetry::sample::Sample;
 

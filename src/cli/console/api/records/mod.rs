@@ -13,7 +13,7 @@ use ringlog_client::client::records::Record;
 use ringlog_client::client::{Client, TopicPartition};
 use ringlog_client::record_json;
 use ringlog_client::search::fetch_record;
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("records/search", searches::start),

@@ -20,7 +20,7 @@ use ringlog_client::client::records::Record;
 use ringlog_client::produce::{encoded_parts, send_one};
 use ringlog_client::record_json::{self, Line};
 use ringlog_client::schema::{Decoder, Encoder, Part};
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 
 /// What the topic's consumers expect of a key and a value.
 pub(super) fn schemas(session: &Session, params: &Params) -> Result<Value> {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{ApiError, Params, Result, Session};
 use ringlog_client::search::{ConditionArgs, Filter, Query, Target};
 use ringlog_client::units;
-use ringlog_server::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_transfer::search::{Order, Plan};
 
 const ROWS: u64 = 50;

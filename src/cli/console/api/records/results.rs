@@ -12,7 +12,7 @@ use ringlog_client::client::records::Record;
 use ringlog_client::failure::Failure;
 use ringlog_client::schema::Decoder;
 use ringlog_client::search::{End, Observer, Summary};
-use ringlog_server::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_transfer::search::{Gap, Totals};
 
 /// Further gaps are only counted.

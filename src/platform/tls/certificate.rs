@@ -61,7 +61,7 @@ pub(super) fn check_validity(leaf: &X509Certificate<'_>, now_s: i64) -> Result<(
 }
 
 /// Whether the common name is this host name. As in Java and OpenSSL, it counts only in a certificate without DNS names.
-pub(super) fn common_name_matches(der: &[u8], host: &ServerName<'_>) -> bool {
+pub fn common_name_matches(der: &[u8], host: &ServerName<'_>) -> bool {
     let (Some(leaf), ServerName::DnsName(host)) = (parse(der), host) else { return false };
     let Ok(names) = leaf.subject_alternative_name() else { return false };
     if names

@@ -70,7 +70,7 @@ impl Request<'_> {
 }
 
 /// An error message about `source`.
-pub(super) fn problem(source: &PemSource, text: impl Display) -> String {
+pub fn problem(source: &PemSource, text: impl Display) -> String {
     match source {
         PemSource::File { setting, path, .. } => format!("{setting}: {}: {text}", path.display()),
         PemSource::Inline { setting, .. } => format!("{setting}: {text}"),
@@ -85,7 +85,7 @@ pub(super) fn file_name(source: &PemSource) -> String {
     }
 }
 
-pub(super) fn read_trusted(source: &PemSource) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn read_trusted(source: &PemSource) -> Result<Vec<CertificateDer<'static>>, String> {
     Ok(read(source, Wanted::Trusted)?.certificates)
 }
 
@@ -144,7 +144,7 @@ pub fn parse_jks(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::testing::file;
+    use crate::tls::file;
     use ringlog_tests::tls::{Ca, sample};
 
     #[test]

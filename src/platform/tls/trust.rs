@@ -58,14 +58,14 @@ pub fn explain_io(error: &io::Error) -> String {
 
 /// The side of a connection that shows a certificate.
 #[derive(Clone, Copy)]
-pub(super) enum Role {
+pub enum Role {
     Client,
     Server,
 }
 
 /// The certificates of a truststore.
 #[derive(Debug)]
-pub(super) struct Trust {
+pub struct Trust {
     listed: Vec<CertificateDer<'static>>,
     /// The CAs among them.
     roots: Arc<RootCertStore>,
@@ -248,7 +248,7 @@ impl ServerCertVerifier for ServerVerifier {
 
 /// Checks the certificates of clients.
 #[derive(Debug)]
-pub(super) struct ClientVerifier {
+pub struct ClientVerifier {
     pub trust: Arc<Trust>,
     pub is_required: bool,
 }

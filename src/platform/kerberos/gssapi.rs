@@ -78,7 +78,7 @@ functions! {
 static LOADED: LazyLock<std::result::Result<Library, libloading::Error>> = LazyLock::new(open);
 
 /// Loads the library. Everything else here panics unless this succeeds.
-pub(super) fn load() -> std::result::Result<(), String> {
+pub fn load() -> std::result::Result<(), String> {
     LOADED.as_ref().map(drop).map_err(|error| {
         format!(
             "cannot load the Kerberos library: {error}; install the package libgssapi-krb5-2 or krb5-libs"
@@ -92,13 +92,13 @@ fn library() -> &'static Library {
 
 /// A failed call.
 #[derive(Debug)]
-pub(super) struct Error {
+pub struct Error {
     /// The error code of the Kerberos library, or 0.
     pub code: i32,
     pub text: String,
 }
 
-pub(super) type Result<T> = std::result::Result<T, Error>;
+pub type Result<T> = std::result::Result<T, Error>;
 
 /// Calls a function, which must return the `expected` major status.
 fn call(expected: u32, function: impl FnOnce(&Library, &mut u32) -> u32) -> Result<()> {
@@ -142,7 +142,7 @@ impl Drop for Output {
     }
 }
 
-pub(super) struct Name(Handle);
+pub struct Name(Handle);
 
 impl Name {
     /// A principal. Without a realm, it is in the default realm.
@@ -186,13 +186,13 @@ impl Drop for Name {
 }
 
 #[repr(C)]
-pub(super) enum Usage {
+pub enum Usage {
     Initiate = 1,
     Accept = 2,
 }
 
 /// Keys or tickets, for Kerberos and no other mechanism.
-pub(super) struct Credential(Handle);
+pub struct Credential(Handle);
 
 impl Credential {
     /// `store` overrides the default `keytab`, `client_keytab` or `ccache`.
@@ -232,16 +232,18 @@ impl Drop for Credential {
 }
 
 /// A security context.
-pub(super) struct Context(Handle);
+pub struct Context(Handle);
 
 // SAFETY: the library lets any thread use a context, if only one does so at a time.
 unsafe impl Send for Context {}
 
-impl Context {
-    pub fn new() -> Context {
+impl Default for Context {
+    fn default() -> Context {
         Context(null_mut())
     }
+}
 
+impl Context {
     /// Checks a client's first token. Returns the client's principal, and the reply, which may be empty.
     pub fn accept(&mut self, keys: &Credential, token: &[u8]) -> Result<(String, Vec<u8>)> {
         let (mut client, mut reply) = (Name(null_mut()), Output::new());

@@ -21,10 +21,10 @@ pub use bucket::{Addressing, BucketOptions, Checksum, Credentials};
 pub use location::{Cloud, Location};
 
 /// Long copies, checksums and writes run in steps of this size. A shard that wakes on the same core waits for one.
-pub(crate) const STEP_BYTES: usize = 256 << 10;
+pub const STEP_BYTES: usize = 256 << 10;
 
 /// Takes the bytes of a step, and returns how long to wait before it.
-pub(crate) type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
+pub type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
 
 /// Takes a transient error and the number of earlier retries. Waits, and returns whether to repeat the request.
 type Retry<'a> = &'a dyn Fn(&StoreError, usize) -> bool;
@@ -105,7 +105,7 @@ impl Store {
     }
 
     /// The same store, with a pace for large puts.
-    pub(crate) fn paced(self, pace: Pace) -> Store {
+    pub fn paced(self, pace: Pace) -> Store {
         Store { pace: Some(pace), ..self }
     }
 

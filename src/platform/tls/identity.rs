@@ -13,7 +13,7 @@ const UNSUPPORTED_KEY: &str = "unsupported key; use ECDSA with P-256, P-384 or P
     bits, as from `keytool -genkeypair -keyalg RSA` or `openssl req -newkey rsa:2048`";
 
 /// A valid certificate, its chain and its private key.
-pub(super) struct Identity {
+pub struct Identity {
     pub chain: Vec<CertificateDer<'static>>,
     pub resolver: Arc<SingleCertAndKey>,
     /// When the first certificate of the chain expires, in seconds since 1970.
@@ -89,7 +89,7 @@ fn chain_of(leaf: usize, all: &[X509Certificate<'_>]) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::testing::file;
+    use crate::tls::file;
     use ringlog_tests::tls::Ca;
 
     #[test]

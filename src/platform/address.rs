@@ -9,7 +9,7 @@ const BACKLOG: i32 = 4_096;
 
 /// The address families that a wildcard accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Families {
+pub enum Families {
     Both,
     /// Only that of the wildcard as it is written, because another listener has the same port in the other family.
     Own,
@@ -17,7 +17,7 @@ pub(crate) enum Families {
 
 impl Families {
     /// The families for `address`, which is one of `all` listen addresses.
-    pub(crate) fn among<'a>(address: &str, all: impl Iterator<Item = &'a str>) -> Families {
+    pub fn among<'a>(address: &str, all: impl Iterator<Item = &'a str>) -> Families {
         let Ok(own) = address.parse::<SocketAddr>() else { return Families::Both };
         let mut all = all.filter_map(|other| other.parse::<SocketAddr>().ok());
         let shares_port = all.any(|other| other.port() == own.port() && other.is_ipv4() != own.is_ipv4());
@@ -27,7 +27,7 @@ impl Families {
 
 /// A socket that is bound, and refuses connections until it listens.
 #[derive(Debug)]
-pub(crate) struct Bound {
+pub struct Bound {
     socket: Socket,
     /// With the port that the kernel chose. A wildcard stays as it was written: scripts connect to the address that the
     /// broker prints, and `[::]` fails in a container without an IPv6 address.
@@ -35,7 +35,7 @@ pub(crate) struct Bound {
 }
 
 impl Bound {
-    pub(crate) fn new(mut address: SocketAddr, families: Families) -> io::Result<Bound> {
+    pub fn new(mut address: SocketAddr, families: Families) -> io::Result<Bound> {
         let socket = if address.ip().to_canonical().is_unspecified() {
             bind_wildcard(address, families)?
         } else {
@@ -45,7 +45,7 @@ impl Bound {
         Ok(Bound { socket, address })
     }
 
-    pub(crate) fn listen(self) -> io::Result<TcpListener> {
+    pub fn listen(self) -> io::Result<TcpListener> {
         self.socket.listen(BACKLOG)?;
         Ok(self.socket.into())
     }
@@ -67,7 +67,7 @@ pub fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// The address of an accepted connection. A wildcard's socket reports an IPv4 client as `::ffff:a.b.c.d`, which no ACL,
 /// limit or log message should see.
-pub(crate) fn unmapped(mut peer: SocketAddr) -> SocketAddr {
+pub fn unmapped(mut peer: SocketAddr) -> SocketAddr {
     peer.set_ip(peer.ip().to_canonical());
     peer
 }

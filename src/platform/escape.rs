@@ -1,11 +1,6 @@
 //! Escaping of untrusted text, such as group, member and client ids, for terminals and the text log.
 
 use std::borrow::Cow;
-use std::fmt;
-
-use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::FormatFields;
-use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 /// Replaces each character that could start a new line, control the terminal or reorder the text with its Rust
 /// escape (`\n`, `\u{1b}`). Backslashes are kept, so escaping twice changes nothing.
@@ -33,17 +28,6 @@ fn needs_escape(character: char) -> bool {
     // Zero-width spaces make two ids look the same. The joiners stay: scripts and emoji need them.
     let is_invisible = matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}');
     character.is_control() || is_bidi_control || is_line_separator || is_invisible
-}
-
-/// Formats the message and fields of a text log event with [`terminal`], so that an event is always one line.
-pub(crate) struct LogFields;
-
-impl<'writer> FormatFields<'writer> for LogFields {
-    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
-        let mut text = String::new();
-        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&terminal(&text))
-    }
 }
 
 #[cfg(test)]

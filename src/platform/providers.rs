@@ -2,7 +2,7 @@
 //!
 //! Only local configuration is expanded, never a value from the admin API: a client could read any file that way.
 
-use super::file;
+use crate::properties;
 use java_properties::{LineContent, PropertiesIter};
 use regex_lite::Regex;
 use ringlog_machine::config::split_list;
@@ -28,7 +28,7 @@ pub struct Providers {
 pub struct Expanded {
     pub value: String,
     /// Whether a `${...}` was kept because it names no declared provider.
-    pub(crate) has_placeholder: bool,
+    pub has_placeholder: bool,
 }
 
 impl Providers {
@@ -112,7 +112,7 @@ fn read(path: &Path, allowed: Option<&str>) -> Result<String, String> {
             return Err(unreadable("it is outside the provider's allowed.paths".to_owned()));
         }
     }
-    file::read_text(path).map_err(unreadable)
+    properties::read_text(path).map_err(unreadable)
 }
 
 /// The last value of a key in a properties file.

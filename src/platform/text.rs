@@ -23,7 +23,7 @@ const BOM: &[u8] = "\u{feff}".as_bytes();
 #[derive(Debug)]
 pub struct Error {
     /// The line number, from 1.
-    pub(crate) line: u64,
+    pub line: u64,
     pub cause: Cause,
 }
 

@@ -56,7 +56,7 @@ impl Initiator {
         let service = self.options.service_name.as_deref().unwrap_or(DEFAULT_SERVICE);
         let begin_with = |store: &[_]| {
             let credential = Credential::acquire(Usage::Initiate, self.principal(), store)?;
-            let (broker, mut context) = (Name::service(service, host)?, Context::new());
+            let (broker, mut context) = (Name::service(service, host)?, Context::default());
             let token = context.initiate(&credential, &broker, None)?;
             gssapi::Result::Ok((Exchange { context, credential, broker }, token))
         };

@@ -5,8 +5,10 @@
 
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
-/// The name of each crate's top logger.
-const ROOTS: [(&str, &str); 4] = [
+/// The name of each crate's top logger, and of a module whose logger differs from its path. The first match applies.
+const ROOTS: [(&str, &str); 6] = [
+    ("ringlog_platform::stderr", "ringlog::telemetry::stderr"),
+    ("ringlog_platform", "ringlog"),
     ("ringlog_server", "ringlog"),
     ("ringlog_client", "ringlog::cli"),
     ("ringlog_cli", "ringlog::cli"),
@@ -95,6 +97,8 @@ mod tests {
     fn names_do_not_depend_on_the_crate() {
         for (module, logger) in [
             (module_path!(), "ringlog::logging::tests"),
+            ("ringlog_platform::stderr", "ringlog::telemetry::stderr"),
+            ("ringlog_platform::tls::trust", "ringlog::tls::trust"),
             ("ringlog_server", "ringlog"),
             ("ringlog_server::control::peers", "ringlog::control::peers"),
             ("ringlog_client::search", "ringlog::cli::search"),

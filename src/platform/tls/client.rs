@@ -62,10 +62,7 @@ pub fn trust_anchor_pem(listener: &TlsConfig) -> Option<String> {
     ))
 }
 
-pub(super) fn builder(
-    trust: Arc<Trust>,
-    checks_host_name: bool,
-) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+pub fn builder(trust: Arc<Trust>, checks_host_name: bool) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_provider(Arc::new(super::provider()))
         .with_safe_default_protocol_versions()
         .expect("the provider has suites for both versions")
