@@ -1,6 +1,6 @@
 //! The command line and the web console, with one module per subcommand.
 //!
-//! This crate is never optimized. Commands that loop over records are in `ringlog-client`.
+//! This crate is never optimized. Commands that loop over records are in `ringlog-client` and `ringlog-inspect`.
 
 // `eprintln!` panics where standard error cannot be written; `ringlog_platform::stderr` does not.
 #![deny(clippy::print_stderr)]
@@ -48,7 +48,8 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use ringlog_client::failure::Failure;
-use ringlog_client::{check, consume, dump, output, produce, search};
+use ringlog_client::{consume, output, produce, search};
+use ringlog_inspect::{check, dump};
 use ringlog_platform::stderr;
 
 const EXAMPLES: &str = "\

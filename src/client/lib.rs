@@ -1,4 +1,4 @@
-//! The Kafka client of the commands, and every command that loops over records.
+//! The Kafka client of the commands, and the commands that loop over the records of a cluster.
 //!
 //! This crate is optimized, and `ringlog-cli` is not. A generic function is compiled at its caller's level, so a loop over
 //! records needs an entry point that is not generic.
@@ -9,14 +9,10 @@
 #[doc(hidden)]
 pub mod bench;
 #[doc(hidden)]
-pub mod check;
-#[doc(hidden)]
 pub mod client;
 mod connect;
 #[doc(hidden)]
 pub mod consume;
-#[doc(hidden)]
-pub mod dump;
 #[doc(hidden)]
 pub mod failure;
 #[doc(hidden)]

@@ -74,11 +74,16 @@ const RULES: &[Rule] = &[
             "kafka_protocol",
             "ringlog_client::client",
             "ringlog_platform",
-            "ringlog_server",
             "std::sync::Mutex",
             "Uuid::new_v4",
         ],
         why: "the registry's decisions are pure, so that its simulation can run them",
+    },
+    Rule {
+        folders: &["src/client", "src/platform", "src/registry"],
+        but_not: &[],
+        forbidden: &["ringlog_server"],
+        why: "they are not compiled after the broker: move what both need to src/platform",
     },
     Rule {
         folders: &["src/api"],
@@ -188,10 +193,11 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 const CLOCK: &str = "src/platform/clock.rs";
 
 /// The source directory of each library, and its name.
-const CRATES: [(&str, &str); 12] = [
+const CRATES: [(&str, &str); 13] = [
     ("src/api/", "ringlog_api"),
     ("src/cli/", "ringlog_cli"),
     ("src/client/", "ringlog_client"),
+    ("src/inspect/", "ringlog_inspect"),
     ("src/platform/", "ringlog_platform"),
     ("src/registry/", "ringlog_registry"),
     ("src/schema/", "ringlog_schema"),
@@ -317,6 +323,9 @@ fn forbidden_paths_are_found() {
         ("src/machine/a.rs", "fn f() { std::fs::read(p) }", true),
         ("src/machine/coordinators/group.rs", "use raft::RawNode;", true),
         ("src/machine/control_plane/consensus/node.rs", "use raft::RawNode;", false),
+        ("src/client/connect.rs", "use ringlog_server::host;", true),
+        ("src/registry/store.rs", "use ringlog_server::host;", true),
+        ("src/client/connect.rs", "use ringlog_platform::clock;", false),
         ("net/src/lib.rs", "use ringlog_storage::wal;", true),
         ("src/server/shard/mod.rs", "use glommio::Task;", true),
         ("src/server/runtime/task.rs", "use glommio::Task;", false),

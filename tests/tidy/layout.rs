@@ -25,8 +25,8 @@ const ROOT: &[&str] = &[
 ];
 /// What may lie in `src/`.
 const SRC: &[&str] = &[
-    "api", "build.rs", "cli", "client", "compat", "lib.rs", "machine", "main.rs", "platform", "registry",
-    "schema", "server", "transfer", "wire",
+    "api", "build.rs", "cli", "client", "compat", "inspect", "lib.rs", "machine", "main.rs", "platform",
+    "registry", "schema", "server", "transfer", "wire",
 ];
 /// What may lie in `tests/`.
 const TESTS: &[&str] = &[

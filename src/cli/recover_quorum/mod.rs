@@ -14,8 +14,8 @@ use ringlog_storage::survey::{Surveyed, survey};
 use ringlog_storage::{PartitionKey, layout};
 
 use report::Report;
-use ringlog_client::check::{refuse_strangers, require_data_dir};
 use ringlog_client::failure::Failure;
+use ringlog_inspect::check::{refuse_strangers, require_data_dir};
 use ringlog_machine::consensus::Peer;
 use ringlog_machine::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control::recovery::{self, Recovery, Refusal};

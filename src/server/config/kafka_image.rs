@@ -16,8 +16,8 @@ mod variables;
 mod volumes;
 
 use super::listeners::{ADVERTISED, LISTENERS};
-use super::source::{Entries, Origin, Problem};
 use super::properties;
+use super::source::{Entries, Origin, Problem};
 use ringlog_platform::properties::read_text;
 use std::ffi::OsString;
 use std::io::ErrorKind;

@@ -6,7 +6,7 @@ use ringlog_storage::producer::Producers;
 use serde_json::{Value, json};
 
 use super::{Lines, Source, transactions};
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// Prints a file.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {

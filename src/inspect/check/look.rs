@@ -15,7 +15,7 @@ use super::report::{Finding, Offsets, Repair, Report};
 use super::segments::check_partition;
 use super::transactions;
 use super::unfinished::{self, Unfinished};
-use crate::output;
+use ringlog_client::output;
 use ringlog_machine::control::committed_image;
 use ringlog_machine::files::directories::Membership;
 use ringlog_machine::files::version_file::{RAFT_FORMAT, VersionFile};

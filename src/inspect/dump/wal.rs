@@ -10,7 +10,7 @@ use ringlog_storage::wal::{Frame, Lsn};
 use serde_json::{Map, Value, json};
 
 use super::{Lines, Source, records};
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// Prints a file.
 pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), Failure> {

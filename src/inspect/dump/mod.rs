@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use ringlog_storage::disk::{Disk, RealDisk, read_file};
 use serde_json::Value;
 
-use super::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// What `ringlog dump` takes.
 #[derive(Args, Debug)]

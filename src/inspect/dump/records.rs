@@ -7,7 +7,7 @@ use ringlog_storage::compression::DecodeLimits;
 use serde_json::{Map, Value, json};
 
 use super::{Lines, groups};
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 use ringlog_platform::escape;
 
 /// Bytes of a key or value shown to people; `--json` shows all.

@@ -5,7 +5,7 @@ use ringlog_storage::transactions::{AbortedRange, decode_aborted_file};
 use serde_json::{Value, json};
 
 use super::{Lines, Source};
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// Prints a `.aborted` file.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {

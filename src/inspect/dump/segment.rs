@@ -6,7 +6,7 @@ use ringlog_storage::salvage::{Part, SegmentWalk};
 use serde_json::{Map, json};
 
 use super::{Lines, SegmentArgs, Source, records};
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 
 /// Prints a segment, batch by batch.
 pub fn dump(source: &Source, args: &SegmentArgs, out: &mut Lines) -> Result<(), Failure> {

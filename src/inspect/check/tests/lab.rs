@@ -6,12 +6,12 @@ use crate::check::repair::repair;
 use crate::check::report::Finding;
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::consensus::{Members, Peer};
+use ringlog_machine::files::raft_log::{self, RaftLog};
 use ringlog_machine::files::version_file::{self, BASE_FORMAT, VersionFile};
 use ringlog_machine::metadata::{
     Batch, Broker, BrokerState, Capacity, Image, Partition, Record, supported_features,
 };
 use ringlog_machine::partition::shard_of;
-use ringlog_server::control::raft_log::{self, RaftLog};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Compression, Rules, TimestampType, check};
 use ringlog_storage::compression::Codec;

@@ -20,9 +20,9 @@ use clap::Args;
 use ringlog_storage::disk::RealDisk;
 use serde_json::{Value, json};
 
-use super::failure::Failure;
-use super::output;
 use report::{Finding, Report};
+use ringlog_client::failure::Failure;
+use ringlog_client::output;
 use ringlog_machine::files::version_file;
 use ringlog_platform::escape;
 use ringlog_server::host;

@@ -5,12 +5,12 @@ use serde_json::{Map, Value, json};
 
 use super::wal::{GapKind, Part, parts, print_head};
 use super::{Lines, Source};
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 use ringlog_machine::consensus::log::{HardState, LogRecord, Snapshot};
+use ringlog_machine::files::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
+use ringlog_machine::files::raft_log;
 use ringlog_machine::metadata::{Batch, DecodeError, Record};
 use ringlog_platform::escape;
-use ringlog_server::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
-use ringlog_server::control::raft_log;
 
 /// Prints a snapshot, a log file, or which of them count, whichever it is.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use ringlog_machine::metadata::Image;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::RealDisk;
 
-use crate::failure::Failure;
+use ringlog_client::failure::Failure;
 use ringlog_machine::files::version_file::{self, VersionFile};
 use ringlog_server::control::{metadata_dir, raft_log};
 
