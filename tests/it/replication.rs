@@ -12,7 +12,7 @@ use ringlog_tests::cluster::{Cluster, rack};
 use ringlog_tests::requests::{
     FETCH, Resource, Stored, batches, create_topic, fetch, fetched, produce, produced, record,
 };
-use ringlog_tests::writer::{Writer, Writers, value};
+use ringlog_tests::writer::{Writer, Writers};
 use std::time::Duration;
 
 fn text(text: &str) -> StrBytes {

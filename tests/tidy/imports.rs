@@ -193,7 +193,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 const CLOCK: &str = "src/platform/clock.rs";
 
 /// The source directory of each library, and its name.
-const CRATES: [(&str, &str); 13] = [
+const CRATES: [(&str, &str); 14] = [
     ("src/api/", "ringlog_api"),
     ("src/cli/", "ringlog_cli"),
     ("src/client/", "ringlog_client"),
