@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 
 import { attempt, expectRow, follow, run, submit, typed } from './actions.mjs';
 import { SPARE } from './cluster.mjs';
-import { MARKUP, cluster, eventually, press, see, slowTest, test } from './harness.mjs';
+import { MARKUP, cluster, eventually, press, see, test } from './harness.mjs';
 
 test('a setting is changed and reset for one broker and for all', async ({ open }) => {
   const name = 'log.retention.bytes';
@@ -54,7 +54,7 @@ test('a broker shows its address, disk use and traffic, and to a user without ri
   assert.deepEqual(await denied.getByRole('main').locator('button, table').allTextContents(), []);
 });
 
-slowTest('a broker goes through maintenance and a decommission', async ({ open, after }) => {
+test('a broker goes through maintenance and a decommission', async ({ open, after }) => {
   await run('topic create drained --partitions 1 --replication-factor 1 --config leader.replication.throttled.replicas=*');
   after(() => run('topic delete drained'));
   await cluster.startBroker(SPARE);

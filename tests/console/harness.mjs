@@ -21,14 +21,20 @@ const degraded = [];
  */
 export const test = (name, body) => healthy.push({ name, body });
 
-/** Declares a test that waits for several seconds. `./tests/run` leaves these to `--release`. */
-export const slowTest = (name, body) => healthy.push({ name, body, speed: 'slow' });
-
 /**
  * Declares a test that runs at the end, after broker 3 was killed. `prepare` runs before the kill, and the body
  * receives its result as `prepared`.
  */
 export const testWithDeadBroker = (name, body, prepare) => degraded.push({ name, body, prepare });
+
+/** Loads a file's tests. If `isShort`, keeps only its first one, unless that needs a dead broker. */
+export async function load(file, isShort) {
+  const before = healthy.length;
+  await import(`./${file}`);
+  if (!isShort) return;
+  healthy.splice(before + 1);
+  degraded.splice(0);
+}
 
 /** Waits until the text is visible in a page or locator. */
 export const see = (scope, text) => scope.getByText(text).filter({ visible: true }).first().waitFor();
@@ -59,9 +65,8 @@ function run(browser, { name, body, prepared }) {
   });
 }
 
-export async function runTests(pattern, onlySpeed) {
-  const isSelected = ({ name, speed = 'fast' }) => pattern.test(name) && speed === (onlySpeed ?? speed);
-  const [first, last] = [healthy, degraded].map((tests) => tests.filter(isSelected));
+export async function runTests(pattern) {
+  const [first, last] = [healthy, degraded].map((tests) => tests.filter(({ name }) => pattern.test(name)));
   assert(first.length + last.length > 0, `no test matches ${pattern}`);
   const [browser] = await Promise.all([launchBrowser(), cluster.start()]);
   for (const declared of first) await run(browser, declared);

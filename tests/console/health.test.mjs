@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 
 import { expectRow, follow, refresh, run } from './actions.mjs';
 import { BINARY, BROKER_SETTINGS, ROOT, launch, printed } from './cluster.mjs';
-import { MARKUP, PASSWORD, cluster, eventually, see, slowTest, test } from './harness.mjs';
+import { MARKUP, PASSWORD, cluster, eventually, see, test } from './harness.mjs';
 
 test('a lag is steady only if it is constant or swings within one range', async () => {
   const source = readFileSync(`${ROOT}/src/cli/console/web/pages/trend.js`, 'base64');
@@ -45,7 +45,7 @@ test('only a falling lag has an estimate of its end, from its recent rate', asyn
   }
 });
 
-slowTest('a large and old lag is a problem, named only to those who may see it, and its growth is not steady', async ({ open, after }) => {
+test('a large and old lag is a problem, named only to those who may see it, and its growth is not steady', async ({ open, after }) => {
   const group = `backlog${MARKUP}`;
   const produce = (count) => cluster.cli(['produce', 'backlog'], { input: 'x\n'.repeat(count) });
   await Promise.all([

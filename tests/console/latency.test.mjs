@@ -6,7 +6,7 @@ import { promisify } from 'node:util';
 
 import { logIn } from './actions.mjs';
 import { BINARY, installed, launch, printed } from './cluster.mjs';
-import { MARKUP, PASSWORD, cluster, eventually, press, see, slowTest, test, testWithDeadBroker } from './harness.mjs';
+import { MARKUP, PASSWORD, cluster, eventually, press, see, test, testWithDeadBroker } from './harness.mjs';
 
 const run = promisify(execFile);
 const region = (page, name) => page.getByRole('region', { name });
@@ -109,7 +109,7 @@ test('latency: needs Describe on the cluster, and hides other topics', async ({ 
   assert(await page.getByLabel('Latency heatmap').isHidden());
 });
 
-slowTest('latency: a spike is there for users who log in later, as far as their ACLs allow', async ({ open, after }) => {
+test('latency: a spike is there for users who log in later, as far as their ACLs allow', async ({ open, after }) => {
   await Promise.all([
     cluster.cli(['user', 'create', 'on-call'], { input: `${PASSWORD}\n` }),
     cluster.cli(['acl', 'add', '--user', 'on-call', '--operation', 'describe', '--cluster']),

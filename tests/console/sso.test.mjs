@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 
 import { logIn } from './actions.mjs';
 import { printed, reservePorts } from './cluster.mjs';
-import { MARKUP, cluster, eventually, press, see, slowTest, test } from './harness.mjs';
+import { MARKUP, cluster, eventually, press, see, test } from './harness.mjs';
 import { MockProvider, SSO, consoleOf, launchConsole, secretFile, startBroker } from './provider.mjs';
 
 let started;
@@ -133,7 +133,7 @@ test('single sign-on of a public client under a path returns only to --url', asy
   await see(other, `works only at ${origin}${prefix}/`);
 });
 
-slowTest('single sign-on renews the token, survives an outage, and ends when renewal is refused', async ({ open }) => {
+test('single sign-on renews the token, survives an outage, and ends when renewal is refused', async ({ open }) => {
   const { provider, broker, server } = await setUp();
   provider.lifetime = 2;
   const page = await open('/topics/shared-orders/records', { server });
