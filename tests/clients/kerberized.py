@@ -72,7 +72,7 @@ class Broker:
     @contextlib.contextmanager
     def ringlog(self) -> Iterator["Broker"]:
         with single_broker(*self.flags(), env=self.kdc.env) as broker:
-            self.log = broker.log
+            self.log, self.data = broker.log, broker.data
             yield self
 
     @contextlib.contextmanager

@@ -159,7 +159,7 @@ def bad_tokens(t: Case, broker: Broker) -> None:
         raises(wire.Closed, lambda: visible_topics(connection) or connection.receive_frame())
     if t.against == "ringlog":
         for pattern in ('"success","user":"alice","mechanism":"GSSAPI"', '"GSSAPI".*replay'):
-            files = broker.directory / "data/audit"
+            files = broker.data / "audit"
             eventually(lambda p=pattern, d=files: any(re.search(p, f.read_text()) for f in d.iterdir()), pattern)
 
 
