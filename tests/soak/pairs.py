@@ -4,6 +4,7 @@ import contextlib
 from typing import Any
 
 from cluster import SoakCluster
+from confluent_kafka import KafkaException
 from ledger import PARTITIONS
 from rig import waits
 from rig.brokers import Broker
@@ -48,8 +49,16 @@ class Pairs:
             self.cluster.client("topic", "delete", reader.writer.topic)
 
     def _partitions_on(self, broker: Broker, writer: Writer) -> list[Any]:
-        partitions = self.cluster.describe(writer.topic)["partitions"]
-        return [it for it in partitions if len(it["replicas"]) == 2 and broker.node in it["replicas"]]
+        """From Metadata: `topic describe` also needs the offsets, which a new leader below min ISR does not have."""
+        found: list[Any] = []
+
+        def is_listed() -> bool:
+            with contextlib.suppress(KafkaException):
+                found.extend(writer.producer.list_topics(writer.topic, 10).topics[writer.topic].partitions.values())
+            return bool(found)
+
+        waits.until(is_listed, f"{writer.topic} is listed", every_s=0.5)
+        return [it for it in found if len(it.replicas) == 2 and broker.node in it.replicas]
 
     def check_outage(self, broker: Broker) -> None:
         """While the broker is down, its partitions acknowledge writes with min ISR 1, and none with min ISR 2."""
@@ -59,7 +68,7 @@ class Pairs:
         def continues() -> bool:
             # On a slow host, the broker may have been alone in an ISR.
             partitions = self._partitions_on(broker, lenient)
-            with_copy = {it["partition"] for it in partitions if set(it["isr"]) - {broker.node}}
+            with_copy = {it.id for it in partitions if set(it.isrs) - {broker.node}}
             is_done = with_copy <= lenient.progressed(first[lenient])
             self.work["writes that one of two replicas accepted"] += is_done and bool(with_copy)
             return is_done
@@ -68,6 +77,6 @@ class Pairs:
         waits.sleep(2)
         # In this order, because a partition that has moved away may acknowledge.
         progressed = strict.progressed(first[strict])
-        blocked = {it["partition"] for it in self._partitions_on(broker, strict)}
+        blocked = {it.id for it in self._partitions_on(broker, strict)}
         assert not progressed & blocked, f"one replica acknowledged {strict.topic} {progressed & blocked}"
         self.work["writes that one of two replicas refused"] += bool(blocked)
