@@ -17,6 +17,9 @@ from skew import skew_load
 from stalls import stall_drive
 from workload import TIERED, Workload, assign_durabilities
 
+# The first saturations each enlarge a broker's memory by about 20 MiB, which would look like a leak after the warm-up.
+WARM_UP_SATURATIONS = 3
+
 
 class Faults:
     """One fault at a time. They run on the main thread, because a process dies with the thread that started it."""
@@ -33,6 +36,7 @@ class Faults:
         self.round += [self.saturate] if cluster.metered else []
 
     def schedule(self) -> Iterator[Callable[[], None]]:
+        yield from [self.saturate] * WARM_UP_SATURATIONS if self.cluster.metered else []
         for turn, resize in enumerate(itertools.cycle([self.add, self.remove])):
             assign_durabilities(self.cluster, turn)
             self.pairs.renew(turn)
@@ -122,8 +126,8 @@ class Faults:
         flip_both_replicas(self.cluster, [self.cluster.brokers[node] for node in nodes], self.random)
 
     def saturate(self) -> None:
-        # The first turn is of the broker that is never killed, so that its buffers grow during the warm-up.
-        node = sorted(self.cluster.metered)[self.tasks.work["saturate"] % len(self.cluster.metered)]
+        turn, nodes = self.tasks.work["saturate"], sorted(self.cluster.metered, key=lambda node: node != NEVER_KILLED)
+        node = nodes[0 if turn < WARM_UP_SATURATIONS else turn % len(nodes)]
         self.tasks.log(f"saturating a drive of broker {node}")
         saturate_drive(self.cluster, self.cluster.brokers[node])
 
