@@ -37,7 +37,8 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 For Kafka's other broker settings, see [Using Kafka's server.properties](../operating/configuration.md#using-kafkas-serverproperties).
 
 `max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
-With it, the first two limit that listener, in addition to the broker's limits. The [TLS and SASL settings](../operating/configuration.md#security-settings) take the prefix too.
+With it, the first two limit that listener, in addition to the broker's limits. The
+[TLS and SASL settings](../operating/configuration.md#security-settings) take the prefix too.
 
 An upgraded cluster refuses newer settings until you [raise its metadata level](../operating/upgrading.md#metadata-levels).
 ";
