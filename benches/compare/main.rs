@@ -5,7 +5,7 @@
 //! cargo bench --bench compare -- --background     # produce p99 beside each kind of background work
 //! cargo bench --bench compare -- --steady         # throughput, CPU and p99 while retention deletes
 //! cargo bench --bench compare -- --metered        # the share of a drive with limits; --drive local, --file-system ext4
-//! cargo bench --bench compare -- --report         # writes the saved results of --readme and --background into the manual
+//! cargo bench --bench compare -- --report         # writes the saved results of --readme into the manual
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
 //! cargo bench --bench compare -- --moves          # or --failover, --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry
@@ -111,7 +111,7 @@ struct Args {
     /// Measure throughput and latency on a drive in memory that has limits on bytes and operations; needs root
     #[arg(long, group = "suite", conflicts_with = "seconds")]
     metered: bool,
-    /// Measure nothing: write the saved results of --readme and --background into this repository's pages
+    /// Measure nothing: write the saved results of --readme into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
     /// Number of rounds (1 with --background, --steady or --metered; 3 with --readme, --failover, --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
@@ -335,16 +335,12 @@ fn smoke_test(args: &Args) -> Outcome<()> {
 }
 
 fn publish(args: &Args, source: &Path, target: &Path) -> Outcome<()> {
-    let load = |suite: &str| -> Outcome<Results> {
-        let mut results = Results::load(&args.out.join(suite))?;
-        if results.figures.is_empty() {
-            eprintln!("no results in {}", args.out.join(suite).display());
-        }
-        // The manual describes one build.
-        results.remove_baseline();
-        Ok(results)
-    };
-    manual::update(source, target, &load("readme")?, &load("background")?)
+    let directory = args.out.join("readme");
+    let results = Results::load(&directory)?;
+    if results.figures.is_empty() {
+        eprintln!("no results in {}", directory.display());
+    }
+    manual::update(source, target, &results)
 }
 
 /// Returns the table of `--background` or `--steady`, and draws its picture in `out`.

@@ -122,11 +122,6 @@ impl Results {
             .collect()
     }
 
-    pub fn remove_baseline(&mut self) {
-        self.baseline = None;
-        self.figures.retain(|figure| !figure.peer.is_baseline());
-    }
-
     pub fn last_round(&self) -> usize {
         self.figures.iter().map(|figure| figure.round).max().unwrap_or(SINGLE_PASS)
     }
