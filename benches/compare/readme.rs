@@ -28,7 +28,6 @@ const RESERVED_BYTES_MAX: f64 = 24e9;
 type Load = (&'static str, &'static str, &'static [(&'static str, &'static str)]);
 
 const THROUGHPUT: (&str, &str) = ("mb_per_s", "throughput, MB/s");
-const END_TO_END_P99: (&str, &str) = ("p99_us", "end-to-end p99, ms");
 const LOADS: &[Load] = &[
     ("saturated", "One broker, saturated", &[THROUGHPUT, ("broker_cpu_s_per_gb", "CPU, s/GB")]),
     ("fixed-rate", "One broker at 150 MB/s", &[("p50_us", "produce p50, ms"), ("p99_us", "produce p99, ms")]),
@@ -45,9 +44,8 @@ const LOADS: &[Load] = &[
     (
         "tailing",
         "Three brokers on modelled drives, small batches",
-        &[("p50_us", "end-to-end p50, ms"), END_TO_END_P99],
+        &[("p50_us", "end-to-end p50, ms"), ("p99_us", "end-to-end p99, ms")],
     ),
-    ("stall", "One of three modelled drives stalls for 300 ms", &[END_TO_END_P99]),
     ("kill", "`kill -9` of the leader", &[(LEADER_KILLED, "producer pause, ms")]),
 ];
 

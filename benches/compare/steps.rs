@@ -105,7 +105,6 @@ pub const README: &[Step] = &[
     Step::new("backlog", Shared(|turn, server| metered::backlog::beside_producers(turn, server, 100)))
         .at(Site::Drives(1)),
     Step::new("tailing", Shared(tailing::one_load)).at(Site::Drives(3)),
-    Step::new("stall", Shared(metered::cluster::stall)).at(Site::Drives(3)),
     Step::new("replicated", Shared(metered::cluster::saturated)).at(Site::Drives(3)),
     // The last, because it loses warm JVMs.
     Step::new("kill", Shared(failover::kill)).at(Site::Drives(3)),
@@ -282,6 +281,7 @@ pub const METERED: &[Step] = &[
     Step::new("2k", Own(metered::batches_of_2_kib)).every(BROKERS),
     Step::new("125k", Own(metered::batches_of_125_kib)).every(BROKERS),
     Step::new("replicated", Shared(metered::cluster::saturated)).at(Site::Drives(3)).every(BROKERS),
+    Step::new("stall", Shared(metered::cluster::stall)).at(Site::Drives(3)).every(BUILDS),
     Step::new("at-0.32", Own(|turn| metered::at_share(turn, 0.32))).every(BROKERS),
     Step::new("at-0.6", Own(|turn| metered::at_share(turn, 0.6))).every(BROKERS),
     Step::new("1-shard", Own(|turn| metered::small_commits(turn, 1))).every(BUILDS),
