@@ -55,7 +55,7 @@ pub enum Effect<H: Host> {
     Peer(PeerEffect),
     /// Deliver a message about a transaction, a share group or a repair to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
     Call(Address, Box<Call>),
-    /// Deliver a message to another shard of this process, by [`on_message`](super::shard_moves::on_message).
+    /// Deliver a message to another shard of this process, by [`on_message`](super::shard_moves::Context::on_message).
     ShardMove(usize, Box<super::shard_moves::Message>),
     /// `next_deadline` may have moved forward: do not sleep through it.
     Reschedule,
