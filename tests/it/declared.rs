@@ -12,11 +12,12 @@ use tempfile::TempDir;
 
 const ADMIN: (&str, &str) = ("super.users", "User:ANONYMOUS");
 
-fn start() -> (Broker, TempDir) {
+/// The directory comes first, because a pattern's variables are dropped in reverse order.
+fn start() -> (TempDir, Broker) {
     let dir = folder();
     let broker = Start::new(&dir.path().join("data")).set(ADMIN.0, ADMIN.1).ready();
     await_level(&broker);
-    (broker, dir)
+    (dir, broker)
 }
 
 fn apply(broker: &Broker, flags: &str, text: &str) -> Ran {
@@ -53,7 +54,7 @@ fn large_export() -> String {
 
 #[test]
 fn a_large_export_applies_to_an_empty_cluster_despite_an_interruption() {
-    let ((broker, dir), text) = (start(), large_export());
+    let ((dir, broker), text) = (start(), large_export());
     let path = dir.path().join("cluster.yaml");
     fs::write(&path, &text).unwrap();
     let line = ["apply", "--yes", path.to_str().unwrap()];
@@ -73,7 +74,7 @@ fn a_large_export_applies_to_an_empty_cluster_despite_an_interruption() {
 
 #[test]
 fn nothing_changes_without_consent_or_after_an_error() {
-    let (broker, _dir) = start();
+    let (_dir, broker) = start();
     done(apply(&broker, "--yes", "topics: [{name: old, partitions: 2}]"));
     let before = export(&broker);
     assert_fails(&apply(&broker, "", "topics: [{name: new}]"), 2, &["--yes"]);
@@ -103,7 +104,7 @@ quotas:
 
 #[test]
 fn pruning_keeps_to_its_scope() {
-    let (broker, dir) = start();
+    let (dir, broker) = start();
     let first = "
 settings: {ringlog.acl.mode: log}
 topics: [{name: a-1, settings: {retention.ms: 7000000}}, {name: a-2}, {name: b}, {name: _schemas}]
@@ -159,7 +160,7 @@ quotas: []
 
 #[test]
 fn acls_that_were_stored_while_off_are_pruned_before_enforcement() {
-    let (broker, _dir) = start();
+    let (_dir, broker) = start();
     let file = |mode: &str, user: &str| {
         let acl = format!("{{principal: User:{user}, resource: group, name: g, operations: [read]}}");
         format!("settings: {{ringlog.acl.mode: {mode}}}\nacls: [{acl}]")

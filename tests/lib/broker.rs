@@ -126,6 +126,11 @@ impl Start {
         self.command.get_args().any(|arg| arg == option)
     }
 
+    fn data_dirs(&self) -> Vec<PathBuf> {
+        let pairs = self.command.get_args().zip(self.command.get_args().skip(1));
+        pairs.filter(|(option, _)| *option == "--data-dir").map(|(_, dir)| dir.into()).collect()
+    }
+
     fn complete(mut self) -> Start {
         let sets_listeners =
             self.command.get_args().any(|arg| arg.as_encoded_bytes().starts_with(b"listeners="));
@@ -146,11 +151,13 @@ impl Start {
     /// # Panics
     /// When it does not get ready.
     pub fn ready(self) -> Broker {
+        let open_dirs = self.data_dirs();
         let mut broker = self.begun();
         let Some(Ready { line, address, http }) = broker.process.await_ready(|| false) else {
             panic!("the broker did not start: {}", broker.stderr())
         };
         (broker.ready_line, broker.address, broker.http) = (line, address, http);
+        broker.open_dirs = open_dirs.into_iter().filter(|dir| dir.exists()).collect();
         broker
     }
 
@@ -172,7 +179,7 @@ impl Start {
         let Start { mut command, data } = self.complete();
         let process = Process::spawn(command.stdin(Stdio::null()));
         let [address, http, ready_line] = Default::default();
-        Broker { address, http, ready_line, data, process, is_exit_known: false }
+        Broker { address, http, ready_line, data, open_dirs: Vec::new(), process, is_exit_known: false }
     }
 }
 
@@ -200,6 +207,8 @@ pub struct Broker {
     pub ready_line: String,
     /// Its data folder.
     pub data: PathBuf,
+    /// The data directories that existed when it became ready.
+    open_dirs: Vec<PathBuf>,
     process: Process,
     /// Whether the test has seen its exit.
     is_exit_known: bool,
@@ -338,6 +347,12 @@ impl Drop for Broker {
         if !std::thread::panicking() {
             let errors = self.stderr();
             assert!(!errors.contains("panicked at"), "the broker panicked: {errors}");
+            // The broker stops when it notices a deleted directory, so such a test would fail only in some runs.
+            let deleted = self.open_dirs.iter().find(|dir| matches!(dir.try_exists(), Ok(false)));
+            assert!(
+                is_known || deleted.is_none(),
+                "{deleted:?} was deleted before its broker: drop the broker first"
+            );
             let was_killed = status.signal() == Some(libc::SIGKILL);
             assert!(is_known || was_killed, "the broker has ended by itself, {status}: {errors}");
         } else {
