@@ -1,6 +1,7 @@
 //! `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients.
 
 use crate::cli::{column, done};
+use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{GroupId, JoinGroupRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -8,7 +9,7 @@ use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
-use ringlog_tests::requests::is_coordinator_coming;
+use ringlog_tests::requests::{create_topic, is_coordinator_coming};
 use serde_json::json;
 use std::path::Path;
 
@@ -196,5 +197,36 @@ fn missing_brokers_are_reported_as_an_incomplete_list_and_then_as_a_lost_quorum(
     for running in commands.map(started) {
         let ran = running.end();
         assert!(ran.failed().contains("the metadata quorum is lost") && ran.out.is_empty(), "{ran:?}");
+    }
+}
+
+/// Under min ISR, a restarted leader's high watermark cannot reach the start of its epoch, so it reports no end offset.
+#[test]
+fn a_partition_without_an_end_offset_does_not_hide_the_others() {
+    let settings = ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"];
+    let mut cluster = Cluster::start_with(3, &settings);
+    cluster.agreed();
+    let mut request = create_topic("t", -1, &[("min.insync.replicas", "2")]);
+    let replicas = CreatableReplicaAssignment::default().with_broker_ids(vec![1.into(), 3.into()]);
+    request.topics[0].replication_factor = -1;
+    request.topics[0].assignments = [0, 1].map(|index| replicas.clone().with_partition_index(index)).into();
+    assert_eq!(cluster.client(2).call(&request, 6).topics[0].error_code, 0);
+    for partition in ["0", "1"] {
+        let _ = cluster.broker(2).cli_fed(&["produce", "t", "--partition", partition], "first\n").done();
+    }
+    let _ = cluster.broker(2).cli(&words("consume t --group g --exit-at-end")).done();
+    cluster.take(3).stop();
+    let unreplicated = words("produce t --partition 0 --acks 1");
+    let _ = cluster.broker(2).cli_fed(&unreplicated, "second\n").done();
+    cluster.take(1).stop();
+    cluster.start_again(&[1]);
+    eventually("broker 1 leads again", || cluster.leaders(2, "t")[0].0 == 1);
+
+    for (command, key) in [("topic describe t --json", "topics"), ("group describe g --json", "groups")] {
+        eventually("only the first partition's end is unknown", || {
+            let ran = cluster.broker(2).cli(&words(command)).done();
+            let ends = [0, 1].map(|index| ran.json()[key][0]["partitions"][index]["end_offset"].clone());
+            ends == [json!(null), json!(1)] && ran.err.contains("end offset is unknown for t-0:")
+        });
     }
 }

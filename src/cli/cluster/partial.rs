@@ -1,10 +1,16 @@
-//! Reads that try each broker once and return what they got, so that a dead broker does not hide the others.
+//! Reads for reports. They return what is available, so that one broker or partition does not hide the others.
 
 use std::collections::BTreeMap;
 
 use ringlog_client::client::error::Result;
 use ringlog_client::client::offsets::{EARLIEST, LATEST, Offsets};
 use ringlog_client::client::{Client, TopicInfo, TopicPartition};
+use ringlog_client::output::warn;
+use ringlog_machine::error::ErrorCode;
+use ringlog_platform::clock::monotonic_ms;
+
+/// How long a report waits for a new leader's high watermark. Under min ISR it never catches up.
+const END_OFFSET_WAIT_MS: u64 = 2_000;
 
 /// Runs `call` for all brokers in service at once. Returns the results, and a warning for each broker that is unavailable.
 pub fn each_broker<T: Send>(
@@ -23,7 +29,7 @@ pub fn each_broker<T: Send>(
     Ok((results, warnings))
 }
 
-/// The start and end offsets of the partitions whose leaders respond.
+/// The start and end offsets of the partitions whose leaders report them at the first attempt.
 pub fn bounds(client: &mut Client, topics: &[TopicInfo]) -> (Offsets, Offsets) {
     let mut by_leader = BTreeMap::<i32, Vec<TopicPartition>>::new();
     for topic in topics {
@@ -41,8 +47,43 @@ pub fn bounds(client: &mut Client, topics: &[TopicInfo]) -> (Offsets, Offsets) {
     });
     let (mut starts, mut ends) = (Offsets::new(), Offsets::new());
     for (earliest, latest) in found.into_iter().filter_map(|(_, bounds)| bounds) {
-        starts.extend(earliest);
-        ends.extend(latest);
+        starts.extend(available(earliest));
+        ends.extend(available(latest));
     }
     (starts, ends)
+}
+
+fn available(results: BTreeMap<TopicPartition, Result<i64>>) -> impl Iterator<Item = (TopicPartition, i64)> {
+    results.into_iter().filter_map(|(at, offset)| Some((at, offset.ok()?)))
+}
+
+/// A topic and the start and end offsets of its partitions that have a leader. It retries during a failover, and warns
+/// of the end offsets that remain unavailable.
+pub fn topic_with_bounds(client: &mut Client, name: &str) -> Result<(TopicInfo, (Offsets, Offsets))> {
+    // The remaining time is for the last attempt and the backoff before it.
+    let deadline_ms = monotonic_ms() + END_OFFSET_WAIT_MS.min(client.timeout_ms() / 4);
+    client.retry(|client| {
+        let topic = client.topic(name, false)?;
+        let led = topic.partitions.iter().filter(|partition| partition.leader >= 0);
+        let led: Vec<TopicPartition> = led.map(|partition| TopicPartition::new(name, partition.index)).collect();
+        let (starts, mut ends, mut unknown) = (client.earliest(&led)?, Offsets::new(), Vec::new());
+        let is_last_attempt = monotonic_ms() >= deadline_ms;
+        for (leader, partitions) in client.by_leader(&led)? {
+            for (at, end) in client.offsets_on(leader, &partitions, LATEST)? {
+                match end {
+                    Err(error) if is_last_attempt && error.code() == Some(ErrorCode::OFFSET_NOT_AVAILABLE) => {
+                        unknown.push(at.to_string());
+                    }
+                    end => ends.extend([(at, end?)]),
+                }
+            }
+        }
+        if !unknown.is_empty() {
+            warn(format_args!(
+                "the end offset is unknown for {}: the new leader waits for in-sync replicas; see `ringlog cluster status`",
+                unknown.join(" ")
+            ));
+        }
+        Ok((topic, (starts, ends)))
+    })
 }

@@ -6,7 +6,7 @@ use crate::cluster::partial;
 use ringlog_client::client::error::Result;
 use ringlog_client::client::groups::{Group, GroupType};
 use ringlog_client::client::offsets::Offsets;
-use ringlog_client::client::{Client, TopicPartition, share_offsets};
+use ringlog_client::client::{Client, TopicInfo, TopicPartition, share_offsets};
 use ringlog_client::output::{counted, warn};
 use ringlog_machine::error::ErrorCode;
 
@@ -15,7 +15,7 @@ use ringlog_machine::error::ErrorCode;
 pub(super) struct PartitionLag {
     /// In a share group, the start offset.
     pub committed: Option<i64>,
-    /// The log start offset and the high watermark; none if the partition has no leader or does not exist.
+    /// The log start offset and the high watermark; none if no leader reports both.
     pub bounds: Option<(i64, i64)>,
     /// The members that the partition is assigned to, as indexes into the group's members.
     pub members: Vec<usize>,
@@ -42,17 +42,14 @@ impl GroupLag {
         let mut lag = GroupLag::fetch_commits(client, name, group)?;
         let mut leaderless = Vec::new();
         for topic in lag.topics() {
-            let found = match client.retry(|client| bounds_of(client, &topic)) {
+            let (topic, (starts, ends)) = match partial::topic_with_bounds(client, &topic) {
                 // A commit or an assignment can outlive its topic.
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
                 found => found?,
             };
-            for (at, bounds) in found {
-                if bounds.is_none() {
-                    leaderless.push(at.to_string());
-                }
-                lag.set_bounds(group.kind, at, bounds);
-            }
+            let offline = topic.partitions.iter().filter(|partition| partition.leader < 0);
+            leaderless.extend(offline.map(|it| TopicPartition::new(&topic.name, it.index).to_string()));
+            lag.set_bounds(group.kind, &topic, &starts, &ends);
         }
         if !leaderless.is_empty() {
             warn(format_args!("lag is unknown for partitions without leader: {}", leaderless.join(" ")));
@@ -96,21 +93,20 @@ impl GroupLag {
         let by_name: BTreeMap<_, _> = topics.iter().map(|topic| (&topic.name, topic)).collect();
         for (kind, lag) in groups {
             for topic in lag.topics().iter().filter_map(|name| by_name.get(name)) {
-                for partition in &topic.partitions {
-                    let at = TopicPartition::new(&topic.name, partition.index);
-                    let bounds = starts.get(&at).copied().zip(ends.get(&at).copied());
-                    lag.set_bounds(kind, at, bounds);
-                }
+                lag.set_bounds(kind, topic, &starts, &ends);
             }
         }
         Ok(())
     }
 
-    fn set_bounds(&mut self, kind: GroupType, at: TopicPartition, bounds: Option<(i64, i64)>) {
-        let partition = self.0.entry(at).or_default();
-        partition.bounds = bounds;
-        if kind != GroupType::Share {
-            partition.lag = partition.uncommitted();
+    fn set_bounds(&mut self, kind: GroupType, topic: &TopicInfo, starts: &Offsets, ends: &Offsets) {
+        for at in topic.partitions.iter().map(|partition| TopicPartition::new(&topic.name, partition.index)) {
+            let bounds = starts.get(&at).copied().zip(ends.get(&at).copied());
+            let partition = self.0.entry(at).or_default();
+            partition.bounds = bounds;
+            if kind != GroupType::Share {
+                partition.lag = partition.uncommitted();
+            }
         }
     }
 
@@ -147,21 +143,6 @@ impl GroupLag {
         }
         text
     }
-}
-
-type Bounds = BTreeMap<TopicPartition, Option<(i64, i64)>>;
-
-/// The start and end offsets of all partitions of a topic; none for those without a leader.
-fn bounds_of(client: &mut Client, topic: &str) -> Result<Bounds> {
-    let partitions = client.topic(topic, false)?.partitions;
-    let all: Vec<TopicPartition> = partitions.iter().map(|p| TopicPartition::new(topic, p.index)).collect();
-    let (led, _) = client.led(&all)?;
-    let (starts, ends) = (client.earliest(&led)?, client.latest(&led)?);
-    let with_bounds = |at: TopicPartition| {
-        let bounds = starts.get(&at).copied().zip(ends.get(&at).copied());
-        (at, bounds)
-    };
-    Ok(all.into_iter().map(with_bounds).collect())
 }
 
 #[cfg(test)]

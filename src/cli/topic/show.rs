@@ -91,12 +91,7 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
     let mut client = connect.client()?;
     let mut documents = Vec::new();
     for (index, name) in args.topics.iter().enumerate() {
-        let (topic, bounds) = client.retry(|client| {
-            let topic = client.topic(name, false)?;
-            let led = topic.partitions.iter().filter(|p| p.leader >= 0);
-            let partitions: Vec<TopicPartition> = led.map(|p| TopicPartition::new(name, p.index)).collect();
-            Ok((topic, (client.earliest(&partitions)?, client.latest(&partitions)?)))
-        })?;
+        let (topic, bounds) = partial::topic_with_bounds(&mut client, name)?;
         let replicas = Replicas::fetch(&mut client, &topic)?;
         let configs = client.retry(|client| configs_of(client, name, args.all_configs))?;
         if connect.json {

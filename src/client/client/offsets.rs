@@ -120,19 +120,21 @@ impl Client {
     fn offsets_at(&mut self, partitions: &[TopicPartition], timestamp: i64) -> Result<Offsets> {
         let mut offsets = Offsets::new();
         for (leader, partitions) in self.by_leader(partitions)? {
-            offsets.extend(self.offsets_on(leader, &partitions, timestamp)?);
+            for (at, offset) in self.offsets_on(leader, &partitions, timestamp)? {
+                offsets.insert(at, offset?);
+            }
         }
         Ok(offsets)
     }
 
-    /// Sends one ListOffsets request to the leader of these partitions.
+    /// Sends one ListOffsets request to the leader of these partitions, and returns each partition's result.
     pub fn offsets_on(
         &mut self,
         leader: i32,
         partitions: &[TopicPartition],
         timestamp: i64,
-    ) -> Result<Offsets> {
-        let mut offsets = Offsets::new();
+    ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+        let mut offsets = BTreeMap::new();
         let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
         for at in partitions {
             let wanted = ListOffsetsPartition::default()
@@ -152,8 +154,8 @@ impl Client {
         for topic in self.call_node(leader, &request, caps::LIST_OFFSETS)?.topics {
             for partition in topic.partitions {
                 let at = TopicPartition::new(&topic.name, partition.partition_index);
-                check_led(partition.error_code, || format!("offsets of {at}"), None)?;
-                offsets.insert(at, partition.offset);
+                let checked = check_led(partition.error_code, || format!("offsets of {at}"), None);
+                offsets.insert(at, checked.map(|()| partition.offset));
             }
         }
         if let Some(missing) = partitions.iter().find(|at| !offsets.contains_key(at)) {
