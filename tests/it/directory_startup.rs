@@ -306,7 +306,7 @@ fn a_lost_home_is_replaced_and_the_other_directory_keeps_its_replicas() {
 
 #[test]
 fn empty_directories_do_not_lock_out_an_unmounted_one() {
-    let (mut cluster, drives) = (Cluster::start_with_dirs(3, 1, &[]), Drives(folder()));
+    let (drives, mut cluster) = (Drives(folder()), Cluster::start_with_dirs(3, 1, &[]));
     let partitions = fill(cluster.broker(1), [cluster.data_dirs(1).remove(0)]);
     cluster.take(1).stop();
     let unmounted = cluster.change_folder(1, folder());
@@ -376,9 +376,9 @@ fn start_with(cluster: &mut Cluster, drives: &Drives, names: &str) {
 }
 
 /// A stopped survivor whose metadata are older than two moves: from its home to `target`, and from `source` to its home.
-fn recovered_after_moves() -> (Cluster, Drives, [i32; 2]) {
-    let (mut cluster, drives) =
-        (Cluster::start_with_dirs(3, 1, &["ringlog.balance.mode=off"]), Drives(folder()));
+fn recovered_after_moves() -> (Drives, Cluster, [i32; 2]) {
+    let (drives, mut cluster) =
+        (Drives(folder()), Cluster::start_with_dirs(3, 1, &["ringlog.balance.mode=off"]));
     let home = cluster.data_dirs(1).remove(0);
     cluster.take(1).stop();
     start_with(&mut cluster, &drives, "source");
@@ -393,12 +393,12 @@ fn recovered_after_moves() -> (Cluster, Drives, [i32; 2]) {
     fs::remove_dir_all(home.join("metadata")).unwrap();
     drives.copy("old", text(&home.join("metadata")));
     let _ = run(&["recover-quorum", "--data-dir", text(&home), "--accept-data-loss"]).done();
-    (cluster, drives, [first, second])
+    (drives, cluster, [first, second])
 }
 
 #[test]
 fn a_quorum_recovery_keeps_moved_logs_whose_source_or_target_is_offline() {
-    let (mut cluster, drives, [first, second]) = recovered_after_moves();
+    let (drives, mut cluster, [first, second]) = recovered_after_moves();
     start_with(&mut cluster, &drives, "other");
     assert_offline(cluster.broker(1), &drives.path("target"), first);
     cluster.take(1).stop();
@@ -410,7 +410,7 @@ fn a_quorum_recovery_keeps_moved_logs_whose_source_or_target_is_offline() {
 
 #[test]
 fn a_drop_after_a_quorum_recovery_keeps_the_logs_in_another_offline_directory() {
-    let (mut cluster, drives, partitions) = recovered_after_moves();
+    let (drives, mut cluster, partitions) = recovered_after_moves();
     start_with(&mut cluster, &drives, "other");
     let source = drives.path("source");
     let _ = cluster.broker(1).cli(&["disk", "drop", "1", text(&source), "--accept-data-loss"]).done();
