@@ -1,5 +1,5 @@
 apiVersion: v2
 name: ringlog
 description: A durable message broker that speaks the Apache Kafka protocol
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
