@@ -6,7 +6,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_14;
+pub const LEVEL_MAX: i16 = LEVEL_15;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -42,3 +42,5 @@ pub const LEVEL_13: i16 = 13;
 /// The first level that release 0.4.0 cannot apply.
 #[doc(hidden)]
 pub const LEVEL_14: i16 = 14;
+/// The first level that release 0.5.0 cannot apply.
+pub const LEVEL_15: i16 = 15;
