@@ -19,6 +19,7 @@
 
 mod decoder;
 mod encoder;
+mod lz4_frame;
 
 pub(crate) use decoder::Decoder;
 #[doc(hidden)]

@@ -11,6 +11,7 @@ const MAY: &[(&str, &str)] = &[
         "storage/src/chunk.rs",
         "the tail chunk: one owner appends beyond the published length, others read below it",
     ),
+    ("storage/src/compression/lz4_frame.rs", "the lz4 crate has no safe decoder that can be reused"),
     ("storage/src/copy.rs", "a copy past the caches has no safe form"),
     ("storage/src/disk/", "O_DIRECT needs aligned memory, mapping and preallocation need system calls"),
     ("storage/src/prefetch.rs", "the prefetch instruction has no safe form"),

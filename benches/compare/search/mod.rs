@@ -109,7 +109,7 @@ fn decompress_seconds(codec: Codec, records: usize) -> Outcome<f64> {
         let body = &batch[HEADER_BYTES..];
         match codec {
             Codec::Zstd => zstd.decompress_to_buffer(body, &mut plain)?,
-            _ => lz4_flex::frame::FrameDecoder::new(body).read_to_end(&mut plain)?,
+            _ => lz4::Decoder::new(body)?.read_to_end(&mut plain)?,
         };
         black_box(&plain);
     }

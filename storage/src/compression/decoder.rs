@@ -1,17 +1,27 @@
 //! Streaming decompression, with a limit on memory and a limit on work.
 
+use super::lz4_frame::Lz4Context;
 use super::{Codec, XERIAL_MAGIC, XERIAL_VERSIONS};
+use std::cell::Cell;
 use std::fmt;
-use std::io::{self, Read};
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode;
+use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
-/// Bytes that are decompressed at a time.
-const BUFFER_BYTES: usize = 32 << 10;
+/// Bytes that are decompressed at a time: the largest zstd block, which is twice the usual lz4 block.
+const BUFFER_BYTES: usize = 128 << 10;
+/// A thread keeps its [`Workspace`] unless a stream was longer. The codecs touch about as much memory as they output.
+const REUSED_BYTES_MAX: usize = 1 << 20;
+const GZIP_WINDOW_BITS: u8 = 15;
+const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
+/// A flag in the byte after the magic number.
+const LZ4_INDEPENDENT_BLOCKS: u8 = 0x20;
 /// Snappy's best ratio: 64 bytes from an element of three bytes. A block that claims more is damaged, and is refused
 /// before anything is allocated for it.
 const SNAPPY_MAX_RATIO: usize = 64 / 3 + 1;
 /// Smallest zstd window, and the largest that zstd decoders accept by default (level 22 uses it), as powers of two.
 const ZSTD_WINDOW_LOG: (u32, u32) = (10, 27);
+const ZSTD_WINDOW_ERROR: usize =
+    (ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge as usize).wrapping_neg();
 
 /// What decompressing one stream may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,70 +70,105 @@ impl fmt::Display for DecodeError {
         match self {
             DecodeError::Window(limit) => write!(f, "needs more than {limit} bytes of memory to decompress"),
             DecodeError::Output(limit) => write!(f, "decompresses to more than {limit} bytes"),
-            DecodeError::Damaged(codec, why) => write!(f, "is not a {} stream: {why}", codec.name()),
+            DecodeError::Damaged(codec, why) => write!(f, "is not a valid {} stream: {why}", codec.name()),
         }
     }
 }
 
-/// Decompresses a piece at a time, with the interface of [`io::BufRead`]. Not to be used after an error.
+/// The memory of a decoder, which the next decoder of the same thread reuses.
+#[derive(Default)]
+struct Workspace {
+    buffer: Vec<u8>,
+    /// Created for each member: flate2 cannot reset it for gzip.
+    gzip: Option<flate2::Decompress>,
+    lz4: Option<Lz4Context>,
+    zstd: Option<DCtx<'static>>,
+}
+
+thread_local! {
+    static WORKSPACE: Cell<Workspace> = Cell::default();
+}
+
+/// Decompresses a piece at a time, with the interface of [`std::io::BufRead`]. Not to be used after an error.
 pub(crate) struct Decoder<'a> {
     codec: Codec,
-    source: Source<'a>,
+    /// The bytes that are not read yet. Uncompressed bytes are borrowed from here, and no limit applies to them.
+    input: &'a [u8],
     limits: DecodeLimits,
-    buffer: Vec<u8>,
-    /// The part of `buffer` that is not consumed yet.
+    workspace: Workspace,
+    /// The part of the buffer that is not consumed yet.
     start: usize,
     end: usize,
     output_bytes: usize,
+    /// The frames that have begun: gzip members, lz4 or zstd frames, or streams in snappy-java's framing.
+    frames: usize,
+    is_in_frame: bool,
+    is_strict: bool,
 }
 
-enum Source<'a> {
-    /// Uncompressed bytes. They are borrowed, and no limit applies.
-    Plain(&'a [u8]),
-    Stream(Box<dyn Read + 'a>),
-    /// The remaining snappy blocks in snappy-java's framing.
-    Xerial(&'a [u8]),
-    /// One snappy block without framing.
-    RawSnappy(&'a [u8]),
-    Ended,
+impl Drop for Decoder<'_> {
+    fn drop(&mut self) {
+        if self.codec != Codec::None && self.output_bytes.max(self.workspace.buffer.len()) <= REUSED_BYTES_MAX
+        {
+            let lz4 = self.workspace.lz4.take().filter(|_| !self.is_in_frame);
+            WORKSPACE.set(Workspace { gzip: None, lz4, ..std::mem::take(&mut self.workspace) });
+        }
+    }
 }
 
 impl<'a> Decoder<'a> {
-    pub fn new(codec: Codec, bytes: &'a [u8], limits: DecodeLimits) -> Decoder<'a> {
-        let source = match codec {
-            Codec::None => Source::Plain(bytes),
-            Codec::Gzip => Source::Stream(Box::new(flate2::bufread::MultiGzDecoder::new(bytes))),
-            Codec::Snappy if bytes.starts_with(&XERIAL_MAGIC) => Source::Xerial(bytes),
-            Codec::Snappy => Source::RawSnappy(bytes),
-            Codec::Lz4 => Source::Stream(Box::new(lz4_flex::frame::FrameDecoder::new(bytes))),
-            Codec::Zstd => Source::Stream(Box::new(zstd_decoder(bytes, limits))),
-        };
-        let buffer = if matches!(source, Source::Stream(_)) { vec![0; BUFFER_BYTES] } else { Vec::new() };
-        Decoder { codec, source, limits, buffer, start: 0, end: 0, output_bytes: 0 }
+    pub fn new(codec: Codec, input: &'a [u8], limits: DecodeLimits) -> Decoder<'a> {
+        let mut workspace = Workspace::default();
+        if codec != Codec::None {
+            workspace = WORKSPACE.take();
+            if workspace.buffer.is_empty() {
+                workspace.buffer = vec![0; BUFFER_BYTES];
+            }
+        }
+        Decoder {
+            codec,
+            input,
+            limits,
+            workspace,
+            start: 0,
+            end: 0,
+            output_bytes: 0,
+            frames: 0,
+            is_in_frame: false,
+            is_strict: false,
+        }
+    }
+
+    /// Also refuses valid streams that Java's or librdkafka's consumers cannot read.
+    pub fn set_strict(&mut self) {
+        self.is_strict = true;
     }
 
     /// The next decompressed bytes; empty at the end of the stream.
+    #[inline]
     pub fn fill(&mut self) -> Result<&[u8], DecodeError> {
-        if let Source::Plain(bytes) = self.source {
-            return Ok(bytes);
+        if self.codec == Codec::None {
+            return Ok(self.input);
         }
-        while self.start == self.end && !matches!(self.source, Source::Ended) {
+        while self.start == self.end && (self.is_in_frame || !self.input.is_empty()) {
             (self.start, self.end) = (0, self.refill()?);
             self.output_bytes += self.end;
             if self.output_bytes > self.limits.output_bytes {
                 return Err(DecodeError::Output(self.limits.output_bytes));
             }
         }
-        Ok(&self.buffer[self.start..self.end])
+        Ok(&self.workspace.buffer[self.start..self.end])
     }
 
     /// Drops the first `bytes` of what [`fill`](Self::fill) returned.
+    #[inline]
     pub fn consume(&mut self, bytes: usize) {
-        match &mut self.source {
-            Source::Plain(rest) => *rest = &rest[bytes..],
-            _ => self.start += bytes,
+        if self.codec == Codec::None {
+            self.input = &self.input[bytes..];
+        } else {
+            self.start += bytes;
+            assert!(self.start <= self.end, "only filled bytes are consumed");
         }
-        assert!(self.start <= self.end, "only filled bytes are consumed");
     }
 
     /// Bytes decompressed so far.
@@ -131,30 +176,96 @@ impl<'a> Decoder<'a> {
         self.output_bytes
     }
 
-    /// Decompresses into the buffer and returns the number of bytes.
+    /// Decompresses into the buffer and returns the number of bytes, which may be zero.
     fn refill(&mut self) -> Result<usize, DecodeError> {
-        let block = match &mut self.source {
-            Source::Stream(stream) => match stream.read(&mut self.buffer) {
-                Ok(0) => None,
-                Ok(bytes) => return Ok(bytes),
-                Err(e) if is_zstd_window_error(&e) => {
-                    return Err(DecodeError::Window(1 << zstd_window_log(self.limits)));
+        if self.codec == Codec::Snappy {
+            return self.next_snappy_block()?.map_or(Ok(0), |block| self.snappy_block(block));
+        }
+        if !self.is_in_frame {
+            self.begin_frame()?;
+        }
+        let (read, written, is_end) = self.continue_frame()?;
+        if read == 0 && written == 0 && !is_end {
+            return Err(damaged(self.codec, "it is truncated"));
+        }
+        (self.input, self.is_in_frame) = (&self.input[read..], !is_end);
+        Ok(written)
+    }
+
+    /// Only for zstd do all clients read beyond the first frame.
+    fn count_frame(&mut self) -> Result<(), DecodeError> {
+        self.frames += 1;
+        if self.is_strict && self.frames > 1 && self.codec != Codec::Zstd {
+            return Err(damaged(self.codec, "further bytes follow its end"));
+        }
+        Ok(())
+    }
+
+    fn begin_frame(&mut self) -> Result<(), DecodeError> {
+        self.count_frame()?;
+        self.is_in_frame = true;
+        match self.codec {
+            Codec::Gzip => self.workspace.gzip = Some(flate2::Decompress::new_gzip(GZIP_WINDOW_BITS)),
+            Codec::Lz4 => {
+                let flags = self.input.strip_prefix(&LZ4_MAGIC).and_then(<[u8]>::first);
+                if self.is_strict && flags.is_none_or(|flags| flags & LZ4_INDEPENDENT_BLOCKS == 0) {
+                    return Err(damaged(Codec::Lz4, "Kafka's clients need a frame with independent blocks"));
                 }
-                Err(e) => return Err(damaged(self.codec, e)),
-            },
-            Source::Xerial(rest) => next_xerial_block(rest)?,
-            Source::RawSnappy(block) => {
-                let block = *block;
-                self.source = Source::Ended;
-                Some(block)
+                self.workspace.lz4.get_or_insert_with(Lz4Context::new);
             }
-            Source::Plain(_) | Source::Ended => None,
-        };
-        let Some(block) = block else {
-            self.source = Source::Ended;
-            return Ok(0);
-        };
-        self.snappy_block(block)
+            Codec::Zstd => {
+                let context = self.workspace.zstd.get_or_insert_with(DCtx::create);
+                context.reset(ResetDirective::SessionOnly).expect("a session can always be reset");
+                let window = DParameter::WindowLogMax(zstd_window_log(self.limits));
+                context.set_parameter(window).expect("the window is within zstd's bounds");
+            }
+            Codec::None | Codec::Snappy => unreachable!("these have no decoder state"),
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes read, the bytes written, and whether the frame has ended.
+    fn continue_frame(&mut self) -> Result<(usize, usize, bool), DecodeError> {
+        let (codec, input) = (self.codec, self.input);
+        let output = &mut self.workspace.buffer[..BUFFER_BYTES];
+        match (codec, &mut self.workspace.gzip, &mut self.workspace.lz4, &mut self.workspace.zstd) {
+            (Codec::Gzip, Some(gzip), _, _) => {
+                let (read, written) = (gzip.total_in(), gzip.total_out());
+                let status = gzip.decompress(input, output, flate2::FlushDecompress::None);
+                let is_end = status.map_err(|e| damaged(codec, e))? == flate2::Status::StreamEnd;
+                Ok(((gzip.total_in() - read) as usize, (gzip.total_out() - written) as usize, is_end))
+            }
+            (Codec::Lz4, _, Some(lz4), _) => lz4.decompress(input, output).map_err(|e| damaged(codec, e)),
+            (Codec::Zstd, _, _, Some(zstd)) => {
+                let (mut input, mut output) = (InBuffer::around(input), OutBuffer::around(output));
+                match zstd.decompress_stream(&mut output, &mut input) {
+                    Ok(wanted) => Ok((input.pos(), output.pos(), wanted == 0)),
+                    Err(ZSTD_WINDOW_ERROR) => Err(DecodeError::Window(1 << zstd_window_log(self.limits))),
+                    Err(code) => Err(damaged(codec, get_error_name(code))),
+                }
+            }
+            _ => unreachable!("a frame has begun"),
+        }
+    }
+
+    /// Splits the next block off the input. `None` for a header of snappy-java's framing.
+    fn next_snappy_block(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
+        let truncated = || damaged(Codec::Snappy, "it is truncated");
+        if self.input.starts_with(&XERIAL_MAGIC) {
+            self.count_frame()?;
+            self.input =
+                self.input.get(XERIAL_MAGIC.len() + XERIAL_VERSIONS.len()..).ok_or_else(truncated)?;
+            return Ok(None);
+        }
+        if self.frames == 0 {
+            // One block without framing.
+            return Ok(Some(std::mem::take(&mut self.input)));
+        }
+        let (length, rest) = self.input.split_first_chunk::<4>().ok_or_else(truncated)?;
+        let (block, rest) =
+            rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(truncated)?;
+        self.input = rest;
+        Ok(Some(block))
     }
 
     /// A snappy block can refer back to any of its bytes, so it is decompressed whole.
@@ -172,10 +283,12 @@ impl<'a> Decoder<'a> {
         if claimed > self.limits.window_bytes {
             return Err(DecodeError::Window(self.limits.window_bytes));
         }
-        if claimed > self.buffer.len() {
-            self.buffer = vec![0; claimed];
+        let buffer = &mut self.workspace.buffer;
+        if claimed > buffer.len() {
+            // Batches of similar sizes do not each allocate.
+            *buffer = vec![0; claimed.max(REUSED_BYTES_MAX)];
         }
-        let written = snap::raw::Decoder::new().decompress(block, &mut self.buffer[..claimed]);
+        let written = snap::raw::Decoder::new().decompress(block, &mut buffer[..claimed]);
         written.map_err(|e| damaged(Codec::Snappy, e))
     }
 }
@@ -194,39 +307,10 @@ fn zstd_window_log(limits: DecodeLimits) -> u32 {
     }
 }
 
-fn zstd_decoder(bytes: &[u8], limits: DecodeLimits) -> impl Read {
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(bytes).expect("no dictionary is loaded");
-    decoder.window_log_max(zstd_window_log(limits)).expect("the window is within zstd's bounds");
-    decoder
-}
-
-/// The zstd crate keeps only the name of the library's error code.
-fn is_zstd_window_error(error: &io::Error) -> bool {
-    let code = (ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge as usize).wrapping_neg();
-    error.to_string() == zstd::zstd_safe::get_error_name(code)
-}
-
-/// Splits the next block off `bytes`. Several streams may follow one another, as snappy-java reads them.
-fn next_xerial_block<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, DecodeError> {
-    let truncated = |what: &str| damaged(Codec::Snappy, format!("truncated {what}"));
-    while bytes.starts_with(&XERIAL_MAGIC) {
-        let header = XERIAL_MAGIC.len() + XERIAL_VERSIONS.len();
-        *bytes = bytes.get(header..).ok_or_else(|| truncated("header"))?;
-    }
-    if bytes.is_empty() {
-        return Ok(None);
-    }
-    let (length, rest) = bytes.split_first_chunk::<4>().ok_or_else(|| truncated("block length"))?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-    let (block, rest) = rest.split_at_checked(length).ok_or_else(|| truncated("block"))?;
-    *bytes = rest;
-    Ok(Some(block))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compression::compress;
+    use crate::compression::{compress, decompress};
     use std::io::Write;
 
     /// The size of the output, and of the largest buffer that held it.
@@ -234,7 +318,7 @@ mod tests {
         let mut decoder = Decoder::new(codec, bytes, limits);
         loop {
             match decoder.fill()?.len() {
-                0 => return Ok((decoder.output_bytes(), decoder.buffer.capacity())),
+                0 => return Ok((decoder.output_bytes(), decoder.workspace.buffer.capacity())),
                 bytes => decoder.consume(bytes),
             }
         }
@@ -249,6 +333,19 @@ mod tests {
             assert_eq!(drained, Ok((bytes.len(), BUFFER_BYTES)), "{codec:?}");
             let drained = drain(codec, &packed, DecodeLimits::new(2 << 20, bytes.len() - 1));
             assert_eq!(drained, Err(DecodeError::Output(bytes.len() - 1)), "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn a_stream_that_was_left_or_failed_does_not_affect_the_next() {
+        let bytes: Vec<u8> = (0..100_000u32).flat_map(|n| (n / 3).to_le_bytes()).collect();
+        for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let packed = compress(codec, codec.default_level(), &bytes);
+            let is_read = || decompress(codec, &packed, bytes.len()).as_ref() == Ok(&bytes);
+            assert!(Decoder::new(codec, &packed, DecodeLimits::MAX).fill().is_ok() && is_read(), "{codec:?}");
+            for damaged in [&packed[..packed.len() - 1], &packed[1..]] {
+                assert!(drain(codec, damaged, DecodeLimits::MAX).is_err() && is_read(), "{codec:?}");
+            }
         }
     }
 
