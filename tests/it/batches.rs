@@ -1,9 +1,11 @@
 //! Large batches, and batches that expand a lot.
 
 mod expanding;
+mod invalid;
 mod large;
 
 use crate::replication::whole;
+use crc_fast::CrcAlgorithm;
 use ringlog::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, records_of};
 use ringlog_storage::compression::Codec;
@@ -15,6 +17,14 @@ use ringlog_tests::requests::{PRODUCE, batch, create_topic, produce, produced};
 const MESSAGE_TOO_LARGE: i16 = 10;
 /// ListOffsets' special timestamp for the record with the largest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
+
+/// Corrects the length and the checksum of a batch that a test has changed.
+fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
+    let (length, crc) = (batch.len() as u32 - 12, crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &batch[21..]));
+    batch[8..12].copy_from_slice(&length.to_be_bytes());
+    batch[17..21].copy_from_slice(&(crc as u32).to_be_bytes());
+    batch
+}
 
 /// Produces one batch with a record for each timestamp.
 fn produce_at(client: &mut Client, name: &str, codec: Codec, timestamps: &[i64]) {

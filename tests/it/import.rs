@@ -11,7 +11,7 @@ use ringlog_machine::metadata::NewTopic;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
-use ringlog_tests::broker::{Start, eventually, folder};
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::{produce, record};
@@ -62,6 +62,20 @@ fn body(Run { topic, run }: Run, count: i32, action: &Action) -> Vec<u8> {
 fn ends(body: &[u8]) -> Vec<Result<i64, ErrorCode>> {
     let results = codec::decode_response(body).unwrap().0.into_iter();
     results.map(|result| result.map(|it| it.end_offset).map_err(|error| error.code)).collect()
+}
+
+/// Creates the open topic `t` with these batches, which are not validated.
+pub fn import_batches(broker: &Broker, batches: Vec<u8>) {
+    let client = &mut broker.client();
+    let run = create(client, 1, 1);
+    let action = Action::Append(Append { records: batches.into(), ..Append::default() });
+    eventually("the batches are stored", || {
+        ends(&call_raw(client, IMPORT, &body(run, 1, &action)))[0].is_ok()
+    });
+    let run = change(client, &Change::Stop(vec![run.topic]));
+    change(client, &Change::Seal(vec![run]));
+    change(client, &Change::Open(vec![(run, 0)]));
+    eventually("the topic is open", || client.list_offset("t", 0, -1).2 > 0);
 }
 
 #[test]

@@ -8,7 +8,8 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::{Client, caps};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_escaped, print_json};
-use ringlog_machine::replica::scrub::{Finding, Report};
+use ringlog_machine::replica::scrub::{Finding, InvalidRange, Report};
+use ringlog_storage::batch::InvalidBatches;
 use serde::Serialize;
 use serde_json::json;
 
@@ -66,6 +67,10 @@ impl Scrub {
                 "broker {node}: {topic}-{partition} is unreadable at offset {offset}{last} ({error}); {next}"
             ))?;
         }
+        for InvalidRange { topic, partition, offset, error, batches } in &report.invalid {
+            let found = InvalidBatches { offset: *offset, cause: error.clone(), count: *batches };
+            print_escaped(&format!("broker {node}: {topic}-{partition}: {found}"))?;
+        }
         let outcome = match error {
             Some(error) => format!("incomplete: {error}"),
             None if self.is_running() => format!("scrubbing {}", DecimalBytes(report.pending_bytes)),
@@ -79,7 +84,11 @@ impl Scrub {
             0 => String::new(),
             bytes => format!("; left out {} that only the WAL and memory hold", DecimalBytes(bytes)),
         };
-        print_escaped(&format!("broker {node}: {outcome}{unwritten}"))
+        let invalid = match report.invalid_batches {
+            0 => String::new(),
+            count => format!("; invalid batches: {count}"),
+        };
+        print_escaped(&format!("broker {node}: {outcome}{invalid}{unwritten}"))
     }
 }
 

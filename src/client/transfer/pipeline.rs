@@ -13,9 +13,12 @@ use crate::client::connection::raw::{RawRequest, Requests, Responses};
 use kafka_protocol::protocol::Request as _;
 use ringlog_api::import::ImportMessage;
 use ringlog_machine::import::codec;
-use ringlog_machine::import::request::ImportRequest;
+use ringlog_machine::import::request::{ImportRequest, ImportResponse};
 use ringlog_platform::clock::monotonic_ms;
-use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Reply, Request};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::InvalidBatches;
+use ringlog_transfer::sink::find_invalid;
+use ringlog_transfer::transfer::{Call, CallError, CallId, Reply, Request};
 
 /// The most requests in flight. Further calls wait.
 pub(super) const REQUESTS_MAX: usize = 64;
@@ -42,6 +45,7 @@ struct Sent {
     id: CallId,
     partitions: usize,
     timeout_ms: u64,
+    invalid: Vec<(PartitionKey, InvalidBatches)>,
 }
 
 struct Pipeline {
@@ -83,7 +87,9 @@ impl Pipeline {
         let written = self.requests.send(&raw, timeout_ms);
         written.map_err(|error| self.error.get_or_init(|| call_error(private_api(error))).clone())?;
         self.used_ms = monotonic_ms();
-        let sent = Sent { id, partitions: request.partitions.len(), timeout_ms };
+        // Here it runs on one thread for each connection, while the broker writes the records.
+        let invalid = find_invalid(&request);
+        let sent = Sent { id, partitions: request.partitions.len(), timeout_ms, invalid };
         self.sent.send(sent).expect("the receiver runs until its sender is dropped");
         Ok(())
     }
@@ -101,18 +107,17 @@ fn receive(
     first: &OnceLock<CallError>,
     results: &Results,
 ) {
-    for Sent { id, partitions, timeout_ms } in awaited {
+    for Sent { id, partitions, timeout_ms, invalid } in awaited {
         let body = match first.get() {
             Some(error) => Err(error),
             None => responses.receive(timeout_ms).map_err(|error| first.get_or_init(|| call_error(error))),
         };
-        results.send(id, body.map_err(Clone::clone).and_then(|body| decode(&body, partitions)));
+        let response = body.map_err(Clone::clone).and_then(|body| decode(&body, partitions));
+        results.send(id, response.map(|response| Reply::Import(response, invalid)));
     }
 }
 
-fn decode(body: &Bytes, partitions: usize) -> CallResult {
+fn decode(body: &Bytes, partitions: usize) -> Result<ImportResponse, CallError> {
     let response = codec::decode_response(body).filter(|response| response.0.len() == partitions);
-    response
-        .map(Reply::Import)
-        .ok_or_else(|| CallError::Fatal("invalid response to an Import request".into()))
+    response.ok_or_else(|| CallError::Fatal("invalid response to an Import request".into()))
 }

@@ -4,10 +4,10 @@ use std::io;
 
 use indicatif::ProgressBar;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::batch::{BatchInfo, HEADER_BYTES, RecordIter};
+use ringlog_storage::batch::find_invalid;
 use ringlog_storage::checkpoint::SegmentState;
 use ringlog_storage::compaction::CompactionState;
-use ringlog_storage::compression::Codec;
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::disk::{Disk, Open, block_ceil, is_damage, read_file};
 use ringlog_storage::index::{IndexError, Place, SegmentIndex};
 use ringlog_storage::salvage::{Part, SegmentWalk};
@@ -162,6 +162,7 @@ fn check_segment(
         ));
     }
     let (mut expected, mut is_open) = (segment.base, None::<usize>);
+    let mut invalid = None;
     while let Some(part) = walk.next_part() {
         match part {
             Part::Batch { position, info, bytes } => {
@@ -173,8 +174,9 @@ fn check_segment(
                         format!("the batch starts at offset {}, expected {expected}", info.base_offset);
                     let to = info.base_offset.clamp(expected, segment.end.max(expected));
                     wrongs.push(Wrong { position, what, from: expected, to });
-                } else if let Some(what) = bad_records(&info, bytes) {
-                    wrongs.push(Wrong { position, what, from: expected, to: info.last_offset() + 1 });
+                }
+                if let Some(found) = find_invalid(bytes, DecodeLimits::MAX) {
+                    found.add_to(&mut invalid);
                 }
                 expected = info.last_offset() + 1;
             }
@@ -186,6 +188,7 @@ fn check_segment(
         }
         bar.set_position(report.bytes + walk.position());
     }
+    report.notes.extend(invalid.map(|found| format!("{path}: {found}")));
     let end = walk.end();
     if end < segment.bytes {
         let what = format!("unexpected end of file; the checkpoint expects {} bytes", segment.bytes);
@@ -200,15 +203,6 @@ fn check_segment(
     }
     report.bytes += end;
     Ok(())
-}
-
-/// Whether the records of an uncompressed batch, whose checksum is right, are no records.
-fn bad_records(info: &BatchInfo, batch: &[u8]) -> Option<String> {
-    if info.compression() != Codec::None {
-        return None;
-    }
-    let error = RecordIter::new(&batch[HEADER_BYTES..], info.record_count).find_map(Result::err)?;
-    Some(format!("the batch at offset {} has malformed records: {error}", info.base_offset))
 }
 
 /// Checks a sealed segment's index; that there is none is fine.

@@ -73,7 +73,7 @@ async fn acquire_memory(shard: &Rc<Shard>, bytes: usize) -> Held {
     shard.memory.wait_for(Class::Opened, bytes).await
 }
 
-/// Checks a batch that must be decompressed or compressed, off the shard.
+/// Checks a batch that is recompressed, or too large to decompress on the shard.
 pub(super) async fn validate(
     shard: &Rc<Shard>,
     records: Bytes,
@@ -87,7 +87,8 @@ pub(super) async fn validate(
         let decompressed_max_bytes = limits.output_bytes.min(rules.decompressed_max_bytes);
         let (records, rules) = (records.clone(), Rules { decompressed_max_bytes, ..rules.clone() });
         let check = move || {
-            batch::check_within(&records, &rules, wall_ms(), limits.window_bytes).map(Checked::into_owned)
+            let checked = batch::check_within(&records, &rules, wall_ms(), limits.window_bytes);
+            checked.map(|batch| batch.into_shared(&records))
         };
         let checked = run_attempt(0, Lane::General, limits, check).await;
         pause(Step::Check).await;

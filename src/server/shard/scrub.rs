@@ -9,7 +9,7 @@ use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::signal::Signal;
 use ringlog_machine::io::Class;
-use ringlog_machine::replica::scrub::{Finding, Report, ScrubJob, ScrubOutput};
+use ringlog_machine::replica::scrub::{Finding, InvalidRange, Report, ScrubJob, ScrubOutput};
 use ringlog_storage::disk::{Open, read_file};
 use ringlog_storage::store::VolumeIx;
 use std::rc::Rc;
@@ -62,6 +62,9 @@ fn on_output(shard: &Shard, output: ScrubOutput) {
         machine.scrubber.on_job(machine.replicas.damage(), output)
     {
         logging::error!(%topic, partition, offset, error, repairing, "the scrub cannot verify a replica");
+    }
+    if let Some(InvalidRange { topic, partition, offset, error, .. }) = machine.scrubber.take_invalid() {
+        logging::warn!(%topic, partition, offset, error, "the scrub found a batch with invalid records");
     }
 }
 

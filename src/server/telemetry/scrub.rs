@@ -17,6 +17,11 @@ pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, shards: &[ScrubStats])
     for (name, help, value) in [
         ("scrub_verified_bytes", "Bytes that the scrub has found intact.", total(|it| it.verified_bytes)),
         ("scrub_failures", "Replicas that the scrub found corrupt or unreadable.", total(|it| it.failures)),
+        (
+            "scrub_invalid_batches",
+            "Intact batches in which the scrub found invalid records.",
+            total(|it| it.invalid_batches),
+        ),
     ] {
         encoder
             .encode_descriptor(name, help, None, MetricType::Counter)?

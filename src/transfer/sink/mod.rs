@@ -6,6 +6,7 @@
 //! | `control` | describes and changes any number of imports |
 //! | `begin` | creates importing topics, or resumes them |
 //! | `writer` | pipelines records to the leaders |
+//! | `invalid` | names batches whose records are invalid |
 //! | `groups` | writes group offsets |
 //! | `finish` | checks the log ends, aborts open transactions, writes group offsets and opens the topics |
 //!
@@ -17,6 +18,7 @@ mod begin;
 mod control;
 mod finish;
 mod groups;
+mod invalid;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -26,6 +28,8 @@ pub use begin::{Begin, Begun};
 pub use control::{Alter, Describe};
 pub use finish::{ActiveGroups, Finish, Finished, FinishingTopic};
 pub use groups::{CommitGroups, Committed, Group};
+pub(crate) use invalid::InvalidWarnings;
+pub use invalid::find_invalid;
 pub use settings::{Destination, SourceTopic};
 pub use writer::{Event, Writer, WriterOptions};
 

@@ -67,7 +67,12 @@ impl Rig {
 
     fn respond(&mut self, id: CallId, end: Result<i64, ErrorCode>) -> Option<Event> {
         let result = end.map(|end_offset| Imported { end_offset }).map_err(|code| ApiError::new(code, ""));
-        self.writer.reply(self.now, id, Ok(Reply::Import(ImportResponse(vec![result]))), &self.calls);
+        self.writer.reply(
+            self.now,
+            id,
+            Ok(Reply::Import(ImportResponse(vec![result]), Vec::new())),
+            &self.calls,
+        );
         self.writer.poll()
     }
 }

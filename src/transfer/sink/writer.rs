@@ -2,7 +2,7 @@
 //!
 //! A partition keeps each action until it is acknowledged. After an error it looks up its leader, and sends all of them again.
 
-use super::{error_of, is_retriable};
+use super::{InvalidWarnings, error_of, is_retriable};
 use crate::transfer::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::{
@@ -105,6 +105,7 @@ pub struct Writer {
     unrouted: Option<(u64, Vec<PartitionKey>)>,
     lookup: Option<(CallId, Vec<PartitionKey>)>,
     events: VecDeque<Event>,
+    invalid: InvalidWarnings,
     attempts: u64,
     queued: usize,
     bytes: usize,
@@ -192,6 +193,7 @@ impl Writer {
 
     /// Sends as much as the pipeline allows.
     pub fn flush(&mut self, calls: &mut Calls) {
+        self.invalid.flush(calls);
         if let Some((due_ms, keys)) = self.unrouted.take_if(|_| self.lookup.is_none()) {
             let names: BTreeSet<&str> =
                 keys.iter().filter_map(|key| Some(&*self.partitions.get(key)?.topic)).collect();
@@ -222,7 +224,14 @@ impl Writer {
         let Some((lane, sent)) = self.requests.remove(&id) else { return };
         self.lanes.entry(lane).or_default().in_flight -= 1;
         let results = match result {
-            Ok(Reply::Import(response)) if response.0.len() == sent.len() => response.0,
+            Ok(Reply::Import(response, invalid)) if response.0.len() == sent.len() => {
+                for (key, found) in invalid {
+                    if let Some(partition) = self.partitions.get(&key) {
+                        self.invalid.add(&partition.topic, key.partition, &found);
+                    }
+                }
+                response.0
+            }
             result => vec![Err(error_of(result)); sent.len()],
         };
         for (sent, result) in sent.iter().zip(results) {

@@ -12,6 +12,8 @@ use ringlog_machine::objects::{StoreError, StoreReply, StoreRequest};
 use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::request::QuotaChange;
 use ringlog_machine::security::role::RoleChange;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::InvalidBatches;
 use std::fmt;
 
 /// A backup reads the source, a restore writes the destination, and a migration uses both.
@@ -101,7 +103,8 @@ pub enum Request {
 #[allow(missing_docs, reason = "`Request` describes them")]
 pub enum Reply {
     Store(StoreReply),
-    Import(import::ImportResponse),
+    /// With what [`find_invalid`](crate::sink::find_invalid) has found in the request.
+    Import(import::ImportResponse, Vec<(PartitionKey, InvalidBatches)>),
     ImportsAltered(Vec<Result<import::Run, ApiError>>),
     Imports(import::Described),
     Export(export::Response),

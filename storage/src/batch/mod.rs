@@ -19,11 +19,12 @@
 //!     61  records, compressed as one stream when the codec says so
 //! ```
 //!
-//! All numbers are big-endian. A batch is stored as it travelled: only base offset and leader epoch are set,
-//! both of which the CRC does not cover.
+//! All numbers are big-endian. A batch is stored as it travelled, with a base offset and a leader epoch, which the CRC
+//! does not cover. The leader also corrects a wrong max timestamp.
 
 mod build;
 mod header;
+mod invalid;
 #[cfg(test)]
 mod kafka_answers;
 mod records;
@@ -40,6 +41,7 @@ pub use header::{
 };
 #[doc(hidden)]
 pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET, split};
+pub use invalid::{InvalidBatches, find_invalid};
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
 pub(crate) use retain::{BatchRecords, LimitsTooLow, Selection, emptied};
 #[doc(hidden)]
@@ -48,6 +50,6 @@ pub use retain::{committed, filler};
 pub use stream::{RecordStream, StreamError};
 #[doc(hidden)]
 pub use validate::check_within;
-pub use validate::{Checked, Compression, Refusal, RefusalKind, Rules, check, needs_decompression, stored};
+pub use validate::{Checked, Compression, Refusal, RefusalKind, Rules, check, needs_recompression, stored};
 #[doc(hidden)]
 pub use verifier::Verifier;

@@ -86,6 +86,12 @@ impl<'a> RecordStream<'a> {
         RecordStream { decoder: Decoder::new(codec, body, limits), records_left, is_done: false }
     }
 
+    /// Also refuses compressed streams that Java's or librdkafka's consumers cannot read.
+    pub(super) fn strict(mut self) -> RecordStream<'a> {
+        self.decoder.set_strict();
+        self
+    }
+
     /// Checks the CRC of the batch at the start of `bytes`, and returns its header and its records.
     ///
     /// # Errors

@@ -1,15 +1,15 @@
 //! What is checked before a produced batch is appended, as Kafka 4's `ProduceRequest`, `UnifiedLog` and
 //! `LogValidator` check it.
 //!
-//! Known differences, all from never opening compressed batches on the fast path (`compression.type=producer`
-//! or the batch's own codec, no keys required): wrong records inside a compressed batch are stored, and its
-//! timestamps are judged by its max timestamp alone (one whose max cannot be right is opened). Stricter than
-//! Kafka, too: bytes behind the one batch, offset deltas that are not 0, 1, 2 ..., and a client's delete horizon
-//! or LogAppendTime bit are refused.
+//! A compressed batch gets every check of a plain one: its records are walked as they are decompressed.
+//!
+//! Stricter than Kafka: bytes after the one batch or after its compressed stream, offset deltas that are not 0, 1, 2 ...,
+//! and a client's delete horizon or LogAppendTime bit are refused.
 
-use std::borrow::Cow;
 use std::fmt;
+use std::ops::Deref;
 
+use bytes::Bytes;
 use zerocopy::big_endian::{I16, I32, I64, U32};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -26,9 +26,9 @@ const MAX_RECORD_ERRORS: usize = 100;
 /// How a topic stores batches (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// As the producer sent them: the fast path.
+    /// As the producer sent them.
     Producer,
-    /// With this codec at this level, whatever the producer used. A batch that has the codec is not opened.
+    /// With this codec at this level, whatever the producer used. A batch that has the codec is kept as it is.
     Codec(Codec, i32),
 }
 
@@ -47,7 +47,7 @@ pub struct Rules {
     pub compression: Compression,
     /// Whether records without a key are refused: the topic is compacted.
     pub keys_required: bool,
-    /// The most bytes that the records of a batch may decompress to, where it must be opened.
+    /// The most bytes that the records of a batch may decompress to.
     pub decompressed_max_bytes: usize,
     /// Whether zstd may be used: from Produce version 7 on (KIP-110).
     pub zstd_allowed: bool,
@@ -123,8 +123,28 @@ impl std::error::Error for Refusal {}
 pub struct Checked<'a> {
     /// What the stored header will say; base offset and leader epoch are still the received ones.
     pub info: BatchInfo,
+    /// The bytes that validation has decompressed.
+    pub decompressed_bytes: usize,
     header: Header,
-    body: Cow<'a, [u8]>,
+    body: Body<'a>,
+}
+
+#[derive(Clone, Debug)]
+enum Body<'a> {
+    Borrowed(&'a [u8]),
+    Shared(Bytes),
+}
+
+impl Deref for Body<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Body::Borrowed(bytes) => bytes,
+            Body::Shared(bytes) => bytes,
+        }
+    }
 }
 
 impl Checked<'_> {
@@ -159,22 +179,28 @@ impl Checked<'_> {
 
     /// The same batch with a body of its own, for where the request's bytes do not live long enough.
     pub fn into_owned(self) -> Checked<'static> {
-        Checked { info: self.info, header: self.header, body: Cow::Owned(self.body.into_owned()) }
+        self.detach(Bytes::copy_from_slice)
+    }
+
+    /// The same without a copy. `records` are the bytes that were checked.
+    pub fn into_shared(self, records: &Bytes) -> Checked<'static> {
+        self.detach(|body| records.slice_ref(body))
+    }
+
+    fn detach(self, share: impl FnOnce(&[u8]) -> Bytes) -> Checked<'static> {
+        let Checked { info, decompressed_bytes, header, body } = self;
+        let bytes = match body {
+            Body::Borrowed(bytes) => share(bytes),
+            Body::Shared(bytes) => bytes,
+        };
+        Checked { info, decompressed_bytes, header, body: Body::Shared(bytes) }
     }
 }
 
-/// Whether [`check`] will decompress or compress this batch: milliseconds for a large one, not for a shard's
-/// thread.
+/// Whether [`check`] will convert this batch to the topic's codec, which is too slow for a shard's thread.
 #[inline]
-pub fn needs_decompression(info: &BatchInfo, rules: &Rules) -> bool {
-    let codec = info.compression();
-    let is_looked_into = rules.keys_required || lacks_max_timestamp(info, rules);
-    target(info, rules) != codec || (codec != Codec::None && is_looked_into)
-}
-
-/// Whether the records must tell the greatest timestamp: sarama before 1.45.1 leaves it out of the header.
-fn lacks_max_timestamp(info: &BatchInfo, rules: &Rules) -> bool {
-    rules.timestamp_type == TimestampType::CreateTime && info.max_timestamp < info.base_timestamp
+pub fn needs_recompression(info: &BatchInfo, rules: &Rules) -> bool {
+    target(info, rules) != info.compression()
 }
 
 /// The codec that the batch is stored with. Control records stay as they are.
@@ -214,9 +240,21 @@ pub fn check_within<'a>(
         return Err(Refusal::new(RefusalKind::Corrupt, "Record is corrupt (batch CRC-32C mismatch)"));
     }
     check_facts(&info, rules)?;
-    let (max_timestamp, body) = check_records(&info, &records[HEADER_BYTES..], rules, limits, now_ms)?;
-    let (header, _) = Header::read_from_prefix(records).expect("one_batch read a header");
-    stamp(header, body, target(&info, rules), max_timestamp, rules, now_ms)
+    let (header, body) = Header::read_from_prefix(records).expect("one_batch read a header");
+    let (max_timestamp, decompressed_bytes) = check_records(&info, body, rules, limits, now_ms)?;
+    let body = match rules.compression {
+        Compression::Codec(to, level) if needs_recompression(&info, rules) => {
+            let from = info.compression();
+            let plain_bytes = if from == Codec::None { body.len() } else { decompressed_bytes };
+            let (decoder, encoder) = (Decoder::new(from, body, limits), Encoder::new(to, level, plain_bytes));
+            Body::Shared(recompress(decoder, encoder, rules, limits)?.into())
+        }
+        _ => Body::Borrowed(body),
+    };
+    let header = stamp(header, &body, target(&info, rules), max_timestamp, rules, now_ms)?;
+    let info = header.info().expect("a checked header stays one");
+    assert_eq!(info.size, HEADER_BYTES + body.len(), "the header's length is that of what is stored");
+    Ok(Checked { info, decompressed_bytes, header, body })
 }
 
 /// The first of the batches that a leader sent, to be appended as it is: its place and epoch are those of its header. Only
@@ -234,7 +272,7 @@ pub fn stored(batches: &[u8]) -> Result<Checked<'_>, Refusal> {
         return Err(corrupt("batch CRC-32C mismatch".to_owned()));
     }
     let (header, body) = Header::read_from_prefix(batch).expect("peek read a header");
-    Ok(Checked { info, header, body: Cow::Borrowed(body) })
+    Ok(Checked { info, decompressed_bytes: 0, header, body: Body::Borrowed(body) })
 }
 
 /// Finds the one batch that the bytes must be.
@@ -330,33 +368,21 @@ fn check_facts(info: &BatchInfo, rules: &Rules) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks the records, unless they stay compressed. Returns their greatest timestamp and the bytes to store.
-fn check_records<'a>(
+/// Returns the greatest timestamp of the records, and the bytes that were decompressed.
+fn check_records(
     info: &BatchInfo,
-    body: &'a [u8],
+    body: &[u8],
     rules: &Rules,
     limits: DecodeLimits,
     now_ms: i64,
-) -> Result<(i64, Cow<'a, [u8]>), Refusal> {
-    let codec = info.compression();
-    let (max_timestamp, plain_bytes) = if codec == Codec::None {
+) -> Result<(i64, usize), Refusal> {
+    if info.compression() == Codec::None {
         let records = RecordIter::new(body, info.record_count).map(|record| Ok(record?.into()));
-        (walk(info, records, rules, limits, now_ms)?, body.len())
-    } else if needs_decompression(info, rules) {
-        let mut stream = RecordStream::new(codec, body, info.record_count, limits);
-        let records = std::iter::from_fn(|| stream.next_summary());
-        (walk(info, records, rules, limits, now_ms)?, stream.output_bytes())
-    } else {
-        return check_unopened(info, rules, now_ms).map(|()| (info.max_timestamp, Cow::Borrowed(body)));
-    };
-    match rules.compression {
-        Compression::Codec(to, level) if target(info, rules) != codec => {
-            let (decoder, encoder) =
-                (Decoder::new(codec, body, limits), Encoder::new(to, level, plain_bytes));
-            Ok((max_timestamp, Cow::Owned(recompress(decoder, encoder, rules, limits)?)))
-        }
-        _ => Ok((max_timestamp, Cow::Borrowed(body))),
+        return Ok((walk(info, records, rules, limits, now_ms)?, 0));
     }
+    let mut stream = RecordStream::new(info.compression(), body, info.record_count, limits).strict();
+    let records = std::iter::from_fn(|| stream.next_summary());
+    Ok((walk(info, records, rules, limits, now_ms)?, stream.output_bytes()))
 }
 
 /// Streams records into the topic's codec, and stops as soon as the result is too large to store.
@@ -390,15 +416,6 @@ fn decode_refusal(error: &DecodeError, limits: DecodeLimits) -> Refusal {
     }
     let kind = if limits.can_raise(error) { RefusalKind::OpensTooLarge } else { RefusalKind::TooLarge };
     Refusal::new(kind, format!("The record batch {error}: send smaller batches"))
-}
-
-/// What can be said of the timestamps of a compressed batch that stays closed.
-fn check_unopened(info: &BatchInfo, rules: &Rules, now_ms: i64) -> Result<(), Refusal> {
-    if rules.timestamp_type == TimestampType::LogAppendTime {
-        return Ok(());
-    }
-    timestamp_error(info.max_timestamp, info.last_offset_delta, rules, now_ms)
-        .map_or(Ok(()), |message| Err(Refusal::new(RefusalKind::InvalidTimestamp, message)))
 }
 
 /// Validates each record. Returns the greatest timestamp.
@@ -488,14 +505,14 @@ impl RecordErrors {
 }
 
 /// Brings the header to what is stored. The CRC is computed anew where anything under it changed.
-fn stamp<'a>(
+fn stamp(
     received: Header,
-    body: Cow<'a, [u8]>,
+    body: &[u8],
     codec: Codec,
     max_timestamp: i64,
     rules: &Rules,
     now_ms: i64,
-) -> Result<Checked<'a>, Refusal> {
+) -> Result<Header, Refusal> {
     let mut header = received;
     let attributes = super::Attributes(header.attributes.get());
     let recompressed = codec as u8 != attributes.codec_id();
@@ -512,11 +529,9 @@ fn stamp<'a>(
         || header.attributes != received.attributes
         || header.max_timestamp != received.max_timestamp
     {
-        header.crc = U32::new(header.crc_with(&body));
+        header.crc = U32::new(header.crc_with(body));
     }
-    let info = header.info().expect("a checked header stays one");
-    assert_eq!(info.size, HEADER_BYTES + body.len(), "the header's length is that of what is stored");
-    Ok(Checked { info, header, body })
+    Ok(header)
 }
 
 #[cfg(test)]

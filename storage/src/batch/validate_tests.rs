@@ -1,8 +1,10 @@
 //! Tests of the checks on produced batches.
 
-use super::super::{BatchBuilder, records_of};
+use super::super::{BatchBuilder, find_invalid, records_of};
 use super::*;
+use crate::compression::compress;
 use proptest::prelude::*;
+use std::io::Write;
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -58,9 +60,9 @@ fn the_fast_path_stores_what_came() {
     for codec in Codec::ALL {
         let came = plain(codec);
         let info = peek(&came).unwrap();
-        assert!(!needs_decompression(&info, &rules()));
+        assert!(!needs_recompression(&info, &rules()));
         let checked = check(&came, &rules(), NOW).unwrap();
-        assert!(matches!(checked.body, Cow::Borrowed(_)));
+        assert!(matches!(checked.body, Body::Borrowed(_)));
         let bytes = stored(&checked);
         assert_eq!(bytes[16..], came[16..], "all but offset and leader epoch");
         assert_eq!(
@@ -152,7 +154,6 @@ fn records_without_keys_are_listed_where_keys_are_required() {
     let compacted = Rules { keys_required: true, ..rules() };
     for codec in Codec::ALL {
         let bytes = batch(codec, &[(NOW, None), (NOW, Some(b"")), (NOW, None)]);
-        assert_eq!(needs_decompression(&peek(&bytes).unwrap(), &compacted), codec != Codec::None);
         let refusal = check(&bytes, &compacted, NOW).unwrap_err();
         assert_eq!((refusal.code(), refusal.record_errors.len()), (87, 2));
         assert_eq!(refusal.record_errors.iter().map(|e| e.0).collect::<Vec<_>>(), [0, 2]);
@@ -200,14 +201,13 @@ fn timestamps_stay_within_the_topics_limits() {
         check(&bytes, &limits, NOW).map(|_| ()).map_err(|e| (e.code(), e.record_errors.len()))
     };
     for codec in Codec::ALL {
-        let listed = usize::from(codec == Codec::None);
         assert_eq!(verdict(codec, NOW - 1_000), Ok(()));
         assert_eq!(verdict(codec, NOW + 10), Ok(()));
         assert_eq!(verdict(codec, NO_TIMESTAMP), Ok(()), "no timestamp is no error");
-        assert_eq!(verdict(codec, NOW - 1_001), Err((32, listed)));
-        assert_eq!(verdict(codec, NOW + 11), Err((32, listed)));
-        assert_eq!(verdict(codec, i64::MAX), Err((32, listed)));
-        assert_eq!(verdict(codec, 0), Err((32, listed)));
+        assert_eq!(verdict(codec, NOW - 1_001), Err((32, 1)));
+        assert_eq!(verdict(codec, NOW + 11), Err((32, 1)));
+        assert_eq!(verdict(codec, i64::MAX), Err((32, 1)));
+        assert_eq!(verdict(codec, 0), Err((32, 1)));
     }
     let bytes = batch(Codec::None, &[(NOW, None), (0, None), (NOW, None), (i64::MAX - 1, None)]);
     let refusal = check(&bytes, &limits, NOW).unwrap_err();
@@ -237,30 +237,15 @@ fn log_append_time_is_stamped_and_the_crc_follows() {
 }
 
 #[test]
-fn a_wrong_max_timestamp_is_put_right_where_records_are_walked() {
-    let wrong = altered(plain(Codec::None), |h| h.max_timestamp = I64::new(NOW + 1));
-    let checked = check(&wrong, &rules(), NOW).unwrap();
-    assert_eq!(checked.info.max_timestamp, NOW + 5);
-    stored(&checked);
-    let wrong = altered(plain(Codec::Lz4), |h| h.max_timestamp = I64::new(NOW + 1));
-    assert_eq!(check(&wrong, &rules(), NOW).unwrap().info.max_timestamp, NOW + 1, "it is not opened");
-    let opened = Rules { compression: Compression::Codec(Codec::Zstd, 3), ..rules() };
-    assert_eq!(check(&wrong, &opened, NOW).unwrap().info.max_timestamp, NOW + 5);
-}
-
-#[test]
-fn a_max_timestamp_that_is_left_out_is_taken_from_the_records() {
-    let append_time = Rules { timestamp_type: TimestampType::LogAppendTime, ..rules() };
-    for codec in Codec::ALL {
-        let came = altered(plain(codec), |h| h.max_timestamp = I64::new(NO_TIMESTAMP));
-        let info = peek(&came).unwrap();
-        assert_eq!(needs_decompression(&info, &rules()), codec != Codec::None);
-        assert!(!needs_decompression(&info, &append_time), "the broker's time counts");
-        let checked = check(&came, &rules(), NOW).unwrap();
-        assert_eq!(checked.info.max_timestamp, NOW + 5);
-        let bytes = stored(&checked);
-        assert!(crc_is_right(&bytes));
-        assert_eq!(bytes[HEADER_BYTES..], came[HEADER_BYTES..], "the records are stored as they came");
+fn a_wrong_max_timestamp_is_taken_from_the_records() {
+    // sarama before 1.45.1 omits it, and kafka-go writes the time of the last record.
+    for wrong in [NO_TIMESTAMP, NOW - 5, NOW + 1, NOW + 6] {
+        for codec in Codec::ALL {
+            let came = altered(plain(codec), |h| h.max_timestamp = I64::new(wrong));
+            let checked = check(&came, &rules(), NOW).unwrap();
+            assert_eq!(checked.info.max_timestamp, NOW + 5);
+            assert_eq!(stored(&checked)[HEADER_BYTES..], came[HEADER_BYTES..], "the records are unchanged");
+        }
     }
 }
 
@@ -270,7 +255,7 @@ fn batches_are_recompressed_to_the_topics_codec() {
         for to in Codec::ALL {
             let came = plain(from);
             let rules = Rules { compression: Compression::Codec(to, to.default_level()), ..rules() };
-            assert_eq!(needs_decompression(&peek(&came).unwrap(), &rules), from != to);
+            assert_eq!(needs_recompression(&peek(&came).unwrap(), &rules), from != to);
             let checked = check(&came, &rules, NOW).unwrap();
             assert_eq!(checked.info.compression(), to, "{from:?} to {to:?}");
             let bytes = stored(&checked);
@@ -305,12 +290,94 @@ fn records_larger_than_the_window_are_validated_and_recompressed() {
     }
 }
 
+/// The header of a plain batch, with another codec and body.
+fn repacked(plain: &[u8], codec: Codec, body: &[u8]) -> Vec<u8> {
+    altered([&plain[..HEADER_BYTES], body].concat(), |header| {
+        header.attributes = I16::new(header.attributes.get() | codec as i16);
+        header.set_size(body.len());
+    })
+}
+
+fn packed(codec: Codec, bytes: &[u8]) -> Vec<u8> {
+    compress(codec, codec.default_level(), bytes)
+}
+
+/// Validation refuses the batch, and a stored copy of it is reported.
+#[track_caller]
+fn assert_invalid(batch: &[u8]) {
+    assert_eq!(refused(batch, &rules()), RefusalKind::InvalidRecord);
+    assert!(find_invalid(batch, DecodeLimits::MAX).is_some());
+}
+
 #[test]
-fn a_compressed_batch_that_does_not_open_is_refused_where_it_must_be_opened() {
-    let came = altered(plain(Codec::None), |h| h.attributes = I16::new(Codec::Gzip as i16));
-    assert!(check(&came, &rules(), NOW).is_ok(), "closed batches pass: the documented difference");
-    let compacted = Rules { keys_required: true, ..rules() };
-    assert_eq!(refused(&came, &compacted), RefusalKind::InvalidRecord);
+fn a_stream_that_is_cut_anywhere_or_has_trailing_bytes_is_invalid() {
+    let plain = plain(Codec::None);
+    for codec in Codec::ALL {
+        let body = packed(codec, &plain[HEADER_BYTES..]);
+        (0..body.len()).for_each(|length| assert_invalid(&repacked(&plain, codec, &body[..length])));
+        (1..12)
+            .for_each(|more| assert_invalid(&repacked(&plain, codec, &[&body[..], &vec![0; more]].concat())));
+    }
+}
+
+#[test]
+fn a_stream_that_some_consumers_cannot_read_is_invalid() {
+    let plain = plain(Codec::None);
+    let records = &plain[HEADER_BYTES..];
+    let in_two_frames = |codec| {
+        repacked(&plain, codec, &[packed(codec, &records[..9]), packed(codec, &records[9..])].concat())
+    };
+    let mut linked = lz4::EncoderBuilder::new().block_mode(lz4::BlockMode::Linked).build(Vec::new()).unwrap();
+    linked.write_all(records).unwrap();
+    let linked = repacked(&plain, Codec::Lz4, &linked.finish().0);
+    for batch in [Codec::Gzip, Codec::Snappy, Codec::Lz4].map(in_two_frames).into_iter().chain([linked]) {
+        assert_invalid(&batch);
+        assert_eq!(records_of(&batch, 1 << 20).unwrap().bytes(), records, "a stored one is still read");
+    }
+    assert!(check(&in_two_frames(Codec::Zstd), &rules(), NOW).is_ok());
+}
+
+/// One way to make a batch wrong.
+#[derive(Clone, Debug)]
+enum Defect {
+    /// Lengths, deltas and counts inside the records.
+    Byte(prop::sample::Index, u8),
+    Truncation(prop::sample::Index),
+    TrailingByte(u8),
+    RecordCount(i32),
+    BaseTimestamp(i64),
+    MaxTimestamp(i64),
+}
+
+impl Defect {
+    fn any() -> impl Strategy<Value = Defect> {
+        prop_oneof![
+            3 => (any::<prop::sample::Index>(), any::<u8>()).prop_map(|(at, byte)| Defect::Byte(at, byte)),
+            1 => any::<prop::sample::Index>().prop_map(Defect::Truncation),
+            1 => any::<u8>().prop_map(Defect::TrailingByte),
+            1 => (1..8).prop_map(Defect::RecordCount),
+            1 => timestamp().prop_map(Defect::BaseTimestamp),
+            1 => timestamp().prop_map(Defect::MaxTimestamp),
+        ]
+    }
+
+    fn apply(&self, header: &mut Header, body: &mut Vec<u8>) {
+        match *self {
+            Defect::Byte(at, byte) => *at.get_mut(body) = byte,
+            Defect::Truncation(at) => body.truncate(at.index(body.len())),
+            Defect::TrailingByte(byte) => body.push(byte),
+            Defect::RecordCount(count) => {
+                (header.record_count, header.last_offset_delta) = (count.into(), (count - 1).into())
+            }
+            Defect::BaseTimestamp(ms) => header.base_timestamp = ms.into(),
+            Defect::MaxTimestamp(ms) => header.max_timestamp = ms.into(),
+        }
+    }
+}
+
+/// Mostly within the limits of the property below.
+fn timestamp() -> impl Strategy<Value = i64> {
+    prop_oneof![12 => NOW - 1_000..NOW + 1_000, 1 => prop::sample::select(vec![NO_TIMESTAMP, 0, 2 * NOW])]
 }
 
 #[test]
@@ -321,6 +388,38 @@ fn zstd_needs_a_version_that_knows_it() {
 }
 
 proptest! {
+    #[test]
+    fn a_compressed_batch_gets_the_verdict_of_its_plain_form(
+        records in prop::collection::vec((timestamp(), prop::bool::weighted(0.9), 0usize..20), 1..6),
+        // Makes a record cross the decoder's buffers.
+        is_large in prop::bool::weighted(0.1),
+        defect in prop::option::weighted(0.8, Defect::any()),
+        keys_required: bool,
+        timestamp_type in prop::sample::select(vec![TimestampType::CreateTime, TimestampType::LogAppendTime]),
+    ) {
+        let mut builder = BatchBuilder::new(Codec::None);
+        for (timestamp, has_key, bytes) in records {
+            let value = vec![b'v'; if is_large { 10_000 * bytes } else { bytes }];
+            builder.push(timestamp, has_key.then_some(b"k"), Some(&value), &[(b"h", None)]);
+        }
+        let mut plain = builder.build(0, -1);
+        let mut body = plain.split_off(HEADER_BYTES);
+        defect.iter().for_each(|defect| defect.apply(Header::mut_from_bytes(&mut plain).unwrap(), &mut body));
+        let rules = Rules { keys_required, timestamp_type, before_max_ms: 60_000, ..rules() };
+        let verdict = |codec| {
+            let batch = repacked(&plain, codec, &packed(codec, &body));
+            let result = check(&batch, &rules, NOW).map(|checked| {
+                assert_eq!(find_invalid(&stored(&checked), DecodeLimits::MAX), None);
+                checked.info.max_timestamp
+            });
+            let is_reported = find_invalid(&batch, DecodeLimits::MAX).is_some();
+            (result.map_err(|refusal| (refusal.kind, refusal.record_errors)), is_reported)
+        };
+        for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            prop_assert_eq!(verdict(codec), verdict(Codec::None), "{:?}", codec);
+        }
+    }
+
     /// Whatever bytes come behind a right CRC, what is accepted can be read again.
     #[test]
     fn accepted_uncompressed_batches_can_be_read(at in any::<prop::sample::Index>(), byte in any::<u8>(), more in 0usize..4) {

@@ -113,6 +113,15 @@ func kafkaGoCodecs() {
 		}
 		must(r.SetOffsetAt(background, time.UnixMilli(stamp+150)))
 		same("by time", kafkaGoNext(r).Offset, 150)
+
+		// kafka-go writes the time of a batch's last record as its max timestamp.
+		at := func(ms int64) kafka.Message { return kafka.Message{Value: []byte("v"), Time: time.UnixMilli(stamp + ms)} }
+		defaultLogin().kafkaGoWrite(topic, kafka.Compression(codec), at(0), at(1000), at(0))
+		conn, err := defaultLogin().kafkaGoDialer().DialLeader(background, "tcp", bootstrap, topic, 0)
+		must(err)
+		offset, err := conn.ReadOffset(time.UnixMilli(stamp + 1000))
+		must(err)
+		same(name+" by the time of a record in the middle", offset, 201)
 	}
 }
 

@@ -1,6 +1,7 @@
 //! Batches that expand far beyond the broker's memory are decompressed as streams.
 
-use super::{MAX_TIMESTAMP, MESSAGE_TOO_LARGE};
+use super::{MAX_TIMESTAMP, MESSAGE_TOO_LARGE, sealed};
+use crate::import::import_batches;
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
 use ringlog_storage::batch::{BatchBuilder, HEADER_BYTES};
@@ -33,11 +34,6 @@ fn varint(value: i64) -> Vec<u8> {
     bytes
 }
 
-fn crc32c(bytes: &[u8]) -> u32 {
-    let bit = |crc: u32, _| (crc >> 1) ^ (0x82f6_3b78 * (crc & 1));
-    !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), bit))
-}
-
 /// The same as `filled` with zstd and 1 MiB values, joined from frames so that the test never holds it decompressed.
 fn zstd_frames(first_frame: &[u8], count: i64) -> Vec<u8> {
     // The value, and a header count of zero.
@@ -52,10 +48,7 @@ fn zstd_frames(first_frame: &[u8], count: i64) -> Vec<u8> {
         batch.extend(compress(Codec::Zstd, 3, &[length, fields].concat()));
         batch.extend(&rest);
     }
-    let (length, crc) = (batch.len() as u32 - 12, crc32c(&batch[21..]));
-    batch[8..12].copy_from_slice(&length.to_be_bytes());
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    batch
+    sealed(batch)
 }
 
 #[test]
@@ -100,8 +93,8 @@ fn a_zstd_batch_of_two_gigabytes_takes_little_memory() {
     let broker = Start::new(data.path()).shards(1).ready();
     let mut client = broker.client();
     client.create_topic("t", 1, &[KEEP_FOREVER]);
-    assert_eq!(client.produce("t", 0, zstd_frames(&[], COUNT).into()), (0, 0));
     let (before, last) = (broker.resident_bytes_max(), COUNT - 1);
+    assert_eq!(client.produce("t", 0, zstd_frames(&[], COUNT).into()), (0, 0));
     assert_eq!(client.list_offset("t", 0, FIRST_MS + last), (0, FIRST_MS + last, last));
     let grown = broker.resident_bytes_max() - before;
     assert!(grown < 64 << 20, "the broker grew by {grown} bytes");
@@ -128,14 +121,13 @@ fn work_stops_at_four_gibibytes() {
     let broker = Start::new(data.path()).ready();
     let mut client = broker.client();
     let sent = Bytes::from(zstd_frames(&[], COUNT));
-    client.create_topic("compacted", 1, &[COMPACTED]);
-    let request: ProduceRequest = produce(-1, &[("compacted", 0, sent.clone())]);
+    client.create_topic("produced", 1, &[]);
+    let request: ProduceRequest = produce(-1, &[("produced", 0, sent.clone())]);
     let refused = client.call(&request, PRODUCE).responses.remove(0).partition_responses.remove(0);
     assert_eq!(refused.error_code, MESSAGE_TOO_LARGE);
     assert!(refused.error_message.unwrap().contains("decompresses to more than 4294967296 bytes"));
 
-    // Stored without decompression. The search returns the batch's first offset, so a consumer skips nothing.
-    client.create_topic("t", 1, &[KEEP_FOREVER]);
-    assert_eq!(client.produce("t", 0, sent), (0, 0));
+    // An import stores it. The search returns the batch's first offset, so a consumer skips nothing.
+    import_batches(&broker, sent.into());
     assert_eq!(client.list_offset("t", 0, FIRST_MS + COUNT - 1), (0, FIRST_MS + COUNT - 1, 0));
 }

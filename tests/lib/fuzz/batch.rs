@@ -47,11 +47,9 @@ pub(super) fn run(input: &[u8]) -> bool {
     let info = batch::stored(&stored).expect("a follower accepts what the leader stores").info;
     assert_eq!((info.base_offset, info.leader_epoch, info.size), (7, 1, stored.len()));
     assert!(info.size <= rules.max_message_bytes);
-    let sent = batch::peek(&sealed).expect("the batch was accepted");
-    if sent.compression() == Codec::None || batch::needs_decompression(&sent, &rules) {
-        assert!(records.is_some(), "validated records are readable");
-        assert_eq!(read(&stored), records, "storing changes no record");
-    }
+    assert!(records.is_some(), "validated records are readable");
+    assert_eq!(read(&stored), records, "storing changes no record");
+    assert_eq!(batch::find_invalid(&stored, DecodeLimits::new(READ_BYTES_MAX, READ_BYTES_MAX)), None);
     true
 }
 

@@ -129,6 +129,11 @@ impl Host for SimHost {
         4
     }
 
+    /// So low that batches are validated both on the shard and by workers.
+    fn inline_validation_bytes(&self) -> usize {
+        1_024
+    }
+
     fn tune_replication(&self, _: Settings) -> Settings {
         self.sizes.replication
     }

@@ -48,7 +48,7 @@ pub fn batch(rng: &mut Rng, wall_ms: i64, transaction: Option<i64>) -> Vec<u8> {
     let mut batch = builder.build(0, 0);
     match rng.below(25) {
         0..3 => set_attribute(&mut batch, LOG_APPEND_TIME),
-        // Undecodable: a broker does not decompress what it stores.
+        // Undecodable: an import or an earlier release may have stored it.
         3 if codec == Codec::None && transaction.is_none() => set_attribute(&mut batch, Codec::Gzip as u8),
         _ => {}
     }

@@ -314,10 +314,11 @@ impl<H: Host> ReplicaManager<H> {
             Validity::Pending(_) => unreachable!("a batch stays queued while it is being validated"),
             Validity::Unknown => {
                 let rules = rules_for(partition, request);
-                if batch::peek(records).is_ok_and(|info| batch::needs_decompression(&info, &rules)) {
+                let bytes_max = self.host.inline_validation_bytes();
+                let Some(result) = self.validation.check(records, &rules, now.wall_ms, bytes_max) else {
                     return Err(Failure::Compressed(rules));
-                }
-                validated = batch::check(records, &rules, now.wall_ms);
+                };
+                validated = result;
                 validated.as_ref()
             }
         };

@@ -316,6 +316,10 @@ impl Broker {
                 let (disk, files) = &self.disks[VolumeIx::of_job(id).index()];
                 self.manager.on_job(self.now, id, run(disk, files, job).expect("a job"));
             }
+            Effect::Validate(super::Validation { ix, id, records, rules }) => {
+                let result = ringlog_storage::batch::check(&records, &rules, self.now.wall_ms);
+                self.manager.on_validated(self.now, ix, id, result.map(|batch| batch.into_shared(&records)));
+            }
             Effect::Clean(mut pass, budget) => {
                 pass.run(&self.disks[pass.volume().index()].0, budget);
                 self.manager.on_cleaner_step(self.now, pass);

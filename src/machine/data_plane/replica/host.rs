@@ -40,6 +40,11 @@ pub trait Host {
     /// Lends the limits of the log cleaners, if they exist yet.
     fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T>;
 
+    /// The most bytes that the shard itself decompresses to validate a batch.
+    fn inline_validation_bytes(&self) -> usize {
+        super::validation::BATCH_BYTES_MAX
+    }
+
     /// The budgets and sizes of tiered storage. It is called once.
     fn archive_options(&self) -> ArchiveOptions {
         ArchiveOptions::default()

@@ -69,6 +69,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod validation;
 mod view;
 mod waits;
 
@@ -116,6 +117,7 @@ use schedule::{SECOND_MS, Schedule};
 
 use std::rc::Rc;
 use std::sync::Arc;
+use validation::InlineValidation;
 use waits::Waits;
 
 /// The replicas of one shard.
@@ -136,6 +138,7 @@ pub struct ReplicaManager<H: Host> {
     table: PartitionTable,
     logs: Logs<H::Buffer>,
     queues: AppendQueues<H>,
+    validation: InlineValidation,
     waits: Waits<H>,
     proposals: Proposals<H>,
     cleaner: Cleaner,
@@ -164,6 +167,7 @@ impl<H: Host> ReplicaManager<H> {
             table: PartitionTable::default(),
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
+            validation: InlineValidation::default(),
             moves: Moves::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),
@@ -174,6 +178,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// The next effect to carry out.
     pub fn poll(&mut self, now: Time) -> Option<Effect<H>> {
+        self.validation.on_poll();
         loop {
             if let Some(effect) = self.out.next_effect() {
                 return Some(effect);

@@ -14,6 +14,7 @@ pub use job::{ScrubJob, ScrubOutput};
 use super::{Damage, Host, Partition, ReplicaView, Time};
 use crate::cold::ColdSort;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::InvalidBatches;
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::store::PartitionIx;
@@ -42,6 +43,18 @@ pub struct Finding {
     pub repairing: bool,
 }
 
+/// Batches with a valid checksum and [invalid records](ringlog_storage::batch::find_invalid). They are not damage, and
+/// start no repair. The field names are JSON keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct InvalidRange {
+    pub topic: String,
+    pub partition: i32,
+    /// The base offset of the first one, and what is wrong with it.
+    pub offset: i64,
+    pub error: String,
+    pub batches: u64,
+}
+
 /// The state of the last requested scrub. The field names are JSON keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -53,6 +66,9 @@ pub struct Report {
     pub unwritten_bytes: u64,
     pub failed_replicas: u64,
     pub findings: Vec<Finding>,
+    pub invalid_batches: u64,
+    /// The first of them.
+    pub invalid: Vec<InvalidRange>,
 }
 
 impl Report {
@@ -76,6 +92,8 @@ impl Report {
         self.unwritten_bytes += other.unwritten_bytes;
         self.failed_replicas += other.failed_replicas;
         self.findings.extend(other.findings);
+        self.invalid_batches += other.invalid_batches;
+        self.invalid.extend(other.invalid);
         self
     }
 }
@@ -85,6 +103,7 @@ impl Report {
 pub struct ScrubStats {
     pub verified_bytes: u64,
     pub failures: u64,
+    pub invalid_batches: u64,
     /// How long the replica in progress has been due.
     pub lag_ms: u64,
     /// Including those that other reads have found.
@@ -101,6 +120,7 @@ struct Task {
     bytes_left: u64,
     /// The end of its last finding.
     damage_end: Option<i64>,
+    has_invalid: bool,
 }
 
 /// A search for the replicas that were due when it began.
@@ -123,6 +143,7 @@ pub struct Scrubber {
     /// While it has pending replicas, they are the tasks.
     report: Option<Report>,
     stats: ScrubStats,
+    unlogged_invalid: Option<InvalidRange>,
 }
 
 impl Scrubber {
@@ -191,7 +212,7 @@ impl Scrubber {
                     && let Some(job) = ScrubJob::plan(store, task.ix, task.offset)
                 {
                     self.is_running = true;
-                    return Some(job);
+                    return Some(job.validating_records());
                 }
                 if let ReadPlan::Tail(unwritten) =
                     store.plan_read(task.ix, task.offset, task.end.min(store.end_offset(task.ix)), usize::MAX)
@@ -246,6 +267,14 @@ impl Scrubber {
         let counted_bytes = bytes.min(task.bytes_left);
         (task.offset, task.bytes_left) = (end, task.bytes_left - counted_bytes);
         self.stats.verified_bytes += bytes;
+        if let Some(InvalidBatches { offset, cause, count }) = job.invalid {
+            let is_first = !std::mem::replace(&mut task.has_invalid, true);
+            let (topic, partition) = (partition.topic.to_string(), partition.key.partition);
+            self.on_invalid(
+                InvalidRange { topic, partition, offset, error: cause, batches: count },
+                is_first,
+            );
+        }
         if let Some(report) = self.requested() {
             report.pending_bytes -= counted_bytes;
             report.verified_bytes += bytes;
@@ -272,6 +301,22 @@ impl Scrubber {
         }
         (!is_adjacent).then_some(finding)
     }
+
+    fn on_invalid(&mut self, range: InvalidRange, is_first: bool) {
+        self.stats.invalid_batches += range.batches;
+        if let Some(report) = self.requested() {
+            report.invalid_batches += range.batches;
+            if report.invalid.len() < FINDINGS_MAX {
+                report.invalid.push(range.clone());
+            }
+        }
+        self.unlogged_invalid = is_first.then_some(range);
+    }
+
+    /// The first invalid batches of a replica, if the last job has found them. The host should log them.
+    pub fn take_invalid(&mut self) -> Option<InvalidRange> {
+        self.unlogged_invalid.take()
+    }
 }
 
 fn wall_ms(now: Time) -> u64 {
@@ -280,7 +325,15 @@ fn wall_ms(now: Time) -> u64 {
 
 fn task<H: Host>(replicas: ReplicaView<'_, H>, partition: &Partition, due_ms: u64) -> Task {
     let (store, ix) = (replicas.store(), partition.ix);
-    Task { due_ms, ix, offset: 0, end: store.end_offset(ix), bytes_left: store.bytes(ix), damage_end: None }
+    Task {
+        due_ms,
+        ix,
+        offset: 0,
+        end: store.end_offset(ix),
+        bytes_left: store.bytes(ix),
+        damage_end: None,
+        has_invalid: false,
+    }
 }
 
 /// The same in every process of a broker, and different for the replicas of a partition.

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use crate::backup::catalog::{Catalog, LoadPoint, Parts, Point, StoreQueue, Topic};
+use crate::sink::InvalidWarnings;
 use crate::transfer::{CallId, CallResult, Calls, Failure};
 use ringlog_machine::archive::names::Prefix;
 use ringlog_machine::objects::{
     Entry, Footer, FormatError, Manifest, ManifestRef, OBJECT_BYTES, ObjectId, ObjectName, Source,
     StoreRequest, check_batches,
 };
+use ringlog_storage::batch::find_invalid;
+use ringlog_storage::compression::DecodeLimits;
 
 const READS_MAX: usize = 32;
 /// No further read starts while this many bytes are in flight.
@@ -84,8 +87,8 @@ impl Item {
         }
     }
 
-    /// Checks all bytes, and returns the entries that they list.
-    fn check(&self, bytes: &[u8]) -> Result<Vec<Entry>, FormatError> {
+    /// Checks all bytes, and returns the entries that they list. Batches with invalid records are no damage.
+    fn check(&self, bytes: &[u8], invalid: &mut InvalidWarnings) -> Result<Vec<Entry>, FormatError> {
         match &self.target {
             _ if bytes.len() as u64 != self.bytes() => Err(FormatError::Damaged("it has the wrong size")),
             Target::Manifest(reference) => {
@@ -100,6 +103,10 @@ impl Item {
                     block.check(records)?;
                     check_batches(records, &block.offsets)?;
                 }
+                if let Some(found) = find_invalid(&bytes[..object.footer().start as usize], DecodeLimits::MAX)
+                {
+                    invalid.add(&footer.source.topic, footer.source.partition, &found);
+                }
                 self.copy.check(&footer.source).map(|()| Vec::new())
             }
         }
@@ -111,6 +118,7 @@ impl Item {
 pub(crate) struct Reads {
     waiting: Vec<Item>,
     in_flight: Vec<(Item, StoreQueue)>,
+    invalid: InvalidWarnings,
 }
 
 impl Reads {
@@ -132,8 +140,10 @@ impl Reads {
     ) -> Option<(Item, Result<Vec<Entry>, Failure>)> {
         let index = self.in_flight.iter().position(|(_, queue)| queue.owns(id))?;
         let ((item, queue), mut entries) = (&mut self.in_flight[index], Vec::new());
-        let read = queue
-            .reply(id, result, calls, &mut |_, _, bytes| item.check(bytes).map(|listed| entries = listed));
+        let read = queue.reply(id, result, calls, &mut |_, _, bytes| {
+            item.check(bytes, &mut self.invalid).map(|listed| entries = listed)
+        });
+        self.invalid.flush(calls);
         if !queue.is_empty() {
             return None;
         }

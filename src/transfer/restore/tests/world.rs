@@ -176,9 +176,9 @@ impl World {
             Request::AlterImports(change) => Reply::ImportsAltered(self.alter(change)),
             Request::Import { request, .. } => {
                 self.wall_ms += self.import_ms;
-                Reply::Import(ImportResponse(
-                    request.partitions.into_iter().map(|it| Ok(self.import(it))).collect(),
-                ))
+                let invalid = crate::sink::find_invalid(&request);
+                let results = request.partitions.into_iter().map(|it| Ok(self.import(it)));
+                Reply::Import(ImportResponse(results.collect()), invalid)
             }
             Request::CommitOffsets { .. } if self.has_members => {
                 Reply::Altered(vec![Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, ""))])

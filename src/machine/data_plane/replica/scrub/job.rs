@@ -1,5 +1,7 @@
 //! One read of the scrub, or for the repair of another replica. It runs on a worker thread.
 
+use ringlog_storage::batch::{InvalidBatches, find_invalid};
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::{ColdRecords, Segments};
@@ -9,6 +11,8 @@ use ringlog_storage::wal::writer::CommitBuffer;
 use std::io;
 
 pub(in crate::data_plane::replica) const READ_BYTES: usize = 1 << 20;
+/// What the scrub decompresses of one read. The window covers zstd up to level 19.
+const DECODE_LIMITS: DecodeLimits = DecodeLimits::new(8 << 20, 256 << 20);
 
 pub struct ScrubJob {
     pub(in crate::data_plane::replica) ix: PartitionIx,
@@ -18,6 +22,9 @@ pub struct ScrubJob {
     max_bytes: usize,
     /// The first read of a segment also verifies the files with its aborted transactions.
     aborted: Option<AbortedLookup>,
+    validates_records: bool,
+    /// What that validation has found.
+    pub(super) invalid: Option<InvalidBatches>,
 }
 
 pub struct ScrubOutput {
@@ -45,7 +52,14 @@ impl ScrubJob {
             limit,
             max_bytes: READ_BYTES,
             aborted,
+            validates_records: false,
+            invalid: None,
         })
+    }
+
+    /// Also decompresses and validates the records of intact batches.
+    pub(super) fn validating_records(self) -> ScrubJob {
+        ScrubJob { validates_records: true, ..self }
     }
 
     /// Reads only batches: one, and further ones up to this size.
@@ -83,6 +97,9 @@ impl ScrubJob {
         if records.is_empty() {
             let message = format!("{}: a batch has a wrong last offset", self.read.location);
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        if self.validates_records {
+            self.invalid = find_invalid(records.as_bytes(), DECODE_LIMITS);
         }
         Ok((records, end))
     }

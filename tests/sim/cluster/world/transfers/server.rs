@@ -61,7 +61,7 @@ pub(super) fn bytes_of(read: &PartitionRead) -> Bytes {
 fn merge(first: CallResult, second: CallResult) -> CallResult {
     let mut merged = first?;
     match (&mut merged, second?) {
-        (Reply::Import(all), Reply::Import(more)) => all.0.extend(more.0),
+        (Reply::Import(all, _), Reply::Import(more, _)) => all.0.extend(more.0),
         (Reply::Export(Response::Partitions(all)), Reply::Export(Response::Partitions(more))) => {
             all.extend(more)
         }
@@ -245,7 +245,7 @@ impl World {
             self.on_acknowledged(id, part.key, replica.read(end_offset - 1, 1)[0]);
         }
         self.counts.add("imports that failed", u64::from(result.is_err()));
-        self.respond(part, Ok(Reply::Import(ImportResponse(vec![result]))));
+        self.respond(part, Ok(Reply::Import(ImportResponse(vec![result]), Vec::new())));
     }
 
     fn export(
