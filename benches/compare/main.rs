@@ -8,7 +8,7 @@
 //! cargo bench --bench compare -- --report         # writes the saved results of --readme into the manual
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
-//! cargo bench --bench compare -- --moves          # or --failover, --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry
+//! cargo bench --bench compare -- --moves          # or --failover, --security, --compaction, --compressed, --transactions, --directories, --groups, --transfers, --search, --tiered, --registry
 //! cargo bench --bench compare -- --tailing --builds OLD,NEW   # Java clients, small batches, end-to-end latency
 //! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
@@ -23,7 +23,7 @@
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
 //! | `jvm` | loads of Java clients |
-//! | `readme`, `failover`, `background/`, `steady/`, `metered/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
+//! | `readme`, `failover`, `background/`, `steady/`, `metered/`, `moves/`, `security/`, `compaction/`, `compressed/`, `transactions/`, `directories`, `groups/`, `transfers/`, `search/`, `tiered/`, `tailing/`, `registry` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -36,6 +36,7 @@ mod backlog;
 mod bare;
 mod clients;
 mod compaction;
+mod compressed;
 mod counts;
 mod directories;
 mod disk;
@@ -114,7 +115,7 @@ struct Args {
     /// Measure nothing: write the saved results of --readme into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
-    /// Number of rounds (1 with --background, --steady or --metered; 3 with --readme, --failover, --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (1 with --background, --steady or --metered; 3 with --readme, --failover, --moves, --directories, --groups, --transfers, --search, --registry, --tiered, --compaction, --compressed or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
@@ -132,6 +133,7 @@ struct Args {
         default_value_if("registry", "true", "3"),
         default_value_if("tiered", "true", "3"),
         default_value_if("compaction", "true", "3"),
+        default_value_if("compressed", "true", "3"),
         default_value_if("transactions", "true", "3"),
         default_value_if("security", "true", "15")
     )]
@@ -163,6 +165,9 @@ struct Args {
     /// Measure log compaction: its speed, many keys, and loading a coordinator
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline"])]
     compaction: bool,
+    /// Measure the brokers' CPU and latency with compressed JSON from librdkafka
+    #[arg(long, group = "suite", conflicts_with_all = ["add"])]
+    compressed: bool,
     /// Measure transactions of Java producers on three brokers, and with --baseline produce without transactions
     #[arg(long, group = "suite", conflicts_with_all = ["add"])]
     transactions: bool,
@@ -196,9 +201,10 @@ struct Args {
     /// Seconds to measure each load (10 with --tailing)
     #[arg(long, value_name = "N", default_value_t = 2, default_value_if("tailing", "true", "10"), value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Seconds of load in which a new Kafka cluster's JVMs compile: with --tailing, --failover (60) and --readme (240)
+    /// Seconds of load in which a new Kafka cluster's JVMs compile: with --tailing, --failover (60), --compressed (180) and --readme (240)
     #[arg(long, value_name = "N", default_value_t = 900)]
     #[arg(default_value_if("failover", "true", "60"), default_value_if("readme", "true", "240"))]
+    #[arg(default_value_if("compressed", "true", "180"))]
     jvm_warm_up: u64,
     /// Smoke test: one small round without Kafka; the figures are meaningless
     #[arg(long)]
@@ -268,6 +274,7 @@ impl Args {
             (self.moves, "moves"),
             (self.security, "security"),
             (self.compaction, "compaction"),
+            (self.compressed, "compressed"),
             (self.transactions, "transactions"),
             (self.directories, "directories"),
             (self.groups, "groups"),
@@ -296,6 +303,7 @@ fn main() -> ExitCode {
         || args.steady
         || args.metered
         || args.tailing
+        || args.compressed
         || args.report.is_some());
     if args.quick && args.bare.is_none() {
         args.out.push("small");
@@ -414,6 +422,8 @@ fn measure(args: Args) -> Outcome<()> {
         runner.once(steps::SECURITY)?;
     } else if args.compaction {
         runner.once(steps::COMPACTION)?;
+    } else if args.compressed {
+        runner.once(steps::COMPRESSED)?;
     } else if args.transactions {
         runner.once(steps::TRANSACTIONS)?;
     } else {
@@ -426,6 +436,7 @@ fn measure(args: Args) -> Outcome<()> {
         Args { moves: true, .. } => moves::page::tables(&results),
         Args { security: true, .. } => security::page::tables(&results),
         Args { compaction: true, .. } => compaction::page::tables(&results),
+        Args { compressed: true, .. } => compressed::tables(&results),
         Args { transactions: true, .. } => transactions::page::tables(&results),
         Args { directories: true, .. } => directories::tables(&results),
         Args { groups: true, .. } => groups::tables(&results),

@@ -7,8 +7,9 @@ use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, K
 use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
-    Outcome, background, backlog, clients, compaction, counts, directories, failover, groups, loads, metered,
-    moves, partitions, registry, search, security, shards, steady, tailing, tiered, transactions, transfers,
+    Outcome, background, backlog, clients, compaction, compressed, counts, directories, failover, groups,
+    loads, metered, moves, partitions, registry, search, security, shards, steady, tailing, tiered,
+    transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -264,6 +265,9 @@ pub const COMPACTION: &[Step] = &[
     Step::new("cleaner", Own(compaction::cleaner::measure)),
     Step::new("coordinator", Own(compaction::coordinator::measure)),
 ];
+
+/// The step of `--compressed`, which runs its own rounds.
+pub const COMPRESSED: &[Step] = &[Step::new("librdkafka", Own(compressed::measure))];
 
 /// The steps of `--transactions`. Each runs its own rounds.
 pub const TRANSACTIONS: &[Step] = &[

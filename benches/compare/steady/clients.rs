@@ -45,14 +45,18 @@ pub fn java_producer(topic: &Topic) -> Outcome<Command> {
 
 /// librdkafka at full speed, with settings of the form `name=value`. If it is not installed, the step is skipped.
 pub fn librdkafka_producer(turn: &mut Turn, topic: &Topic, settings: &[&str]) -> Option<Command> {
-    let Some(python) = test_cache().map(|cache| cache.join("venv/bin/python")).filter(|path| path.exists())
-    else {
-        turn.skip(turn.step, "confluent-kafka is not installed; `tests/setup` installs it");
-        return None;
-    };
-    let mut python = Command::new(python);
+    let mut python = Command::new(python(turn)?);
     python.args(["-c", include_str!("librdkafka.py"), &topic.server.bootstrap, &topic.name]).args(settings);
     Some(python)
+}
+
+/// The interpreter that has librdkafka. If it is not installed, the step is skipped.
+pub fn python(turn: &mut Turn) -> Option<PathBuf> {
+    let python = test_cache().map(|cache| cache.join("venv/bin/python")).filter(|path| path.exists());
+    if python.is_none() {
+        turn.skip(turn.step, "confluent-kafka is not installed; `tests/setup` installs it");
+    }
+    python
 }
 
 /// A client that never ends. It is measured by the records that the brokers commit.

@@ -115,7 +115,9 @@ func kafkaGoCodecs() {
 		same("by time", kafkaGoNext(r).Offset, 150)
 
 		// kafka-go writes the time of a batch's last record as its max timestamp.
-		at := func(ms int64) kafka.Message { return kafka.Message{Value: []byte("v"), Time: time.UnixMilli(stamp + ms)} }
+		at := func(ms int64) kafka.Message {
+			return kafka.Message{Value: []byte("v"), Time: time.UnixMilli(stamp + ms)}
+		}
 		defaultLogin().kafkaGoWrite(topic, kafka.Compression(codec), at(0), at(1000), at(0))
 		conn, err := defaultLogin().kafkaGoDialer().DialLeader(background, "tcp", bootstrap, topic, 0)
 		must(err)
