@@ -228,6 +228,21 @@ fn a_damaged_segment_is_not_cut() {
 }
 
 #[test]
+fn a_wrong_length_or_last_offset_does_not_move_the_truncation() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(dir.path());
+    let (whole, ends) = segment(&[3, 3, 3, 3]);
+    // Bytes of the length and of the last offset delta, in the last batch that stays.
+    for (at, bit) in [(8, 16), (11, 1), (11, 2), (26, 4)] {
+        let mut bytes = whole.clone();
+        bytes[ends[0].1 as usize + at] ^= bit;
+        write(&disk, &bytes);
+        let error = find(&disk, search(&bytes, bytes.len(), BASE + 6)).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
+    }
+}
+
+#[test]
 fn one_damaged_segment_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let disk = RealDisk::new(dir.path());

@@ -8,6 +8,7 @@
 
 mod ahead;
 mod cache;
+pub(crate) mod length;
 mod reading;
 mod search;
 mod segment;
@@ -343,9 +344,9 @@ impl Segments {
         Ok(self.read_records(disk, read, offset, limit, max_bytes)?.0.as_bytes().to_vec())
     }
 
-    /// A batch boundary at or shortly before `offset`.
+    /// A batch boundary at or shortly before `offset` that no damaged length can have moved.
     pub(crate) fn floor(&self, disk: &dyn Disk, read: &ColdRead, offset: i64) -> io::Result<Place> {
-        Ok(self.get(disk, read)?.floor(offset))
+        Ok(self.get(disk, read)?.entry_floor(offset))
     }
 
     /// Where reading can continue after damage at `offset`: after its batch, at the next index entry, or in the next segment.

@@ -7,11 +7,11 @@
 use crate::batch::{BatchInfo, HEADER_BYTES, MAGIC, crc_is_right, peek};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, File, Open, block_floor};
+use crate::reader::length::{WRONG_LENGTH, is_length_right_in};
+use crate::wal::writer::FRAME_BYTES_MAX;
 use std::io;
 use std::sync::Arc;
 
-/// A batch that announces more bytes is taken for damage: no request that a broker takes is as large.
-pub const BATCH_BYTES_MAX: usize = 256 << 20;
 /// Bytes read at once.
 const READ_BYTES: usize = 1 << 20;
 /// Where a batch's magic byte stands.
@@ -141,8 +141,10 @@ impl SegmentWalk {
         if info.size as u64 > left {
             return Err(format!("truncated batch: its header declares {} bytes, {left} remain", info.size));
         }
-        if info.size > BATCH_BYTES_MAX {
-            return Err(format!("batch length {} exceeds the maximum batch size", info.size));
+        if info.size > READ_BYTES
+            && !is_length_right_in(&*self.file, &info, position..self.end).unwrap_or(false)
+        {
+            return Err(format!("the batch declares {} bytes, but {WRONG_LENGTH}", info.size));
         }
         if crc_is_right(self.bytes(position, info.size)) {
             Ok(info)
@@ -162,7 +164,7 @@ impl SegmentWalk {
         let behind = announced.map(|info| (from + info.size as u64, info.last_offset() + 1));
         if let Some((to, next_offset)) = behind
             && to <= self.end
-            && to - from <= BATCH_BYTES_MAX as u64
+            && to - from <= FRAME_BYTES_MAX as u64
             && (to == self.end || self.batch_at(to).is_ok_and(|next| next.continues(next_offset)))
         {
             (self.at, self.next_offset) = (to, next_offset);

@@ -2,7 +2,8 @@
 
 use ringlog_tests::broker::{Broker, Start, folder};
 use ringlog_tests::files::flip;
-use ringlog_tests::requests::{batches, record};
+use ringlog_tests::requests::{batch, batches, record};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 const STORAGE_ERROR: i16 = 56;
@@ -75,4 +76,45 @@ fn a_batch_with_a_flipped_bit_is_not_served() {
         assert_eq!(client.fetch("t", partition, 3).error_code, STORAGE_ERROR);
         assert_eq!(client.read_all("t", partition, 4)[0].base, 4);
     }
+}
+
+/// Writes batches whose timestamps rise by one from the returned time, and then changes a byte of the second one's length.
+fn with_wrong_length(data: &Path, sizes: &[usize], (byte, value): (u64, u8)) -> i64 {
+    let (broker, first_ms) = (Start::new(data).ready(), ringlog::clock::wall_ms());
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    let batch_at = |offset: i64| batch(&[&vec![7; sizes[offset as usize]]], first_ms + offset, None);
+    for offset in 0..sizes.len() as i64 {
+        assert_eq!(client.produce("t", 0, batch_at(offset)), (0, offset));
+    }
+    broker.stop();
+    let segment = std::fs::File::options().write(true).open(first_segment(data, "0")).unwrap();
+    segment.write_all_at(&[value], batch_at(0).len() as u64 + 8 + byte).unwrap();
+    first_ms
+}
+
+#[test]
+fn a_length_with_a_flipped_bit_is_never_allocated() {
+    const ADDED_BYTES: u64 = 64 << 20;
+    let data = folder();
+    let sizes = [&[100, 100][..], &[1_000_000; 68]].concat();
+    let first_ms = with_wrong_length(data.path(), &sizes, (0, (ADDED_BYTES >> 24) as u8));
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    assert_eq!(batches(client.fetch("t", 0, 0).records.unwrap()).len(), 1);
+    let before = broker.resident_bytes_max();
+    (0..3).for_each(|_| assert_eq!(client.fetch("t", 0, 1).error_code, STORAGE_ERROR));
+    assert_eq!(client.list_offset("t", 0, first_ms + 1).0, STORAGE_ERROR);
+    assert_eq!(broker.cli(&["disk", "scrub"]).status, Some(1));
+    let grown = broker.resident_bytes_max().saturating_sub(before);
+    assert!(grown < ADDED_BYTES, "the broker has grown by {grown} bytes");
+}
+
+#[test]
+fn a_length_beyond_the_segment_hides_no_record_from_a_lookup_by_time() {
+    let data = folder();
+    let first_ms = with_wrong_length(data.path(), &[100; 4], (1, 1));
+    let broker = Start::new(data.path()).ready();
+    assert_eq!(broker.client().list_offset("t", 0, first_ms), (0, first_ms, 0));
+    assert_eq!(broker.client().list_offset("t", 0, first_ms + 2).0, STORAGE_ERROR);
 }

@@ -78,6 +78,7 @@ struct State {
     /// Blocks that cannot be read: their file, and where in it they begin.
     bad: Vec<(usize, u64)>,
     rot: Vec<Rot>,
+    largest_read: usize,
     operations: u64,
     segment_writes: Vec<SegmentWrite>,
     trace: Trace,
@@ -263,6 +264,7 @@ impl SimDisk {
             bulk_sync_files_min: None,
             bad: Vec::new(),
             rot: Vec::new(),
+            largest_read: 0,
             operations: 0,
             segment_writes: Vec::new(),
             trace: Trace::default(),
@@ -371,6 +373,11 @@ impl SimDisk {
         if let Some(durable) = file.durable.get_mut(byte as usize) {
             *durable ^= 1 << bit;
         }
+    }
+
+    /// The size of the largest read since the last call.
+    pub fn take_largest_read(&self) -> usize {
+        std::mem::take(&mut self.state().largest_read)
     }
 
     /// From now on a file must not change for as long as it is open.
@@ -591,6 +598,7 @@ impl disk::File for Handle {
         self.check_alignment(position, buffer);
         let mut state = self.disk.state();
         state.look()?;
+        state.largest_read = state.largest_read.max(buffer.len());
         let range = disk::block_floor(position)..position + buffer.len() as u64;
         if state.bad.iter().any(|(node, at)| *node == self.node && range.contains(at)) {
             return Err(io::Error::from_raw_os_error(libc::EIO));

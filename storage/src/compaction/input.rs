@@ -6,10 +6,14 @@ use crate::checkpoint::SegmentState;
 use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, File, Open, block_ceil, block_floor, is_damage};
 use crate::epochs::Epochs;
+use crate::reader::length::{WRONG_LENGTH, is_length_right_in};
 use std::fmt::Display;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// The buffer grows for a larger batch only after its length is checked.
+const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 
 /// A segment that a pass reads.
 #[derive(Clone)]
@@ -46,6 +50,8 @@ pub(super) struct InputReader {
     pub next_offset: i64,
     /// The end position of a batch that was put back.
     pause_at: Option<u64>,
+    /// The position of the last batch whose length was checked.
+    checked_at: Option<u64>,
 }
 
 impl InputReader {
@@ -64,6 +70,7 @@ impl InputReader {
             position: 0,
             next_offset,
             pause_at: None,
+            checked_at: None,
         })
     }
 
@@ -127,7 +134,16 @@ impl InputReader {
         if !info.continues(self.next_offset) || !is_inside || info.size > self.batch_bytes_max {
             return Err(self.input.corrupt(self.next_offset, "a batch has a wrong offset or length"));
         }
-        let Some(batch) = bytes.get(..info.size) else { return Ok(None) };
+        let Some(batch) = bytes.get(..info.size) else {
+            if info.size > UNCHECKED_BYTES_MAX && self.checked_at != Some(self.position) {
+                let is_right = is_length_right_in(&*self.file, &info, self.position..segment.bytes);
+                if !is_right.map_err(|error| self.input.unreadable(self.next_offset, &error))? {
+                    return Err(self.input.corrupt(self.next_offset, WRONG_LENGTH));
+                }
+                self.checked_at = Some(self.position);
+            }
+            return Ok(None);
+        };
         if !crc_is_right(batch) {
             return Err(self.input.corrupt(self.next_offset, "batch checksum mismatch"));
         }

@@ -8,8 +8,10 @@ use crate::index::{Place, SegmentIndex};
 use crate::job::indexes;
 use crate::mutant::{self, Mutant};
 use crate::producer::Producers;
+use crate::reader::length::{WRONG_LENGTH, is_length_right};
 use crate::snapshot;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes of a segment that are read at once for headers.
@@ -73,7 +75,7 @@ pub struct CutPoint {
     pub(crate) producers: Vec<u8>,
 }
 
-/// Finds where to cut. Only headers are read, and each says how long its batch is.
+/// Finds where to cut. It walks the headers. Each confirms the length of the batch before it, and the last length is checked.
 ///
 /// After a change of leader producers wait for this, and the place is near the end of a segment that may have a gigabyte. So
 /// reading begins at the index's last entry before it, and further and further back only while producers lack batches that the
@@ -177,7 +179,8 @@ impl<'a> Headers<'a> {
         mut show: impl FnMut(&BatchInfo),
     ) -> io::Result<()> {
         let search = self.search;
-        // Where it is known to lie between two batches the second one is not looked at: it may be what is damaged.
+        let mut last = None;
+        // If `to` lies between two batches, the second one may be damaged.
         while index.end_offset() < to {
             let at = index.log_bytes();
             if at >= search.bytes {
@@ -189,6 +192,7 @@ impl<'a> Headers<'a> {
                     search.damaged(&format!("unexpected base offset {} at byte {at}", info.base_offset))
                 );
             }
+            last = Some((at, info));
             if info.last_offset() >= to {
                 break;
             }
@@ -196,33 +200,53 @@ impl<'a> Headers<'a> {
             index.append(info.base_offset, info.last_offset(), at, info.max_timestamp, info.size, interval);
             show(&info);
         }
-        Ok(())
+        last.map_or(Ok(()), |(at, info)| self.check_length(at, &info))
+    }
+
+    /// The last header of a walk decides where the log is truncated.
+    fn check_length(&mut self, at: u64, info: &BatchInfo) -> io::Result<()> {
+        let search = self.search;
+        let read = |part: Range<u64>| {
+            let mut bytes = vec![0; (part.end - part.start) as usize];
+            self.read(part.start, &mut bytes).map(|_| bytes)
+        };
+        if is_length_right(info, at..search.bytes, WINDOW_BYTES - BLOCK, read)? {
+            Ok(())
+        } else {
+            Err(search.damaged(&format!("no record batch at byte {at}: {WRONG_LENGTH}")))
+        }
     }
 
     fn at(&mut self, position: u64) -> io::Result<BatchInfo> {
         let mut header = [0; HEADER_BYTES];
-        let in_file = self.search.file_bytes.saturating_sub(position).min(HEADER_BYTES as u64) as usize;
+        let filled = self.read(position, &mut header)?;
+        peek(&header[..filled])
+            .map_err(|e| self.search.damaged(&format!("no record batch at byte {position}: {e}")))
+    }
+
+    /// Returns the bytes read, which are fewer at the end of the segment.
+    fn read(&mut self, position: u64, out: &mut [u8]) -> io::Result<usize> {
+        let in_file = self.search.file_bytes.saturating_sub(position).min(out.len() as u64) as usize;
         if in_file > 0 {
-            self.read_file(position, in_file, &mut header)?;
+            self.read_file(position, in_file, out)?;
         }
         let mut skip = (position + in_file as u64).saturating_sub(self.search.file_bytes) as usize;
         let mut filled = in_file;
         for slice in &self.search.memory {
             let rest = slice.as_bytes().get(skip..).unwrap_or_default();
             skip = skip.saturating_sub(slice.len());
-            let n = rest.len().min(HEADER_BYTES - filled);
-            header[filled..filled + n].copy_from_slice(&rest[..n]);
+            let n = rest.len().min(out.len() - filled);
+            out[filled..filled + n].copy_from_slice(&rest[..n]);
             filled += n;
         }
-        peek(&header[..filled])
-            .map_err(|e| self.search.damaged(&format!("no record batch at byte {position}: {e}")))
+        Ok(filled)
     }
 
     fn read_file(&mut self, position: u64, len: usize, out: &mut [u8]) -> io::Result<()> {
         let end = position + len as u64;
         if position < self.start || end > self.start + self.len as u64 {
             let file = self.file.as_ref().expect("bytes of the segment are in its file");
-            self.start = block_floor(position);
+            (self.start, self.len) = (block_floor(position), 0);
             self.len = file.read_at(self.start, &mut self.window)?;
         }
         if end > self.start + self.len as u64 {

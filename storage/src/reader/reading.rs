@@ -156,6 +156,12 @@ impl Reading {
                 if from.position + bytes as u64 > self.read.bytes {
                     return Err(segment.too_short(from.position));
                 }
+                if bytes as u64 > self.wanted.window_bytes() {
+                    let info = peek(&buffer[part.start + start..]).expect("its header gave the size");
+                    drop(buffer);
+                    let piece_bytes = self.wanted.window_bytes() as usize;
+                    segment.check_length(&info, from.position..self.read.bytes, piece_bytes)?;
+                }
                 (self.place, self.window_bytes) = (Some(from), self.window_bytes.max(bytes as u64));
                 Ok(None)
             }

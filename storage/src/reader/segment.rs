@@ -1,5 +1,6 @@
 //! One open segment file and its index.
 
+use super::length::{WRONG_LENGTH, is_length_right};
 use super::reading::Window;
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers};
@@ -61,6 +62,11 @@ impl Segment {
             let is_next = offset == index.end_offset() && index.log_bytes() < self.indexed;
             if is_next { Place { offset, position: index.log_bytes() } } else { index.floor(offset) }
         })
+    }
+
+    /// Like [`floor`](Self::floor), but always an index entry: a batch with the right offset was seen there.
+    pub fn entry_floor(&self, offset: i64) -> Place {
+        self.with_index_to(offset + 1, |index| index.floor(offset))
     }
 
     pub fn with_complete_index<T>(&self, query: impl FnOnce(&SegmentIndex) -> T) -> T {
@@ -146,21 +152,33 @@ impl Segment {
         Ok(buffer[range].to_vec())
     }
 
+    /// See [`is_length_right`].
+    pub fn check_length(&self, info: &BatchInfo, rest: Range<u64>, piece_bytes: usize) -> io::Result<()> {
+        let read = |part: Range<u64>| self.bytes(part.start, (part.end - part.start) as usize);
+        let is_right = is_length_right(info, rest.clone(), piece_bytes, read)?;
+        if is_right { Ok(()) } else { Err(self.no_batch(rest.start, &WRONG_LENGTH)) }
+    }
+
     /// Continues a search with the records at `offsets`.
     pub fn search(&self, read: &ColdRead, offsets: &Range<i64>, searcher: &mut Searcher) -> io::Result<()> {
         let time_floor = || self.with_complete_index(|index| index.time_floor(searcher.timestamp()));
         let mut at = read.start.unwrap_or_else(time_floor);
         let mut scan = Scan::new(self);
         let batches = std::iter::from_fn(|| {
-            let header = scan.at(at, read).transpose()?;
+            let header = (at.offset < read.end.min(offsets.end)).then(|| scan.at(at, read))?;
             Some(header.and_then(|info| {
                 let position = at.position;
                 read.epochs.verify(&info).map_err(|cause| self.no_batch(position, &cause))?;
                 at = behind(position, &info);
-                Ok((position, info))
+                Ok(((position, info), info))
             }))
         });
-        searcher.search(batches, offsets, |position, size| self.bytes(position, size).map(Cow::Owned))
+        searcher.search(batches, offsets, |(position, info), size| {
+            if size as u64 > SCAN_BYTES {
+                self.check_length(&info, position..read.bytes, SCAN_BYTES as usize)?;
+            }
+            self.bytes(position, size).map(Cow::Owned)
+        })
     }
 }
 
@@ -194,11 +212,11 @@ impl Scan<'_> {
         Scan { segment, run: None }
     }
 
-    /// The header of the batch that belongs at a place, if all of the batch lies in what may be read.
-    fn at(&mut self, place: Place, read: &ColdRead) -> io::Result<Option<BatchInfo>> {
+    /// The header of the batch that belongs at a place. The file must have all of the batch.
+    fn at(&mut self, place: Place, read: &ColdRead) -> io::Result<BatchInfo> {
         let info = self.whole(place.position, read.bytes)?;
-        let info = info.map(|info| in_place(info, place.offset..read.end)).transpose();
-        info.map_err(|why| self.segment.no_batch(place.position, &why))
+        let info = info.ok_or_else(|| self.segment.too_short(place.position))?;
+        in_place(info, place.offset..read.end).map_err(|why| self.segment.no_batch(place.position, &why))
     }
 
     /// The header of the batch at `at`, if all of the batch lies below `bytes`: the written part of an open

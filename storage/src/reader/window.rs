@@ -6,7 +6,7 @@ use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, block_ceil, block_floor, is_damage};
 use crate::index::Place;
-use crate::read_plan::ColdRead;
+use crate::read_plan::{ColdRead, READ_BYTES_MIN};
 use std::io;
 use std::ops::Range;
 
@@ -157,6 +157,10 @@ impl ScanWindow {
             at = behind(at.position, &info);
         };
         let mut end = behind(at.position, &first);
+        let window_bytes = read.bytes.max(READ_BYTES_MIN);
+        if first.size > window_bytes {
+            segment.check_length(&first, at.position..plan.bytes, window_bytes)?;
+        }
         if first.size > read.batch_bytes_max && end.position <= plan.bytes {
             return Ok((Scanned::TooLarge(first.size), end.offset));
         }

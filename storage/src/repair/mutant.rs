@@ -4,6 +4,8 @@
 pub enum Mutant {
     /// Reads do not compare a batch's leader epoch with the log's.
     EpochUnchecked,
+    /// Readers use a batch's length without checking it.
+    LengthUnchecked,
     /// A patch accepts a batch that compaction has changed.
     AnyBatchFits,
     /// A patched segment is swapped in before it is synced.

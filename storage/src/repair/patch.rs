@@ -21,7 +21,7 @@ use crate::index::Place;
 use crate::job::remove_if_there;
 use crate::read_plan::ColdRead;
 use crate::reader::Segments;
-use crate::wal::writer::FRAME_BYTES_MAX;
+use crate::reader::length::is_length_right_in;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -141,7 +141,11 @@ impl Patch {
             |len: u64| Blocks::read(disk, path, at.position..self.segment.bytes.min(at.position + len));
         let mut blocks = read(STEP_BYTES.max(self.donated.len() as u64))?;
         if let Ok(first) = peek(blocks.part())
-            && (blocks.part().len() + 1..=FRAME_BYTES_MAX).contains(&first.size)
+            && first.size > blocks.part().len()
+            && disk
+                .open(path, Open::ReadDirect)
+                .and_then(|file| is_length_right_in(&*file, &first, at.position..self.segment.bytes))
+                .or_else(|error| if is_damage(&error) { Ok(false) } else { Err(error) })?
         {
             blocks = read(first.size as u64)?;
         }

@@ -23,6 +23,16 @@ fn log(batches: i64, value: &[u8]) -> Vec<Vec<u8>> {
 
 /// Patches a file that should hold `intact`. Returns the patched segment, if there is one.
 fn patched(intact: &[Vec<u8>], file: &[u8], broken: &[Broken], donor: &[Vec<u8>]) -> Option<Vec<u8>> {
+    patched_from(0, intact, file, broken, donor)
+}
+
+fn patched_from(
+    first: i64,
+    intact: &[Vec<u8>],
+    file: &[u8],
+    broken: &[Broken],
+    donor: &[Vec<u8>],
+) -> Option<Vec<u8>> {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("0.log"), file).unwrap();
     let (disk, mut epochs, bytes) = (FaultyDisk::new(directory.path()), Epochs::new(), intact.concat().len());
@@ -40,7 +50,7 @@ fn patched(intact: &[Vec<u8>], file: &[u8], broken: &[Broken], donor: &[Vec<u8>]
         cuts: 0,
         epochs,
     };
-    let (mut patch, mut asked) = (Patch::new(segment, false, 0, "repair/copy".to_owned()), None);
+    let (mut patch, mut asked) = (Patch::new(segment, false, first, "repair/copy".to_owned()), None);
     loop {
         match *patch.status() {
             PatchStatus::Running => patch.step(&Segments::new(1), &disk),
@@ -73,6 +83,13 @@ fn any_damaged_byte_is_replaced_and_only_an_epoch_needs_no_donor() {
             "byte {at}"
         );
     }
+}
+
+#[test]
+fn a_patch_does_not_start_where_a_wrong_length_ends() {
+    let log = log(4, b"value");
+    let file = flipped(&log, &[log[0].len() + 11]);
+    assert_eq!(patched_from(2, &log, &file, &[], &log), Some(log.concat()));
 }
 
 #[test]

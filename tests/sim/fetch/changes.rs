@@ -3,7 +3,9 @@
 
 use super::World;
 use ringlog_storage::batch::split;
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::reader::{ScanRead, ScanWindow};
 use ringlog_storage::repair::PatchStatus;
 use std::collections::BTreeSet;
 
@@ -13,6 +15,7 @@ pub enum Change {
     Truncation,
     Compaction,
     Repair,
+    Length,
 }
 
 impl World<'_> {
@@ -25,6 +28,7 @@ impl World<'_> {
             Change::Truncation => self.replace_last_record(),
             Change::Compaction => self.compact(),
             Change::Repair => self.damage_and_patch(),
+            Change::Length => self.damage_length(),
         }
     }
 
@@ -72,6 +76,47 @@ impl World<'_> {
             self.counts.note("records that compaction removed");
         }
         self.read_from(0);
+    }
+
+    /// A bit flips in a batch's length. No reader allocates it, skips records because of it, or truncates by it.
+    fn damage_length(&mut self) {
+        /// Adds 256 KiB, which is more than any of these reads needs and still ends inside the segment.
+        const LARGE_BIT: u64 = 18;
+        self.broker.replicas.host().has_large_segments.set(true);
+        self.broker.configure(&[("segment.bytes", "1048576")]);
+        let (ix, offset) = (self.broker.ix(), (self.values.len() + self.rng.index(10)) as i64);
+        for _ in 0..300 {
+            self.broker.now.wall_ms += 1;
+            self.append();
+        }
+        self.broker.wait(2_000);
+        let (file, batch) = self.read_batch(offset, false);
+        let (store, directory) = (self.broker.replicas.store(), self.broker.directory());
+        let (disk, segments, path) = (&directory.disk, &directory.segments, &file.location.to_string());
+        let contents = disk.contents(path).expect("a segment");
+        let position = contents.windows(batch.len()).position(|bytes| bytes == batch).expect("the batch");
+        let bit = if self.rng.percent(40) { LARGE_BIT } else { self.rng.below(32) };
+        disk.flip(path, position as u64 + 11 - bit / 8, bit as u8 % 8);
+        self.counts.note("wrong lengths");
+
+        disk.take_largest_read();
+        assert!(
+            segments.copy_records(disk, &file, offset, file.end, 1).is_err(),
+            "a damaged batch is served"
+        );
+        let timestamp = split(&batch).next().expect("a batch").0.max_timestamp;
+        let found = store.search(ix, timestamp, file.end).run_within(segments, disk, DecodeLimits::MAX);
+        assert!(found.is_err(), "a lookup by time skips a damaged batch: {found:?}");
+        let scan = ScanRead { offsets: offset..file.end, since_ms: None, bytes: 0, batch_bytes_max: 1 << 20 };
+        ScanWindow::default().read((segments, disk), &file, &scan, &ScanWindow::default()).expect("a result");
+        assert!(disk.take_largest_read() < 1 << LARGE_BIT, "a wrong length enlarges a read");
+
+        if self.broker.replicas.store_mut().truncate(ix, offset + 1) {
+            self.broker.run_until(|replicas| !replicas.store().is_truncating(ix));
+        }
+        let last = self.broker.replicas.store().segments(ix).pop().expect("a segment");
+        let is_exact = (last.end, last.bytes) == (offset + 1, (position + batch.len()) as u64);
+        assert!(is_exact || last.end == self.values.len() as i64, "a wrong length moves a truncation");
     }
 
     /// Consumers get an error for a damaged record, and the record once it is patched.

@@ -28,6 +28,7 @@ use ringlog_machine::security::throttle::{Bucket, Rate, Window, Windows};
 use ringlog_storage::batch::{BatchBuilder, split};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::mutant as disk_mutant;
+use ringlog_storage::repair::mutant as repair_mutant;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -115,12 +116,14 @@ impl Simulated for World<'_> {
         "records that compaction removed",
         "reads of damage",
         "repairs",
+        "wrong lengths",
     ];
     const REPEAT: &'static str = "cargo test --profile sim -p ringlog-sim fetch::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);
-        let change = rng.pick(&[Change::None, Change::Truncation, Change::Compaction, Change::Repair]);
+        let change =
+            rng.pick(&[Change::None, Change::Truncation, Change::Compaction, Change::Repair, Change::Length]);
         let mut world = World::new(rng, counts, change == Change::Compaction);
         world.run_clients();
         world.change_log(change);
@@ -502,6 +505,18 @@ fn each_check_catches_its_bug() {
         (Mutant::IgnoresQuota, "a response exceeds its quota"),
     ] {
         must_be_caught::<World<'_>, _>(bug, mutant::set, check, 1);
+    }
+}
+
+#[test]
+fn catches_an_unchecked_length() {
+    for (check, seed) in [("a wrong length enlarges a read", 20), ("a wrong length moves a truncation", 48)] {
+        must_be_caught::<World<'_>, _>(
+            repair_mutant::Mutant::LengthUnchecked,
+            repair_mutant::set,
+            check,
+            seed,
+        );
     }
 }
 

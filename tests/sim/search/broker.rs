@@ -42,6 +42,7 @@ const STORE: StoreSettings = StoreSettings {
 #[derive(Default)]
 pub struct SimHost {
     pub is_disk_low: Cell<bool>,
+    pub has_large_segments: Cell<bool>,
     quotas: RefCell<Quotas>,
 }
 
@@ -74,7 +75,8 @@ impl Host for SimHost {
         false
     }
     fn tune_log(&self, settings: LogSettings) -> LogSettings {
-        LogSettings { segment_bytes: 6 << 10, index_interval_bytes: 512, ..settings }
+        let segment_bytes = if self.has_large_segments.get() { 1 << 20 } else { 6 << 10 };
+        LogSettings { segment_bytes, index_interval_bytes: 512, ..settings }
     }
 }
 
