@@ -254,6 +254,22 @@ fn a_scan_reads_nothing_twice_and_continues_after_a_bad_sector() {
 }
 
 #[test]
+fn a_scan_returns_no_batch_of_another_leader_epoch() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, segments) = (FaultyDisk::new(directory.path()), Segments::new(4));
+    let mut batches: Vec<Vec<u8>> = (0..3).map(|n| batch(n, 1, b"value")).collect();
+    batches[1][15] = 1;
+    let mut plan = segment(&disk, 0..3, &batches.concat());
+    plan.epochs.assign(0, 0);
+    for offset in 0..3 {
+        let read = ScanRead { offsets: offset..3, since_ms: None, bytes: BLOCK, batch_bytes_max: BLOCK };
+        let none = ScanWindow::default();
+        let (scanned, end) = ScanWindow::default().read((&segments, &disk), &plan, &read, &none).unwrap();
+        assert_eq!((matches!(scanned, Scanned::Damaged(_)), end), (offset == 1, offset + 1));
+    }
+}
+
+#[test]
 fn each_limit_closes_the_least_recently_used_segment() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());

@@ -11,7 +11,7 @@ use ringlog_tests::files::{files, flip, partition_folder};
 use ringlog_tests::requests::{batch, batches, create_topic};
 use serde_json::Value;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 pub(crate) const PATCHED: &str = "patched a damaged segment";
@@ -164,6 +164,45 @@ fn a_flipped_epoch_reaches_neither_a_consumer_nor_a_new_replica() {
     _ = cluster.broker(1).cli(&["cluster", "move", "t", "0", "--to", "2"]).done();
     eventually("the new replica leads", || state(&cluster, 1, "t") == (2, vec![2]));
     assert_eq!(consume(&cluster, "t", 0..3_000), epochs);
+}
+
+#[test]
+fn a_truncated_batch_that_a_drive_has_not_overwritten_is_never_served() {
+    let mut cluster = start();
+    create(&cluster, "t", &[1, 2], "1");
+    write(&cluster, "t", 2, 0..500);
+    let segment = partition_folder(&cluster.broker(1).data, cluster.client(1).topic_id("t"), 0)
+        .join("00000000000000000000.log");
+    // Broker 2 leads in a new epoch, and broker 1 copies its records.
+    cluster.take(1).stop();
+    write(&cluster, "t", 1, 500..1_000);
+    cluster.start_again(&[1]);
+    leader(&cluster, "t", 2);
+    cluster.take(1).stop();
+    // In their place, its drive has kept a batch of the old epoch that was never acknowledged.
+    let contents = std::fs::read(&segment).unwrap();
+    let (first, _) = split(&contents).next().unwrap();
+    let mut stale = batch_at(7_000).to_vec();
+    stale[..8].copy_from_slice(&500_i64.to_be_bytes());
+    stale[12..16].copy_from_slice(&first.leader_epoch.to_be_bytes());
+    let file = std::fs::File::options().write(true).open(&segment).unwrap();
+    file.write_all_at(&stale, (500 / BATCH_RECORDS) as u64 * first.size as u64).unwrap();
+    cluster.start_again(&[1]);
+    leader(&cluster, "t", 2);
+
+    // Only a replica that is down could tell.
+    cluster.take(2).stop();
+    assert_eq!(leader(&cluster, "t", 1), 1);
+    eventually("the repair waits for the other replica", || {
+        let served = cluster.client(1).fetch("t", 0, 500).records.unwrap_or_default();
+        assert!(served.is_empty(), "records that were never acknowledged are served");
+        cluster.broker(1).stderr().contains("no running replica can read these records")
+    });
+    cluster.start_again(&[2]);
+    cluster.broker(1).wait_stderr(PATCHED, 1);
+    leader(&cluster, "t", 2);
+    cluster.take(2).stop();
+    consume(&cluster, "t", 0..1_000);
 }
 
 #[test]

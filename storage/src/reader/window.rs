@@ -27,7 +27,7 @@ pub struct ScanRead {
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Scanned {
-    /// They are in the window. Their checksums are not verified.
+    /// They are in the window. Their leader epochs are verified, but not their checksums.
     Batches,
     Older,
     /// One batch of this size.
@@ -164,11 +164,15 @@ impl ScanWindow {
         if first.size > read.batch_bytes_max && end.position <= plan.bytes {
             return Ok((Scanned::TooLarge(first.size), end.offset));
         }
+        if let Err(cause) = plan.epochs.verify(&first) {
+            return Ok((Scanned::Damaged(segment.no_batch(at.position, &cause)), end.offset));
+        }
         self.extend(segment, plan, end.position, read.bytes)?;
         // A bad header is an error of the read that starts there.
         while end.offset < read.offsets.end
             && let Ok(info) = self.header(plan, end)
             && end.position + info.size as u64 <= self.held.end
+            && plan.epochs.verify(&info).is_ok()
         {
             end = behind(end.position, &info);
         }

@@ -8,6 +8,8 @@ pub enum Mutant {
     LengthUnchecked,
     /// A patch accepts a batch that compaction has changed.
     AnyBatchFits,
+    /// A patch corrects a batch's leader epoch although another replica has the batch.
+    RelabelsUnasked,
     /// A patched segment is swapped in before it is synced.
     PatchNotSynced,
     /// No segment is patched.

@@ -12,6 +12,9 @@
 //! |---|---|
 //! | has the damaged one's checksum, or all of its checksummed bytes | by that checksum |
 //! | has a record for each offset, the segment is not compacted, and an intact batch or its end follows | compaction has changed neither copy |
+//!
+//! A right checksum with a wrong leader epoch needs a donor too. A bit of the epoch may have flipped, but the batch may also
+//! be a truncated one that the drive has failed to overwrite. [`Patch::relabel`] is only for a batch that no other replica has.
 
 use super::mutant::{self, Mutant};
 use crate::batch::{BatchInfo, CRC_START, crc_is_right, peek, split, stored};
@@ -33,7 +36,7 @@ const STEP_BYTES: u64 = 1 << 20;
 pub enum PatchStatus {
     /// Call [`Patch::step`].
     Running,
-    /// Call [`Patch::donate`] with batches from this offset on, or [`Patch::finish`].
+    /// Call [`Patch::donate`] with batches from this offset on, [`Patch::relabel`] or [`Patch::finish`].
     NeedsBatch(i64),
     /// The copy is durable, and can be swapped in.
     Patched,
@@ -61,6 +64,8 @@ pub struct Patch {
     replaced_bytes: u64,
     /// A replacement ends here, and its size is not known to be right yet.
     unconfirmed_end: Option<u64>,
+    /// The next scan may correct the leader epoch of the batch at `next`.
+    may_relabel: bool,
     is_finishing: bool,
     status: PatchStatus,
 }
@@ -80,6 +85,7 @@ impl Patch {
             zeros_end: 0,
             replaced_bytes: 0,
             unconfirmed_end: None,
+            may_relabel: false,
             is_finishing: false,
             status: PatchStatus::Running,
         }
@@ -104,6 +110,11 @@ impl Patch {
     /// If the first batch does not fit, the next step needs the same offset again.
     pub fn donate(&mut self, batches: Vec<u8>) {
         (self.donated, self.status) = (batches, PatchStatus::Running);
+    }
+
+    /// Keeps the needed batch if only its leader epoch is wrong. Otherwise the next step needs the same offset again.
+    pub fn relabel(&mut self) {
+        (self.may_relabel, self.status) = (true, PatchStatus::Running);
     }
 
     /// Makes the next step the last. What was replaced so far is kept.
@@ -136,6 +147,7 @@ impl Patch {
 
     /// Advances over the intact batches from `at` on, or replaces the first ones.
     fn scan(&mut self, disk: &dyn Disk, at: Place) -> io::Result<PatchStatus> {
+        let may_relabel = std::mem::take(&mut self.may_relabel) || mutant::on(Mutant::RelabelsUnasked);
         let path = if self.copied.is_some() { &self.copy_path } else { self.segment.location.log_path() };
         let read =
             |len: u64| Blocks::read(disk, path, at.position..self.segment.bytes.min(at.position + len));
@@ -161,7 +173,7 @@ impl Patch {
             self.next = Some(next);
             return Ok(PatchStatus::Running);
         }
-        if self.donated.is_empty() {
+        if self.donated.is_empty() && may_relabel {
             self.donated = self.with_right_epoch(blocks.part()).unwrap_or_default();
         }
         let (len, is_confirmed) = self.fitting(at, blocks.part());
@@ -189,7 +201,7 @@ impl Patch {
         (is_inside && crc_is_right(batch) && epochs.verify(&info).is_ok()).then_some(after)
     }
 
-    /// A batch with a right checksum needs no donor: the log knows its leader epoch.
+    /// The first batch of `local` with the log's leader epoch, if its checksum is right.
     fn with_right_epoch(&self, local: &[u8]) -> Option<Vec<u8>> {
         let batch = stored(local).ok()?;
         let header = batch.header(batch.info.base_offset, self.segment.epochs.of_batch(&batch.info)?);

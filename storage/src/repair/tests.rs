@@ -21,7 +21,8 @@ fn log(batches: i64, value: &[u8]) -> Vec<Vec<u8>> {
     (0..batches).map(|offset| batch(offset, 3, value)).collect()
 }
 
-/// Patches a file that should hold `intact`. Returns the patched segment, if there is one.
+/// Patches a file that should hold `intact`. Returns the patched segment, if there is one. An empty `donor` means that
+/// there is no other replica.
 fn patched(intact: &[Vec<u8>], file: &[u8], broken: &[Broken], donor: &[Vec<u8>]) -> Option<Vec<u8>> {
     patched_from(0, intact, file, broken, donor)
 }
@@ -55,6 +56,7 @@ fn patched_from(
         match *patch.status() {
             PatchStatus::Running => patch.step(&Segments::new(1), &disk),
             PatchStatus::NeedsBatch(offset) if asked.replace(offset) == Some(offset) => patch.finish(),
+            PatchStatus::NeedsBatch(_) if donor.is_empty() => patch.relabel(),
             PatchStatus::NeedsBatch(offset) => {
                 patch.donate(donor.get(offset as usize..).unwrap_or_default().concat())
             }
@@ -71,7 +73,7 @@ fn flipped(log: &[Vec<u8>], positions: &[usize]) -> Vec<u8> {
 }
 
 #[test]
-fn any_damaged_byte_is_replaced_and_only_an_epoch_needs_no_donor() {
+fn any_damaged_byte_is_replaced_and_a_single_replica_corrects_only_an_epoch() {
     let log = log(3, b"value");
     assert_eq!(patched(&log, &log.concat(), &[], &log), None);
     for at in 0..log.concat().len() {
@@ -83,6 +85,14 @@ fn any_damaged_byte_is_replaced_and_only_an_epoch_needs_no_donor() {
             "byte {at}"
         );
     }
+}
+
+#[test]
+fn a_truncated_batch_that_was_not_overwritten_is_replaced_and_never_relabeled() {
+    let log = log(3, b"value");
+    let file = [log[0].clone(), batch(1, 2, b"stale"), log[2].clone()].concat();
+    assert_eq!(patched(&log, &file, &[], &log), Some(log.concat()));
+    assert_eq!(patched(&log, &file, &[], &log[..1]), None);
 }
 
 #[test]

@@ -36,10 +36,11 @@ pub enum Purpose {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
+    /// Empty if the replica's log ends before the offset.
     Batches(Bytes),
     /// The records below this offset are intact. `i64::MAX` if no file has later ones.
     Verified(i64),
-    /// The replica lacks the records, or cannot read them.
+    /// The replica has deleted the records, or cannot read them now.
     Unavailable,
 }
 

@@ -52,6 +52,19 @@ struct Pending {
 /// `Break` waits for another input.
 type Transition = ControlFlow<Stage, Stage>;
 
+/// The batch that a patch needs.
+#[derive(Default)]
+struct Wanted {
+    offset: i64,
+    /// The running replicas that were not asked for it yet.
+    donors: Vec<i32>,
+    /// The replicas whose logs end before it.
+    lacking: Vec<i32>,
+    /// A replica was silent, or has sent batches.
+    may_exist: bool,
+    has_tried_relabel: bool,
+}
+
 #[derive(Default)]
 struct Attempt {
     /// The partition epoch when it began.
@@ -62,8 +75,7 @@ struct Attempt {
     without_copy: Vec<Range<i64>>,
     /// The damaged offsets that it has tried to patch.
     tried: Vec<i64>,
-    /// The batch that a patch needs, the replicas that were not asked for it yet, and whether an asked one may have it.
-    wanted: Option<(i64, Vec<i32>, bool)>,
+    wanted: Option<Wanted>,
     /// The first offset of the verification.
     from: i64,
     /// The broker that has completed it.
@@ -210,7 +222,7 @@ impl Repair {
                 self.hand_over(cx)
             }
             PatchStatus::Unchanged => match (&self.attempt.wanted, patch.verified().start) {
-                (&Some((offset, _, false)), first) => {
+                (&Some(Wanted { offset, may_exist: false, .. }), first) => {
                     let offset = offset.max(first);
                     let Some((read, _)) = cx.store().plan_file_read(self.ix, offset) else {
                         return Continue(Stage::Next);
@@ -225,10 +237,17 @@ impl Repair {
 
     /// Asks the next replica for a batch.
     fn fetch<H: Host>(&mut self, cx: &mut Context<'_, H>, mut patch: Box<Patch>, offset: i64) -> Transition {
-        self.attempt.wanted.take_if(|(wanted, ..)| *wanted != offset);
-        let (_, donors, _) = self.attempt.wanted.get_or_insert_with(|| (offset, cx.peers(&self.key), false));
-        let Some(node) = donors.pop() else {
-            patch.finish();
+        self.attempt.wanted.take_if(|wanted| wanted.offset != offset);
+        let new = || Wanted { offset, donors: cx.peers(&self.key), ..Wanted::default() };
+        let wanted = self.attempt.wanted.get_or_insert_with(new);
+        let Some(node) = wanted.donors.pop() else {
+            // A replica that is down, silent or cannot read now may have other records at this offset.
+            let is_only_copy = cx.others(&self.key).all(|node| wanted.lacking.contains(&node));
+            if is_only_copy && !std::mem::replace(&mut wanted.has_tried_relabel, true) {
+                patch.relabel();
+            } else {
+                patch.finish();
+            }
             return self.work(cx, Work::Patch(self.ix, patch));
         };
         // One batch at first, and more as the damage turns out to be large.
@@ -259,13 +278,16 @@ impl Repair {
             }
             return Break(Stage::Asking(pending, patch));
         }
-        if pending.response != Some(Response::Unavailable) {
-            self.attempt.wanted.iter_mut().for_each(|(.., may_have)| *may_have = true);
-        } else if patch.is_none() {
-            self.log_missing(cx);
+        match (&pending.response, &mut self.attempt.wanted) {
+            (Some(Response::Unavailable), _) if patch.is_none() => self.log_missing(cx),
+            (Some(Response::Unavailable), _) | (_, None) => {}
+            (Some(Response::Batches(batches)), Some(wanted)) if batches.is_empty() => {
+                wanted.lacking.push(node)
+            }
+            (_, Some(wanted)) => wanted.may_exist = true,
         }
         match (pending.response, patch) {
-            (Some(Response::Batches(batches)), Some(mut patch)) => {
+            (Some(Response::Batches(batches)), Some(mut patch)) if !batches.is_empty() => {
                 self.attempt.received_ms.get_or_insert(cx.now.ms());
                 patch.donate(batches.into());
                 self.continue_patch(cx, patch)
@@ -283,7 +305,7 @@ impl Repair {
             return self.hand_over(cx);
         }
         let verified = patch.verified();
-        if self.attempt.wanted.as_ref().is_some_and(|(offset, ..)| *offset == verified.end) {
+        if self.attempt.wanted.as_ref().is_some_and(|wanted| wanted.offset == verified.end) {
             cx.add_damage(self.ix, verified.end);
         }
         cx.retain_damage(self.ix, |offset| !verified.contains(offset));

@@ -85,16 +85,15 @@ impl<'a, H: Host> Context<'a, H> {
         repair::set_remedy(&mut self.logs.replication, ix, remedy, &mut self.logs.store);
     }
 
+    /// The other replicas, running or not.
+    pub(super) fn others(&self, key: &PartitionKey) -> impl Iterator<Item = i32> {
+        let replicas = self.record(key).into_iter().flat_map(|it| it.replicas.iter().copied());
+        replicas.filter(|node| *node != self.address().node)
+    }
+
     /// The other replicas that are in service.
     pub(super) fn peers(&self, key: &PartitionKey) -> Vec<i32> {
-        let replicas = self
-            .record(key)
-            .filter(|_| self.can_ask())
-            .into_iter()
-            .flat_map(|it| it.replicas.iter().copied());
-        replicas
-            .filter(|node| *node != self.address().node && self.metadata.image.is_unfenced(*node))
-            .collect()
+        self.others(key).filter(|node| self.can_ask() && self.metadata.image.is_unfenced(*node)).collect()
     }
 
     /// The replica from which this one would copy: the leader, or else this leader's successor.

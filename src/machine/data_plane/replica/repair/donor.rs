@@ -62,6 +62,9 @@ fn plan<H: Host>(cx: &mut Context<'_, H>, request: &Request) -> Result<ScrubJob,
         let offset = request.offset.max(store.start_offset(ix));
         return ScrubJob::plan(store, ix, offset).ok_or(Response::Verified(i64::MAX));
     };
+    if request.offset >= store.end_offset(ix) {
+        return Err(Response::Batches(Bytes::new()));
+    }
     let max_bytes = max_bytes.min(READ_BYTES as u64) as usize;
     if let ReadPlan::Tail(read) = store.plan_read(ix, request.offset, store.end_offset(ix), max_bytes) {
         let slices: Vec<&[u8]> = read.slices.iter().map(ChunkSlice::as_bytes).collect();

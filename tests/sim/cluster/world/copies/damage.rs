@@ -11,6 +11,17 @@ use std::ops::Range;
 
 /// The bytes of a batch's leader epoch.
 const EPOCH: Range<usize> = 12..16;
+/// Those of its checksum.
+const CRC: Range<usize> = 17..21;
+
+/// Makes an altered batch one that a deposed leader could have written: it gets another epoch and a right checksum.
+fn make_stale(batch: &mut [u8]) {
+    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0x82f6_3b78);
+    let crc = !batch[CRC.end..].iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift));
+    batch[CRC].copy_from_slice(&crc.to_be_bytes());
+    batch[EPOCH.end - 1] ^= 1;
+    assert!(crc_is_right(batch));
+}
 
 pub(super) struct Damage {
     at: usize,
@@ -92,7 +103,8 @@ impl World {
         &self.nodes[at].drives[0].disk
     }
 
-    /// Flips a bit of a batch, or zeroes it. The last intact copy can only get a wrong epoch.
+    /// Flips a bit of a batch, zeroes it, or leaves a truncated batch in its place, as a lost write does. The last intact copy
+    /// stays, except that a single replica can get a wrong epoch.
     fn damage_batch(&mut self, at: usize, key: PartitionKey) -> Option<()> {
         let replica = self.nodes[at].replica(&key).filter(|it| it.start() < it.high_watermark())?;
         let offset =
@@ -105,20 +117,26 @@ impl World {
         let has_locally =
             |other: &usize| self.nodes[*other].replica(&key).is_some_and(|it| it.start() <= offsets.start);
         let has_other = others.filter(has_locally).any(|other| self.can_read(other, &key, &offsets));
-        if !self.can_read(at, &key, &offsets) {
+        if !self.can_read(at, &key, &offsets) || (!has_other && self.record(&key).replicas.len() > 1) {
             return None;
         }
         let mut damaged = intact.to_vec();
-        let bytes = match if has_other { self.rng.below(5) } else { 0 } {
+        let kind = if has_other { self.rng.below(5) } else { 0 };
+        let bytes = match kind {
             0 => EPOCH,
             1 => 0..HEADER_BYTES,
             2 => {
                 damaged.fill(0);
                 0..HEADER_BYTES
             }
-            _ => 0..intact.len(),
+            3 => 0..intact.len(),
+            _ => intact.len() - 1..intact.len(),
         };
         damaged[bytes.start + self.rng.index(bytes.len())] ^= 1 << self.rng.below(8);
+        if kind == 4 {
+            make_stale(&mut damaged);
+            self.counts.note("truncated batches that were not overwritten");
+        }
         self.log(|| format!("broker {at} has damage in {key} at {offsets:?}, within the bytes {bytes:?}"));
         let rot = Rot {
             path,
@@ -176,6 +194,21 @@ impl World {
                 self.nodes[at].end(key) >= offsets.end && self.damage_in(at, key, &first).all(is_epoch)
             };
             assert!((0..self.nodes.len()).any(has_copy), "{key}: {offsets:?} has no readable copy");
+        }
+    }
+
+    /// No patch has given a truncated batch the epoch of the acknowledged one.
+    fn check_not_relabeled(&self, at: usize) {
+        for Damage { key, offsets, rot, .. } in self.copies.damage.iter().filter(|it| it.at == at) {
+            let mut relabeled = rot.damaged.clone();
+            relabeled[EPOCH].copy_from_slice(&rot.intact[EPOCH]);
+            let contents = self.disk(at).contents(&rot.path).unwrap_or_default();
+            let is_there = contents.get(rot.position..).is_some_and(|rest| rest.starts_with(&relabeled));
+            let is_stale = rot.damaged[EPOCH] != rot.intact[EPOCH] && relabeled != rot.intact;
+            assert!(
+                !(is_there && is_stale && crc_is_right(&relabeled)),
+                "{key}: broker {at} has relabeled {offsets:?}"
+            );
         }
     }
 
@@ -253,7 +286,10 @@ impl World {
     ) {
         self.log(|| format!("{id:?}, {topic}-{partition}: {event:?}"));
         match event {
-            RepairEvent::Patched { .. } => self.counts.note("segments patched"),
+            RepairEvent::Patched { .. } => {
+                self.counts.note("segments patched");
+                self.check_not_relabeled(id.at);
+            }
             RepairEvent::Verified { .. } => {
                 self.counts.note("logs verified before a truncation");
                 let key = self.image.topic_id(topic).map(|topic| PartitionKey { topic, partition });

@@ -92,6 +92,7 @@ impl Simulated for AnyReplicas {
     const SEEDS: u64 = 200;
     const EXPECTED: &'static [&'static str] = &[
         "partitions damaged in several replicas",
+        "truncated batches that were not overwritten",
         "segments patched",
         "logs verified before a truncation",
         "outages with a broker that stays down",
@@ -135,11 +136,12 @@ macro_rules! bugs {
 }
 
 bugs! {
-    catches_the_repair_of_level_13: LEVEL_13, |level| LEVEL.set(level), "readable cop", from 14;
+    catches_the_repair_of_level_13: LEVEL_13, |level| LEVEL.set(level), "readable cop", from 20;
     catches_an_unverified_truncation: repair::Mutant::TruncatesUnverified, repair::set, "has no readable copy", from 29;
-    catches_deleted_segments: repair::Mutant::TruncatedNotKept, repair::set, "has removed its readable copy", from 5;
-    catches_a_repair_without_patches: repair::Mutant::NeverPatches, repair::set, "is not repaired", from 2;
+    catches_deleted_segments: repair::Mutant::TruncatedNotKept, repair::set, "has removed its readable copy", from 14;
+    catches_a_repair_without_patches: repair::Mutant::NeverPatches, repair::set, "is not repaired", from 7;
     catches_an_unchecked_epoch: repair::Mutant::EpochUnchecked, repair::set, "is not repaired", from 7;
-    catches_an_unsynced_patch: repair::Mutant::PatchNotSynced, repair::set, "unreadable", from 5;
+    catches_a_relabeled_batch: repair::Mutant::RelabelsUnasked, repair::set, "has relabeled", from 4;
+    catches_an_unsynced_patch: repair::Mutant::PatchNotSynced, repair::set, "unreadable", from 56;
     catches_brokers_fenced_in_turn: election::Mutant::FencedInTurn, election::set, "is not eligible", from 12;
 }
