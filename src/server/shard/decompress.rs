@@ -5,7 +5,7 @@
 //!
 //! | attempt | window | output | charged |
 //! |---|---|---|---|
-//! | first | what nearly all batches stay within | the same | little, so many run at once |
+//! | first | what nearly all batches stay within | the same, or more for a produced batch | little, so many run at once |
 //! | streaming | 32 MiB | 4 GiB | so much that two run at once, and long work never occupies all helper threads |
 //! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget; one runs at a time in the whole process |
 
@@ -34,9 +34,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub const OPENED_BYTES_MAX: usize = 80 << 20;
 /// The limits of the streaming attempt. The window covers zstd up to level 20.
 pub const STREAMING: DecodeLimits = DecodeLimits::new(32 << 20, DecodeLimits::MAX.output_bytes);
-/// The first attempt at a produced batch allows so many times its size, and at least so much.
-const FIRST_TIMES: usize = 8;
+/// The first attempt at a produced batch allows an output of so many times its size, and at least [`FIRST_BYTES_MIN`].
+const FIRST_OUTPUT_TIMES: usize = 64;
 const FIRST_BYTES_MIN: usize = 1 << 20;
+/// Its window is so many times the size, and covers zstd up to level 19, unless the output is less.
+const FIRST_WINDOW_TIMES: usize = 8;
+const FIRST_WINDOW_BYTES_MIN: usize = 8 << 20;
 /// What the first attempt at a search allows: its batches are not known yet.
 const SEARCH_BYTES: usize = 16 << 20;
 /// What the first attempt at a step of compaction allows for each batch.
@@ -46,9 +49,15 @@ const COMPACTION_BYTES: usize = 2 << 20;
 const _: () = assert!(SEARCH_BYTES * SEARCHES_MAX < OPENED_BYTES_MAX);
 
 /// The limits of each attempt. The first is left out if it would cost as much as the second.
+fn attempts_from(first: DecodeLimits) -> impl Iterator<Item = DecodeLimits> {
+    (first.window_bytes < STREAMING.window_bytes)
+        .then_some(first)
+        .into_iter()
+        .chain([STREAMING, DecodeLimits::MAX])
+}
+
 fn attempts(first_bytes: usize) -> impl Iterator<Item = DecodeLimits> {
-    let first = (first_bytes < STREAMING.window_bytes).then_some(DecodeLimits::new(first_bytes, first_bytes));
-    first.into_iter().chain([STREAMING, DecodeLimits::MAX])
+    attempts_from(DecodeLimits::new(first_bytes, first_bytes))
 }
 
 /// Runs an attempt on a helper thread. The largest attempts of all shards take turns, because the memory total has room
@@ -79,10 +88,12 @@ pub(super) async fn validate(
     records: Bytes,
     rules: Rules,
 ) -> Result<Checked<'static>, Refusal> {
-    for limits in attempts(records.len().saturating_mul(FIRST_TIMES).max(FIRST_BYTES_MIN)) {
-        // The first attempt's window is not filled, which leaves room for the batch to store.
-        let is_first = limits.output_bytes == limits.window_bytes;
-        let stored_bytes = if is_first { 0 } else { rules.max_message_bytes };
+    let output_bytes = (records.len() * FIRST_OUTPUT_TIMES).max(FIRST_BYTES_MIN);
+    let window_bytes = (records.len() * FIRST_WINDOW_TIMES).max(FIRST_WINDOW_BYTES_MIN).min(output_bytes);
+    for limits in attempts_from(DecodeLimits::new(window_bytes, output_bytes)) {
+        // A window that is as large as the output is not filled, which leaves room for the batch to store.
+        let has_room = limits.output_bytes == limits.window_bytes;
+        let stored_bytes = if has_room { 0 } else { rules.max_message_bytes };
         let held = acquire_memory(shard, limits.window_bytes + stored_bytes).await;
         let decompressed_max_bytes = limits.output_bytes.min(rules.decompressed_max_bytes);
         let (records, rules) = (records.clone(), Rules { decompressed_max_bytes, ..rules.clone() });
