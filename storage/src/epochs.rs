@@ -121,7 +121,7 @@ impl Epochs {
     }
 
     /// Checks the leader epoch of a stored batch, which its checksum does not cover.
-    pub(crate) fn verify(&self, info: &BatchInfo) -> Result<(), &'static str> {
+    pub fn verify(&self, info: &BatchInfo) -> Result<(), &'static str> {
         let is_wrong = self.of_batch(info).is_some_and(|epoch| epoch != info.leader_epoch);
         if is_wrong && !mutant::on(Mutant::EpochUnchecked) {
             Err("its leader epoch is wrong")

@@ -178,6 +178,7 @@ fn a_truncated_batch_that_a_drive_has_not_overwritten_is_never_served() {
     write(&cluster, "t", 1, 500..1_000);
     cluster.start_again(&[1]);
     leader(&cluster, "t", 2);
+    let data = cluster.broker(1).data.clone();
     cluster.take(1).stop();
     // In their place, its drive has kept a batch of the old epoch that was never acknowledged.
     let contents = std::fs::read(&segment).unwrap();
@@ -187,6 +188,8 @@ fn a_truncated_batch_that_a_drive_has_not_overwritten_is_never_served() {
     stale[12..16].copy_from_slice(&first.leader_epoch.to_be_bytes());
     let file = std::fs::File::options().write(true).open(&segment).unwrap();
     file.write_all_at(&stale, (500 / BATCH_RECORDS) as u64 * first.size as u64).unwrap();
+    let checked = ringlog_tests::cli::run(&["check", "--data-dir", data.to_str().unwrap()]);
+    assert!(checked.status != Some(0) && checked.out.contains("its leader epoch is wrong"), "{checked:?}");
     cluster.start_again(&[1]);
     leader(&cluster, "t", 2);
 

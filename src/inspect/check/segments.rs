@@ -9,6 +9,7 @@ use ringlog_storage::checkpoint::SegmentState;
 use ringlog_storage::compaction::CompactionState;
 use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::disk::{Disk, Open, block_ceil, is_damage, read_file};
+use ringlog_storage::epochs::Epochs;
 use ringlog_storage::index::{IndexError, Place, SegmentIndex};
 use ringlog_storage::salvage::{Part, SegmentWalk};
 use ringlog_storage::survey::Surveyed;
@@ -64,7 +65,7 @@ pub fn check_partition(
         previous = Some(segment);
         if segment.bytes > 0 || !uncounted.contains(&segment.base) {
             uncounted.remove(&segment.base);
-            check_segment(disk, &path, segment, at < last, bar, report, &mut wrongs)?;
+            check_segment(disk, &path, (segment, &partition.epochs), at < last, bar, report, &mut wrongs)?;
         }
         if at < last {
             check_index(disk, &id.index_file(&key), segment, &path, report)?;
@@ -137,7 +138,7 @@ pub fn exists(disk: &dyn Disk, path: &str) -> io::Result<bool> {
 fn check_segment(
     disk: &dyn Disk,
     path: &str,
-    segment: &SegmentState,
+    (segment, epochs): (&SegmentState, &Epochs),
     is_sealed: bool,
     bar: &ProgressBar,
     report: &mut Report,
@@ -174,6 +175,9 @@ fn check_segment(
                         format!("the batch starts at offset {}, expected {expected}", info.base_offset);
                     let to = info.base_offset.clamp(expected, segment.end.max(expected));
                     wrongs.push(Wrong { position, what, from: expected, to });
+                } else if let Err(cause) = epochs.verify(&info) {
+                    let what = format!("the batch at offset {expected} is damaged: {cause}");
+                    wrongs.push(Wrong { position, what, from: expected, to: info.last_offset() + 1 });
                 }
                 if let Some(found) = find_invalid(bytes, DecodeLimits::MAX) {
                     found.add_to(&mut invalid);

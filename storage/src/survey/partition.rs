@@ -2,6 +2,7 @@
 
 use super::Tail;
 use crate::checkpoint::{PartitionState, SegmentState};
+use crate::epochs::Epochs;
 use crate::layout::SegmentId;
 use crate::log_state::{LogState, SegmentChange};
 use crate::wal::{Frame, Lsn};
@@ -23,6 +24,8 @@ pub struct Surveyed {
     pub cut_segments: BTreeSet<i64>,
     /// The high watermark.
     pub high_watermark: i64,
+    /// The leader epochs, as of the last frame.
+    pub epochs: Epochs,
     /// The batches that follow those of `state`.
     #[doc(hidden)]
     pub tail: Tail,
@@ -78,6 +81,7 @@ impl Inspected {
             log_segments: self.log_segments.clone(),
             cut_segments: self.cut_segments.clone(),
             high_watermark: self.log.high_watermark,
+            epochs: self.log.epochs.clone(),
             tail,
         }
     }
