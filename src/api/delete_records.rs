@@ -47,7 +47,7 @@ fn refusal(image: &Image, topic: &Topic, policy: CleanupPolicy) -> Option<ErrorC
     }
     // What is kept of a compacted topic is decided by keys, not by offsets.
     let is_compacted = policy.compact && !policy.delete;
-    (is_compacted || image.is_protected(&topic.name)).then_some(ErrorCode::POLICY_VIOLATION)
+    (is_compacted || image.is_protected(topic)).then_some(ErrorCode::POLICY_VIOLATION)
 }
 
 /// The response; `answers` are the new log start offsets in the order of the plan's questions.

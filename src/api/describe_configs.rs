@@ -126,7 +126,10 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
                 let message = "This server does not host this topic-partition.";
                 ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message)
             })?;
-            let entries = describe::topic(&topic.settings, layers, topic.replication_factor(), keys);
+            let mut entries = describe::topic(&topic.settings, layers, topic.replication_factor(), keys);
+            if view.image.is_protected_registry(topic) {
+                entries = with_value(entries, "unclean.leader.election.enable", "false");
+            }
             Ok(with_durability(entries, view.image.durability(Some(topic), layers)))
         }
         resource::BROKER if name.is_empty() => Ok(describe::cluster(view.image.cluster_settings(), keys)),
@@ -145,10 +148,14 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
 }
 
 /// Shows the durability in effect, which also depends on the cluster.
-fn with_durability(mut entries: Vec<Entry<'_>>, durability: Durability) -> Vec<Entry<'_>> {
-    if let Some(entry) = entries.iter_mut().find(|entry| entry.name == Durability::SETTING) {
-        entry.value = Some(durability.name().to_owned());
-        entry.synonyms.iter_mut().take(1).for_each(|synonym| synonym.value = durability.name());
+fn with_durability(entries: Vec<Entry<'_>>, durability: Durability) -> Vec<Entry<'_>> {
+    with_value(entries, Durability::SETTING, durability.name())
+}
+
+fn with_value<'a>(mut entries: Vec<Entry<'a>>, name: &str, value: &'a str) -> Vec<Entry<'a>> {
+    if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
+        entry.value = Some(value.to_owned());
+        entry.synonyms.iter_mut().take(1).for_each(|synonym| synonym.value = value);
     }
     entries
 }

@@ -231,4 +231,7 @@ fn the_manuals_two_teams_get_their_access_rules_and_leaders() {
         "topics: [{name: billing.new, replication_factor: 3}]",
     );
     assert_fails(&pruning, 1, &["protected.topics", "nothing was changed"]);
+    done(apply(broker, "--yes --prune settings --prefix ringlog.topic.policy.", "settings: {}"));
+    let left = export(broker);
+    assert!(left.contains("protected.topics") && !left.contains("name.pattern"), "{left}");
 }

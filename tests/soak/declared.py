@@ -17,7 +17,7 @@ roles: [{{name: {TEAM}, members: [User:other]}}]
 acls: [{{principal: "Role:{TEAM}", operations: [write], resource: topic, name: {TEAM}}}]
 """
 DRIFT = f"""
-topics: [{{name: {TEAM}, settings: {{retention.ms: 3600000}}}}]
+topics: [{{name: {TEAM}, settings: {{segment.ms: 3600000}}}}]
 roles: [{{name: {TEAM}, members: [User:app]}}]
 acls: [{{principal: "User:other", operations: [read], resource: topic, name: {TEAM}}}]
 """

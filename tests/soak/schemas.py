@@ -79,12 +79,13 @@ class Instance:
 class Schemas:
     def __init__(self, stack: contextlib.ExitStack, cluster: SoakCluster, seed: int) -> None:
         self.work, self.random = cluster.tasks.work, random.Random(seed)
+        # The topic is protected, so its tombstones' retention cannot be lowered later.
+        compacted = {"segment.ms": 30_000, "delete.retention.ms": 300_000, "min.cleanable.dirty.ratio": 0.1}
+        cluster.client("topic", "create", SCHEMAS, "--config=cleanup.policy=compact", *configs(compacted))
         self.instances = [Instance(stack, cluster, f"registry{n}") for n in range(2)]
         self.ids: dict[int, int] = {}  # by number, from the acknowledgement until the deletion starts
         self.lock = threading.Lock()
         self.step()
-        compacted = {"segment.ms": 30_000, "delete.retention.ms": 300_000, "min.cleanable.dirty.ratio": 0.1}
-        cluster.client("topic", "alter", SCHEMAS, *configs(compacted))
 
     def step(self) -> None:
         """A change through one instance must be visible through the other at once."""

@@ -60,26 +60,27 @@ pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failu
                     elected.push(name);
                 }
                 ErrorCode::ELECTION_NOT_NEEDED => {}
-                code => failed.push((name, code.name())),
+                code => failed.push((name, code, result.error_message.as_deref())),
             }
         }
     }
     if connect.json {
         let failed: Vec<_> =
-            failed.iter().map(|(name, error)| json!({ "partition": name, "error": error })).collect();
+            failed.iter().map(|(name, code, _)| json!({ "partition": name, "error": code.name() })).collect();
         print_json(&json!({ "elected": elected, "failed": failed, "losses": losses }))?;
     } else {
         losses.iter().try_for_each(|line| print_escaped(line))?;
         print_line(&format!("elected {}", counted(elected.len(), "leader")))?;
     }
-    let Some((first, error)) = failed.first() else { return Ok(()) };
-    let fix = if args.unclean {
-        "start a broker that holds it"
-    } else {
-        "its preferred leader must be active and in sync"
+    let Some((first, code, message)) = failed.first() else { return Ok(()) };
+    let fix = match message {
+        Some(rule) if *code == ErrorCode::POLICY_VIOLATION => rule,
+        _ if args.unclean => "start a broker that holds it",
+        _ => "its preferred leader must be active and in sync",
     };
     Err(Failure::failed(format!(
-        "no election for {}, such as {first}: {error}; {fix}",
-        counted(failed.len(), "partition")
+        "no election for {}, such as {first}: {}; {fix}",
+        counted(failed.len(), "partition"),
+        code.name()
     )))
 }

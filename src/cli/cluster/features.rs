@@ -13,6 +13,7 @@ use ringlog_client::client::error::Result;
 use ringlog_client::client::{Client, caps, check};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json};
+use ringlog_machine::metadata::METADATA_LEVEL;
 use ringlog_platform::stderr::say;
 
 /// Kafka's numbers of what may happen to a level.
@@ -46,6 +47,11 @@ fn ask(client: &mut Client, is_changed: bool) -> Result<BTreeMap<String, Feature
         features.entry(feature.name.to_string()).or_default().level = feature.max_version_level;
     }
     Ok(features)
+}
+
+/// The cluster's metadata level, or 0 for Kafka.
+pub(crate) fn metadata_level(client: &mut Client) -> Result<i16> {
+    Ok(ask(client, false)?.get(METADATA_LEVEL).map_or(0, |feature| feature.level))
 }
 
 fn change(client: &mut Client, args: &FeaturesArgs) -> std::result::Result<(), Failure> {

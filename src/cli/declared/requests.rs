@@ -18,7 +18,7 @@ use crate::{acl, quota, topic};
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps, check, topic_name};
 use ringlog_client::settings::{self, Resource};
-use ringlog_machine::config::{PROTECTED_TOPICS, protection};
+use ringlog_machine::config::{PROTECTED_TOPICS, UNPROTECTED_TOPICS, protection};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::acl::Operation;
 
@@ -94,15 +94,13 @@ pub(super) fn validate(
     };
     // DeleteTopics cannot only validate. A caller who may not read the policy learns of it when it applies.
     let current = (!deleted.is_empty()).then(|| settings::of_broker(client, None).ok()).flatten();
-    let current = current.and_then(|(_, all)| all.into_iter().find(|it| it.name == PROTECTED_TOPICS)?.value);
+    let current = current.map(|(_, all)| all).unwrap_or_default();
+    let value = |name: &str| current.iter().find(|it| it.name == name)?.value.as_deref();
+    let lists = [value(PROTECTED_TOPICS), declared.state.settings.get(PROTECTED_TOPICS).map(String::as_str)];
     for name in &deleted {
-        let mut lists = current.iter().chain(declared.state.settings.get(PROTECTED_TOPICS));
-        if let Some(entry) = lists.find_map(|list| protection(list, name)) {
+        if let Some(why) = lists.iter().find_map(|list| protection(*list, value(UNPROTECTED_TOPICS), name)) {
             let fix = "declare the topic, or lift the protection in an earlier run";
-            deny(
-                ErrorCode::POLICY_VIOLATION,
-                format!("deleting topic `{name}` ({PROTECTED_TOPICS} has {entry}; {fix})"),
-            );
+            deny(ErrorCode::POLICY_VIOLATION, format!("deleting topic `{name}` ({why}; {fix})"));
         }
     }
     for name in survey::denied_topics(client, &deleted, Operation::Delete)? {

@@ -25,7 +25,7 @@ use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
 use ringlog_client::units::Position;
 use ringlog_client::{partition, settings};
 use ringlog_machine::balance::Change;
-use ringlog_machine::config::PROTECTED_TOPICS;
+use ringlog_machine::config::{PROTECTED_TOPICS, protection};
 use ringlog_machine::error::ErrorCode;
 
 /// IncrementalAlterConfigs' operations.
@@ -383,8 +383,11 @@ fn force_trim(client: &mut Client, offsets: &Offsets) -> Result<Offsets> {
             for partition in topic.partitions {
                 let at = TopicPartition::new(&topic.name, partition.partition_index);
                 // The response has no message.
-                let why = (partition.error_code == ErrorCode::POLICY_VIOLATION.0)
-                    .then(|| format!("the topic is only compacted, or {PROTECTED_TOPICS} covers it").into());
+                let why = (partition.error_code == ErrorCode::POLICY_VIOLATION.0).then(|| {
+                    let why = protection(None, None, &at.topic)
+                        .map_or_else(|| format!("{PROTECTED_TOPICS} covers it"), |it| it.to_string());
+                    format!("the topic is only compacted, or protected because {why}").into()
+                });
                 check(partition.error_code, || format!("trimming {at}"), why.as_ref())?;
                 trimmed.insert(at, partition.low_watermark);
             }

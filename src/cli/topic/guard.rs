@@ -1,8 +1,8 @@
 //! Refuses changes to a schema registry's topic that can lose its ids. A lost id is assigned again, and old records then
 //! decode with the wrong schema.
 //!
-//! The brokers do not protect the topic, because the registry, backups, migrations and MirrorMaker are clients that
-//! must write or list it.
+//! Ringlog's brokers protect `_schemas` themselves. This guard is for a registry with another topic, and for other brokers:
+//! Kafka's, and those of a cluster below level 15, whose controller may run an older release.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -12,11 +12,13 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest};
 use serde_json::Value;
 
+use crate::cluster::metadata_level;
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::records::Batches;
 use ringlog_client::client::{Client, TopicInfo, TopicPartition, caps, topic_name};
 use ringlog_client::settings::{Change, Resource};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::features::LEVEL_15;
 use ringlog_machine::security::acl::Operation;
 use ringlog_registry::acl::Operations;
 use ringlog_registry::topic::DEFAULT_TOPIC;
@@ -30,8 +32,12 @@ pub fn is_internal(topic: &TopicInfo) -> bool {
     topic.internal || topic.name == DEFAULT_TOPIC
 }
 
-/// Fails if `topic` is a registry's. `subcommand` is that of `ringlog topic` which can force the change.
+/// Fails if `topic` is a registry's, unless the brokers decide that. `subcommand` is that of `ringlog topic` which can force
+/// the change.
 pub fn check(client: &mut Client, topic: &str, subcommand: &str) -> Result<()> {
+    if topic == DEFAULT_TOPIC && metadata_level(client).is_ok_and(|level| level >= LEVEL_15) {
+        return Ok(());
+    }
     // A topic that cannot be read must remain deletable, so without a response only the name decides.
     if !holds_schemas(client, topic).unwrap_or(topic == DEFAULT_TOPIC) {
         return Ok(());

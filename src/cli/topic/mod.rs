@@ -95,7 +95,7 @@ struct DeleteArgs {
     /// Succeed if a topic does not exist
     #[arg(long)]
     if_exists: bool,
-    /// Delete a schema registry's topic too, although its ids are then assigned again
+    /// Delete a schema registry's topic too, although its ids are then assigned again; protected topics still refuse
     #[arg(long)]
     force: bool,
 }
@@ -121,7 +121,7 @@ pub(super) struct AlterArgs {
     /// Return once the change of the replication factor has started
     #[arg(long, requires = "replication_factor")]
     pub no_wait: bool,
-    /// Allow a change with which a schema registry's topic can lose ids
+    /// Allow a change with which a schema registry's topic can lose ids; protected topics still refuse
     #[arg(long)]
     pub force: bool,
 }
@@ -140,7 +140,7 @@ struct TrimArgs {
     /// or a later one; if there is no such record, all are deleted
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = units::position)]
     before: units::Position,
-    /// Trim a schema registry's topic, although it loses ids
+    /// Trim a schema registry's topic, although it loses ids; protected topics still refuse
     #[arg(long)]
     force: bool,
 }

@@ -8,8 +8,8 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 /// The default topic of a schema registry. It is not internal, because the registry is a client.
 pub(crate) const SCHEMAS_TOPIC: &str = "_schemas";
-/// Topics of Kafka that hold state of groups, transactions and share groups.
-pub(crate) const INTERNAL: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC, "__share_group_state"];
+/// The topics that the brokers write. Kafka's `__share_group_state` is an ordinary topic here, because no broker uses it.
+pub(crate) const INTERNAL: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC];
 
 /// Whether a topic is the broker's own: listed as internal, not deleted by clients.
 #[must_use]

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 const NO_BODY: &Value = &Value::Null;
+const LIFT: &str = "cluster config set ringlog.topic.policy.unprotected.topics=_schemas";
 
 fn start(data: &Path) -> Start {
     Start::new(data)

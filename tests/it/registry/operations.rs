@@ -1,6 +1,7 @@
 //! The guard of the registry's topic, and the restart of the children of `ringlog start`.
 
-use super::{cli, numbered, register, script, start, words};
+use super::{LIFT, cli, numbered, register, script, start, words};
+use crate::security_commands::await_level;
 use ringlog_tests::broker::{Broker, eventually, folder};
 use ringlog_tests::cli::Running;
 use ringlog_tests::ports::free_address;
@@ -11,9 +12,10 @@ use std::process::Command;
 const REFUSAL: &str = "schema registry's ids";
 
 #[test]
-fn a_change_that_can_lose_ids_needs_force() {
+fn a_change_that_can_lose_ids_needs_force_or_a_lifted_protection() {
     let dir = folder();
     let broker = start(dir.path()).ready();
+    await_level(&broker);
     let console = Running::start(&["console", "--listen", "127.0.0.1:0", "-b", &broker.address]);
     console.wait_out("#token=");
     let link = console.out();
@@ -39,7 +41,8 @@ fn a_change_that_can_lose_ids_needs_force() {
             "alter --config ringlog.durability=async",
         ] {
             let ran = broker.cli(&words(&format!("topic {change} {topic}")));
-            assert!(ran.failed().contains(REFUSAL) && ran.err.contains("--force"), "{change}: {}", ran.err);
+            assert!(ran.failed().contains(REFUSAL), "{change}: {}", ran.err);
+            assert_eq!(ran.err.contains("--force"), topic == "renamed", "{change}: {}", ran.err);
         }
         for (route, body) in [
             ("topics/delete", json!({"topic": topic})),
@@ -71,9 +74,13 @@ fn a_change_that_can_lose_ids_needs_force() {
     let several = broker.cli(&words("topic delete _schemas table"));
     assert!(several.failed().contains(REFUSAL) && several.out.trim() == "deleted table", "{}", several.out);
 
-    cli(&broker, "topic alter _schemas --config cleanup.policy=delete --force");
-    cli(&broker, "topic trim _schemas --before end --force");
-    cli(&broker, "topic delete _schemas renamed --force");
+    assert!(broker.cli(&words("topic delete _schemas --force")).failed().contains(REFUSAL));
+    cli(&broker, LIFT);
+    for (topic, flag) in [("_schemas", ""), ("renamed", "--force")] {
+        for change in ["alter --config cleanup.policy=delete", "trim --before end", "delete"] {
+            cli(&broker, &format!("topic {change} {topic} {flag}"));
+        }
+    }
     assert!(cli(&broker, "topic delete _schemas --if-exists").contains("does not exist"));
 }
 

@@ -1,8 +1,11 @@
 //! What can happen to `_schemas`: compaction, backup, migration, deletion, wrong settings and another registry.
 
-use super::{NO_BODY, assert_error, cli, numbered, register, script, start, words};
+use super::{LIFT, NO_BODY, assert_error, cli, numbered, register, script, start, words};
+use crate::security_commands::await_level;
+use ringlog_machine::error::ErrorCode;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::registry::Registry;
+use ringlog_tests::requests::Resource;
 
 const SERVE: &str = "registry serve --listen 127.0.0.1:0";
 const CREATE: &str = "topic create _schemas --config cleanup.policy=compact";
@@ -62,12 +65,42 @@ fn old_records_decode_after_a_restore_and_after_a_migration() {
 }
 
 #[test]
+fn a_kafka_client_cannot_make_the_registry_lose_an_id() {
+    let dir = folder();
+    let broker = start(dir.path()).ready();
+    await_level(&broker);
+    assert_eq!(register(&Registry::start(&broker.address, &[]), "charged", &numbered(1))["id"], 1);
+    let (mut client, refused) = (broker.client(), ErrorCode::POLICY_VIOLATION.0);
+    assert_eq!(client.delete_topic("_schemas"), refused);
+    for change in [
+        ("cleanup.policy", Some("compact,delete")),
+        ("cleanup.policy", None),
+        ("unclean.leader.election.enable", Some("true")),
+        ("ringlog.durability", Some("async")),
+    ] {
+        assert_eq!(client.alter(Resource::Topic, "_schemas", &[change]), refused, "{change:?}");
+    }
+    let forced = broker.cli(&words("topic alter _schemas --partitions 2 --force"));
+    assert!(forced.failed().contains("unprotected.topics"), "{forced:?}");
+
+    // Other topics can still have these defaults.
+    cli(&broker, "topic alter _schemas --delete-config unclean.leader.election.enable");
+    cli(&broker, "cluster config set ringlog.durability=async unclean.leader.election.enable=true");
+    let described = cli(&broker, "topic describe _schemas --all-configs");
+    for (name, value) in [("ringlog.durability", "commit"), ("unclean.leader.election.enable", "false")] {
+        assert!(described.lines().any(|line| line.contains(name) && line.contains(value)), "{described}");
+    }
+    assert_eq!(register(&Registry::start(&broker.address, &[]), "refunded", &numbered(2))["id"], 2);
+}
+
+#[test]
 fn a_deleted_or_replaced_topic_stops_changes_until_it_is_restored() {
     let dir = folder();
     let broker = start(&dir.path().join("data")).ready();
     let (registry, backup) = (Registry::start(&broker.address, &[]), dir.path().join("backup"));
     register(&registry, "a", &numbered(1));
     cli(&broker, &format!("backup create file://{}", backup.display()));
+    cli(&broker, LIFT);
     broker.client().delete_topic("_schemas");
     assert_error(&register(&registry, "a", &numbered(2)), 50001, "was deleted");
     cli(&broker, CREATE);
@@ -92,7 +125,10 @@ fn a_topic_that_can_lose_or_reorder_records_is_refused() {
     assert_error(&register(&registry, "a", &numbered(1)), 50001, fix);
 
     let _ = broker.cli_fed(&words("produce _schemas -k x"), "1\n").done();
+    assert_eq!(broker.client().delete_records("_schemas", 0, 1).0, ErrorCode::POLICY_VIOLATION.0);
+    cli(&broker, LIFT);
     broker.client().delete_records("_schemas", 0, 1);
+    cli(&broker, "cluster config unset ringlog.topic.policy.unprotected.topics");
     cli(&broker, fix);
     assert!(refusal("").contains("were deleted"));
     let _ = broker.cli_fed(&words("produce _schemas -k x"), "2\n").done();

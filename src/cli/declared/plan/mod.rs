@@ -98,8 +98,9 @@ impl Planner<'_> {
     fn settings(&mut self) -> Vec<Edit> {
         let mut edits =
             differences(&self.declared.state.settings, &self.actual.state.settings, broker_setting);
-        // Leaving the mode out must not turn enforcement off.
-        let may_remove = |name: &str| self.prune.covers(Kind::Settings, name) && name != AclMode::SETTING;
+        // An omission must neither turn enforcement off nor lift a protection.
+        let stays = [AclMode::SETTING, config::PROTECTED_TOPICS];
+        let may_remove = |name: &str| self.prune.covers(Kind::Settings, name) && !stays.contains(&name);
         edits.retain(|edit| edit.to.is_some() || may_remove(&edit.name));
         for Edit { name, .. } in edits.extract_if(.., |edit| self.actual.secrets.contains(&edit.name)) {
             let text = format!("{name} is left unchanged: the brokers withhold its value");

@@ -58,8 +58,7 @@ pub use no_effect::UNLISTED_TOPIC_OPTIONS;
 #[doc(hidden)]
 pub use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
-#[doc(hidden)]
-pub use policy::{PROTECTED_TOPICS, protection};
+pub use policy::{PROTECTED_TOPICS, Protection, UNPROTECTED_TOPICS, protection};
 pub use quorum::QuorumConfig;
 #[doc(hidden)]
 pub use remote::{REMOTE_OPTIONS, RemoteConfig};

@@ -17,12 +17,13 @@ use super::degraded::{Degradation, Subject};
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
 use super::durability::DurabilityState;
-use super::features::{LEVEL_10, LEVEL_11, LEVEL_13, LEVEL_MIN, METADATA_LEVEL};
+use super::features::{LEVEL_10, LEVEL_11, LEVEL_13, LEVEL_15, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
 use super::leader_racks::LeaderRacks;
 use super::names::TopicNames;
 use super::origin::{Origin, Standing, Window};
+use super::policy::protection_of;
 use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
@@ -34,7 +35,7 @@ use crate::config::{
 };
 use crate::error::ErrorCode;
 use crate::import::request::{DescribeImports, Described, ImportState, Kind, Phase};
-use crate::topics::is_internal;
+use crate::topics::{SCHEMAS_TOPIC, is_internal};
 
 static NO_SETTINGS: Settings = Settings::new();
 
@@ -349,10 +350,20 @@ impl Image {
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
     }
 
-    /// Whether the topic policy forbids deleting a topic or its records.
-    #[doc(hidden)]
-    pub fn is_protected(&self, topic: &str) -> bool {
-        PolicyConfig::of(&self.cluster_settings).protection(topic).is_some()
+    /// Whether a topic refuses the requests that would make it keep less.
+    pub fn is_protected(&self, topic: &Topic) -> bool {
+        protection_of(self, &PolicyConfig::of(&self.cluster_settings), topic).is_some()
+    }
+
+    /// Whether a topic has neither `async` nor unclean elections, whatever it sets or inherits. Leaders and the controller
+    /// must agree on both, so this starts at level 15.
+    pub fn is_protected_registry(&self, topic: &Topic) -> bool {
+        &*topic.name == SCHEMAS_TOPIC && self.metadata_level() >= LEVEL_15 && self.is_protected(topic)
+    }
+
+    /// Whether a topic's options are those of every topic with the same settings.
+    pub(crate) fn has_ordinary_config(&self, topic: &Topic) -> bool {
+        !is_internal(&topic.name) && !self.is_protected_registry(topic)
     }
 
     /// A topic's import, whether or not it is finished.
@@ -471,7 +482,9 @@ impl Image {
         let (is_internal, none) = (topic.is_some_and(|topic| is_internal(&topic.name)), Settings::new());
         let own = topic.filter(|_| !is_internal).map_or(&none, |topic| &topic.settings);
         match Durability::explicit(own, broker) {
-            Some(Durability::Async) if !is_internal => Durability::Async,
+            Some(Durability::Async) if topic.is_none_or(|it| self.has_ordinary_config(it)) => {
+                Durability::Async
+            }
             Some(Durability::Quorum) if self.metadata_level() >= LEVEL_13 => Durability::Quorum,
             None if self.health.durability.defaults_to_quorum => Durability::Quorum,
             _ => Durability::Commit,
@@ -483,10 +496,10 @@ impl Image {
     #[doc(hidden)]
     pub fn resolve_topic_config(&self, topic: &Topic, broker: i32, file: &Settings) -> TopicConfig {
         let layers = self.layers(broker, file);
-        TopicConfig {
-            durability: self.durability(Some(topic), layers),
-            ..TopicConfig::resolve(&topic.settings, layers)
-        }
+        let mut config = TopicConfig::resolve(&topic.settings, layers);
+        config.durability = self.durability(Some(topic), layers);
+        config.unclean_leader_election &= !self.is_protected_registry(topic);
+        config
     }
 
     /// How many in-sync replicas `acks=all` needs for a partition of a topic. The leader acknowledges by it, and the

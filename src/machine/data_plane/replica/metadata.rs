@@ -8,7 +8,7 @@ use crate::config::{
 };
 use crate::metadata::features::LEVEL_7;
 use crate::metadata::sharding::{ShardMap, Sharding};
-use crate::metadata::{Command, Image, Partition as PartitionRecord, Topic, is_internal};
+use crate::metadata::{Command, Image, Partition as PartitionRecord, Topic};
 use crate::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ impl Metadata {
     /// The same for a topic of the image. Most topics have equal settings, which are resolved once.
     pub fn shared_topic_config(&mut self, id: Uuid) -> Rc<TopicConfig> {
         let topic = self.image.topic(id).expect("the topic is in the image");
-        let is_shared = !is_internal(&topic.name);
+        let is_shared = self.image.has_ordinary_config(topic);
         if let Some(config) = self.topic_configs.get(&topic.settings).filter(|_| is_shared) {
             return Rc::clone(config);
         }

@@ -30,7 +30,7 @@ struct Progress<'a> {
     candidates: Vec<Candidate>,
     keys: KeyChooser<'a>,
     defaults: BrokerConfig,
-    policy: Policy,
+    policy: Policy<'a>,
 }
 
 pub(super) fn create_topics(

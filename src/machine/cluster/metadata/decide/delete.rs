@@ -64,7 +64,7 @@ fn delete(
     image: &Image,
     id: Uuid,
     enabled: bool,
-    policy: &Policy,
+    policy: &Policy<'_>,
     gone: &mut BTreeSet<Uuid>,
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {

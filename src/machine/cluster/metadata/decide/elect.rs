@@ -11,6 +11,7 @@ use crate::metadata::LeaderRacks;
 use crate::metadata::balance::may_lead;
 use crate::metadata::command::{ApiError, PartitionResult};
 use crate::metadata::image::Image;
+use crate::metadata::policy::Policy;
 use crate::metadata::record::{Partition, Record, Topic};
 use ringlog_storage::PartitionKey;
 
@@ -29,9 +30,10 @@ pub(super) fn elect_leaders(
             .collect(),
         None => image.needing_election(unclean).into_iter().collect(),
     };
+    let policy = Policy::of(image);
     let results = pairs.into_iter().map(|(name, index)| {
         let result = find(image, name, index).and_then(|(topic, partition)| {
-            elect_one(image, &context.reports.behind, unclean, (topic, index), partition, records)
+            elect_one(image, &policy, &context.reports.behind, unclean, (topic, index), partition, records)
         });
         PartitionResult { topic: name.to_owned(), index, result }
     });
@@ -75,6 +77,7 @@ pub(super) fn find<'a>(
 
 fn elect_one(
     image: &Image,
+    policy: &Policy<'_>,
     behind: &BTreeSet<i32>,
     unclean: bool,
     (topic, index): (&Topic, i32),
@@ -88,6 +91,7 @@ fn elect_one(
     }
     let mut after = partition.clone();
     if unclean {
+        policy.check_unclean_election(&topic.name)?;
         // An unverified replica may lead too.
         let key = PartitionKey { topic: topic.id, partition: index };
         let usable = |id| image.is_unfenced(id) && !image.is_replica_offline(id, &key);

@@ -130,7 +130,8 @@ pub(super) fn each_where(
         if concerned.peek().is_none() {
             continue;
         }
-        let own = (!topic.settings.is_empty()).then(|| context.topic_config(image, topic));
+        let is_plain = topic.settings.is_empty() && !image.is_protected_registry(topic);
+        let own = (!is_plain).then(|| context.topic_config(image, topic));
         let config = own.as_ref().unwrap_or(&plain);
         for (index, partition) in concerned {
             let held = Held::new(image, context, (topic, index), config);

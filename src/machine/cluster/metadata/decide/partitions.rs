@@ -159,7 +159,7 @@ struct Progress<'a> {
     candidates: Vec<Candidate>,
     keys: KeyChooser<'a>,
     left: usize,
-    policy: Policy,
+    policy: Policy<'a>,
 }
 
 pub(super) fn create_partitions(

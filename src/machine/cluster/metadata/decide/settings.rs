@@ -3,22 +3,24 @@
 use super::held::each_where;
 use super::{Context, archives, repeated};
 use crate::cold::ColdCollect;
+use crate::config::policy::{self, UNPROTECTED_TOPICS};
 use crate::config::{
-    Kind, OptionDef, Settings, Update, broker_option, broker_options, broker_setting, canonical,
+    Kind, Layers, OptionDef, Settings, Update, broker_option, broker_options, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
 };
 use crate::error::ErrorCode;
 use crate::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
 use crate::metadata::features::METADATA_LEVEL;
 use crate::metadata::image::Image;
-use crate::metadata::policy::{self, Policy, Shape};
+use crate::metadata::policy::{Policy, Shape};
 use crate::metadata::record::{Partition, Record, Topic};
 use crate::security::acl::AclMode;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 /// Options by which partitions are judged: who is eligible to lead them, and who may for want of others.
-const JUDGED_BY: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+const JUDGED_BY: [&str; 3] = ["min.insync.replicas", "unclean.leader.election.enable", UNPROTECTED_TOPICS];
 
 type Results = Vec<(ConfigResource, Result<(), ApiError>)>;
 
@@ -29,22 +31,19 @@ pub(super) fn replace(
     resources: &[(ConfigResource, GivenSettings)],
     records: &mut Vec<Record>,
 ) -> Results {
-    let results = each(resources, |resource, settings| {
+    each(image, context, resources, records, |image, resource, settings| {
         check_resource(resource)?;
         check_names(settings.iter().map(|(name, _)| name.as_str()))?;
         check_nulls(settings.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()))?;
         let given = settings.iter().filter_map(|(name, value)| {
             Some((name.clone(), canonical(option(resource, name), value.as_ref()?)))
         });
-        // The ACL mode stays unless it is given: leaving it out must not turn enforcement off.
-        let mode = current(image, resource)?.get_key_value(AclMode::SETTING);
-        let kept = mode.map(|(name, value)| (name.clone(), value.clone()));
-        let mut after: Settings = kept.into_iter().cold_collect();
+        // The ACL mode and the topic policies stay unless they are given: leaving them out must not turn them off.
+        let mut after = current(image, resource)?.clone();
+        after.retain(|name, _| name == AclMode::SETTING || name.starts_with(policy::PREFIX));
         after.extend(given);
-        alter(image, context, resource, &after, records)
-    });
-    judge_anew(image, context, records);
-    results
+        Ok(after)
+    })
 }
 
 /// IncrementalAlterConfigs: a resource's settings are changed one by one.
@@ -54,35 +53,44 @@ pub(super) fn change(
     resources: &[(ConfigResource, Vec<SettingChange>)],
     records: &mut Vec<Record>,
 ) -> Results {
-    let results = each(resources, |resource, changes| {
+    each(image, context, resources, records, |image, resource, changes| {
         check_resource(resource)?;
         check_changes(changes)?;
         let mut settings = current(image, resource)?.clone();
         for change in changes {
             apply_change(option(resource, &change.name), &mut settings, change)?;
         }
-        alter(image, context, resource, &settings, records)
-    });
-    judge_anew(image, context, records);
-    results
+        Ok(settings)
+    })
 }
 
+/// Gives each resource the settings that `wanted` returns. It is checked on the result of the resources before it, because
+/// two changes that are harmless alone can break a rule together.
 fn each<T>(
+    image: &Image,
+    context: &Context<'_>,
     resources: &[(ConfigResource, T)],
-    mut run: impl FnMut(&ConfigResource, &T) -> Result<(), ApiError>,
+    records: &mut Vec<Record>,
+    wanted: impl Fn(&Image, &ConfigResource, &T) -> Result<Settings, ApiError>,
 ) -> Results {
     let twice = repeated(resources.iter().map(|(resource, _)| resource));
-    resources
-        .iter()
-        .map(|(resource, request)| {
-            let result = if twice.contains(resource) {
-                Err(invalid_request("Each resource must appear at most once."))
-            } else {
-                run(resource, request)
-            };
-            (resource.clone(), result)
-        })
-        .collect()
+    let (policy, mut changed, mut applied) = (Policy::of(image), Cow::Borrowed(image), records.len());
+    let mut results = Results::with_capacity(resources.len());
+    for (resource, request) in resources {
+        for record in &records[applied..] {
+            changed.to_mut().apply_record(record);
+        }
+        applied = records.len();
+        let result = if twice.contains(resource) {
+            Err(invalid_request("Each resource must appear at most once."))
+        } else {
+            wanted(&changed, resource, request)
+                .and_then(|after| alter(&changed, context, &policy, resource, &after, records))
+        };
+        results.push((resource.clone(), result));
+    }
+    judge_anew(image, context, records);
+    results
 }
 
 pub(super) fn invalid_request(message: impl Into<String>) -> ApiError {
@@ -191,6 +199,7 @@ fn change_list(before: &str, op: AlterOp, value: &str) -> String {
 fn alter(
     image: &Image,
     context: &Context<'_>,
+    policy: &Policy<'_>,
     resource: &ConfigResource,
     after: &Settings,
     records: &mut Vec<Record>,
@@ -206,11 +215,10 @@ fn alter(
                 .map_err(|message| ApiError::new(ErrorCode::INVALID_CONFIG, message))?;
             archives::check_topic(image, context, name, after)?;
             level?;
-            Policy::of(image).check(
-                name,
-                Some(Shape::of(topic, before, layers)),
-                Shape::of(topic, after, layers),
-            )?;
+            for broker in broker_layers(image) {
+                let shape = |settings| Shape::of(image, topic, settings, Layers { broker, ..layers });
+                policy.check(name, Some(shape(before)), shape(after))?;
+            }
             records.extend(changes.into_iter().map(|(name, value)| Record::TopicSetting {
                 topic: topic.id,
                 name,
@@ -241,9 +249,13 @@ fn alter(
             let mut stored = after.clone();
             stored.extend(deleted.filter_map(|(name, _)| Some((name.clone(), own_value(context, name)?))));
             let old = image.layers(broker.unwrap_or(context.node_id), context.settings);
-            let mut new = old;
-            *(if broker.is_some() { &mut new.broker } else { &mut new.cluster }) = &stored;
-            policy::check_defaults(image, old, new)?;
+            if broker.is_some() {
+                policy.check_defaults(image, old, Layers { broker: &stored, ..old })?;
+            } else {
+                for old in broker_layers(image).into_iter().map(|broker| Layers { broker, ..old }) {
+                    policy.check_defaults(image, old, Layers { cluster: &stored, ..old })?;
+                }
+            }
             records.extend(changes.into_iter().map(|(name, _)| {
                 let value = stored.get(&name).cloned();
                 Record::BrokerSetting { broker, name, value }
@@ -251,6 +263,13 @@ fn alter(
         }
     }
     Ok(())
+}
+
+/// The distinct settings of single brokers, including none for a broker that joins later. Each replica applies those of
+/// its own broker.
+fn broker_layers(image: &Image) -> BTreeSet<&Settings> {
+    static NONE: Settings = Settings::new();
+    image.brokers().map(|broker| image.broker_settings(broker.id)).chain([&NONE]).cold_collect()
 }
 
 /// Refuses settings that a broker of the cluster's metadata level might ignore.

@@ -3,20 +3,27 @@
 //! A change is refused if its result breaks a rule and is worse than the state before. So a topic that is older than a
 //! rule can still be changed. Internal topics are exempt and are not counted, because the brokers cannot work without them.
 //!
+//! A protected topic also refuses what would make it keep less than before: see `protected`.
+//!
 //! The rules come from the image alone. The default retention also comes from the controller's file, which stands for those
 //! of all brokers. Only the resulting records are replicated, so a replay evaluates no rule.
 
+mod protected;
 #[cfg(test)]
 mod tests;
+
+pub(super) use protected::protection_of;
 
 use super::command::ApiError;
 use super::image::Image;
 use super::record::Topic;
-use crate::config::policy::{self, PolicyConfig};
+use crate::cold::ColdSort;
+use crate::config::policy::{self, Keeping, PolicyConfig, Risks};
 use crate::config::{Layers, Settings, min_insync};
 use crate::error::ErrorCode;
 use crate::pattern::Pattern;
 use crate::topics::{INTERNAL, SCHEMAS_TOPIC, is_internal};
+use protected::Loss;
 use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
 
@@ -41,20 +48,41 @@ pub(crate) struct Shape {
     partitions: usize,
     factor: usize,
     min_isr: usize,
-    retention: Option<[u64; 2]>,
+    keeping: Keeping,
+    risks: Risks,
 }
 
 impl Shape {
     pub fn new(partitions: usize, factor: usize, settings: &Settings, layers: Layers<'_>) -> Shape {
         let min_isr = min_insync(settings, layers.cluster, factor);
-        Shape { partitions, factor, min_isr, retention: policy::retention(settings, layers) }
+        Shape {
+            partitions,
+            factor,
+            min_isr,
+            keeping: Keeping::of(settings, layers),
+            risks: Risks::of(settings, layers),
+        }
     }
 
     /// A topic with these settings. The partition with the fewest replicas gives the factor.
-    pub fn of(topic: &Topic, settings: &Settings, layers: Layers<'_>) -> Shape {
+    pub fn of(image: &Image, topic: &Topic, settings: &Settings, layers: Layers<'_>) -> Shape {
         let factor = topic.partitions.iter().map(|partition| partition.replication_factor()).min();
-        Shape::new(topic.partitions.len(), factor.unwrap_or(0), settings, layers)
+        let shape = Shape::new(topic.partitions.len(), factor.unwrap_or(0), settings, layers);
+        // It ignores these defaults, so it is no reason to refuse them.
+        if image.is_protected_registry(topic) {
+            Shape { risks: Risks::own(settings), ..shape }
+        } else {
+            shape
+        }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bound {
+    Minimum,
+    Maximum,
+    /// The value is 1 if the topic has what the rule can forbid.
+    Forbidden,
 }
 
 /// One value and the rule for it.
@@ -62,22 +90,27 @@ impl Shape {
 struct Measure {
     rule: &'static str,
     limit: Option<u64>,
-    is_minimum: bool,
+    bound: Bound,
     label: &'static str,
     value: u64,
 }
 
 impl Measure {
     fn at_least(rule: &'static str, limit: Option<u64>, label: &'static str, value: u64) -> Measure {
-        Measure { rule, limit, is_minimum: true, label, value }
+        Measure { rule, limit, bound: Bound::Minimum, label, value }
     }
 
     fn at_most(rule: &'static str, limit: Option<u64>, label: &'static str, value: u64) -> Measure {
-        Measure { rule, limit, is_minimum: false, label, value }
+        Measure { rule, limit, bound: Bound::Maximum, label, value }
+    }
+
+    fn allowed(rule: &'static str, allows: Option<bool>, label: &'static str, has: bool) -> Measure {
+        let limit = (allows == Some(false)).then_some(0);
+        Measure { rule, limit, bound: Bound::Forbidden, label, value: has.into() }
     }
 
     fn is_worse_than(self, other: u64) -> bool {
-        if self.is_minimum { self.value < other } else { self.value > other }
+        if self.bound == Bound::Minimum { self.value < other } else { self.value > other }
     }
 
     /// The value and the rule, if the value breaks it.
@@ -85,6 +118,7 @@ impl Measure {
         let Measure { rule, label, value, .. } = self;
         let limit = self.limit.filter(|limit| self.is_worse_than(*limit))?;
         Some(match value {
+            _ if self.bound == Bound::Forbidden => format!("{label}, but {rule} is false"),
             u64::MAX => format!("unlimited {label}, but {rule} is {limit}"),
             _ => format!("{label} {value}, but {rule} is {limit}"),
         })
@@ -92,7 +126,8 @@ impl Measure {
 }
 
 /// The rules, and the totals that the accepted changes of one command have reached.
-pub(crate) struct Policy {
+pub(crate) struct Policy<'a> {
+    image: &'a Image,
     config: PolicyConfig,
     /// Compiled on first use: most commands create no topic.
     pattern: OnceCell<Option<Pattern>>,
@@ -104,23 +139,24 @@ fn refuse(message: String) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message))
 }
 
-impl Policy {
-    pub fn of(image: &Image) -> Policy {
-        Policy::with_rules(image, image.cluster_settings())
+impl<'a> Policy<'a> {
+    pub fn of(image: &'a Image) -> Policy<'a> {
+        Policy::with_rules(image, PolicyConfig::of(image.cluster_settings()))
     }
 
-    fn with_rules(image: &Image, cluster: &Settings) -> Policy {
+    fn with_rules(image: &'a Image, config: PolicyConfig) -> Policy<'a> {
         let internal = || INTERNAL.iter().filter_map(|name| image.topic_named(name));
         Policy {
-            config: PolicyConfig::of(cluster),
+            image,
+            config,
             pattern: OnceCell::new(),
             topics: image.topic_count() - internal().count(),
             partitions: image.partition_count() - internal().map(|it| it.partitions.len()).sum::<usize>(),
         }
     }
 
-    fn measures(&self, shape: Shape) -> [Measure; 5] {
-        let (config, [ms, bytes]) = (&self.config, shape.retention.unwrap_or_default());
+    fn measures(&self, shape: Shape) -> [Measure; 7] {
+        let (config, [ms, bytes]) = (&self.config, shape.keeping.retention.unwrap_or_default());
         [
             Measure::at_least(
                 policy::MIN_FACTOR,
@@ -142,7 +178,18 @@ impl Policy {
                 "retention.bytes",
                 bytes,
             ),
+            Measure::allowed(
+                policy::ALLOW_ASYNC,
+                config.allows_async,
+                "ringlog.durability=async",
+                shape.risks.is_async,
+            ),
+            self.unclean_elections(shape.risks.is_unclean),
         ]
+    }
+
+    fn unclean_elections(&self, has: bool) -> Measure {
+        Measure::allowed(policy::ALLOW_UNCLEAN, self.config.allows_unclean, "unclean elections", has)
     }
 
     fn totals(&self, topics: usize, partitions: usize) -> [Measure; 2] {
@@ -170,6 +217,9 @@ impl Policy {
     pub fn check(&self, name: &str, before: Option<Shape>, after: Shape) -> Result<(), ApiError> {
         if is_internal(name) {
             return Ok(());
+        }
+        if let Some(before) = before {
+            self.check_protection(name, Loss::Change(&before, &after))?;
         }
         let before = before.map(|shape| self.measures(shape));
         let mut breaches = Vec::from_iter(before.is_none().then(|| self.name_breach(name)).flatten());
@@ -216,22 +266,50 @@ impl Policy {
     }
 
     pub fn check_delete(&self, name: &str) -> Result<(), ApiError> {
-        let Some(entry) = self.config.protection(name) else { return Ok(()) };
-        refuse(format!("Topic '{name}' cannot be deleted, because {} has {entry}.", policy::PROTECTED_TOPICS))
+        self.check_protection(name, Loss::Deletion)
     }
-}
 
-/// Checks the topics that inherit changed broker settings, by the rules in effect after the change.
-pub(super) fn check_defaults(image: &Image, before: Layers<'_>, after: Layers<'_>) -> Result<(), ApiError> {
-    let policy = Policy::with_rules(image, after.cluster);
-    let PolicyConfig { min_isr, max_retention_ms, max_retention_bytes, .. } = policy.config;
-    if [min_isr, max_retention_ms, max_retention_bytes] == [None; 3] {
-        return Ok(());
+    /// Checks a request for an unclean election.
+    pub fn check_unclean_election(&self, name: &str) -> Result<(), ApiError> {
+        if is_internal(name) {
+            return Ok(());
+        }
+        self.check_protection(name, Loss::UncleanElection)?;
+        let breach = self.unclean_elections(true).breach();
+        breach.map_or(Ok(()), |breach| refuse(format!("Topic '{name}' would have {breach}.")))
     }
-    image.topics_by_name().into_iter().try_for_each(|topic| {
-        let shape = |layers: Layers<'_>| Shape::of(topic, &topic.settings, layers);
-        policy.check(&topic.name, Some(shape(before)), shape(after))
-    })
+
+    fn check_protection(&self, name: &str, loss: Loss<'_>) -> Result<(), ApiError> {
+        let protection =
+            self.image.topic_named(name).and_then(|it| protection_of(self.image, &self.config, it));
+        protection.and_then(|protection| loss.refusal(name, protection)).map_or(Ok(()), refuse)
+    }
+
+    /// Checks the topics of `image` that inherit changed broker settings. The limits are those after the change. The
+    /// protections are those before the command, because lifting one is a step of its own.
+    pub fn check_defaults(
+        &self,
+        image: &Image,
+        before: Layers<'_>,
+        after: Layers<'_>,
+    ) -> Result<(), ApiError> {
+        let PolicyConfig { protected_topics, unprotected_topics, .. } = self.config.clone();
+        let config = PolicyConfig { protected_topics, unprotected_topics, ..PolicyConfig::of(after.cluster) };
+        let binds_all = [config.min_isr, config.max_retention_ms, config.max_retention_bytes] != [None; 3]
+            || [config.allows_async, config.allows_unclean].contains(&Some(false));
+        let is_bound = |name: &str| binds_all || config.protection(name).is_some();
+        let mut topics: Vec<&Topic> =
+            image.topics().map(|it| &**it).filter(|it| is_bound(&it.name)).collect();
+        topics.cold_sort_by_key(|topic| topic.name.clone());
+        let policy = Policy::with_rules(image, config);
+        topics.into_iter().try_for_each(|topic| {
+            let shape = |layers: Layers<'_>| Shape::of(self.image, topic, &topic.settings, layers);
+            policy.check(&topic.name, Some(shape(before)), shape(after)).map_err(|error| {
+                let fix = "The topic inherits this default, unless it has a value of its own.";
+                ApiError::new(error.code, format!("{} {fix}", error.message))
+            })
+        })
+    }
 }
 
 /// The first violations, those of the cluster first and then by topic, and the number of all.
@@ -246,8 +324,9 @@ pub(crate) fn violations(image: &Image, layers: Layers<'_>) -> (Vec<Violation>, 
     });
     let topics = image.topics_by_name().into_iter().filter(|topic| !is_internal(&topic.name));
     let of_topics = topics.flat_map(|topic| {
-        let measures =
-            policy.measures(Shape::of(topic, &topic.settings, layers)).map(|it| (it.rule, it.breach()));
+        let measures = policy
+            .measures(Shape::of(image, topic, &topic.settings, layers))
+            .map(|it| (it.rule, it.breach()));
         let all = [(policy::NAME_PATTERN, policy.name_breach(&topic.name))].into_iter().chain(measures);
         all.filter_map(move |(rule, breach)| {
             let message = format!("topic {} has {}", topic.name, breach?);

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::balance::Change;
+use crate::config::Durability;
 use crate::config::policy::*;
+use crate::import::request as import;
 use crate::metadata::fixture::{Cluster, topic};
 use crate::metadata::{
     AlterOp, Command, ConfigResource, FeatureUpdate, GivenSettings, LEVEL_MAX, METADATA_LEVEL,
@@ -24,16 +26,42 @@ fn given(text: &str) -> GivenSettings {
     text.split_whitespace().map(pair).collect()
 }
 
-fn alter(cluster: &mut Cluster, resource: ConfigResource, text: &str) -> Outcome {
-    let changes = given(text).into_iter().map(|(name, value)| SettingChange {
+/// The outcome for the last resource. The others must be accepted.
+fn alter_all(cluster: &mut Cluster, resources: Vec<(ConfigResource, &str)>) -> Outcome {
+    let change = |(name, value): (String, Option<String>)| SettingChange {
         name,
         op: if value.is_some() { AlterOp::Set } else { AlterOp::Delete },
         value,
-    });
-    let resources = vec![(resource, changes.collect())];
-    let command = Command::IncrementalAlterConfigs { resources, validate_only: false };
+    };
+    let resources =
+        resources.into_iter().map(|(it, text)| (it, given(text).into_iter().map(change).collect()));
+    let command = Command::IncrementalAlterConfigs { resources: resources.collect(), validate_only: false };
     let Reply::Altered(mut results) = cluster.run(&command) else { panic!() };
-    results.remove(0).1
+    let (_, last) = results.pop().unwrap();
+    assert!(results.iter().all(|(_, result)| result.is_ok()), "{results:?}");
+    last
+}
+
+fn alter(cluster: &mut Cluster, resource: ConfigResource, text: &str) -> Outcome {
+    alter_all(cluster, vec![(resource, text)])
+}
+
+fn delete(cluster: &mut Cluster, name: &str) -> Outcome {
+    let topics = vec![TopicRef { name: Some(name.into()), id: None }];
+    let Reply::Deleted(mut results) = cluster.run(&Command::DeleteTopics { topics }) else { panic!() };
+    results.remove(0).result
+}
+
+/// Leaves a topic on brokers 1 and 2 with only the incomplete replica 2.
+fn lose_leader(cluster: &mut Cluster) {
+    [2, 1].into_iter().for_each(|broker| cluster.fence(broker));
+    cluster.unfence(2);
+}
+
+fn elect_unclean(cluster: &mut Cluster, name: &str) -> Outcome {
+    let command = Command::ElectLeaders { unclean: true, partitions: Some(vec![(name.into(), vec![0])]) };
+    let Reply::Elected(mut results) = cluster.run(&command) else { panic!() };
+    results.remove(0).result
 }
 
 fn set(cluster: &mut Cluster, text: &str) -> Outcome {
@@ -85,6 +113,8 @@ fn each_rule_refuses_a_new_topic_also_when_it_is_only_validated() {
         (MAX_RETENTION_MS, "100", topic("t", 1, 3), "retention.ms=-1 cleanup.policy=compact,delete"),
         (MAX_RETENTION_MS, "100", topic("t", 1, 3), "retention.ms=100 cleanup.policy="),
         (MAX_RETENTION_BYTES, "100", topic("t", 1, 3), "retention.bytes=101"),
+        (ALLOW_ASYNC, "false", topic("t", 1, 3), "ringlog.durability=async"),
+        (ALLOW_UNCLEAN, "false", topic("t", 1, 3), "unclean.leader.election.enable=true"),
         (NAME_PATTERN, "o|ok", topic("okay", 1, 3), ""),
     ] {
         let mut cluster = cluster();
@@ -183,6 +213,147 @@ fn protected_topics_are_not_deleted() {
             assert_breaks(results.remove(0).result, PROTECTED_TOPICS);
         }
     }
+}
+
+#[test]
+fn a_protected_topic_refuses_exactly_the_settings_with_which_it_keeps_less() {
+    const COMPACTED: &str = "cleanup.policy=compact min.compaction.lag.ms=100";
+    for (own, change, is_refused) in [
+        ("", "retention.ms=3650", true),
+        ("", "retention.bytes=1000000000", true),
+        ("", "cleanup.policy=compact", true),
+        ("", "unclean.leader.election.enable=true", true),
+        ("retention.ms=-1", "retention.ms", true),
+        ("cleanup.policy=", "cleanup.policy", true),
+        (COMPACTED, "cleanup.policy=compact,delete", true),
+        (COMPACTED, "min.compaction.lag.ms", true),
+        (COMPACTED, "delete.retention.ms=0", true),
+        ("", "retention.ms=-1 segment.ms=5 delete.retention.ms=0 ringlog.durability=async", false),
+        ("retention.ms=5", "retention.ms", false),
+        (COMPACTED, "retention.ms=5 max.compaction.lag.ms=100", false),
+        (COMPACTED, "cleanup.policy=delete retention.ms=-1", false),
+    ] {
+        let mut cluster = cluster();
+        set(&mut cluster, &format!("{PROTECTED_TOPICS}=t")).unwrap();
+        create(&mut cluster, topic("t", 1, 3), own).unwrap();
+        if is_refused {
+            assert_breaks(alter(&mut cluster, t(), change), PROTECTED_TOPICS);
+            set(&mut cluster, &format!("{UNPROTECTED_TOPICS}=t")).unwrap();
+        }
+        assert_eq!(alter(&mut cluster, t(), change), Ok(()), "{change}");
+    }
+}
+
+#[test]
+fn a_protected_topic_keeps_its_archive() {
+    let (image, none) = (Image::default(), Settings::new());
+    let tiered = Settings::from([("remote.storage.enable".into(), "true".into())]);
+    let [with, without] = [&tiered, &none].map(|settings| Shape::new(1, 1, settings, image.layers(1, &none)));
+    let refusal = |from, to| Loss::Change(from, to).refusal("t", Protection::Listed("t"));
+    assert!(refusal(&with, &without).unwrap().contains("archived"));
+    assert_eq!(refusal(&without, &with), None);
+}
+
+#[test]
+fn no_default_of_any_broker_and_no_combined_request_makes_a_protected_topic_keep_less() {
+    let mut cluster = cluster();
+    cluster.topic("t", 1, 3);
+    set(&mut cluster, &format!("{PROTECTED_TOPICS}=t log.retention.ms=-1")).unwrap();
+    alter(&mut cluster, ConfigResource::Broker(1), "log.retention.ms=-1").unwrap();
+    let lifting = format!("{UNPROTECTED_TOPICS}=t log.retention.ms=5");
+    for change in ["log.retention.ms=5", "log.retention.ms", "log.cleanup.policy=compact", &lifting] {
+        assert_breaks(set(&mut cluster, change), PROTECTED_TOPICS);
+    }
+    let lower = (ConfigResource::Broker(2), "log.retention.ms=5");
+    assert_breaks(alter_all(&mut cluster, vec![lower.clone()]), PROTECTED_TOPICS);
+    let inherit = (t(), "retention.ms");
+    for both in [vec![inherit.clone(), lower.clone()], vec![lower, inherit]] {
+        alter(&mut cluster, t(), "retention.ms=-1").unwrap();
+        assert_breaks(alter_all(&mut cluster, both), PROTECTED_TOPICS);
+    }
+}
+
+#[test]
+fn a_protected_topic_keeps_its_replicas_and_may_grow() {
+    let mut cluster = cluster();
+    cluster.on("t", &[1, 2]);
+    set(&mut cluster, &format!("{PROTECTED_TOPICS}=t")).unwrap();
+    let one = Change::Move { topic: "t".into(), partition: 0, replicas: vec![1], force: true };
+    for fewer in [one, Change::SetReplicationFactor { topic: "t".into(), factor: 1 }] {
+        let Reply::BalanceAltered(result) = cluster.run(&Command::AlterBalance(fewer)) else { panic!() };
+        assert_breaks(result.map(drop), PROTECTED_TOPICS);
+    }
+    grow(&mut cluster, "t", 2).unwrap();
+}
+
+#[test]
+fn a_protection_or_the_rule_refuses_an_unclean_election_but_not_of_an_internal_topic() {
+    for (rule, value) in [(PROTECTED_TOPICS, "*"), (ALLOW_UNCLEAN, "false")] {
+        let mut cluster = cluster();
+        cluster.on("t", &[1, 2]);
+        cluster.on(OFFSETS_TOPIC, &[1, 2]);
+        set(&mut cluster, &format!("{rule}={value}")).unwrap();
+        lose_leader(&mut cluster);
+        assert_breaks(elect_unclean(&mut cluster, "t"), rule);
+        assert_breaks(set(&mut cluster, "unclean.leader.election.enable=true"), rule);
+        elect_unclean(&mut cluster, OFFSETS_TOPIC).unwrap();
+        set(&mut cluster, rule).unwrap();
+        elect_unclean(&mut cluster, "t").unwrap();
+    }
+}
+
+#[test]
+fn the_registrys_topic_is_protected_at_every_level_and_may_become_compacted() {
+    let schemas = || ConfigResource::Topic(SCHEMAS_TOPIC.into());
+    for mut cluster in [Cluster::of(3), cluster()] {
+        cluster.on(SCHEMAS_TOPIC, &[1, 2]);
+        alter(&mut cluster, schemas(), "cleanup.policy=compact").unwrap();
+        for change in ["cleanup.policy", "ringlog.durability=async", "unclean.leader.election.enable=true"] {
+            assert_breaks(alter(&mut cluster, schemas(), change), "schema registry");
+        }
+        assert_breaks(grow(&mut cluster, SCHEMAS_TOPIC, 2), "schema registry");
+        assert_breaks(delete(&mut cluster, SCHEMAS_TOPIC), "schema registry");
+        lose_leader(&mut cluster);
+        assert_breaks(elect_unclean(&mut cluster, SCHEMAS_TOPIC), "schema registry");
+    }
+}
+
+#[test]
+fn the_registrys_topic_inherits_neither_async_nor_unclean_elections() {
+    let mut cluster = cluster().set("ringlog.durability", "async");
+    let id = cluster.on(SCHEMAS_TOPIC, &[1, 2]);
+    set(&mut cluster, "unclean.leader.election.enable=true").unwrap();
+    let config = cluster.image.resolve_topic_config(cluster.image.topic(id).unwrap(), 1, &cluster.settings);
+    assert_eq!((config.durability, config.unclean_leader_election), (Durability::Commit, false));
+    lose_leader(&mut cluster);
+    assert_eq!(cluster.led(id).0, None);
+    set(&mut cluster, &format!("{UNPROTECTED_TOPICS}={SCHEMAS_TOPIC}")).unwrap();
+    assert_eq!(cluster.led(id).0, Some(2));
+}
+
+#[test]
+fn a_copy_is_protected_once_it_is_open() {
+    let mut cluster = cluster();
+    let run = |cluster: &mut Cluster, change| {
+        let Reply::ImportsAltered(changed) = cluster.run(&Command::AlterImports(change)) else { panic!() };
+        changed.unwrap().remove(0).unwrap()
+    };
+    let source = import::Source {
+        kind: import::Kind::Mirror,
+        cluster_id: "c".into(),
+        topic_id: uuid::Uuid::nil(),
+        point: String::new(),
+    };
+    let new =
+        import::Change::Create { topics: vec![(topic(SCHEMAS_TOPIC, 1, 3), source)], validate_only: false };
+    run(&mut cluster, new.clone());
+    delete(&mut cluster, SCHEMAS_TOPIC).unwrap();
+    let copy = run(&mut cluster, new);
+    run(&mut cluster, import::Change::Configure(vec![(copy, given("retention.ms=5"))]));
+    let copy = run(&mut cluster, import::Change::Stop(vec![copy.topic]));
+    run(&mut cluster, import::Change::Seal(vec![copy]));
+    run(&mut cluster, import::Change::Open(vec![(copy, -1)]));
+    assert_breaks(delete(&mut cluster, SCHEMAS_TOPIC), "schema registry");
 }
 
 #[test]
