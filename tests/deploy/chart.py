@@ -164,6 +164,14 @@ def test_one_broker_with_a_node_port_grows_to_three() -> None:
             assert f"broker {n} at {release.broker(n).sandbox.address}:{port['nodePort']}" in metadata, metadata
 
 
+def test_one_voter_founds_a_cluster_with_two_learners() -> None:
+    with Release("lone") as release:
+        release.install({"voters": 1})
+        release.await_brokers()
+        assert len(release.client.members(release.options)) == 3
+        release.client.round_trip(release.options, 3)
+
+
 def test_cert_manager_provides_for_a_new_broker() -> None:
     with Release("issued") as release:
         client = release.client

@@ -1,6 +1,7 @@
 //! Members of a real cluster: how brokers become, stay and cease to be some.
 
-use ringlog_tests::broker::{PATIENCE, Start, eventually, folder};
+use kafka_protocol::messages::DescribeClusterRequest;
+use ringlog_tests::broker::{Broker, PATIENCE, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::{Cluster, SHARDS};
 use ringlog_tests::ports::free_address;
@@ -138,13 +139,46 @@ fn an_empty_folder_that_lists_only_itself_finds_the_cluster_that_it_began() {
     });
 }
 
-/// As the first of several pods does, whose common name leads nowhere else yet.
+/// The same flags serve the brokers that join it.
 #[test]
-fn a_broker_that_finds_only_itself_begins_a_cluster() {
+fn a_lone_voter_that_joins_its_own_address_begins_a_cluster() {
     let (data, own) = (folder(), free_address());
     let voters = format!("1@{own}");
     let args = ["--peer-listen", &own, "--voters", &voters, "--join", &own];
     Start::new(data.path()).args(&args).ready().client().create_topic("t", 1, &[]);
+}
+
+#[test]
+fn a_lone_voter_on_a_new_disk_founds_no_second_cluster() {
+    let [own, other] = [(); 2].map(|()| free_address());
+    let voters = format!("1@{own}");
+    let start = |id, data: &Path, listen: &str, join: &str| {
+        let args = ["--node-id", id, "--peer-listen", listen, "--voters", &voters, "--join", join];
+        Start::new(data).shards(1).args(&args)
+    };
+    let founder = |data: &Path| start("1", data, &own, &other);
+    let (original, replacement, data) = (folder(), folder(), folder());
+    let peer = start("2", data.path(), &other, &own).begun();
+    let first = founder(original.path()).ready();
+    first.client().create_topic("t", 1, &[]);
+    let broker_count =
+        |broker: &Broker| broker.client().call(&DescribeClusterRequest::default(), 0).brokers.len();
+    eventually("the peer has joined", || broker_count(&first) == 2);
+    peer.kill();
+    first.kill();
+
+    let waiting = founder(replacement.path()).begun();
+    let has_cluster = || {
+        std::fs::read_to_string(replacement.path().join("VERSION")).is_ok_and(|it| it.contains("cluster_id"))
+    };
+    eventually("it has decided", || has_cluster() || waiting.stderr().contains("a broker at --join"));
+    assert!(!has_cluster(), "it has founded a second cluster: {}", waiting.stderr());
+    waiting.kill();
+
+    let _peer = start("2", data.path(), &other, &own).begun();
+    let back = founder(original.path()).ready();
+    back.client().topic_id("t");
+    eventually("both are in one cluster", || broker_count(&back) == 2);
 }
 
 /// It would wait for the others for ever, who cannot reach it.

@@ -18,7 +18,7 @@ use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::consensus::formation::{Answer, Folder, Refused, Verdict, WaitFor, decide, hold_back};
+use ringlog_machine::consensus::formation::{Answer, Folder, LookAround, Refused, Verdict, WaitFor, decide};
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::consensus::{Journal, Level, Limits, Members, Peer};
 use ringlog_machine::control::rpc::{self, Code};
@@ -210,12 +210,17 @@ async fn form(
     let own =
         (!folder.must_join()).then(|| Answer::Fresh { directory: me.directory, listed: voters.clone() });
     let answers: Rc<RefCell<BTreeMap<i32, Answer>>> = Rc::default();
+    let look_around: Rc<RefCell<LookAround>> = Rc::default();
     let began_ms = monotonic_ms();
     let (mut asked_ms, mut looked_ms, mut said) = (0, 0, (began_ms, None));
     loop {
         pulse.beat();
+        // A member may connect long before its own address can be resolved.
+        if peers.has_inbound_member() {
+            look_around.borrow_mut().on_member();
+        }
         let verdict = decide(me, &state, voters, &answers.borrow());
-        let verdict = hold_back(verdict, looked_ms);
+        let verdict = look_around.borrow_mut().hold_back(verdict, &answers.borrow(), looked_ms);
         if let Some(stored) = outcome(folder, &verdict)? {
             return Ok(Some(stored));
         }
@@ -226,7 +231,7 @@ async fn form(
             // Only time in which this process looks counts, and knows where.
             looked_ms += if peers.is_looking_up() { 0 } else { ASK_MS };
             // An answer that is not repeated does not count for ever: a voter that went away is silent again.
-            ask_all(peers, &answers);
+            ask_all(peers, &answers, &look_around);
         }
         let tick = async {
             sleep(Duration::from_millis(ASK_MS)).await;
@@ -242,8 +247,9 @@ async fn form(
                 if !id_conflict.may_wait(monotonic_ms(), refusal, node.settings.quorum.node_id_wait_ms, log) {
                     return Err(messages::rejected(&Rejection { by, node: expected, address, refusal }));
                 }
-                // A cluster is there, and may admit this node later.
-                looked_ms = 0;
+                if by.cluster_id.is_some() {
+                    look_around.borrow_mut().on_member();
+                }
             }
             Some(Event::Gone { node }) => drop(answers.borrow_mut().remove(&node)),
             _ => {}
@@ -256,14 +262,22 @@ async fn form(
     }
 }
 
-fn ask_all(peers: &Peers, answers: &Rc<RefCell<BTreeMap<i32, Answer>>>) {
+fn ask_all(
+    peers: &Peers,
+    answers: &Rc<RefCell<BTreeMap<i32, Answer>>>,
+    look_around: &Rc<RefCell<LookAround>>,
+) {
     for to in peers.connected() {
-        let (peers, answers) = (peers.clone(), Rc::clone(answers));
+        let (peers, answers, look_around) = (peers.clone(), Rc::clone(answers), Rc::clone(look_around));
         task::spawn(async move {
             let request = wire_request(Code::Identify as u16, rpc::encode(&()));
             let answer = peers.request(to, request, monotonic_ms() + ANSWER_MS).await.ok();
-            let answer = answer.and_then(|answer| rpc::decode::<Option<Answer>>(&answer.body).flatten());
-            match answer {
+            let answer = answer.and_then(|answer| rpc::decode::<Option<Answer>>(&answer.body));
+            // The peer is joining a cluster, or has the replicas of one.
+            if answer == Some(None) {
+                look_around.borrow_mut().on_member();
+            }
+            match answer.flatten() {
                 Some(answer) => drop(answers.borrow_mut().insert(to, answer)),
                 None => drop(answers.borrow_mut().remove(&to)),
             }
@@ -279,6 +293,9 @@ fn say_waiting(verdict: &Verdict, (since_ms, said): &mut (u64, Option<WaitFor>))
     }
     match what {
         WaitFor::Cluster => logging::info!("waiting for a member of the cluster to respond"),
+        WaitFor::AnyBroker => logging::info!(
+            "waiting for a broker at --join to respond; to form a new cluster alone, start without --join"
+        ),
         WaitFor::Voters(missing) => {
             logging::info!(?missing, "waiting for all voters before forming the cluster")
         }
@@ -325,7 +342,11 @@ pub(super) async fn open(
     let me = Peer { node: node.node_id, directory: folder.version.directory_id };
     let places = || peering.iter().flat_map(|peering| &peering.places);
     let listed_voters = places().filter_map(Place::node).collect();
-    let knows_others = places().any(|place| place.node() != Some(me.node));
+    // With the same flags on all brokers, a lone voter's `--join` repeats its address in `--voters`.
+    let is_own = |place: &Place| {
+        places().any(|own| own.node() == Some(me.node) && (&own.host, own.port) == (&place.host, place.port))
+    };
+    let knows_others = places().any(|place| place.node().map_or_else(|| !is_own(place), |id| id != me.node));
     let peers = peering.map(|Peering { listener, places, voters }| {
         let setup = Setup {
             identity: identity(node, me, folder.version.cluster_id, None),

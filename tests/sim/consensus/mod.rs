@@ -12,6 +12,7 @@ mod dials;
 mod faults;
 mod files;
 mod files_world;
+mod lone_voter;
 mod mutants;
 mod net;
 mod node;

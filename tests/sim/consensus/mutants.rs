@@ -1,6 +1,7 @@
 //! Deliberate bugs in the consensus machine and in those above it, each with the check that the simulator catches it by.
 
 use super::counts;
+use super::lone_voter::LoneVoter;
 use super::world::World;
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
@@ -36,6 +37,12 @@ bugs! {
     joins_unasked: JoinsUnasked, "restored from an older copy takes part", from 1591;
     replaced_voter_forgotten: VoterForgotten, "the cluster is not well", from 3;
     outside_counts: OutsideCounts, "restored from an older copy takes part", from 490;
+}
+
+#[test]
+fn founds_without_response() {
+    let bug = Mutant::FoundsWithoutResponse;
+    must_be_caught::<LoneVoter, Mutant>(bug, mutant::set, "founds a second cluster", 1);
 }
 
 /// The same worlds, where nobody looks at the disk while a frame leaves: what was said too early shows only when it

@@ -7,7 +7,7 @@ use crate::control_host::{self, Endpoint};
 use crate::disk::SimDisk;
 use crate::rng::Rng;
 use ringlog_machine::config::QuorumConfig;
-use ringlog_machine::consensus::formation::{self, Answer, Folder, Verdict};
+use ringlog_machine::consensus::formation::{self, Answer, Folder, LookAround, Verdict};
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::consensus::{
     Consensus, Journal, Level, Limits, Members, Peer, Persist, Profile, SnapshotPoint, Timing,
@@ -125,6 +125,8 @@ pub struct Node {
     pub start_at_us: Option<u64>,
     /// An older copy of the disk, with the count it had.
     pub copy: Option<(SimDisk, u64)>,
+    /// Set if it is the only listed voter, and has addresses to join.
+    pub look_around: Option<LookAround>,
     /// How slow the disk is, in microseconds a write, and until when it stands still.
     pub write_us: u64,
     pub stalled_until_us: u64,
@@ -157,6 +159,7 @@ impl Node {
             runs: 0,
             start_at_us: Some(0),
             copy: None,
+            look_around: None,
             write_us: 2_000,
             stalled_until_us: 0,
         }
@@ -205,7 +208,13 @@ impl Node {
             Some(snapshot) => Folder::Formed { cluster: snapshot.members.cluster },
             None => Folder::Fresh,
         };
-        let mut stored = match formation::decide(me, &folder, around.listed, around.answers) {
+        let mut verdict = formation::decide(me, &folder, around.listed, around.answers);
+        if let Some(look_around) = &mut self.look_around {
+            verdict = look_around.hold_back(verdict, around.answers, around.now_us / 1_000);
+            let is_second = self.runs > 0 && matches!(verdict, Verdict::Found(_));
+            assert!(!is_second, "node {} founds a second cluster", self.id);
+        }
+        let mut stored = match verdict {
             Verdict::Start => read.stored.clone(),
             Verdict::Found(voters) => {
                 let cluster = Uuid::from_u64_pair(around.rng.next(), 1);

@@ -50,7 +50,7 @@ fn peer(world: &World, at: usize) -> Option<Peer> {
     world.nodes[at].process.as_ref().map(|process| process.me)
 }
 
-fn become_well(world: &mut World) {
+pub(super) fn become_well(world: &mut World) {
     let before = world.acknowledged.number();
     assert!(world.until(world.now_us + CALM_US, |world| world.is_well(before)), "the cluster does not form");
 }

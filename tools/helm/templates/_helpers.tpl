@@ -105,6 +105,7 @@ ringlog.shards={{ .Values.shards }}
 ringlog.http=0.0.0.0:9640
 ringlog.peer.listen=0.0.0.0:7000
 ringlog.voters={{ range until (int (min .Values.voters .Values.replicas)) }}{{ if . }},{{ end }}{{ . }}@{{ $.Release.Name }}-{{ . }}.{{ $domain }}:7000{{ end }}
+{{- /* A lone voter with this setting waits for another broker. */}}
 {{- if gt (int .Values.replicas) 1 }}
 ringlog.join={{ $domain }}:7000
 {{- end }}

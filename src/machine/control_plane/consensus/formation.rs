@@ -17,7 +17,7 @@
 //! | fresh, listed | all listed voters are fresh, a lower one founds | wait for the founder |
 //! | fresh, listed | all listed voters are fresh, this is the lowest | found |
 //!
-//! One that is listed alone, but was told members to ask, looks for them before it founds ([`hold_back`]).
+//! A voter that is listed alone and has `--join` founds only if the brokers there are fresh too ([`LookAround`]).
 //!
 //! A folder restored from an older copy has forgotten promises too, and does not look fresh. So every folder
 //! counts its starts, and the minutes it runs; it tells its peers the count, having noted durably what it tells, and they
@@ -47,13 +47,14 @@
 
 use super::log::Remembered;
 use super::member::{Members, Peer};
+use super::mutant::{self, Mutant};
 use crate::cold::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// How long who would found a cluster alone looks for members of another one first, in milliseconds: time in
-/// which names are looked up does not count.
+/// How long a lone voter keeps looking for a cluster after a fresh broker has responded, in milliseconds. Members may
+/// respond later than that broker.
 pub const LOOK_AROUND_MS: u64 = 10_000;
 
 /// What a folder is.
@@ -127,6 +128,8 @@ pub enum Verdict {
 pub enum WaitFor {
     /// Any member of a cluster.
     Cluster,
+    /// Any broker at the addresses to join, fresh or not.
+    AnyBroker,
     /// Listed voters that are silent.
     Voters(BTreeSet<i32>),
     /// The node that writes the first entry.
@@ -215,15 +218,53 @@ fn decide_fresh(me: Peer, listed: &BTreeSet<i32>, answers: &BTreeMap<i32, Answer
     }
 }
 
-/// Holds back who would found a cluster alone, but was told members to ask: it may have lost its disk since they joined it.
-/// It founds once it has looked for them in vain for [`LOOK_AROUND_MS`].
-#[must_use]
-pub fn hold_back(verdict: Verdict, looked_ms: u64) -> Verdict {
-    match verdict {
-        Verdict::Found(voters) if voters.len() == 1 && looked_ms < LOOK_AROUND_MS => {
-            Verdict::Wait(WaitFor::Cluster)
+/// Holds back a voter that is listed alone and has addresses to join. It may have lost its disk since other brokers joined
+/// it, so their silence proves nothing. The first row that fits:
+///
+/// | the other brokers | then |
+/// |---|---|
+/// | one has ever shown that it belongs to a cluster | wait for that cluster |
+/// | none responds | wait |
+/// | one lists several voters, or a lower one | wait for their cluster |
+/// | the first response is less than [`LOOK_AROUND_MS`] old | wait |
+/// | all that respond are fresh | found |
+#[derive(Debug, Default)]
+pub struct LookAround {
+    has_met_member: bool,
+    first_response_ms: Option<u64>,
+}
+
+impl LookAround {
+    /// A broker belongs to a cluster, but has given no [`Answer`] with which to join it.
+    pub fn on_member(&mut self) {
+        self.has_met_member = true;
+    }
+
+    /// Applies the table to what [`decide`] has made of `answers`. `looked_ms` is a clock that stands still while names
+    /// are looked up.
+    #[must_use]
+    pub fn hold_back(
+        &mut self,
+        verdict: Verdict,
+        answers: &BTreeMap<i32, Answer>,
+        looked_ms: u64,
+    ) -> Verdict {
+        let me = match &verdict {
+            Verdict::Found(voters) if voters.len() == 1 => voters[0].node,
+            _ => return verdict,
+        };
+        if self.has_met_member {
+            return Verdict::Wait(WaitFor::Cluster);
         }
-        verdict => verdict,
+        if answers.is_empty() && !mutant::on(Mutant::FoundsWithoutResponse) {
+            return Verdict::Wait(WaitFor::AnyBroker);
+        }
+        let would_join = |answer: &Answer| match answer {
+            Answer::Fresh { listed, .. } => listed.len() <= 1 && listed.iter().all(|voter| *voter >= me),
+            Answer::Formed { .. } => false,
+        };
+        let has_looked = looked_ms >= *self.first_response_ms.get_or_insert(looked_ms) + LOOK_AROUND_MS;
+        if has_looked && answers.values().all(would_join) { verdict } else { Verdict::Wait(WaitFor::Cluster) }
     }
 }
 

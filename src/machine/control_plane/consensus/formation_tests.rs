@@ -68,6 +68,7 @@ fn row_of(verdict: &Verdict) -> &'static str {
         Verdict::Wait(WaitFor::Cluster) => "wait for a cluster",
         Verdict::Refuse(Refused::ListsDiffer { .. }) => "lists differ",
         Verdict::Wait(WaitFor::Voters(_)) => "wait for voters",
+        Verdict::Wait(WaitFor::AnyBroker) => unreachable!("only `LookAround` waits for that"),
         Verdict::Wait(WaitFor::Founder(_)) => "wait for the founder",
         Verdict::Found(_) => "found",
     }
@@ -118,13 +119,30 @@ fn the_founder_names_all_folders() {
 }
 
 #[test]
-fn who_is_listed_alone_looks_for_members_before_it_founds() {
-    let alone = decide(peer(4), &Folder::Fresh, &[4].into(), &BTreeMap::new());
-    assert_eq!(hold_back(alone.clone(), LOOK_AROUND_MS - 1), Verdict::Wait(WaitFor::Cluster));
-    assert_eq!(hold_back(alone.clone(), LOOK_AROUND_MS), alone);
+fn a_lone_voter_founds_only_after_fresh_brokers_have_responded() {
+    let verdict = |look: &mut LookAround, answers: &[(i32, Answer)], looked_ms| {
+        let answers = answers.iter().cloned().collect();
+        look.hold_back(decide(peer(4), &Folder::Fresh, &[4].into(), &answers), &answers, looked_ms)
+    };
+    let (found, wait) = (Verdict::Found(vec![peer(4)]), Verdict::Wait(WaitFor::Cluster));
+    let (look, joiners) = (&mut LookAround::default(), [fresh(1, &[]), fresh(2, &[4]), fresh(5, &[5])]);
+    for looked_ms in [0, 5 * LOOK_AROUND_MS] {
+        assert_eq!(verdict(look, &[], looked_ms), Verdict::Wait(WaitFor::AnyBroker));
+    }
+    assert_eq!(verdict(look, &joiners, 5 * LOOK_AROUND_MS), wait);
+    assert_eq!(verdict(look, &joiners, 6 * LOOK_AROUND_MS - 1), wait);
+    let late = 6 * LOOK_AROUND_MS;
+    assert_eq!(verdict(look, &joiners, late), found);
+    for founder in [fresh(3, &[3]), fresh(5, &[5, 6, 7])] {
+        assert_eq!(verdict(look, &[fresh(1, &[]), founder], late), wait);
+    }
+    look.on_member();
+    assert_eq!(verdict(look, &joiners, late), wait);
+    assert_eq!(verdict(look, &[formed(1, CLUSTER, &[1])], late), Verdict::Join { cluster: CLUSTER });
+
     let answers = [fresh(2, &[1, 2, 3]), fresh(3, &[1, 2, 3])].into();
     let all = decide(peer(1), &Folder::Fresh, &listed(), &answers);
-    assert_eq!(hold_back(all.clone(), 0), all, "every voter has answered");
+    assert_eq!(LookAround::default().hold_back(all.clone(), &answers, 0), all, "every voter has answered");
 }
 
 #[test]

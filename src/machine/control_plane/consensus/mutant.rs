@@ -20,6 +20,8 @@ pub enum Mutant {
     SnapshotWithoutHardState,
     /// A folder that knows no member votes, and its votes count for its predecessor's.
     WipedVotes,
+    /// A lone voter with addresses to join founds a cluster although no broker has responded there.
+    FoundsWithoutResponse,
     /// Objections of peers that remember a higher count are not heard.
     RestoredAccepted,
     /// Reads are answered from what the leader believes to be committed, without asking a majority.

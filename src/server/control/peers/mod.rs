@@ -258,6 +258,11 @@ impl Peers {
         self.0.inbound()
     }
 
+    /// Whether a broker that belongs to a cluster has connected to this one.
+    pub(crate) fn has_inbound_member(&self) -> bool {
+        self.0.has_inbound_member()
+    }
+
     /// How every peer stands.
     #[must_use]
     pub fn status(&self) -> Vec<PeerState> {

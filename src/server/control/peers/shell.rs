@@ -263,6 +263,12 @@ impl Shell {
         hellos.filter(|hello| hello.stream == Stream::Raft).map(|hello| hello.identity.node_id).collect()
     }
 
+    /// Whether a broker that belongs to a cluster has connected to this one.
+    pub(super) fn has_inbound_member(&self) -> bool {
+        let accepted = self.accepted.borrow();
+        accepted.values().filter_map(|it| it.hello.get()).any(|hello| hello.identity.cluster_id.is_some())
+    }
+
     /// The connection that this broker dialled to a node for a stream, if it may be used.
     pub(super) fn route(&self, node: i32, stream: Stream) -> Option<Rc<Dialled>> {
         let connection = *self.routes.borrow().get(&(node, stream))?;
