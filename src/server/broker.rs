@@ -112,7 +112,7 @@ pub struct Broker {
     control: ExecutorJoinHandle<()>,
     threads: Vec<JoinHandle<()>>,
     _watchdog: Watchdog,
-    _directories: Directories,
+    directories: Directories,
     started_ms: u64,
 }
 
@@ -163,6 +163,7 @@ impl Broker {
         {
             Ok(shards) => shards,
             Err(why) => {
+                directories.note_stopped();
                 node.control.send(ControlMessage::Stop);
                 let ended = control.join();
                 http.into_iter().for_each(HttpServer::stop);
@@ -188,7 +189,7 @@ impl Broker {
             control,
             threads,
             _watchdog: watchdog,
-            _directories: directories,
+            directories,
             started_ms: monotonic_ms() - began,
         })
     }
@@ -237,7 +238,7 @@ impl Broker {
     }
 
     /// Stops in order: answers what is in flight, writes everything out, ends all threads.
-    pub fn stop(self) {
+    pub fn stop(mut self) {
         logging::info!("stopping");
         self.node.lifecycle.is_stopping.store(true, Ordering::Release);
         // Wakes the acceptor, which then sees that it is over. Not by a connection: the address may have left the host.
@@ -261,6 +262,7 @@ impl Broker {
                 false
             });
         }
+        self.directories.note_stopped();
         if let Some(remote) = &self.node.remote {
             remote.stop();
         }
@@ -359,7 +361,7 @@ fn serve(
     security::warn_of_unenforced_acls(&security.config, options, &image);
     security::warn_of_stored_kerberos_rules(&security.config, options, &image);
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
-    directories.note_registered(&mut plan)?;
+    directories.note_registered(&mut plan, node)?;
     let recovered = volumes.into_iter().map(|(_, recovered)| recovered).collect();
     let (ready, is_ready) = mpsc::channel();
     let mut shards = start_shards(node, &image, recovered, placements, &ready)?;

@@ -1,9 +1,12 @@
 //! Where the metadata's log is: a folder of its own that is tied to the data folder, and room that nobody else takes.
 
-use ringlog_tests::broker::{Start, eventually, folder};
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run as cli;
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::requests::{create_topic, record};
 use ringlog_tests::small_disk::{run, with_small_disk};
 use std::path::Path;
+use tempfile::TempDir;
 
 fn start(data: &Path, metadata: &Path) -> Start {
     Start::new(data).shards(1).set("metadata.log.dir", metadata.display())
@@ -54,6 +57,82 @@ fn the_log_of_a_broker_that_has_one_is_moved_by_hand_and_back() {
     let broker = Start::new(data.path()).shards(1).ready();
     assert_eq!(broker.client().list_offset("t", 0, -1), (0, -1, 0));
     broker.stop();
+}
+
+/// A copy of a running broker's directory, as a volume snapshot would have it.
+fn snapshot(broker: &Broker, data: &Path) -> TempDir {
+    let copy = folder();
+    broker.signal("STOP");
+    let [from, to] = [data, copy.path()].map(|path| path.display().to_string());
+    eventually("it is copied", || run("cp", &["-aT", &from, &to]).is_ok());
+    broker.signal("CONT");
+    copy
+}
+
+#[test]
+fn a_leader_does_not_return_from_a_snapshot_of_its_data_directory() {
+    let metadata = folder();
+    let setting = format!("metadata.log.dir={}/{{id}}", metadata.path().display());
+    let mut cluster = Cluster::start_with(3, &[&setting, "broker.session.timeout.ms=9000"]);
+    let mut request = create_topic("t", 1, &[("ringlog.durability", "commit"), ("min.insync.replicas", "2")]);
+    request.topics[0].replication_factor = 3;
+    assert_eq!(cluster.client(1).call(&request, 6).topics[0].error_code, 0);
+    cluster.agreed();
+    let leader = cluster.leaders(1, "t")[0].0;
+    let write = |cluster: &Cluster| {
+        let mut client = cluster.client(leader);
+        (0..100).for_each(|_| eventually("it is written", || client.produce("t", 0, record(b"kept")).0 == 0));
+    };
+    write(&cluster);
+    let old = snapshot(cluster.broker(leader), &cluster.data_dirs(leader)[0]);
+    write(&cluster);
+    let followers = Vec::from_iter((1..=3).filter(|id| *id != leader));
+    followers.iter().chain([&leader]).for_each(|id| cluster.take(*id).stop());
+
+    cluster.change_folder(leader, old);
+    cluster.start_again(&followers);
+    let errors = cluster.refused(leader);
+    assert!(errors.contains("is an old copy"), "{errors}");
+
+    // The manual's way out: both directories are replaced.
+    cluster.change_folder(leader, folder());
+    std::fs::remove_dir_all(metadata.path().join(leader.to_string())).unwrap();
+    cluster.start_again(&[leader]);
+    eventually("all records are served", || {
+        let leader = cluster.leaders(followers[0], "t")[0].0;
+        leader >= 0 && cluster.client(leader).list_offset("t", 0, -1) == (0, -1, 200)
+    });
+}
+
+#[test]
+fn a_snapshot_from_the_run_that_crashed_is_refused() {
+    for has_metadata_dir in [true, false] {
+        let (data, other) = (folder(), folder());
+        let start = |data: &Path| match has_metadata_dir {
+            true => start(data, other.path()),
+            false => Start::new(data).data_dir(other.path()).shards(1),
+        };
+        let broker = start(data.path()).ready();
+        broker.client().create_topic("t", 1, &[]);
+        let old = snapshot(&broker, data.path());
+        let counter = |directory: &Path| {
+            let text = std::fs::read_to_string(directory.join("COUNTERS")).unwrap_or_default();
+            text.lines().find_map(|line| line.strip_prefix("counter = ")?.parse::<u64>().ok()).unwrap_or(0)
+        };
+        // The advance after the next one shows that the next one is complete.
+        let (mut client, due) = (broker.client(), counter(old.path()) + 2);
+        eventually("the counter advances", || {
+            client.produce("t", 0, record(b"later")).0 == 0 && counter(data.path()) >= due
+        });
+        broker.kill();
+        refused(start(old.path()), "is an old copy");
+        start(data.path()).ready().stop();
+        if has_metadata_dir {
+            // The manual's way to accept the loss on a single broker.
+            std::fs::remove_file(other.path().join("COUNTERS")).unwrap();
+            start(old.path()).ready().stop();
+        }
+    }
 }
 
 #[test]

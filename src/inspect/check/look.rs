@@ -17,7 +17,7 @@ use super::transactions;
 use super::unfinished::{self, Unfinished};
 use ringlog_client::output;
 use ringlog_machine::control::committed_image;
-use ringlog_machine::files::directories::Membership;
+use ringlog_machine::files::directories::{Counters, Membership};
 use ringlog_machine::files::version_file::{RAFT_FORMAT, VersionFile};
 use ringlog_machine::metadata::Image;
 use ringlog_server::control;
@@ -286,9 +286,10 @@ fn names(disk: &dyn Disk, dir: &str) -> io::Result<Vec<(String, bool)>> {
 /// Reports what nobody knows, and notes what is waiting to be removed or was set aside.
 fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> io::Result<()> {
     // The last one is ext4's own, where the folder is a mount.
-    const KNOWN: [&str; 14] = [
+    const KNOWN: [&str; 15] = [
         "VERSION",
         Membership::PATH,
+        Counters::PATH,
         "LOCK",
         "RESERVE",
         "metadata",

@@ -1,6 +1,7 @@
 //! Carries out the [start-up rules](ringlog_machine::files::directories) on the host: creates, checks, locks and recovers
 //! the directories.
 
+mod counting;
 mod paths;
 
 use super::Options;
@@ -15,6 +16,7 @@ use crate::host::file_system::Medium;
 use crate::logging;
 use crate::node::{DataDir, IndexList};
 use crate::shard::NodeState;
+use counting::Counting;
 use paths::Paths;
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::files::directories::{Home, Inventory, Membership, Online, Plan, REPLACE_HOME, inspect};
@@ -31,7 +33,7 @@ use uuid::Uuid;
 
 /// A broker's directories. Those in use stay locked as long as the value lives.
 pub(super) struct Directories {
-    paths: Paths,
+    paths: Arc<Paths>,
     medium: Medium,
     home: Home,
     /// By position in `paths.data`.
@@ -41,6 +43,7 @@ pub(super) struct Directories {
     identity: Option<Uuid>,
     /// The position of the original directory, unless it is offline.
     original: Option<usize>,
+    counting: Option<Counting>,
 }
 
 impl Directories {
@@ -48,12 +51,20 @@ impl Directories {
     /// setting `log.dirs` lists all data directories.
     pub fn open(options: &mut Options, config: &BrokerConfig, medium: Medium) -> Result<Directories, String> {
         let metadata = config.metadata_log_dir.as_deref();
-        let paths = Paths::of(&options.data_dir, &options.settings, metadata.map(Path::new))?;
+        let paths = Arc::new(Paths::of(&options.data_dir, &options.settings, metadata.map(Path::new))?);
         let has_several = paths.data.len() > 1
             || paths.data.iter().chain(&paths.metadata).any(|it| it.path.join(Membership::PATH).exists());
         let (home, locks) = (Home::Data(0), BTreeMap::new());
-        let mut this =
-            Directories { paths, medium, home, locks, metadata_dir: None, identity: None, original: None };
+        let mut this = Directories {
+            paths,
+            medium,
+            home,
+            locks,
+            metadata_dir: None,
+            identity: None,
+            original: None,
+            counting: None,
+        };
         let given_up = if has_several { this.find_home(options, config)? } else { None };
         let home = this.home_path().to_owned();
         match this.home {
@@ -69,6 +80,10 @@ impl Directories {
         }
         if this.home != Home::Separate {
             this.metadata_dir = metadata_dir::find_on(&home, options.node_id, metadata, medium)?;
+        }
+        if !has_several && this.metadata_dir.is_some() {
+            // Refuses an old copy without waiting for a quorum.
+            inspect(options.node_id, &this.paths.locations())?;
         }
         let listed: Vec<_> = this.paths.data.iter().map(|it| it.path.display().to_string()).collect();
         options.settings.insert("log.dirs".to_owned(), listed.join(","));
@@ -213,9 +228,21 @@ impl Directories {
         Ok(volumes)
     }
 
-    /// See [`Plan::note_registered`].
-    pub fn note_registered(&self, plan: &mut Plan) -> Result<(), String> {
-        plan.note_registered(&self.paths.locations())
+    /// See [`Plan::note_registered`]. The counters advance from now on.
+    pub fn note_registered(&mut self, plan: &mut Plan, node: &Arc<NodeState>) -> Result<(), String> {
+        let locations = self.paths.locations();
+        let counters = plan.note_registered(&locations)?;
+        if counters.are_kept(&locations) {
+            self.counting = Some(Counting::start(Arc::clone(node), Arc::clone(&self.paths), counters)?);
+        }
+        Ok(())
+    }
+
+    /// Advances the counters for the last time. The shards have ended.
+    pub fn note_stopped(&mut self) {
+        if let Some(counting) = self.counting.take() {
+            counting.stop();
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use ringlog_machine::awaited::Awaited;
 use ringlog_machine::control::Isolation;
 use ringlog_machine::control::Token;
 use ringlog_machine::coordinator::SnapshotPolicy;
-use ringlog_machine::files::directories::Plan;
+use ringlog_machine::files::directories::{Counters, Plan};
 use ringlog_machine::latency::Commits;
 use ringlog_machine::metadata::features::LEVEL_14;
 use ringlog_machine::metadata::sharding::Holders;
@@ -153,6 +153,8 @@ pub struct Process {
     pub recovered: Vec<Vec<StoreState>>,
     /// In a world with several directories: the plan of this start, until the shards start.
     pub plan: Option<Plan>,
+    /// In such a world: the directories' counters, from then on.
+    pub counters: Option<Counters>,
     /// Empty until the broker is registered.
     pub shards: Vec<Shard>,
     /// The commands that the control node has not completed.

@@ -267,6 +267,9 @@ directed! { histories:
     an_eligible_replica_is_dropped {
         dropped_stays_eligible: assignment DroppedStaysEligible, "is in sync without what was acknowledged";
     }
+    the_last_leader_returns_from_a_snapshot {
+        counters_ignored: assignment CountersIgnored, "which is OldCopy";
+    }
     a_deletion_follows_a_move {
         lsn_of_wrong_volume: directory LsnOfWrongVolume, "deleted records are back", from 2;
     }

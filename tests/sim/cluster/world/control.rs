@@ -179,6 +179,7 @@ impl World {
             ControlEvent::Exit => {
                 let downtime_us = self.process(at).downtime_us.expect("the shutdown was requested");
                 self.counts.note("brokers stopped in order");
+                self.advance_counters(at);
                 self.after(downtime_us, Event::Start(at));
                 return self.crash(at, Survives::Written);
             }

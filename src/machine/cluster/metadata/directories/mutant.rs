@@ -10,6 +10,8 @@ pub enum Mutant {
     EndMoveNotFenced,
     /// The replicas of a dropped directory stay in the ELR.
     DroppedStaysEligible,
+    /// A data directory is used although another one has recorded a higher counter for it.
+    CountersIgnored,
 }
 
 ringlog_storage::mutant_switch!();

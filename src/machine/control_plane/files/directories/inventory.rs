@@ -1,11 +1,13 @@
 //! What the configured paths hold, whether they belong together, and which of them is the home.
 
+use super::counters::{CounterFile, Counters};
 use super::membership::Membership;
 use crate::cold::{ColdCollect, ColdSort};
 use crate::files::version_file::{self, VersionFile};
+use crate::metadata::directories::mutant::{self, Mutant};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// The setting with which the operator gives up a home. Its value is the lost identity, so it works only once.
@@ -43,6 +45,7 @@ pub(super) struct Formatted {
     pub path: String,
     pub version: VersionFile,
     pub membership: Option<Membership>,
+    pub counters: CounterFile,
 }
 
 impl Formatted {
@@ -67,6 +70,17 @@ impl Formatted {
              directory back, or start without this one",
             self.path,
             self.start()
+        ))
+    }
+
+    fn check_counter(&self, expected: u64) -> Result<(), String> {
+        if self.counters.counter >= expected || mutant::on(Mutant::CountersIgnored) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} is an old copy, and may lack acknowledged records: its counter is {}, but the directory has reached \
+             {expected}. Put the current directory back, or give it up as docs/operating/disks.md describes",
+            self.path, self.counters.counter
         ))
     }
 }
@@ -94,8 +108,9 @@ impl Found {
                 version.node_id
             ));
         }
-        Ok(Membership::read(disk).map_or_else(Found::Unreadable, |membership| {
-            Found::Formatted(Box::new(Formatted { path: path.to_owned(), version, membership }))
+        let files = Membership::read(disk).and_then(|membership| Ok((membership, CounterFile::read(disk)?)));
+        Ok(files.map_or_else(Found::Unreadable, |(membership, counters)| {
+            Found::Formatted(Box::new(Formatted { path: path.to_owned(), version, membership, counters }))
         }))
     }
 
@@ -110,6 +125,8 @@ pub struct Inventory {
     /// The index in [`Locations::data`], the path and its contents, sorted by path.
     pub(super) data: Vec<(usize, String, Found)>,
     metadata: Option<Found>,
+    /// Also if `metadata.log.dir` is not the home.
+    metadata_counters: Option<CounterFile>,
     has_separate_log: bool,
 }
 
@@ -126,7 +143,8 @@ pub fn inspect(node_id: i32, locations: &Locations<'_>) -> Result<Inventory, Str
     let metadata = locations.metadata.map(|location| Found::read(node_id, location)).transpose()?;
     let has_separate_log =
         locations.metadata.is_some_and(|it| it.disk.open(SEPARATE_LOG, Open::Read).is_ok());
-    let inventory = Inventory { node_id, data, metadata, has_separate_log };
+    let metadata_counters = locations.metadata.and_then(|it| CounterFile::read(it.disk).ok());
+    let inventory = Inventory { node_id, data, metadata, metadata_counters, has_separate_log };
     inventory.check()?;
     Ok(inventory)
 }
@@ -275,6 +293,7 @@ impl Inventory {
                 reference.path
             ));
         }
+        let reached = self.counters().reached;
         for (index, directory) in self.formatted() {
             if let Some((_, copy)) =
                 self.formatted().find(|(at, it)| *at != index && it.id() == directory.id())
@@ -285,8 +304,23 @@ impl Inventory {
                 ));
             }
             directory.check_start(self.remembered_start(directory.id()))?;
+            directory.check_counter(reached.get(&directory.id()).copied().unwrap_or(0))?;
         }
         Ok(())
+    }
+
+    /// The counters as the directories that are present have them, with none online yet.
+    pub(super) fn counters(&self) -> Counters {
+        let (mut latest, mut reached) = (0, BTreeMap::new());
+        for file in self.formatted().map(|(_, it)| &it.counters).chain(&self.metadata_counters) {
+            // A directory's own counter is not taken as reached: a killed process may not have synced it.
+            latest = file.reached.values().copied().fold(latest.max(file.counter), u64::max);
+            for (id, counter) in &file.reached {
+                let highest: &mut u64 = reached.entry(*id).or_default();
+                *highest = (*highest).max(*counter);
+            }
+        }
+        Counters { latest, reached, ..Counters::default() }
     }
 
     /// The last start that registered a directory, according to the directories that are present.

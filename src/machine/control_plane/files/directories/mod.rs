@@ -8,19 +8,23 @@
 //! 3. [`inspect`] again, [`Plan::decide`] and [`Plan::prepare`].
 //! 4. The caller recovers each of [`Plan::online`], and calls [`Plan::fail`] where that fails.
 //! 5. It registers with [`Plan::reports`], and calls [`Plan::note_registered`] before anything is appended.
+//! 6. It calls [`Counters::advance`] while it writes, and after its last write.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `membership` | `DIRECTORIES`: a directory's start count, siblings and failure marks |
+//! | `counters` | `COUNTERS`: how far each data directory has come, also within a run |
 //! | `inventory` | what the paths hold, the operator's mistakes, and the home |
 //! | `plan` | which directories are online, and the writes that start them |
 //! | `misplaced` | logs that are outside their assigned directories |
 
+mod counters;
 mod inventory;
 mod membership;
 mod misplaced;
 mod plan;
 
+pub use counters::Counters;
 pub use inventory::{Home, Inventory, Location, Locations, REPLACE_HOME, inspect};
 pub use membership::{Membership, Sibling, mark_failed};
 pub use misplaced::report_misplaced;

@@ -9,6 +9,7 @@
 //! | is new, and a known one is at none of the paths | not used: it may be that one's mount point |
 //! | any other | online |
 
+use super::counters::Counters;
 use super::inventory::{Formatted, Found, Home, Inventory, Locations, new_version, write_both};
 use super::membership::{Membership, Sibling, mark_failed};
 use crate::cold::ColdSort;
@@ -68,6 +69,9 @@ pub struct Plan {
     home_version: VersionFile,
     /// What all directories get, but for the siblings.
     membership: Membership,
+    counters: Counters,
+    /// The home's counter, if it is a data directory.
+    home_counter: u64,
     has_table: bool,
     /// The broker has, or has had, several directories.
     has_several: bool,
@@ -93,6 +97,8 @@ impl Plan {
             home,
             home_version: VersionFile { cluster_id: image.cluster_id(), ..own.version.clone() },
             membership: next_membership(inventory, own, image)?,
+            counters: inventory.counters(),
+            home_counter: own.counters.counter,
             has_table,
             has_several: has_table || inventory.identity().is_some(),
         };
@@ -331,10 +337,11 @@ impl Plan {
     }
 
     /// Records the registration in the online directories. The others keep their `clean` and `lost` until they return.
+    /// Returns the counters, which it has advanced once.
     ///
     /// # Errors
     /// One line, if a directory cannot be written. It is then marked as failed, and the process must end.
-    pub fn note_registered(&mut self, locations: &Locations<'_>) -> Result<(), String> {
+    pub fn note_registered(&mut self, locations: &Locations<'_>) -> Result<Counters, String> {
         let start = self.membership.start;
         (self.membership.home_start, self.membership.is_rejoining) = (start, false);
         self.online.iter_mut().for_each(|it| it.registered_start = start);
@@ -350,7 +357,17 @@ impl Plan {
                 return Err(format!("{} cannot be written: {e}", directory.path));
             }
         }
-        Ok(())
+        let online: Vec<_> = self.online.iter().map(|it| (it.index, it.id)).collect();
+        let idle_home = match self.home {
+            Home::Data(index) if online.iter().all(|(at, _)| *at != index) => {
+                Some((index, self.home_counter))
+            }
+            _ => None,
+        };
+        let mut counters = Counters { online, idle_home, ..self.counters.clone() };
+        // A full disk must not prevent the start. The next advance tries again.
+        let _ = counters.advance(locations);
+        Ok(counters)
     }
 
     fn membership(&self) -> Membership {

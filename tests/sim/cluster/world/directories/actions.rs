@@ -55,6 +55,14 @@ impl World {
             DirectoryEvent::Crash(at) => drop(self.directories.delayed.remove(&at)),
             _ if self.is_calm => {}
             DirectoryEvent::Disturb(at, key, directories) => self.disturb_move(at, key, directories),
+            DirectoryEvent::RestoreSnapshot { at, run, drive, snapshot } => {
+                // The snapshot is older than the counters' last advance.
+                if self.nodes[at].is_run(run) && self.may_crash(at) && self.advance_counters(at) {
+                    self.counts.note("snapshots from the latest run restored");
+                    self.crash_and_restart(at);
+                    self.nodes[at].drives[drive].substitute = Some((Absence::OldCopy, snapshot));
+                }
+            }
             DirectoryEvent::Act => {
                 let pause_us = self.rng.pick(&[2_000, 20_000, 50_000]);
                 self.after(pause_us, Event::Directory(DirectoryEvent::Act));
@@ -104,6 +112,12 @@ impl World {
                 self.crash_and_restart(at);
                 self.nodes[at].drives[drive].substitute =
                     Some((Absence::Unmounted, SimDisk::new(self.rng.fork())));
+            }
+            Action::RestoreOldCopy if self.may_snapshot(at, drive) && self.rng.percent(50) => {
+                let (run, snapshot) =
+                    (self.nodes[at].run, self.nodes[at].drives[drive].disk.copy(self.rng.fork()));
+                let event = DirectoryEvent::RestoreSnapshot { at, run, drive, snapshot };
+                self.after(100_000, Event::Directory(event));
             }
             Action::RestoreOldCopy if self.may_remove(at, drive) => {
                 let registered = self.directory(at, drive).map_or(0, |it| it.start);
@@ -166,6 +180,13 @@ impl World {
         self.directory(at, drive).is_some()
             && !self.is_home(at, drive)
             && self.nodes[at].drives[drive].absence().is_none()
+    }
+
+    /// Whether the broker writes to a drive, and its Raft log is on another one.
+    fn may_snapshot(&self, at: usize, drive: usize) -> bool {
+        let node = &self.nodes[at];
+        node.process.as_ref().is_some_and(|it| it.counters.is_some() && it.drives.contains(&drive))
+            && (node.metadata_disk.is_some() || !self.is_home(at, drive))
     }
 
     fn may_replace_home(&self, at: usize) -> bool {

@@ -13,20 +13,20 @@ use ringlog_storage::store::MovePhase;
 
 /// Runs a history. Afterwards all drives return, and the cluster must converge with everything that it has promised.
 pub fn run(seed: u64, history: fn(&mut World, PartitionKey)) {
-    run_with(seed, false, history);
+    run_with(seed, 2, false, history);
 }
 
-fn run_with(seed: u64, has_balancer: bool, history: fn(&mut World, PartitionKey)) {
+fn run_with(seed: u64, drives: usize, has_balancer: bool, history: fn(&mut World, PartitionKey)) {
     let mut world = World::with_nodes(Rng::new(seed), 4, 3..4).promising(Promise::Disks);
     world.directories.is_enabled = true;
     world.directories.has_balancer = has_balancer;
     world.configure_balancer();
-    (0..4).for_each(|at| world.install_drives(at, 2, true));
+    (0..4).for_each(|at| world.install_drives(at, drives, true));
     world.form();
     world.raise_level();
     world.create_on_first_three("topic", 1);
     let key = world.keys[0];
-    [A, B, C].into_iter().for_each(|at| world.move_to(at, key, 0));
+    [A, B, C].into_iter().filter(|_| drives > 1).for_each(|at| world.move_to(at, key, 0));
     world.write_batches(&key, 20);
     history(&mut world, key);
     world.mend();
@@ -48,6 +48,7 @@ fn every_history_converges() {
         a_deletion_follows_a_move,
         a_broker_crashes_before_its_move_commits,
         a_paused_leader_is_deposed_with_a_tail,
+        the_last_leader_returns_from_a_snapshot,
     ];
     for history in histories {
         (1..=2).for_each(|seed| run(seed, history));
@@ -55,8 +56,13 @@ fn every_history_converges() {
 }
 
 #[test]
+fn a_snapshot_of_an_only_data_directory_is_refused() {
+    (1..=2).for_each(|seed| run_with(seed, 1, false, the_last_leader_returns_from_a_snapshot));
+}
+
+#[test]
 fn the_balancer_replaces_an_offline_replica() {
-    run_with(1, true, |world, key| {
+    run_with(1, 2, true, |world, key| {
         world.check_repair(C, 0);
         assert!(!world.record(&key).replicas.contains(&(C as i32)));
     });
@@ -198,6 +204,19 @@ pub fn an_eligible_replica_is_dropped(world: &mut World, key: PartitionKey) {
     world.restart_without(C, 0);
     assert_eq!(world.record(&key).elr, [C as i32]);
     assert!(world.drop_first_drive(C, false), "the ISR has every record");
+}
+
+/// All replicas stop in turn. The leader, which stopped last, starts on a snapshot of its drive from the same run.
+pub fn the_last_leader_returns_from_a_snapshot(world: &mut World, key: PartitionKey) {
+    let snapshot = world.nodes[A].drives[0].disk.copy(world.rng.fork());
+    world.write_batches(&key, 5);
+    for at in [C, B, A] {
+        world.shut_down(at, 10 * CALM_US);
+        world.await_state(|world| world.nodes[at].process.is_none());
+    }
+    world.nodes[A].drives[0].substitute = Some((Absence::OldCopy, snapshot));
+    world.start(A);
+    world.await_state(|world| world.counts.get("old copies refused") == 1);
 }
 
 /// The operator gives up a single replica, which then accepts writes again.

@@ -17,6 +17,7 @@ mod startup;
 use super::{Event, Fault, Promise, World};
 use crate::control_host::Message;
 use crate::counts::Counts;
+use crate::disk::SimDisk;
 use crate::rng::Rng;
 use actions::Action;
 use checks::WatchedMove;
@@ -39,6 +40,7 @@ pub const EXPECTED: &[&str] = &[
     "directories dropped with replicas",
     "directories reported full",
     "old copies refused",
+    "snapshots from the latest run restored",
     "metadata logs replaced",
     "crashes during a start",
     "crashes inside a job during a move",
@@ -99,6 +101,8 @@ pub(super) enum DirectoryEvent {
     Disturb(usize, PartitionKey, [Uuid; 2]),
     /// A node whose requests are being delayed crashes.
     Crash(usize),
+    /// A drive returns to a snapshot from this run of its node.
+    RestoreSnapshot { at: usize, run: u64, drive: usize, snapshot: SimDisk },
 }
 
 /// Runs a seed.

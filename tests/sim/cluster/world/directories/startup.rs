@@ -127,7 +127,19 @@ impl World {
         let result = plan.note_registered(&locations(&self.nodes[at]));
         let is_running = !self.has_start_crashed(at);
         assert!(!is_running || result.is_ok(), "broker {at} cannot record its registration: {result:?}");
+        if is_running {
+            self.process(at).counters = result.ok();
+        }
         is_running
+    }
+
+    /// Returns whether the counters of a running broker have advanced in all its directories.
+    pub(in crate::cluster::world) fn advance_counters(&mut self, at: usize) -> bool {
+        let Some(mut counters) = self.process(at).counters.take() else { return false };
+        let locations = locations(&self.nodes[at]);
+        let has_advanced = counters.are_kept(&locations) && counters.advance(&locations).is_ok();
+        self.process(at).counters = Some(counters);
+        has_advanced
     }
 
     /// Now and then one disk fails within this many operations.
