@@ -69,11 +69,12 @@ fn snapshot(broker: &Broker, data: &Path) -> TempDir {
     copy
 }
 
-#[test]
-fn a_leader_does_not_return_from_a_snapshot_of_its_data_directory() {
-    let metadata = folder();
-    let setting = format!("metadata.log.dir={}/{{id}}", metadata.path().display());
-    let mut cluster = Cluster::start_with(3, &[&setting, "broker.session.timeout.ms=9000"]);
+/// All brokers stop in turn, and the leader's data directory returns from a snapshot of the same run. The leader must
+/// refuse it with this message, and no record may be lost.
+fn restore_the_leader(metadata: Option<&Path>, message: &str) {
+    let setting = metadata.map(|it| format!("metadata.log.dir={}/{{id}}", it.display()));
+    let settings = Vec::from_iter(setting.as_deref().into_iter().chain(["broker.session.timeout.ms=9000"]));
+    let mut cluster = Cluster::start_with(3, &settings);
     let mut request = create_topic("t", 1, &[("ringlog.durability", "commit"), ("min.insync.replicas", "2")]);
     request.topics[0].replication_factor = 3;
     assert_eq!(cluster.client(1).call(&request, 6).topics[0].error_code, 0);
@@ -92,16 +93,28 @@ fn a_leader_does_not_return_from_a_snapshot_of_its_data_directory() {
     cluster.change_folder(leader, old);
     cluster.start_again(&followers);
     let errors = cluster.refused(leader);
-    assert!(errors.contains("is an old copy"), "{errors}");
+    assert!(errors.contains(message), "{errors}");
 
-    // The manual's way out: both directories are replaced.
+    // The manual's way out: all its directories are replaced.
     cluster.change_folder(leader, folder());
-    std::fs::remove_dir_all(metadata.path().join(leader.to_string())).unwrap();
+    if let Some(metadata) = metadata {
+        std::fs::remove_dir_all(metadata.join(leader.to_string())).expect("it is there");
+    }
     cluster.start_again(&[leader]);
     eventually("all records are served", || {
         let leader = cluster.leaders(followers[0], "t")[0].0;
         leader >= 0 && cluster.client(leader).list_offset("t", 0, -1) == (0, -1, 200)
     });
+}
+
+#[test]
+fn a_leader_does_not_return_from_a_snapshot_beside_its_metadata_log() {
+    restore_the_leader(Some(folder().path()), "is an old copy");
+}
+
+#[test]
+fn a_leader_does_not_return_from_a_snapshot_with_its_metadata_log() {
+    restore_the_leader(None, "is a stale copy");
 }
 
 #[test]

@@ -256,6 +256,7 @@ impl Executor {
             }
             ControlMessage::Leave { tell } => {
                 self.waiters.shutdown = Some(tell);
+                self.machine.on_broker_leaving();
                 self.machine.begin_shutdown(now_ms);
             }
             ControlMessage::Stop => {
@@ -453,6 +454,9 @@ impl Executor {
     fn report(&mut self, event: &Event) {
         if let Event::RoleChanged(role) = event {
             self.node.control_plane.leader.store(role.leader.unwrap_or(NOBODY), Ordering::Relaxed);
+        }
+        if let Event::BrokerFenced(_) = event {
+            self.machine.on_broker_leaving();
         }
         self.metrics.on_event(event);
         messages::log(self.me.node, event);

@@ -38,6 +38,8 @@ pub(super) struct Counting {
     told: (u64, Members),
     asked_ms: Option<u64>,
     counted_ms: u64,
+    /// The next count does not wait for its interval.
+    is_early: bool,
 }
 
 /// Announcements between two counts, for peers that missed one.
@@ -57,6 +59,7 @@ impl Counting {
             told: (0, Members::default()),
             asked_ms: None,
             counted_ms: now_ms,
+            is_early: false,
         }
     }
 
@@ -114,6 +117,11 @@ impl Counting {
 }
 
 impl Consensus {
+    /// Raises the run counter at the next tick, unless the disk is full.
+    pub fn count_early(&mut self) {
+        self.counting.is_early = true;
+    }
+
     /// Asks peers before the folder takes part, and tells them its count; afterwards counts on.
     pub(super) fn tick_counting(&mut self, out: &mut Actions) {
         let (now, timing) = (self.now_ms, self.settings.timing);
@@ -125,7 +133,8 @@ impl Consensus {
         let me = self.settings.me.node;
         let mut others: Vec<Peer> = self.newest_members().voting().filter(|peer| peer.node != me).collect();
         let sparing = if self.has_reserve { 1 } else { SPARING };
-        let is_due = now >= self.counting.counted_ms + sparing * timing.count_ms;
+        let is_due = now >= self.counting.counted_ms + sparing * timing.count_ms
+            || (self.counting.is_early && self.has_reserve);
         // Who was alone has told nobody yet.
         let is_untold = !others.is_empty() && self.counting.counts.said.run != self.counting.run;
         if self.counting.is_inside() && (is_due || is_untold) && self.can_take_entries() {
@@ -163,6 +172,7 @@ impl Consensus {
         let counting = &mut self.counting;
         let said = Remembered { count: counting.counts.own, run: counting.run };
         (counting.counts.said, counting.counted_ms, counting.asked_ms) = (said, self.now_ms, None);
+        counting.is_early = false;
         let mut body = Body::default();
         body.said(said);
         // Some of it may have been heard while the log had no reserve.

@@ -20,9 +20,9 @@
 //! A voter that is listed alone and has `--join` founds only if the brokers there are fresh too ([`LookAround`]).
 //!
 //! A folder restored from an older copy has forgotten promises too, and does not look fresh. So every folder
-//! counts its starts, and the minutes it runs; it tells its peers the count, having noted durably what it tells, and they
-//! remember the highest that they heard, durably. On a full disk it counts more seldom, and what it hears of runs that it knows
-//! is durable with its own next count only. Before it takes part it asks them what they remember:
+//! counts its starts, the minutes it runs, and the brokers that leave service; it tells its peers the count, having noted
+//! durably what it tells, and they remember the highest that they heard, durably. On a full disk it counts more seldom, and what
+//! it hears of runs that it knows is durable with its own next count only. Before it takes part it asks them what they remember:
 //!
 //! | the peers | then |
 //! |---|---|

@@ -157,6 +157,12 @@ impl ControlNode {
         self.lifecycle.begin_shutdown(&mut self.cx);
     }
 
+    /// This broker or another one leaves service, and those that stay may become the only ones that can lead. Raises the
+    /// run counter while peers can still record it, so that an earlier snapshot of this broker's directory is refused.
+    pub fn on_broker_leaving(&mut self) {
+        self.cx.consensus.count_early();
+    }
+
     /// Begins no more snapshots, because the process is about to end.
     pub fn stop_snapshots(&mut self) {
         self.snapshots.stop();
