@@ -139,13 +139,26 @@ fn an_empty_folder_that_lists_only_itself_finds_the_cluster_that_it_began() {
     });
 }
 
-/// The same flags serve the brokers that join it.
 #[test]
-fn a_lone_voter_that_joins_its_own_address_begins_a_cluster() {
-    let (data, own) = (folder(), free_address());
+fn with_the_same_flags_on_all_brokers_a_lone_voter_waits_for_a_new_one() {
+    let [own, other] = [(); 2].map(|()| free_address());
     let voters = format!("1@{own}");
-    let args = ["--peer-listen", &own, "--voters", &voters, "--join", &own];
-    Start::new(data.path()).args(&args).ready().client().create_topic("t", 1, &[]);
+    let start = |id, data: &Path, listen: &str| {
+        Start::new(data).shards(1).args(&[
+            "--node-id",
+            id,
+            "--peer-listen",
+            listen,
+            "--voters",
+            &voters,
+            "--join",
+            &own,
+        ])
+    };
+    let (first, second) = (folder(), folder());
+    let voter = start("1", first.path(), &own).begun();
+    voter.wait_stderr("a broker at --join", 1);
+    start("2", second.path(), &other).ready().client().create_topic("t", 1, &[]);
 }
 
 #[test]

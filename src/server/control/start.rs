@@ -218,6 +218,8 @@ async fn form(
         // A member may connect long before its own address can be resolved.
         if peers.has_inbound_member() {
             look_around.borrow_mut().on_member();
+        } else if peers.inbound().into_iter().any(|other| other != me.node) {
+            look_around.borrow_mut().on_fresh_broker();
         }
         let verdict = decide(me, &state, voters, &answers.borrow());
         let verdict = look_around.borrow_mut().hold_back(verdict, &answers.borrow(), looked_ms);
@@ -342,11 +344,7 @@ pub(super) async fn open(
     let me = Peer { node: node.node_id, directory: folder.version.directory_id };
     let places = || peering.iter().flat_map(|peering| &peering.places);
     let listed_voters = places().filter_map(Place::node).collect();
-    // With the same flags on all brokers, a lone voter's `--join` repeats its address in `--voters`.
-    let is_own = |place: &Place| {
-        places().any(|own| own.node() == Some(me.node) && (&own.host, own.port) == (&place.host, place.port))
-    };
-    let knows_others = places().any(|place| place.node().map_or_else(|| !is_own(place), |id| id != me.node));
+    let knows_others = places().any(|place| place.node() != Some(me.node));
     let peers = peering.map(|Peering { listener, places, voters }| {
         let setup = Setup {
             identity: identity(node, me, folder.version.cluster_id, None),

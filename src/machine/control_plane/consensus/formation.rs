@@ -224,13 +224,14 @@ fn decide_fresh(me: Peer, listed: &BTreeSet<i32>, answers: &BTreeMap<i32, Answer
 /// | the other brokers | then |
 /// |---|---|
 /// | one has ever shown that it belongs to a cluster | wait for that cluster |
-/// | none responds | wait |
+/// | none responds or has connected | wait |
 /// | one lists several voters, or a lower one | wait for their cluster |
 /// | the first response is less than [`LOOK_AROUND_MS`] old | wait |
 /// | all that respond are fresh | found |
 #[derive(Debug, Default)]
 pub struct LookAround {
     has_met_member: bool,
+    has_met_fresh: bool,
     first_response_ms: Option<u64>,
 }
 
@@ -238,6 +239,12 @@ impl LookAround {
     /// A broker belongs to a cluster, but has given no [`Answer`] with which to join it.
     pub fn on_member(&mut self) {
         self.has_met_member = true;
+    }
+
+    /// A broker without a cluster has connected. If all brokers have the same flags, `--join` names only the voter, and
+    /// this is the only response that it gets.
+    pub fn on_fresh_broker(&mut self) {
+        self.has_met_fresh = true;
     }
 
     /// Applies the table to what [`decide`] has made of `answers`. `looked_ms` is a clock that stands still while names
@@ -256,7 +263,7 @@ impl LookAround {
         if self.has_met_member {
             return Verdict::Wait(WaitFor::Cluster);
         }
-        if answers.is_empty() && !mutant::on(Mutant::FoundsWithoutResponse) {
+        if answers.is_empty() && !self.has_met_fresh && !mutant::on(Mutant::FoundsWithoutResponse) {
             return Verdict::Wait(WaitFor::AnyBroker);
         }
         let would_join = |answer: &Answer| match answer {

@@ -136,6 +136,8 @@ fn a_lone_voter_founds_only_after_fresh_brokers_have_responded() {
     for founder in [fresh(3, &[3]), fresh(5, &[5, 6, 7])] {
         assert_eq!(verdict(look, &[fresh(1, &[]), founder], late), wait);
     }
+    look.on_fresh_broker();
+    assert_eq!(verdict(look, &[], late), found);
     look.on_member();
     assert_eq!(verdict(look, &joiners, late), wait);
     assert_eq!(verdict(look, &[formed(1, CLUSTER, &[1])], late), Verdict::Join { cluster: CLUSTER });
