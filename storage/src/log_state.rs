@@ -7,8 +7,9 @@ use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
 use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
-use crate::producer::Producers;
+use crate::producer::{Producers, SequenceError, Verdict};
 use crate::seed;
+use crate::transactions::mutant::{self, Mutant};
 use crate::transactions::{Outcome, Transactions, coordinator_epoch_of};
 use crate::wal::{Frame, Lsn};
 
@@ -150,6 +151,24 @@ impl LogState {
         Ok(SegmentChange::None)
     }
 
+    /// Checks the sequence numbers of a client's batch.
+    ///
+    /// After an abort, librdkafka reuses the sequence numbers of batches whose responses were lost. Acknowledging such a
+    /// batch as a duplicate would commit the new transaction without it. So a transactional batch can only repeat a batch
+    /// of its producer's open transaction. That needs no memory of the marker, which compaction removes.
+    pub fn check_sequence(&self, info: &BatchInfo) -> Verdict {
+        let result = self.producers.check(info);
+        if result != Verdict::Append
+            && info.is_transactional()
+            && let Some(offset) = self.producers.find_sequence(info)
+            && self.transactions.open_of(info.producer_id).is_none_or(|open| offset < open.first_offset)
+            && !mutant::on(Mutant::EndedBatchIsDuplicate)
+        {
+            return Verdict::Refused(SequenceError::Reused { found: info.base_sequence });
+        }
+        result
+    }
+
     /// Keeps the producers of open transactions from being forgotten next. Their retries would be appended twice.
     pub fn keep_transactional_producers(&mut self) {
         self.transactions.open().for_each(|open| self.producers.touch(open.producer.id));
@@ -259,6 +278,40 @@ mod tests {
     use crate::PartitionKey;
     use crate::batch::BatchBuilder;
     use crate::compression::Codec;
+    use crate::transactions::{Producer, marker_batch};
+
+    #[test]
+    fn a_transactional_batch_repeats_only_a_batch_of_the_open_transaction() {
+        let sent = |sequence, records| {
+            let mut builder =
+                BatchBuilder::new(Codec::None).producer(7, 0, sequence).transactional(true, false);
+            (0..records).for_each(|_| builder.push(1, None, None, &[]));
+            builder.build(0, 0)
+        };
+        let append = |log: &mut LogState, mut batch: Vec<u8>| {
+            batch[..8].copy_from_slice(&log.end.to_be_bytes());
+            batch[12..16].fill(0);
+            let frame = Frame::Append { segment: 0, position: log.position, batch: (&batch, &[]) };
+            assert!(log.apply(1, &frame).is_ok());
+        };
+        let check =
+            |log: &LogState, sequence, records| log.check_sequence(&peek(&sent(sequence, records)).unwrap());
+        let reused = |found| Verdict::Refused(SequenceError::Reused { found });
+        let mut log =
+            LogState::new(&PartitionState::fresh(PartitionKey { topic: uuid::Uuid::nil(), partition: 0 }));
+        append(&mut log, sent(0, 2));
+        assert!(matches!(check(&log, 0, 2), Verdict::Duplicate { base_offset: 0, .. }));
+        let position = log.position;
+        append(&mut log, marker_batch(Producer { id: 7, epoch: 0 }, Outcome::Abort, 0, 1));
+        let results =
+            [(0, 2), (0, 3), (1, 1), (2, 1)].map(|(sequence, records)| check(&log, sequence, records));
+        assert_eq!(results, [reused(0), reused(0), reused(1), Verdict::Append]);
+        append(&mut log, sent(2, 1));
+        assert_eq!(check(&log, 0, 2), reused(0));
+        assert!(matches!(check(&log, 2, 1), Verdict::Duplicate { base_offset: 3, .. }));
+        log.truncate(0, position, 2, &[]).unwrap();
+        assert!(matches!(check(&log, 0, 2), Verdict::Duplicate { base_offset: 0, .. }));
+    }
 
     #[test]
     fn a_frame_that_does_not_continue_the_log_is_rejected_and_changes_nothing() {

@@ -208,6 +208,15 @@ impl Producers {
         }
     }
 
+    /// The base offset of the remembered batch that has the first sequence number of `batch`, in the same epoch.
+    pub(crate) fn find_sequence(&self, batch: &BatchInfo) -> Option<i64> {
+        let entry = self.entry(batch.producer_id).filter(|entry| entry.epoch == batch.producer_epoch)?;
+        let contains = |kept: &&Appended| {
+            kept.last_sequence.wrapping_sub(batch.base_sequence) & i32::MAX <= kept.last_offset_delta
+        };
+        entry.batches().iter().filter(|kept| !kept.is_marker()).find(contains).map(|kept| kept.base_offset)
+    }
+
     /// Takes note of a batch that was appended at `base_offset`, or was found there by recovery or came from
     /// the leader: it is not questioned. Batches without sequence numbers leave no trace, except for a transaction
     /// marker that raises the epoch of a remembered producer.

@@ -9,5 +9,6 @@ ONLY_ON = {
     "kerberos.sarama": ("ringlog", "since 4.0, Kafka refuses a Kerberos token without SaslHandshake"),
     "kerberos.start_errors": ("ringlog", "it checks Ringlog's messages"),
     "kerberos.console_and_registry": ("ringlog", "they are Ringlog's own servers"),
+    "transactions.librdkafka_aborts_after_a_lost_response": ("ringlog", "it starts its own broker"),
     "streams_groups.backup_and_restore": ("ringlog", "a backup uses Ringlog's own APIs"),
 }

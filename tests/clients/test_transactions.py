@@ -12,9 +12,12 @@ Clients in other languages read the commands from standard input, and print `ok 
 """
 
 import asyncio
+import contextlib
 import os
 import re
+import socket
 import subprocess
+import threading
 
 import aiokafka as aio
 import confluent_kafka as ck
@@ -25,6 +28,8 @@ import test_librdkafka
 from harness import CACHE, HERE, raises, same, test
 from installed import need
 from kafka.structs import OffsetAndMetadata, TopicPartition
+from ports import reserve
+from rig.brokers import single_broker
 
 SHORT_MS, LONG_MS = 4000, 60000
 
@@ -220,6 +225,56 @@ def open_transaction(t):
     client("begin", "p")
     client("send", "p", topic, "open")
     return topic, name, client
+
+
+def relay(listener, port, lost):
+    """Forwards connections to a local port. In place of the first Produce response, it closes that one and sets `lost`."""
+
+    def frame(stream):
+        size = stream.read(4)
+        if not size:
+            raise ConnectionError
+        return size + stream.read(int.from_bytes(size, "big"))
+
+    def forward(client):
+        with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", port)) as broker:
+            with client.makefile("rb") as requests, broker.makefile("rb") as responses:
+                while True:
+                    request = frame(requests)
+                    broker.sendall(request)
+                    response = frame(responses)
+                    if request[4:6] == bytes(2) and not lost.is_set():
+                        lost.set()
+                        return
+                    client.sendall(response)
+
+    with contextlib.suppress(OSError):
+        while True:
+            threading.Thread(target=forward, args=(listener.accept()[0],), daemon=True).start()
+
+
+@test(timeout_s=90)
+def librdkafka_aborts_after_a_lost_response(t):
+    """The next transaction reuses the sequence number. It must not commit without its record."""
+    port, lost = reserve(), threading.Event()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        t.bootstrap = f"127.0.0.1:{listener.getsockname()[1]}"
+        threading.Thread(target=relay, args=(listener, port, lost), daemon=True).start()
+        with single_broker(f"--set=listeners=PLAINTEXT://127.0.0.1:{port}",
+                           f"--set=advertised.listeners=PLAINTEXT://{t.bootstrap}"):
+            topic = t.topic()
+            p = test_librdkafka.producer(t, transactional_id=t.name("txn"), retry_backoff_ms=2000,
+                                         retry_backoff_max_ms=2000)
+            p.init_transactions(30)
+            p.list_topics(topic, 20)
+            p.begin_transaction()
+            p.produce(topic, "aborted")
+            assert lost.wait(30), "the batch is written"
+            p.abort_transaction(30)
+            p.begin_transaction()
+            p.produce(topic, "refused")
+            error = raises(ck.KafkaException, p.commit_transaction, 30).args[0]
+            same(error.code(), ck.KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
 
 @test(timeout_s=60)

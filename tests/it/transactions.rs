@@ -3,6 +3,7 @@
 mod coordinators;
 mod limits;
 pub(crate) mod producer;
+mod reused_sequences;
 
 use crate::{disk_full, replication};
 use kafka_protocol::messages::*;

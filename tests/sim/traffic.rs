@@ -141,7 +141,9 @@ pub fn agree(expected: Verdict, verdict: Verdict, counts: &mut Counts) -> bool {
     match verdict {
         Verdict::Append => return true,
         Verdict::Duplicate { .. } => counts.note("duplicates"),
-        Verdict::Refused(SequenceError::OutOfOrder { .. }) => counts.note("out of order"),
+        Verdict::Refused(SequenceError::OutOfOrder { .. } | SequenceError::Reused { .. }) => {
+            counts.note("out of order")
+        }
         Verdict::Refused(SequenceError::InvalidEpoch { .. }) => counts.note("stale epochs"),
     }
     false

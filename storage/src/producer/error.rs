@@ -13,6 +13,11 @@ pub enum SequenceError {
         /// The one that comes next.
         expected: i32,
     },
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER: the batch starts with a sequence number of a transaction that has ended.
+    Reused {
+        /// First sequence number of the batch.
+        found: i32,
+    },
     /// INVALID_PRODUCER_EPOCH: a newer instance of the producer has written already.
     InvalidEpoch {
         /// Epoch of the batch.
@@ -26,7 +31,7 @@ impl SequenceError {
     /// Kafka's error code.
     pub fn code(self) -> i16 {
         match self {
-            SequenceError::OutOfOrder { .. } => 45,
+            SequenceError::OutOfOrder { .. } | SequenceError::Reused { .. } => 45,
             SequenceError::InvalidEpoch { .. } => 47,
         }
     }
@@ -43,6 +48,9 @@ impl fmt::Display for SequenceError {
                     f,
                     "Out of order sequence number: {found} (incoming seq. number), {expected} (expected)"
                 )
+            }
+            SequenceError::Reused { found } => {
+                write!(f, "Sequence number {found} belongs to a transaction that has ended.")
             }
             SequenceError::InvalidEpoch { found, current } => {
                 write!(f, "Epoch {found} of the producer is smaller than the last seen epoch {current}")

@@ -111,7 +111,7 @@ impl<B: CommitBuffer> Store<B> {
     /// What an idempotent producer's batch is: next in order, a duplicate, or wrong.
     #[must_use]
     pub fn judge(&self, ix: PartitionIx, info: &BatchInfo) -> producer::Verdict {
-        self.log(ix).state.producers.check(info)
+        self.log(ix).state.check_sequence(info)
     }
 
     /// Whether nothing can be appended to the partition because the block to append behind cannot be read. It is so until

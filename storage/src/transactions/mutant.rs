@@ -8,6 +8,8 @@ pub enum Mutant {
     AbortedRangesNotInCheckpoint,
     /// The cleaner treats aborted records as committed.
     CleanerKeepsAborted,
+    /// A batch of a transaction that has ended counts as the original of a later one.
+    EndedBatchIsDuplicate,
     /// A late marker of an earlier transaction ends the current one.
     LateMarkerAccepted,
     /// A verification counts although the transaction's marker has overtaken it.

@@ -90,6 +90,7 @@ bugs! {
     Transactional:
     aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic", from 15;
     cleaner_keeps_aborted: transactions CleanerKeepsAborted, "a deleted key is back";
+    ended_batch_is_duplicate: transactions EndedBatchIsDuplicate, "does not emit each input";
     late_marker_accepted: transactions LateMarkerAccepted, "is not atomic", from 16;
     late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs", from 16;
     markers_not_resent: transactions MarkersNotResent, "a transaction hangs", from 3;

@@ -127,6 +127,8 @@ struct Logged {
     ack: Ack,
     end_offset: i64,
     bytes: usize,
+    /// See [`PendingAck::confirms_leadership`].
+    confirms_leadership: bool,
 }
 
 /// Why a batch is not in the log.
@@ -342,7 +344,7 @@ impl<H: Host> ReplicaManager<H> {
             let timing = AppendTiming { appended, volume, waited_for };
             let log_append_time_ms = if is_stamped { timestamp } else { -1 };
             let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
-            Logged { ack, end_offset: last_offset + 1, bytes: info.size }
+            Logged { ack, end_offset: last_offset + 1, bytes: info.size, confirms_leadership: false }
         };
         match self.view().sequences().check(now, partition, info, request.bumps_epoch) {
             Verdict::Append => {}
@@ -350,7 +352,12 @@ impl<H: Host> ReplicaManager<H> {
             Verdict::Duplicate { base_offset, last_offset, timestamp } => {
                 let until = acknowledged_at(request.options.acks, partition.is_replicated, false);
                 let lsn = self.logs.store.wal_of(ix).next_lsn() - 1;
-                return Ok(logged(base_offset, last_offset, timestamp, lsn, until));
+                // A deposed leader may lack the marker after the original. A new epoch would show that marker.
+                let confirms_leadership = info.is_transactional() && !request.bumps_epoch;
+                return Ok(Logged {
+                    confirms_leadership,
+                    ..logged(base_offset, last_offset, timestamp, lsn, until)
+                });
             }
             Verdict::Refused(error) => {
                 let code = partition.sequence_error_code(now.ms(), error);
@@ -395,7 +402,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Responds now, or once the offset that [`acknowledged_at`] chose has passed the batch.
     fn acknowledge(&mut self, now: Time, ix: PartitionIx, request: AppendRequest<H>, logged: Logged) {
-        let Logged { ack, end_offset, bytes } = logged;
+        let Logged { ack, end_offset, bytes, confirms_leadership } = logged;
         let Some(until) = ack.timing.waited_for else {
             assert!(request.is_client(), "coordinator records and markers always wait for the disk");
             return self.out.respond(ix, request.origin, Ok(ack));
@@ -403,8 +410,13 @@ impl<H: Host> ReplicaManager<H> {
         // As in Kafka, the timeout covers only the wait for followers.
         let has_timeout = until == Until::HighWatermark && request.is_client();
         let deadline_ms = has_timeout.then(|| now.ms() + request.options.timeout_ms);
-        let pending =
-            PendingAck { origin: request.origin, acks: request.options.acks, ack, request_bytes: bytes };
+        let pending = PendingAck {
+            origin: request.origin,
+            acks: request.options.acks,
+            ack,
+            request_bytes: bytes,
+            confirms_leadership,
+        };
         self.wait(now, ix, (until, end_offset), deadline_ms, Waiter::Append(pending));
     }
 }

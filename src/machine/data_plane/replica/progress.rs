@@ -79,6 +79,9 @@ impl<H: Host> ReplicaManager<H> {
 
     fn complete(&mut self, now: Time, ix: PartitionIx, waiter: Waiter<H>) {
         match waiter {
+            Waiter::Append(PendingAck { origin, ack, confirms_leadership: true, .. }) => {
+                self.proposals.confirm_result(now, (ix, origin), Ok(ack), &self.table, &mut self.out);
+            }
             Waiter::Append(PendingAck { origin, ack, .. }) => {
                 self.out.respond(ix, origin, Ok(self.logs.with_frame(ix, ack)));
             }

@@ -3,13 +3,15 @@
 //! **Confirming leadership.** A leader may have been replaced without knowing it, after a pause or a network partition.
 //! Its acknowledgements stay safe, because they need the followers. But a non-retriable error that is based on its stale
 //! log would make a client give up or reset. Such an error is held back until a barrier has passed through the
-//! controller; after that, the image is at least as new as the request.
+//! controller; after that, the image is at least as new as the request. So is the acknowledgement of a transactional
+//! duplicate: the followers have its original already, and the stale log may lack the marker that followed it.
 
 mod archive;
 
 use super::effect::Outbox;
 use super::{
-    AppendError, Effect, Host, Origin, PartitionTable, Peers, ReplicaManager, TIMEOUT_RESOLUTION_MS, Time,
+    Ack, AppendError, Effect, Host, Origin, PartitionTable, Peers, ReplicaManager, TIMEOUT_RESOLUTION_MS,
+    Time,
 };
 use crate::error::ErrorCode;
 use crate::metadata::directories::DirectoryChange;
@@ -49,7 +51,12 @@ enum Proposal<H: Host> {
 
 /// What waits for a barrier.
 enum Unconfirmed<H: Host> {
-    Rejection { ix: PartitionIx, leader_epoch: i32, origin: Origin<H::AppendToken>, error: AppendError },
+    Append {
+        ix: PartitionIx,
+        leader_epoch: i32,
+        origin: Origin<H::AppendToken>,
+        result: Result<Ack, AppendError>,
+    },
     Host(H::WaitToken),
 }
 
@@ -60,14 +67,18 @@ impl<H: Host> Unconfirmed<H> {
             Unconfirmed::Host(token) => {
                 out.push(Effect::Completed(token, has_passed.then_some(-1).ok_or(not_leader)))
             }
-            Unconfirmed::Rejection { ix, leader_epoch, origin, error } => {
+            Unconfirmed::Append { ix, leader_epoch, origin, result } => {
                 let is_leader =
                     table.leader(ix).is_ok_and(|partition| partition.leader_epoch == leader_epoch);
                 // That coordinator is gone, and its successor reuses the append ids.
                 if !is_leader && matches!(origin, Origin::Coordinator(_)) {
                     return;
                 }
-                out.respond(ix, origin, Err(if has_passed && is_leader { error } else { not_leader.into() }));
+                out.respond(
+                    ix,
+                    origin,
+                    if has_passed && is_leader { result } else { Err(not_leader.into()) },
+                );
             }
         }
     }
@@ -127,6 +138,25 @@ impl<H: Host> Proposals<H> {
             next.push(unconfirmed);
         } else {
             out.push(self.start_barrier(vec![unconfirmed]));
+        }
+    }
+
+    /// Responds to an append, once it is certain that no other broker has continued the log.
+    pub fn confirm_result(
+        &mut self,
+        now: Time,
+        (ix, origin): (PartitionIx, Origin<H::AppendToken>),
+        result: Result<Ack, AppendError>,
+        table: &PartitionTable,
+        out: &mut Outbox<H>,
+    ) {
+        // The end of an import raises the leader epoch too.
+        match table.get(ix).filter(|partition| partition.is_replicated || partition.is_importing()) {
+            Some(partition) => {
+                let append = Unconfirmed::Append { ix, leader_epoch: partition.leader_epoch, origin, result };
+                self.await_barrier(now, append, table, out)
+            }
+            None => out.respond(ix, origin, result),
         }
     }
 
@@ -247,19 +277,7 @@ impl<H: Host> ReplicaManager<H> {
         origin: Origin<H::AppendToken>,
         error: AppendError,
     ) {
-        match self
-            .table
-            .get(ix)
-            // The end of an import raises the leader epoch too.
-            .filter(|partition| partition.is_replicated || partition.is_importing())
-            .map(|partition| partition.leader_epoch)
-        {
-            Some(leader_epoch) => {
-                let rejection = Unconfirmed::Rejection { ix, leader_epoch, origin, error };
-                self.proposals.await_barrier(now, rejection, &self.table, &mut self.out)
-            }
-            None => self.out.respond(ix, origin, Err(error)),
-        }
+        self.proposals.confirm_result(now, (ix, origin), Err(error), &self.table, &mut self.out);
     }
 }
 

@@ -50,6 +50,8 @@ pub(super) enum WalWaiter<H: Host> {
 
 /// An append whose response is held back.
 pub(super) struct PendingAck<H: Host> {
+    /// Whether the acknowledgement is only right if no other broker has continued the log.
+    pub confirms_leadership: bool,
     pub origin: Origin<H::AppendToken>,
     pub acks: Acks,
     pub ack: Ack,

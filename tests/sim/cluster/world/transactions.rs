@@ -19,6 +19,7 @@ pub const TRANSACTIONS_EXPECTED: &[&str] = &[
     "transactions aborted",
     "transactions timed out",
     "zombies fenced",
+    "reused sequence numbers refused",
     "producer epochs used up",
     "unstable offsets",
     "markers refused",

@@ -12,7 +12,7 @@ use ringlog_machine::transaction::{
     self, Outcome, Producer, Reply, TRANSACTION_TOPIC, coordinator_partition,
 };
 use ringlog_storage::PartitionKey;
-use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::batch::{BatchBuilder, peek};
 use ringlog_storage::compression::Codec;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -52,6 +52,8 @@ pub(super) struct Worker {
     /// When it last sent InitProducerId or began a transaction.
     began_us: u64,
     sequences: BTreeMap<PartitionKey, i32>,
+    /// Whether it has taken back sequence numbers that a log has, in this epoch.
+    reuses_sequences: bool,
     position: i64,
     /// The number of its current transaction.
     transaction: usize,
@@ -74,6 +76,24 @@ impl Worker {
         };
         (self.steps, self.began_us) = ([Step::Coordinator(init), Step::FetchOffset].into(), now_us);
     }
+
+    /// Aborts as librdkafka does after a lost Produce response: the next transaction reuses the sequence numbers of all
+    /// unacknowledged batches.
+    fn abort_unacknowledged(&mut self) {
+        for step in self.steps.drain(..).rev() {
+            if let Step::Produce(key, bytes) = step {
+                self.sequences.insert(key, peek(&bytes).expect("it is a batch").base_sequence);
+            }
+        }
+        self.reuses_sequences = true;
+        self.steps.push_back(Step::Coordinator(transaction::Request::End {
+            id: name(self.index),
+            producer: self.producer.expect("the worker is initialized"),
+            outcome: Outcome::Abort,
+            bumps_epoch: false,
+            unused_producer_id: None,
+        }));
+    }
 }
 
 impl World {
@@ -95,6 +115,7 @@ impl World {
             producer: None,
             began_us: 0,
             sequences: BTreeMap::new(),
+            reuses_sequences: false,
             position: 0,
             transaction: 0,
             steps: VecDeque::new(),
@@ -313,6 +334,7 @@ impl World {
         if worker.is_v2 || matches!(request, transaction::Request::Init { .. }) {
             assert_ne!(worker.producer.replace(producer), Some(producer), "{request:?} gives a new epoch");
             worker.sequences.clear();
+            worker.reuses_sequences = false;
         }
         if let transaction::Request::End { outcome, .. } = request {
             let number = worker.transaction;
@@ -369,7 +391,19 @@ impl World {
             )
         });
         let mut pause_us = if self.rng.percent(1) { 300_000 } else { self.rng.below(2_000) };
+        let writes_output = matches!(&worker.steps[0], Step::Produce(key, _) if self.is_output(key));
         match error {
+            ErrorCode::NONE if writes_output && !worker.is_v2 && self.rng.percent(3) => {
+                worker.abort_unacknowledged()
+            }
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if worker.reuses_sequences => {
+                self.counts.note("reused sequence numbers refused");
+                worker.restart(self.now_us);
+            }
+            // The log forgets an open transaction with its last record, and then cannot accept a retry.
+            ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if matches!(&worker.steps[0], Step::Produce(key, _) if self.history.deleted_below(key) > 0) => {
+                worker.restart(self.now_us)
+            }
             ErrorCode::NONE => drop(worker.steps.pop_front()),
             _ if RETRIABLE.contains(&error) => pause_us = RETRY_US,
             ErrorCode::PRODUCER_FENCED

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use fence::Asked;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo};
-use ringlog_storage::producer::Verdict;
+use ringlog_storage::producer::{SequenceError, Verdict};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::transactions::{OPEN_TRANSACTIONS_MAX, Outcome, Producer, marker_batch};
 use std::sync::Arc;
@@ -75,6 +75,11 @@ fn verification_failure(error: ErrorCode) -> Failure {
     }
 }
 
+/// Whether the log has a batch's sequence numbers. It is not appended then, and needs no verification.
+fn is_repeated(result: Verdict) -> bool {
+    matches!(result, Verdict::Duplicate { .. } | Verdict::Refused(SequenceError::Reused { .. }))
+}
+
 impl<H: Host> ReplicaManager<H> {
     /// As [`append`](Self::append), for a request with a transactional id. A transactional batch counts as `acks=all`.
     pub fn append_in_transaction(
@@ -98,9 +103,8 @@ impl<H: Host> ReplicaManager<H> {
             AppendOptions { acks: Acks::All, ..options },
             transaction.adds,
         );
-        let (producer, is_duplicate) =
-            (Producer::of(&info), matches!(self.logs.store.judge(ix, &info), Verdict::Duplicate { .. }));
-        if is_duplicate || self.queues.fence.may_write(&self.logs.store, ix, producer) {
+        let (producer, store) = (Producer::of(&info), &self.logs.store);
+        if is_repeated(store.judge(ix, &info)) || self.queues.fence.may_write(store, ix, producer) {
             return self.enqueue(now, ix, request, records);
         }
         self.verify(
