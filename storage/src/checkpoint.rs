@@ -27,10 +27,9 @@ use crate::producer::Producers;
 use crate::transactions::Transactions;
 use crate::wal::Lsn;
 
-/// Idempotent producers remembered for one partition; beyond it the one seen longest ago is forgotten. Most
-/// clients are idempotent producers, also those that come for a moment, and each checkpoint writes all of them. Where 100
-/// others write each second, this is still more than the two minutes for which a client sends a batch again.
-pub const PRODUCERS_MAX: u32 = 20_000;
+/// The most producers of one partition that fit in the WAL frame of a truncation. The shard's memory budget is the usual
+/// limit.
+pub const PRODUCERS_MAX: u32 = 700_000;
 
 /// The LSN of an [`Entry::Deleted`] that stands for the incomplete target of a move. Recovery removes its files. No frame has it.
 pub(crate) const INCOMPLETE: Lsn = 0;
@@ -411,8 +410,6 @@ fn decode_segment(take: &mut Take<'_>, version: u16) -> Option<SegmentState> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{BatchBuilder, BatchInfo, peek};
-    use crate::compression::Codec;
     use proptest::prelude::*;
     use uuid::Uuid;
 
@@ -507,22 +504,6 @@ mod tests {
         let mut empty = SegmentState::empty(3);
         empty.date(9);
         assert_eq!(empty, SegmentState::empty(3));
-    }
-
-    /// Earlier versions remembered 100,000.
-    #[test]
-    fn of_more_producers_than_are_remembered_the_latest_stay() {
-        let mut batch = BatchBuilder::new(Codec::None).producer(0, 0, 0);
-        batch.push(1, None, None, &[]);
-        let first = peek(&batch.build(0, 0)).unwrap();
-        let mut producers = Producers::new(100_000);
-        for producer_id in 0..100_000 {
-            producers.apply(&BatchInfo { producer_id, ..first }, producer_id);
-        }
-        let mut state = PartitionState::fresh(PartitionKey { topic: Uuid::from_u128(5), partition: 0 });
-        producers.snapshot(&mut state.producers);
-        let known = state.decode_producers();
-        assert!(known.active().map(|producer| producer.producer_id).eq(80_000..100_000));
     }
 
     #[test]

@@ -125,6 +125,10 @@ pub enum Mutant {
     TruncationForgotten,
     /// Batches that were cut stay remembered of their producers.
     ProducersNotCut,
+    /// A shard with many producers also forgets those that have just written.
+    RecentProducersEvicted,
+    /// Snapshots lack the times at which producers last wrote.
+    ProducerTimesNotStored,
     /// Segments have no producer snapshots.
     NoSnapshot,
     /// What cut batches had displaced does not come back.

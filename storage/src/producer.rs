@@ -5,10 +5,10 @@
 //! flight, so a retry is always among them.
 //!
 //! Producers are kept in the order in which they last wrote, in a list threaded through one vector: an append
-//! moves its producer to the end, and the one at the front makes room for a new one and is the next to expire.
+//! moves its producer to the end, and the one at the front is the next to expire.
 //!
-//! They expire once they have written nothing for long. The timestamps of their records do not count: those who copy old
-//! records send batches again, too. When a producer wrote is known in memory only: after a restart it was just now.
+//! They expire by the broker's wall clock at their last write, which snapshots keep. The timestamps of their records do
+//! not count: a client that copies old records retries too.
 //!
 //! Compaction removes the last batches of an expired producer, so a replica that copies the log finds an earlier sequence
 //! number. See [`Producers::may_be_stale`].
@@ -26,6 +26,8 @@ pub use snapshot::SnapshotError;
 pub const BATCHES_KEPT: usize = 5;
 /// End of the list of producers.
 const NIL: u32 = u32::MAX;
+/// The time of a write that is not dated yet. It is later than any clock, so the producer does not expire.
+const UNDATED: i64 = i64::MAX >> 1;
 
 /// What is to be done with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,8 +100,8 @@ impl Appended {
 #[derive(Clone, Debug)]
 struct Entry {
     producer_id: i64,
-    /// When it was last known to have written, ms; none since then.
-    seen_ms: Option<u64>,
+    /// It has not written after this time, ms since 1970. The times ascend along the list.
+    written_ms: i64,
     /// The producer that wrote last before this one did, and the one after it.
     older: u32,
     newer: u32,
@@ -137,9 +139,8 @@ impl Entry {
 
 /// The idempotent producers of one partition.
 ///
-/// At most `max` are remembered. When one more comes, the one that wrote longest ago is forgotten: should it write
-/// again, its next batch is taken whatever its sequence number, as is any unknown producer's, so that a
-/// retry from before could be appended twice.
+/// At most `max` are remembered, and one more evicts the producer that wrote longest ago. A leader refuses a new producer
+/// instead, so only a replica that has missed an expiry evicts one.
 #[derive(Clone, Debug)]
 pub struct Producers {
     entries: Vec<Entry>,
@@ -150,6 +151,8 @@ pub struct Producers {
     max: u32,
     /// A filler follows the batches that begin below this offset.
     filler_offset: i64,
+    /// The time of the next writes.
+    now_ms: i64,
 }
 
 impl Producers {
@@ -160,7 +163,15 @@ impl Producers {
     pub fn new(max: u32) -> Producers {
         assert!((1..NIL).contains(&max), "room for at least one producer, and a number for none");
         let by_id = HashMap::with_hasher(foldhash::fast::RandomState::default());
-        Producers { entries: Vec::new(), by_id, oldest: NIL, newest: NIL, max, filler_offset: 0 }
+        Producers {
+            entries: Vec::new(),
+            by_id,
+            oldest: NIL,
+            newest: NIL,
+            max,
+            filler_offset: 0,
+            now_ms: UNDATED,
+        }
     }
 
     /// Producers remembered.
@@ -234,8 +245,8 @@ impl Producers {
             Some(at) => *at,
             None => self.insert(batch.producer_id, batch.producer_epoch),
         };
-        let entry = self.at_mut(at);
-        entry.seen_ms = None;
+        let entry = &mut self.entries[index(at)];
+        entry.written_ms = self.now_ms;
         if entry.epoch != batch.producer_epoch {
             (entry.epoch, entry.kept) = (batch.producer_epoch, 0);
         }
@@ -287,20 +298,66 @@ impl Producers {
         })
     }
 
-    /// Forgets producers that have written nothing for `expiration_ms` (`producer.id.expiration.ms`). Returns how many.
-    /// Who wrote since the last call counts as having written now. `now_ms` is monotone.
-    pub fn expire(&mut self, now_ms: u64, expiration_ms: u64) -> usize {
+    /// Dates the following writes, and the earlier ones that have no time yet. The time never goes back.
+    #[inline]
+    pub fn set_time(&mut self, wall_ms: i64) {
+        if self.now_ms == UNDATED {
+            self.reset_time(wall_ms);
+        }
+        self.now_ms = self.now_ms.max(wall_ms);
+    }
+
+    /// Sets the time, and makes it that of all writes that seem later.
+    #[cold]
+    fn reset_time(&mut self, wall_ms: i64) {
+        self.now_ms = wall_ms.max(0);
         let mut at = self.newest;
-        while let Some(entry) = self.entries.get_mut(index(at)).filter(|entry| entry.seen_ms.is_none()) {
-            entry.seen_ms = Some(now_ms);
+        while let Some(entry) = self.entries.get_mut(index(at)).filter(|entry| entry.written_ms > self.now_ms)
+        {
+            entry.written_ms = self.now_ms;
             at = entry.older;
         }
-        let is_over = |entry: &Entry| entry.seen_ms.is_some_and(|seen| now_ms - seen >= expiration_ms);
-        let before = self.len();
-        while self.entries.get(index(self.oldest)).is_some_and(is_over) {
+    }
+
+    /// The wall clock has jumped ahead by `ms`, which makes no write older.
+    pub(crate) fn postpone(&mut self, ms: i64) {
+        let later = |time: &mut i64| *time = time.saturating_add(ms).min(UNDATED);
+        self.entries.iter_mut().for_each(|entry| later(&mut entry.written_ms));
+        later(&mut self.now_ms);
+    }
+
+    /// Forgets the producers that have written nothing for `idle_ms`. Returns how many.
+    pub fn expire(&mut self, wall_ms: i64, idle_ms: u64) -> usize {
+        self.reset_time(wall_ms);
+        let (before, last_ms) = (self.len(), self.now_ms.saturating_sub_unsigned(idle_ms));
+        while self.entries.get(index(self.oldest)).is_some_and(|entry| entry.written_ms <= last_ms) {
             self.remove(self.oldest);
         }
+        if self.len() < self.entries.capacity() / 4 {
+            self.entries.shrink_to_fit();
+            self.by_id.shrink_to_fit();
+        }
         before - self.len()
+    }
+
+    /// Gives producers that were rebuilt from a log the times and the order that they have in `known`. The others had
+    /// expired, and are the first to expire again.
+    pub(crate) fn copy_times(&mut self, known: &Producers) {
+        self.entries.iter_mut().for_each(|entry| entry.written_ms = 0);
+        let mut at = known.oldest;
+        while let Some(entry) = known.entries.get(index(at)) {
+            self.now_ms = entry.written_ms;
+            self.touch(entry.producer_id);
+            at = entry.newer;
+        }
+        self.now_ms = known.now_ms;
+    }
+
+    /// How many producers have their last batch below `offset`, with a max timestamp below `timestamp`.
+    #[must_use]
+    pub fn count_before(&self, offset: i64, timestamp: i64) -> usize {
+        let newest = self.entries.iter().filter_map(|entry| entry.batches().last());
+        newest.filter(|batch| batch.base_offset < offset && batch.max_timestamp() < timestamp).count()
     }
 
     /// Forgets every batch that does not lie wholly below `offset`, and producers of whom nothing is left.
@@ -356,12 +413,12 @@ impl Producers {
     pub fn assert_invariants(&self) {
         assert!(self.entries.len() <= index(self.max), "no more producers than allowed");
         assert_eq!(self.entries.len(), self.by_id.len(), "each producer is found by its id");
-        let (mut at, mut older, mut count, mut seen_ms) = (self.oldest, NIL, 0, 0);
+        let (mut at, mut older, mut count, mut written_ms) = (self.oldest, NIL, 0, 0);
         while let Some(entry) = self.entries.get(index(at)) {
             assert_eq!(self.by_id.get(&entry.producer_id), Some(&at), "the map leads to the entry");
             assert_eq!(entry.older, older, "the list reads the same both ways");
-            assert!(entry.seen_ms.is_none_or(|ms| ms >= seen_ms), "expiry overlooks none");
-            seen_ms = entry.seen_ms.unwrap_or(u64::MAX);
+            assert!(entry.written_ms >= written_ms, "expiry overlooks none");
+            written_ms = entry.written_ms;
             assert!(entry.kept > 0, "a producer is remembered by its batches");
             assert!(entry.batches().is_sorted_by_key(|batch| batch.base_offset), "batches come in order");
             (older, count) = (at, count + 1);
@@ -373,7 +430,7 @@ impl Producers {
     /// Counts a producer as having written just now, so that it is the last to expire or to be evicted.
     pub(crate) fn touch(&mut self, producer_id: i64) {
         if let Some(&at) = self.by_id.get(&producer_id) {
-            self.at_mut(at).seen_ms = None;
+            self.at_mut(at).written_ms = self.now_ms;
             self.unlink(at);
             self.link_newest(at);
         }
@@ -423,7 +480,7 @@ impl Producers {
         self.entries.push(Entry {
             coordinator_epoch: -1,
             producer_id,
-            seen_ms: None,
+            written_ms: self.now_ms,
             older: NIL,
             newer: NIL,
             epoch,

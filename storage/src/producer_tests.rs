@@ -103,25 +103,47 @@ fn the_one_seen_longest_ago_makes_room() {
 
 #[test]
 fn producers_expire_when_they_write_nothing_for_long_however_old_their_records_are() {
-    const DAY_MS: u64 = 86_400_000;
     let mut producers = Producers::new(10);
+    producers.set_time(5_000);
     for id in [1, 2, 3] {
         producers.apply(&at(NO_TIMESTAMP, batch(id, 0, 0, 1)), id);
     }
-    assert_eq!(producers.expire(5 * DAY_MS, DAY_MS), 0);
+    producers.set_time(5_500);
     producers.apply(&at(0, batch(1, 0, 1, 1)), 4);
-    assert_eq!(producers.expire(6 * DAY_MS - 1, DAY_MS), 0);
-    assert_eq!(producers.expire(6 * DAY_MS, DAY_MS), 2);
-    producers.assert_invariants();
-    assert_eq!(producers.active().map(|p| p.producer_id).collect::<Vec<_>>(), [1]);
-    // After a restart, whose clock begins anew, nobody knows for how long it wrote nothing.
     let mut bytes = Vec::new();
     producers.snapshot(&mut bytes);
-    let mut producers = Producers::restore(&bytes, 10).unwrap();
-    assert_eq!(producers.expire(7, DAY_MS), 0);
-    assert_eq!(producers.expire(7 + DAY_MS - 1, DAY_MS), 0);
-    assert_eq!(producers.expire(7 + DAY_MS, DAY_MS), 1);
-    assert!(producers.is_empty());
+    for mut producers in [producers, Producers::restore(&bytes, 10).unwrap()] {
+        assert_eq!([5_999, 6_000, 6_499, 6_500].map(|now| producers.expire(now, 1_000)), [0, 2, 0, 1]);
+        producers.assert_invariants();
+    }
+}
+
+#[test]
+fn a_record_timestamp_in_an_older_snapshot_is_no_time_of_a_write() {
+    for timestamp in [20, i64::MAX / 2 + 20] {
+        let (mut producers, mut bytes) = (Producers::new(10), Vec::new());
+        producers.apply(&at(timestamp, batch(1, 0, 0, 1)), 0);
+        producers.snapshot(&mut bytes);
+        bytes[size_of::<snapshot::SnapshotHead>() + 8..][..8].copy_from_slice(&timestamp.to_le_bytes());
+        let mut producers = Producers::restore(&bytes, 10).unwrap();
+        assert_eq!([5_000, 5_999, 6_000].map(|now| producers.expire(now, 1_000)), [0, 0, 1]);
+    }
+}
+
+#[test]
+fn rebuilt_producers_keep_their_times() {
+    let (mut known, mut rebuilt) = (Producers::new(10), Producers::new(10));
+    for (id, wall_ms) in [(2, 5_000), (1, 5_500)] {
+        known.set_time(wall_ms);
+        known.apply(&batch(id, 0, 0, 1), wall_ms);
+    }
+    (1..=3).for_each(|id| rebuilt.apply(&batch(id, 0, 0, 1), id));
+    rebuilt.copy_times(&known);
+    rebuilt.assert_invariants();
+    for (now, left) in [(5_999, &[2, 1][..]), (6_000, &[1])] {
+        rebuilt.expire(now, 1_000);
+        assert_eq!(rebuilt.active().map(|it| it.producer_id).collect::<Vec<_>>(), left);
+    }
 }
 
 #[test]
@@ -149,8 +171,8 @@ fn damaged_snapshots_are_errors() {
 struct Model {
     /// Producer, epoch, first and last sequence, base offset, time: in the order of appends.
     appended: Vec<(i64, i16, i32, i32, i64, i64)>,
-    /// When each producer was known to have written; none since the last look.
-    seen: BTreeMap<i64, Option<u64>>,
+    /// When each producer last wrote.
+    seen: BTreeMap<i64, i64>,
 }
 
 impl Model {
@@ -212,16 +234,16 @@ proptest! {
                     let verdict = producers.check(&b);
                     prop_assert_eq!(verdict, model.check(&b));
                     if verdict == Verdict::Append {
+                        producers.set_time(now);
                         producers.apply(&b, end);
                         model.appended.push((id, b.producer_epoch, first, b.last_sequence(), end, time));
-                        model.seen.insert(id, None);
+                        model.seen.insert(id, now);
                         end += i64::from(records);
                     }
                 }
                 Step::Expire(after) => {
-                    let now = now.unsigned_abs();
                     let before = model.seen.len();
-                    model.seen.retain(|_, seen| now - *seen.get_or_insert(now) < after);
+                    model.seen.retain(|_, seen| now.abs_diff(*seen) < after);
                     prop_assert_eq!(producers.expire(now, after), before - model.seen.len());
                     model.appended.retain(|a| model.seen.contains_key(&a.0));
                 }
@@ -229,7 +251,6 @@ proptest! {
                     let mut bytes = Vec::new();
                     producers.snapshot(&mut bytes);
                     producers = Producers::restore(&bytes, 100).unwrap();
-                    model.seen.values_mut().for_each(|seen| *seen = None);
                 }
             }
             producers.assert_invariants();

@@ -6,6 +6,8 @@ use crate::partition::{PRODUCERS_BYTES_MAX, encoded};
 use crate::producer::Producers;
 use crate::wal::Frame;
 
+const LEVEL_14_PRODUCERS_MAX: u32 = 20_000;
+
 /// An empty log that remembers the records before its start.
 ///
 /// It has no transactions: those with archived records were decided, and their later batches open them again.
@@ -34,6 +36,13 @@ impl Seed {
     pub fn is_valid(&self) -> bool {
         self.producers.len() <= PRODUCERS_BYTES_MAX
             && restore(self.start, self.last_epoch, &self.producers).is_some()
+    }
+
+    /// Leaves only the producers that wrote last, as many as release 0.5.0 accepts in a seed.
+    pub fn limit_to_level_14(&mut self) {
+        let producers =
+            Producers::restore(&self.producers, LEVEL_14_PRODUCERS_MAX).expect("it is a snapshot");
+        self.producers = encoded(|out| producers.snapshot(out));
     }
 
     pub(crate) fn frame(&self) -> Frame<'_> {
@@ -84,6 +93,17 @@ mod tests {
         ] {
             assert!(!seed.is_valid(), "{seed:?}");
         }
+    }
+
+    #[test]
+    fn a_seed_for_an_older_release_has_the_latest_producers() {
+        let mut producers = Producers::new(PRODUCERS_MAX);
+        (0..20_005)
+            .for_each(|producer_id| producers.apply(&BatchInfo { producer_id, ..info(0) }, producer_id));
+        let mut seed = Seed::new(30_000, 3, &producers);
+        seed.limit_to_level_14();
+        let left = restore(seed.start, seed.last_epoch, &seed.producers).unwrap();
+        assert!(left.active().map(|producer| producer.producer_id).eq(5..20_005));
     }
 
     #[test]

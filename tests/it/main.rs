@@ -61,6 +61,7 @@
 //! | `peer_port` | what a stranger may ask at the port for brokers |
 //! | `peer_tls` | TLS between brokers, and the move to it |
 //! | `paused_broker` | what clients and commands see of a paused broker |
+//! | `producer_state` | many idempotent producers, and their memory budget |
 //! | `protocol_edges` | addresses, strings and timeouts as Kafka treats them |
 //! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log |
 //! | `quotas` | client quotas hold |
@@ -152,6 +153,7 @@ mod order;
 mod paused_broker;
 mod peer_port;
 mod peer_tls;
+mod producer_state;
 mod protocol_edges;
 mod quorum;
 mod quotas;

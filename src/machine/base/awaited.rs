@@ -56,6 +56,11 @@ impl Awaited {
         }
     }
 
+    /// Whether a refused batch may not have been remembered.
+    pub(crate) fn is_full(&self) -> bool {
+        self.first.len() >= BATCHES_MAX
+    }
+
     /// Whether a batch of this producer was refused, and has not come again.
     pub(crate) fn contains(&self, (topic, partition, producer): Of<'_>) -> bool {
         self.first.contains_key(&(topic.to_owned(), partition, producer))

@@ -205,6 +205,13 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Log(LogEvent::Retention { topic, partition, log_start_offset }) => {
             logging::info!(%topic, partition, log_start_offset, "retention advanced the log start offset");
         }
+        Effect::Log(LogEvent::ProducersRefused { producers }) => {
+            logging::warn!(
+                shard = shard.id,
+                producers,
+                "refusing new idempotent producers: reuse producers, or raise ringlog.producer.state.max.bytes"
+            );
+        }
         Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
             cleaner::log(&topic, partition, event)
         }

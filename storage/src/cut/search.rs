@@ -101,7 +101,10 @@ pub(crate) fn find(disk: &dyn Disk, search: Search) -> io::Result<CutPoint> {
         });
         if has_all || from.position == 0 {
             let mut encoded = Vec::new();
-            producers.iter().for_each(|producers| producers.snapshot(&mut encoded));
+            if let Some((rebuild, mut producers)) = rebuild.as_ref().zip(producers) {
+                producers.copy_times(&rebuild.remembered);
+                producers.snapshot(&mut encoded);
+            }
             let (position, end) = (index.log_bytes(), index.end_offset());
             return Ok(CutPoint { segment: *base, position, end, index, producers: encoded });
         }

@@ -189,7 +189,11 @@ impl PartitionLog {
         (active.max_timestamp, active.durable_max_timestamp) = (at.max_timestamp, at.max_timestamp);
         active.take_times(at);
         active.wants_image = block_floor(at.bytes) != at.bytes;
-        let log_state = LogState::new(state);
+        let mut log_state = LogState::new(state);
+        // Checkpoints up to release 0.5.0 lack the producers' times.
+        if let Some(wall_ms @ 1..) = state.segments.iter().map(|segment| segment.appended_ms).max() {
+            log_state.producers.set_time(wall_ms);
+        }
         if at.bytes == 0 {
             active.snapshot = truncate::encoded_producers(&log_state.producers);
         }
@@ -342,6 +346,7 @@ impl PartitionLog {
         if self.active.wants_image && self.direct.gathered.bytes == 0 {
             self.log_block_image(wal);
         }
+        self.state.producers.set_time(wall_ms);
         let lsn = match route {
             Route::Logged => self.log_frame(
                 wal,

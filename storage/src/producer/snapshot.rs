@@ -2,19 +2,24 @@
 //!
 //! ```text
 //! snapshot, little-endian: version u16 | producers u32 | producer ...        (the one that wrote longest ago first)
-//! producer: id i64 | last timestamp i64 | epoch i16 | batches u8 | batch ... (oldest first)
+//! producer: id i64 | last write i64 | epoch i16 | batches u8 | batch ... (oldest first)
 //! batch:    base offset i64 | max timestamp i64 | last sequence i32 | last offset delta i32
 //! ```
+//!
+//! Up to release 0.5.0, the last write held the last batch's timestamp. That release reads it only for [`BEFORE_FILLER`].
 
-use super::{Appended, BATCHES_KEPT, Producers, index};
+use super::{Appended, BATCHES_KEPT, Producers, UNDATED, index};
+use crate::mutant::{self, Mutant};
 use std::fmt;
 use zerocopy::little_endian::{I16, I32, I64, U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Version of the snapshot's format.
 const SNAPSHOT_VERSION: u16 = 1;
-/// Replaces a producer's last timestamp in a snapshot if a filler follows its last batch. That batch has the timestamp too.
+/// Replaces the last write of the last producer whose last batch a filler follows.
 const BEFORE_FILLER: i64 = i64::MIN;
+/// Marks a last write that is a time of the broker's clock.
+const IS_TIME: i64 = UNDATED + 1;
 
 impl Producers {
     /// Appends all state to `out`, for a checkpoint, which adds the checksum.
@@ -25,13 +30,19 @@ impl Producers {
         let producers = self.len() * size_of::<SnapshotEntry>() + batches * size_of::<SnapshotBatch>();
         out.reserve(size_of::<SnapshotHead>() + producers);
         out.extend_from_slice(head.as_bytes());
+        let last_offsets = self.entries.iter().filter_map(|entry| Some(entry.batches().last()?.base_offset));
+        let before_filler = (self.filler_offset > 0)
+            .then(|| last_offsets.filter(|offset| *offset < self.filler_offset).max())
+            .flatten();
         let mut at = self.oldest;
         while let Some(entry) = self.entries.get(index(at)) {
             let newest = entry.batches().last().expect("a producer is remembered by its batches");
-            let is_before_filler = newest.base_offset < self.filler_offset;
+            let written_ms =
+                if mutant::on(Mutant::ProducerTimesNotStored) { UNDATED } else { entry.written_ms };
+            let is_before_filler = before_filler == Some(newest.base_offset);
             let head = SnapshotEntry {
                 producer_id: I64::new(entry.producer_id),
-                last_timestamp: I64::new(if is_before_filler { BEFORE_FILLER } else { newest.timestamp }),
+                last_write: I64::new(if is_before_filler { BEFORE_FILLER } else { written_ms | IS_TIME }),
                 epoch: I16::new(entry.epoch),
                 batches: entry.kept,
             };
@@ -74,11 +85,22 @@ impl Producers {
                 producers.at_mut(at).push(batch.appended().ok_or(SnapshotError::Content)?);
             }
             let newest = &batches[count - 1];
-            if entry.last_timestamp.get() == BEFORE_FILLER && newest.timestamp.get() != BEFORE_FILLER {
-                producers.filler_offset =
-                    producers.filler_offset.max(newest.base_offset.get().saturating_add(1));
+            match entry.last_write.get() {
+                value if value == newest.timestamp.get() => {}
+                BEFORE_FILLER => {
+                    producers.filler_offset =
+                        producers.filler_offset.max(newest.base_offset.get().saturating_add(1));
+                }
+                value @ IS_TIME.. => producers.at_mut(at).written_ms = value - IS_TIME,
+                _ => {}
             }
             rest = after;
+        }
+        // A producer without a time wrote no later than the next one.
+        let (mut at, mut next_ms) = (producers.newest, UNDATED);
+        while let Some(entry) = producers.entries.get_mut(index(at)) {
+            next_ms = next_ms.min(entry.written_ms);
+            (entry.written_ms, at) = (next_ms, entry.older);
         }
         if rest.is_empty() { Ok(producers) } else { Err(SnapshotError::Content) }
     }
@@ -95,7 +117,7 @@ pub(super) struct SnapshotHead {
 #[repr(C)]
 struct SnapshotEntry {
     producer_id: I64,
-    last_timestamp: I64,
+    last_write: I64,
     epoch: I16,
     batches: u8,
 }

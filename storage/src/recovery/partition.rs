@@ -62,8 +62,10 @@ pub(super) struct Partition {
 impl Partition {
     pub fn new(state: PartitionState, wall_ms: i64) -> Partition {
         let unwritten = Unwritten { start: state.active().bytes, bytes: Gathered::default() };
+        let mut log = LogState::new(&state);
+        log.producers.set_time(wall_ms);
         Partition {
-            log: LogState::new(&state),
+            log,
             unwritten,
             dropped_below: 0,
             touched: BTreeSet::new(),

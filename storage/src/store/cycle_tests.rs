@@ -2,16 +2,13 @@
 
 use super::*;
 use crate::batch::BatchInfo;
-use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
 use crate::disk::Disk;
 use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::job::{Files, Job, Output, run};
 use crate::layout;
-use crate::producer::Producers;
-use crate::store::fixture::{batch, commit_last, open, store, store_of, take_jobs};
+use crate::store::fixture::{batch, commit_last, open, store, take_jobs};
 use crate::store::life::Life;
-use crate::store::logs::{PRODUCERS_KEPT_MS, PRODUCERS_TOGETHER_MAX};
-use crate::store::{Event, LogSettings, SYNCS_MAX, Store, VolumeIx};
+use crate::store::{Event, LogSettings, PRODUCERS_KEPT_MS, SYNCS_MAX, Store, VolumeIx};
 use uuid::Uuid;
 
 fn key(partition: i32) -> PartitionKey {
@@ -132,50 +129,24 @@ fn what_comes_while_a_checkpoint_is_written_is_in_the_next_one_before_the_end() 
 }
 
 #[test]
-fn of_too_many_producers_only_those_stay_that_wrote_lately() {
-    const DAY_MS: u64 = 86_400_000;
-    let first = batch(1, 10).info;
-    let sent = |producer_id| BatchInfo { producer_id, producer_epoch: 0, base_sequence: 0, ..first };
-    let mut full = Producers::new(PRODUCERS_MAX);
-    (0..i64::from(PRODUCERS_MAX)).for_each(|id| full.apply(&sent(id), id));
-    let mut producers = Vec::new();
-    full.snapshot(&mut producers);
-    for (partitions, left) in [(5, PRODUCERS_TOGETHER_MAX), (6, 1)] {
-        let state = |at| PartitionState { producers: producers.clone(), ..PartitionState::fresh(key(at)) };
-        let mut store = store_of((0..partitions).map(state).collect());
-        let parts: Vec<_> = (0..partitions).map(|at| open(&mut store, at, LogSettings::default())).collect();
-        let sum = |store: &Store<Vec<u8>>| parts.iter().map(|ix| store.producers(*ix).len()).sum::<usize>();
-        let all = sum(&store);
-        store.expire_producers(DAY_MS);
-        store.tick(PRODUCERS_KEPT_MS - 1);
-        store.expire_producers(DAY_MS);
-        assert_eq!(sum(&store), all, "a client may still send again what it sent");
-        store.log_mut(parts[0]).state.producers.apply(&sent(7), i64::from(PRODUCERS_MAX));
-        store.tick(PRODUCERS_KEPT_MS);
-        store.expire_producers(DAY_MS);
-        assert_eq!((sum(&store), store.producers(parts[0]).knows(7)), (left, true));
-    }
-}
-
-/// One may be silent for longer than that because its batches are refused.
-#[test]
-fn of_too_many_producers_those_go_first_that_were_silent_for_longest() {
-    const HOUR_MS: u64 = 3_600_000;
-    const NEW: i64 = 1 << 40;
-    let first = batch(1, 10).info;
-    let sent = |producer_id| BatchInfo { producer_id, producer_epoch: 0, base_sequence: 0, ..first };
+fn of_too_many_producers_the_longest_idle_go_but_none_within_ten_minutes() {
+    const HOUR_MS: i64 = 3_600_000;
+    const NOW_MS: i64 = 10 * HOUR_MS;
+    let (kept_ms, first) = (PRODUCERS_KEPT_MS as i64, batch(1, 10).info);
     let mut store = store();
-    let parts: Vec<_> = (0..6).map(|at| open(&mut store, at, LogSettings::default())).collect();
-    for ix in &parts {
-        (0..i64::from(PRODUCERS_MAX)).for_each(|id| store.log_mut(*ix).state.producers.apply(&sent(id), id));
+    let parts: Vec<_> = (0..4).map(|at| open(&mut store, at, LogSettings::default())).collect();
+    for (ix, idle_ms) in parts.iter().zip([7 * HOUR_MS, HOUR_MS, kept_ms, kept_ms - 1]) {
+        let producers = &mut store.log_mut(*ix).state.producers;
+        producers.set_time(NOW_MS - idle_ms);
+        producers.apply(&BatchInfo { producer_id: 7, producer_epoch: 0, base_sequence: 0, ..first }, 0);
     }
-    store.expire_producers(24 * HOUR_MS);
-    store.log_mut(parts[0]).state.producers.apply(&sent(NEW), i64::from(PRODUCERS_MAX));
-    store.log_mut(parts[0]).state.producers.expire(5 * HOUR_MS, 24 * HOUR_MS);
-    store.tick(5 * HOUR_MS + 2 * PRODUCERS_KEPT_MS);
-    store.expire_producers(24 * HOUR_MS);
-    let left: usize = parts.iter().map(|ix| store.producers(*ix).len()).sum();
-    assert_eq!((left, store.producers(parts[0]).knows(NEW)), (1, true));
+    for (wanted, known) in [(4, [1, 1, 1, 1]), (3, [0, 1, 1, 1]), (2, [0, 0, 1, 1]), (0, [0, 0, 0, 1])] {
+        store.expire_producers(NOW_MS, 24 * HOUR_MS as u64, wanted);
+        assert_eq!(parts.iter().map(|ix| store.producers(*ix).len()).collect::<Vec<_>>(), known);
+    }
+    store.postpone_producers(100 * HOUR_MS);
+    store.expire_producers(NOW_MS + 100 * HOUR_MS, 24 * HOUR_MS as u64, 0);
+    assert!(store.producers(parts[3]).knows(7), "a step of the clock makes no write older");
 }
 
 #[test]

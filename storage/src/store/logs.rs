@@ -2,15 +2,14 @@
 
 use super::{PartitionIx, VolumeIx};
 use crate::PartitionKey;
+use crate::mutant::{self, Mutant};
 use crate::partition::PartitionLog;
 use hashbrown::HashMap;
 use std::ops::{Index, IndexMut};
 
-/// Idempotent producers that all partitions together remember for as long as they may: a checkpoint captures those of many
-/// partitions in one step, and nothing else is done meanwhile.
-pub(super) const PRODUCERS_TOGETHER_MAX: usize = 100_000;
-/// For how long they remember them at least where there are more, ms. Clients send a batch again for two minutes by default.
-pub(super) const PRODUCERS_KEPT_MS: u64 = 600_000;
+/// A shard with too many producers still keeps each for this long after its last write. Clients retry a batch for two to
+/// five minutes by default.
+pub const PRODUCERS_KEPT_MS: u64 = 600_000;
 
 /// A deleted log loses its key at once, and keeps its handle until its files are removed. Indexing panics after that.
 #[derive(Default)]
@@ -86,19 +85,26 @@ impl Logs {
     }
 
     /// See [`Store::expire_producers`](super::Store::expire_producers).
-    pub fn expire_producers(&mut self, now_ms: u64, expiration_ms: u64) {
-        let mut silent_ms = expiration_ms;
+    pub fn expire_producers(&mut self, wall_ms: i64, expiration_ms: u64, wanted: usize) {
+        let kept_ms = if mutant::on(Mutant::RecentProducersEvicted) { 0 } else { PRODUCERS_KEPT_MS };
+        let mut idle_ms = expiration_ms;
         loop {
+            let mut left = 0;
             for log in self.slots.iter_mut().flatten() {
+                log.state.producers.set_time(wall_ms);
                 log.state.keep_transactional_producers();
-                log.state.producers.expire(now_ms, silent_ms);
+                log.state.producers.expire(wall_ms, idle_ms);
+                left += log.state.producers.len();
             }
-            let left: usize = self.iter().map(|log| log.state.producers.len()).sum();
-            if left <= PRODUCERS_TOGETHER_MAX || silent_ms <= PRODUCERS_KEPT_MS {
+            if left <= wanted || idle_ms <= kept_ms {
                 return;
             }
-            silent_ms = (silent_ms / 2).max(PRODUCERS_KEPT_MS);
+            idle_ms = (idle_ms / 2).max(kept_ms);
         }
+    }
+
+    pub fn postpone_producers(&mut self, ms: i64) {
+        self.slots.iter_mut().flatten().for_each(|log| log.state.producers.postpone(ms));
     }
 
     #[cfg(test)]

@@ -84,6 +84,7 @@ pub use direct::{DIRECT_RUN_BYTES, DIRECT_WRITES_MAX};
 #[doc(hidden)]
 pub use gather::{AppendTotals, Pace, TURN_RUNS_MAX, TurnSize};
 use logs::Logs;
+pub use logs::PRODUCERS_KEPT_MS;
 use memory::TailMemory;
 use moves::Moves;
 #[doc(hidden)]
@@ -357,10 +358,15 @@ impl<B: CommitBuffer> Store<B> {
         is_done
     }
 
-    /// Forgets producers that have written nothing for so long, see [`expire`](crate::producer::Producers::expire). Where too
-    /// many are left, those go that were silent for half as long, and so on down to ten minutes.
-    pub fn expire_producers(&mut self, expiration_ms: u64) {
-        self.shard.logs.expire_producers(self.shard.now_ms, expiration_ms);
+    /// Forgets the producers that have written nothing for `expiration_ms`. While more than `wanted` are left, it halves that
+    /// time, down to [`PRODUCERS_KEPT_MS`].
+    pub fn expire_producers(&mut self, wall_ms: i64, expiration_ms: u64, wanted: usize) {
+        self.shard.logs.expire_producers(wall_ms, expiration_ms, wanted);
+    }
+
+    /// The wall clock has jumped ahead by `ms`. No producer expires earlier for that.
+    pub fn postpone_producers(&mut self, ms: i64) {
+        self.shard.logs.postpone_producers(ms);
     }
 
     /// The WAL's machine, for its figures.

@@ -207,6 +207,26 @@ fn seeds_with_throttles() {
     seeds::run_all::<Throttled>();
 }
 
+/// All faults, with more idempotent producers than the shards have memory for.
+struct ManyProducers;
+
+impl Simulated for ManyProducers {
+    const SEEDS: u64 = 20;
+    const ENOUGH: u64 = 20;
+    const EXPECTED: &'static [&'static str] = &["new producers refused", "batches sent again and found"];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --profile sim -p ringlog-sim cluster::seeds_with_many_producers";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        World::new(seed).with_many_producers().run(counts)
+    }
+}
+
+#[test]
+fn seeds_with_many_producers() {
+    seeds::run_all::<ManyProducers>();
+}
+
 /// The administrator has a replica lead that lacks records.
 struct OnlyUnclean;
 

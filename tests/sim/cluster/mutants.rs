@@ -3,10 +3,10 @@
 use super::world::directories::histories;
 use super::world::members::histories as group_histories;
 use super::world::stalls::histories as stall_histories;
-use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
+use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed, producer_budget};
 use super::{
-    Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups, WithShardMoves,
-    WithStalls, WithStreams,
+    Compacted, Elastic, ManyProducers, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups,
+    WithShardMoves, WithStalls, WithStreams,
 };
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
@@ -149,6 +149,16 @@ macro_rules! directed {
             }
         )*
     };
+}
+
+bugs! { ManyProducers:
+    recent_producers_evicted: storage RecentProducersEvicted, "where its producer is at";
+}
+
+directed! { producer_budget:
+    brokers_restart_with_a_full_budget {
+        producer_times_not_stored: storage ProducerTimesNotStored, "a restart begins the ten minutes again";
+    }
 }
 
 directed! { directed:

@@ -10,6 +10,7 @@
 //! | `elastic`, `operator`, `loads` | run a cluster with the balancer on: its operator, and the sizes that brokers report |
 //! | `moves`, `balanced` | check every move, and the state in which the balancer comes to rest |
 //! | `compaction`, `tombstones` | write and check compacted topics; directed histories for them |
+//! | `producer_budget` | has more idempotent producers than the shards have memory for |
 //! | `workers`, `transactions` | play transactional producers; carry their calls, and check atomicity |
 //! | `lost_quorum` | loses most voters for good, and recovers the survivors |
 //! | `directories` | gives brokers several drives, fails them, and moves replicas between them |
@@ -44,6 +45,7 @@ pub mod metered;
 mod moves;
 mod node;
 mod operator;
+pub mod producer_budget;
 mod producers;
 mod safety;
 mod scenarios;

@@ -385,6 +385,11 @@ settings! {
         "An idempotent producer's state expires after this time without a write.")
         .unit(Milliseconds).at_least(1).dynamic()
         => producer_id_expiration_ms: u64,
+    new("ringlog.producer.state.max.bytes", Long, "0",
+        "Memory per shard for the state of idempotent producers; at the limit new producers get a retriable error. With \
+         0 the shards share an eighth of the memory total, and each gets 16 MiB to 1 GiB.")
+        .unit(Bytes).between(0, 2 * 1024 * 1024 * 1024)
+        => producer_state_bytes: Option<u64> = Value::positive,
     // Groups and their offsets.
     new("group.initial.rebalance.delay.ms", Int, "3000",
         "How long the first rebalance of an empty group waits for more members.")

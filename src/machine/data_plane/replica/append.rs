@@ -8,6 +8,7 @@
 
 use super::logs::Logs;
 use super::metadata::Metadata;
+use super::producer_budget::Context;
 use super::queue::{Queued, Validity};
 use super::sequences::Sequences;
 use super::waits::{PendingAck, Waiter};
@@ -129,6 +130,19 @@ struct Logged {
     bytes: usize,
     /// See [`PendingAck::confirms_leadership`].
     confirms_leadership: bool,
+}
+
+impl Logged {
+    /// A deposed leader may lack the marker after a transactional original. A new producer epoch would show that marker.
+    fn repeated_by<H: Host>(self, request: &AppendRequest<H>, info: &BatchInfo) -> Logged {
+        Logged { confirms_leadership: info.is_transactional() && !request.bumps_epoch, ..self }
+    }
+
+    fn into_waiter<H: Host>(self, request: AppendRequest<H>) -> Waiter<H> {
+        let Logged { ack, bytes: request_bytes, confirms_leadership, .. } = self;
+        let (origin, acks) = (request.origin, request.options.acks);
+        Waiter::Append(PendingAck { origin, acks, ack, request_bytes, confirms_leadership })
+    }
 }
 
 /// Why a batch is not in the log.
@@ -346,18 +360,14 @@ impl<H: Host> ReplicaManager<H> {
             let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
             Logged { ack, end_offset: last_offset + 1, bytes: info.size, confirms_leadership: false }
         };
-        match self.view().sequences().check(now, partition, info, request.bumps_epoch) {
+        let (result, is_unknown) = self.view().sequences().check(now, partition, info, request.bumps_epoch);
+        match result {
             Verdict::Append => {}
             // A duplicate waits like its original, which may still be in flight.
             Verdict::Duplicate { base_offset, last_offset, timestamp } => {
                 let until = acknowledged_at(request.options.acks, partition.is_replicated, false);
                 let lsn = self.logs.store.wal_of(ix).next_lsn() - 1;
-                // A deposed leader may lack the marker after the original. A new epoch would show that marker.
-                let confirms_leadership = info.is_transactional() && !request.bumps_epoch;
-                return Ok(Logged {
-                    confirms_leadership,
-                    ..logged(base_offset, last_offset, timestamp, lsn, until)
-                });
+                return Ok(logged(base_offset, last_offset, timestamp, lsn, until).repeated_by(request, info));
             }
             Verdict::Refused(error) => {
                 let code = partition.sequence_error_code(now.ms(), error);
@@ -376,6 +386,11 @@ impl<H: Host> ReplicaManager<H> {
         admit(&self.host, &self.metadata, &self.logs, partition, Some(request), info)?;
         if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, info) {
             return Err(Failure::StoreBusy);
+        }
+        if is_unknown && request.is_client() {
+            let cx =
+                Context { now, metadata: &self.metadata, table: &self.table, store: &mut self.logs.store };
+            self.queues.producers.admit(cx, &self.host, &mut self.out, ix, info)?;
         }
 
         let partition = self.table.get_mut(ix).expect("it was found above");
@@ -402,22 +417,14 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Responds now, or once the offset that [`acknowledged_at`] chose has passed the batch.
     fn acknowledge(&mut self, now: Time, ix: PartitionIx, request: AppendRequest<H>, logged: Logged) {
-        let Logged { ack, end_offset, bytes, confirms_leadership } = logged;
-        let Some(until) = ack.timing.waited_for else {
+        let Some(until) = logged.ack.timing.waited_for else {
             assert!(request.is_client(), "coordinator records and markers always wait for the disk");
-            return self.out.respond(ix, request.origin, Ok(ack));
+            return self.out.respond(ix, request.origin, Ok(logged.ack));
         };
         // As in Kafka, the timeout covers only the wait for followers.
         let has_timeout = until == Until::HighWatermark && request.is_client();
         let deadline_ms = has_timeout.then(|| now.ms() + request.options.timeout_ms);
-        let pending = PendingAck {
-            origin: request.origin,
-            acks: request.options.acks,
-            ack,
-            request_bytes: bytes,
-            confirms_leadership,
-        };
-        self.wait(now, ix, (until, end_offset), deadline_ms, Waiter::Append(pending));
+        self.wait(now, ix, (until, logged.end_offset), deadline_ms, logged.into_waiter(request));
     }
 }
 

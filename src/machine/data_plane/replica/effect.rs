@@ -193,6 +193,11 @@ pub enum LogEvent {
         /// The new log start offset.
         log_start_offset: i64,
     },
+    /// The shard has no memory for new idempotent producers.
+    ProducersRefused {
+        /// The producers that count towards its budget.
+        producers: usize,
+    },
     /// Something has happened to a compacted log.
     Compaction {
         /// The topic.

@@ -13,6 +13,7 @@
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
 //! | `shard_moves` | hands replicas to other shards |
 //! | `append`, `sequences`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
+//! | `producer_budget` | expires idempotent producers, and refuses new ones that the shard has no memory for |
 //! | `waits`, `progress`, `pending` | the wait lists; completes their entries; long polls, and fails requests |
 //! | `fetch`, `record_handle`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
 //! | `import` | appends the batches of a migration or a restore at their original offsets |
@@ -52,6 +53,7 @@ mod moves;
 mod offsets;
 mod peers;
 mod pending;
+mod producer_budget;
 mod progress;
 mod proposals;
 mod queue;
@@ -376,6 +378,7 @@ impl<H: Host> ReplicaManager<H> {
         if now_ms >= self.schedule.each_second_ms {
             self.schedule.each_second_ms = now_ms + SECOND_MS;
             self.pending().release_request_memory();
+            self.queues.producers.compare_clocks(now, &mut self.logs.store);
         }
         if now_ms >= self.schedule.high_watermarks_ms {
             self.schedule.high_watermarks_ms = now_ms.saturating_add(self.config().watermark_interval_ms);

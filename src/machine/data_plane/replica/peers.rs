@@ -9,6 +9,7 @@ use super::{
     CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PartitionTable, PeerEffect, ReplicaManager,
     Time, hangs,
 };
+use crate::levels::LEVEL_15;
 use crate::metadata::BrokerState;
 use crate::partition::{
     Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,
@@ -218,7 +219,12 @@ impl<H: Host> ReplicaManager<H> {
                 }
                 Action::PurgeOffset(to, message) => PeerEffect::SendPurgeOffset(to, message),
                 Action::Receipts(leader, receipts) => PeerEffect::SendReceipts(leader, receipts),
-                Action::Seed(to, response) => PeerEffect::SendSeed(to, response),
+                Action::Seed(to, mut response) => {
+                    if self.metadata.image.metadata_level() < LEVEL_15 {
+                        response.seed.limit_to_level_14();
+                    }
+                    PeerEffect::SendSeed(to, response)
+                }
                 Action::CheckArchive(ix) => {
                     self.with_archive(now, |archive, cx| archive.confirmations.check_replica(cx, ix));
                     continue;

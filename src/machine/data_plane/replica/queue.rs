@@ -5,6 +5,7 @@
 
 use super::append::AppendRequest;
 use super::import::{Import, Slices};
+use super::producer_budget::ProducerBudget;
 use super::retention::Deletion;
 use super::transactions::{Fence, Write};
 use super::{Host, Map, PartitionTable};
@@ -40,6 +41,8 @@ pub(super) struct AppendQueues<H: Host> {
     pub imports: Slices,
     /// Transactional writes wait here for their verification before they are queued.
     pub fence: Fence<Write<H>>,
+    /// Admits the first batch of each idempotent producer.
+    pub producers: ProducerBudget,
 }
 
 impl<H: Host> Default for AppendQueues<H> {
@@ -49,6 +52,7 @@ impl<H: Host> Default for AppendQueues<H> {
             last_validation: 0,
             imports: Slices::default(),
             fence: Fence::default(),
+            producers: ProducerBudget::default(),
         }
     }
 }

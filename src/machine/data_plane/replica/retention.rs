@@ -153,7 +153,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Deletes segments by time and size, and expires idle producers.
     pub fn apply_retention(&mut self, now: Time) {
-        self.logs.store.expire_producers(self.metadata.config.producer_id_expiration_ms);
+        self.queues.producers.expire(now, &self.metadata, &mut self.logs.store);
         self.cleaner.leases.remove_expired(now.ms());
         self.archive.retention.schedule();
         self.archive.collector.schedule_tombstones();

@@ -16,16 +16,28 @@ pub(super) struct Sequences<'a, H: Host> {
 impl<H: Host> Sequences<'_, H> {
     /// Checks the sequence numbers of an idempotent producer. A log accepts any first batch of a producer that it does
     /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](super::ReplicaView::expect_retry)).
-    pub fn check(&self, now: Time, partition: &Partition, info: &BatchInfo, bumps_epoch: bool) -> Verdict {
+    ///
+    /// Also returns whether the producer is unknown.
+    pub fn check(
+        &self,
+        now: Time,
+        partition: &Partition,
+        info: &BatchInfo,
+        bumps_epoch: bool,
+    ) -> (Verdict, bool) {
         if !info.has_producer_id() || info.base_sequence < 0 {
-            return Verdict::Append;
+            return (Verdict::Append, false);
         }
         let result = self.store.judge(partition.ix, info);
         let depends_on_order =
             matches!(result, Verdict::Append | Verdict::Refused(SequenceError::OutOfOrder { .. }));
         if !depends_on_order || self.is_known(now, partition.ix, info.producer_id) {
-            return result;
+            return (result, false);
         }
+        (self.check_first(now, partition, info, bumps_epoch), true)
+    }
+
+    fn check_first(&self, now: Time, partition: &Partition, info: &BatchInfo, bumps_epoch: bool) -> Verdict {
         let (found, producer) = (info.base_sequence, (info.producer_id, info.producer_epoch));
         if bumps_epoch
             && found > 0

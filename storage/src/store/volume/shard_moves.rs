@@ -215,14 +215,13 @@ mod tests {
         let ix = open(&mut store, 0, LogSettings::default());
         let sent = BatchInfo { producer_id: 7, producer_epoch: 0, base_sequence: 0, ..batch(1, 10).info };
         store.log_mut(ix).state.producers.apply(&sent, 0);
-        store.expire_producers(1);
+        store.expire_producers(0, 1, usize::MAX);
         let written = store.log(ix).closed_state();
         MovingLogs::close(&mut store, ix);
         let (id, _) = std::iter::from_fn(|| store.next_job())
             .find(|(_, job)| job.name() == "checkpoint shard move")
             .unwrap();
-        store.tick(10);
-        store.expire_producers(1);
+        store.expire_producers(10, 1, usize::MAX);
         assert!(!store.producers(ix).knows(7));
         store.job_done(id, Output::Done);
         assert_eq!(MovingLogs::of(&mut store, written.key).offer().unwrap()[0].state, written);

@@ -292,6 +292,7 @@ impl World {
             Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
                 self.on_compaction(id, self.key_by_name(id, &topic, partition), &event)
             }
+            Effect::Log(LogEvent::ProducersRefused { .. }) => self.counts.note("new producers refused"),
             Effect::Log(LogEvent::Move(event)) => self.log(|| format!("{id:?}: {event:?}")),
             Effect::Archive(job_id, job) => self.on_worker_thread(id, ShardEvent::ArchiveJob(job_id, job)),
             Effect::Log(LogEvent::Archive { topic, partition, message }) => {

@@ -1,6 +1,7 @@
 //! Producers. Plain ones send a batch once. Each partition also has an idempotent one, which keeps a few batches in flight
 //! and resends them to every new leader until they are acknowledged.
 
+use super::producer_budget::BUDGET;
 use super::{Event, Request, ShardId, World};
 use crate::cluster::history::{Batch, batches, placed};
 use ringlog_machine::error::ErrorCode;
@@ -66,7 +67,9 @@ impl World {
 
     pub(super) fn produce_once(&mut self, id: ShardId, key: PartitionKey) {
         let acks = if self.rng.percent(80) { Acks::All } else { self.rng.pick(&[Acks::None, Acks::Leader]) };
-        let bytes = self.build_batch(id, None);
+        let is_idempotent = self.settings.contains_key(BUDGET) && self.rng.percent(20);
+        let producer = is_idempotent.then(|| (self.next_id().cast_signed(), 0));
+        let bytes = self.build_batch(id, producer);
         self.append(id, key, &bytes, acks, Sender::Once);
     }
 
@@ -237,7 +240,7 @@ impl World {
         self.on_acknowledged(id, key, batch);
         if let Sender::Idempotent { is_retry: true, .. } = produce.sender {
             self.counts.add("batches sent again and found", u64::from(base < produce.log_end));
-        } else {
+        } else if base >= produce.log_end {
             self.check_latency(id, ack.timing);
         }
         if let Some((producer, (producer_id, sequence))) = self.producers.get_mut(&key).zip(batch.sent) {
