@@ -4,14 +4,22 @@
 //! Where this user may not mount, the test fails and says so, unless `RINGLOG_NO_MOUNT=1` says that it may be left
 //! out.
 
-use kafka_protocol::messages::ProduceRequest;
+use crate::replication;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{GroupId, OffsetCommitRequest, ProduceRequest};
+use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_tests::broker::{Broker, Start, eventually};
 use ringlog_tests::client::{Client, decode, frame, read_frame};
-use ringlog_tests::requests::{KEPT_FROM, PRODUCE, produce, produced, record};
-use ringlog_tests::small_disk::{DISK_BYTES, run, with_small_disk};
-use std::path::Path;
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::ports::free_address;
+use ringlog_tests::requests::{KEPT_FROM, PRODUCE, produce, produced, record, topic};
+use ringlog_tests::small_disk::{DISK_BYTES, SmallDisk, run, with_small_disk, with_small_disks};
+use std::path::{Path, PathBuf};
 
 const STORAGE_ERROR: i16 = 56;
+const NOT_COORDINATOR: i16 = 16;
 /// More than the disk takes: a broker that never refuses is found.
 const TRIES: usize = 600;
 
@@ -34,6 +42,23 @@ pub(crate) fn fill(client: &mut Client, topic: &str) -> Vec<Vec<u8>> {
         taken.push(batch[KEPT_FROM..].to_vec());
     }
     panic!("{TRIES} records of 800 KB were taken by a disk of {DISK_BYTES} bytes");
+}
+
+/// Takes space from a broker's disk until only its reserve is left. Returns the directory that holds that space.
+pub(crate) fn fill_to_reserve(disk: &SmallDisk, broker: &Broker) -> PathBuf {
+    let dir = disk.mount_point().join("filler");
+    std::fs::create_dir(&dir).unwrap();
+    let mut files = 0..;
+    eventually("the disk is down to its reserve", || {
+        let free = RealDisk::new(&disk.mount_point()).free_bytes().unwrap();
+        let excess = free.saturating_sub(DISK_BYTES / 10);
+        if excess > 0 {
+            let path = dir.join(files.next().unwrap().to_string());
+            run("fallocate", &["-l", &excess.to_string(), path.to_str().unwrap()]).unwrap();
+        }
+        broker.stderr().contains("rejecting produce requests until space is freed")
+    });
+    dir
 }
 
 /// A refusal can be brief, because the WAL gives up its files while the disk fills.
@@ -175,5 +200,75 @@ fn room_that_others_take_and_give_back() {
         assert_eq!(broker.get("/health/ready").0, 200);
         assert_eq!(client.read_all("t", 0, 0).len(), 2);
         broker.stop();
+    });
+}
+
+/// Commits an offset of `t` for the group `g`, and returns the error code.
+fn commit(client: &mut Client, offset: i64) -> i16 {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default().with_name(topic("t")).with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default().with_group_id(GroupId("g".into()));
+    let request = request.with_generation_id_or_member_epoch(-1).with_topics(vec![topic]);
+    client.call(&request, 8).topics[0].partitions[0].error_code
+}
+
+/// Two members of a group in turn read the records `a` and `b` of `t`. The second starts at the commit of the first.
+#[track_caller]
+fn drain(broker: &Broker) {
+    for expected in ["a\n", "b\n"] {
+        let consume = ["consume", "t", "--group", "drain", "--from", "earliest", "--count", "1"];
+        assert_eq!(broker.cli(&consume).done().out, expected);
+    }
+}
+
+#[test]
+fn consumers_join_and_commit_within_their_part_of_the_reserve() {
+    with_small_disk(|disk| {
+        let broker = Start::new(&disk.data()).set("group.initial.rebalance.delay.ms", 0).ready();
+        let mut client = broker.client();
+        client.create_topic("t", 1, &[]);
+        let _ = broker.cli_fed(&["produce", "t"], "a\nb\n").done();
+        fill_to_reserve(disk, &broker);
+        client.find_coordinator("g");
+        eventually("a commit is accepted", || commit(&mut client, 1) == 0);
+        drain(&broker);
+        assert_eq!(client.produce("t", 0, record(b"c")).0, STORAGE_ERROR);
+
+        let ballast = disk.mount_point().join("ballast");
+        let excess = RealDisk::new(&disk.mount_point()).free_bytes().unwrap() - DISK_BYTES / 32;
+        run("fallocate", &["-l", &excess.to_string(), ballast.to_str().unwrap()]).unwrap();
+        eventually("the rest of the reserve is kept", || commit(&mut client, 2) == NOT_COORDINATOR);
+        std::fs::remove_file(ballast).unwrap();
+        eventually("commits are accepted again", || commit(&mut client, 2) == 0);
+    });
+}
+
+#[test]
+fn consumers_join_and_commit_while_all_three_disks_are_full() {
+    with_small_disks(3, |disks| {
+        let places = disks.iter().map(|disk| {
+            (tempfile::tempdir_in(disk.mount_point()).unwrap(), free_address(), Some(free_address()))
+        });
+        let settings = [
+            "offsets.topic.num.partitions=1",
+            "group.initial.rebalance.delay.ms=0",
+            "wal.max.bytes=16777216",
+        ];
+        let mut cluster = Cluster::stopped(places, &settings);
+        cluster.start_again(&[1, 2, 3]);
+        replication::replicated(&mut cluster.client(1), "t", 1);
+        let _ = cluster.broker(1).cli_fed(&["produce", "t"], "a\nb\n").done();
+        cluster.client(1).find_coordinator("g");
+        replication::whole(&cluster, "t");
+        replication::whole(&cluster, "__consumer_offsets");
+
+        for (id, disk) in (1..).zip(disks) {
+            fill_to_reserve(disk, cluster.broker(id));
+        }
+        eventually("two brokers have left the topic's ISR", || {
+            replication::state(&cluster, 3, "t").1.len() == 1
+        });
+        eventually("a commit is accepted", || (1..=3).any(|id| commit(&mut cluster.client(id), 1) == 0));
+        drain(cluster.broker(3));
     });
 }

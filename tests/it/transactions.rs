@@ -9,7 +9,6 @@ use crate::{disk_full, replication};
 use kafka_protocol::messages::*;
 use producer::{Brokers, Producer, find_coordinator, text};
 use ringlog_machine::error::ErrorCode;
-use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::{PartitionKey, layout};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, run};
@@ -18,7 +17,7 @@ use ringlog_tests::cluster::Cluster;
 use ringlog_tests::ports::free_address;
 use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
 use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, PRODUCE, fetch, produced, record, topic};
-use ringlog_tests::small_disk::{self, SmallDisk, with_small_disk, with_small_disks};
+use ringlog_tests::small_disk::{with_small_disk, with_small_disks};
 use ringlog_tests::tls::Ca;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -322,23 +321,6 @@ fn transactions_end_on_a_full_disk() {
     });
 }
 
-/// Takes space from a broker's disk until only its reserve is left. Returns the directory that holds that space.
-fn fill_to_reserve(disk: &SmallDisk, broker: &Broker) -> PathBuf {
-    let dir = disk.mount_point().join("filler");
-    std::fs::create_dir(&dir).unwrap();
-    let mut files = 0..;
-    eventually("the disk is down to its reserve", || {
-        let free = RealDisk::new(&disk.mount_point()).free_bytes().unwrap();
-        let excess = free.saturating_sub(small_disk::DISK_BYTES / 10);
-        if excess > 0 {
-            let path = dir.join(files.next().unwrap().to_string());
-            small_disk::run("fallocate", &["-l", &excess.to_string(), path.to_str().unwrap()]).unwrap();
-        }
-        broker.stderr().contains("rejecting produce requests until space is freed")
-    });
-    dir
-}
-
 #[test]
 fn transactions_end_with_one_of_three_disks_full_and_outlast_a_second() {
     with_small_disks(3, |disks| {
@@ -359,7 +341,7 @@ fn transactions_end_with_one_of_three_disks_full_and_outlast_a_second() {
         replication::whole(&cluster, "t");
         let coordinator = replication::whole(&cluster, "__transaction_state");
         let (other, healthy) = (coordinator % 3 + 1, (coordinator + 1) % 3 + 1);
-        let fill = |id: i32| fill_to_reserve(&disks[id as usize - 1], cluster.broker(id));
+        let fill = |id: i32| disk_full::fill_to_reserve(&disks[id as usize - 1], cluster.broker(id));
 
         fill(coordinator);
         first.end(&mut clients, ABORT);
@@ -368,8 +350,8 @@ fn transactions_end_with_one_of_three_disks_full_and_outlast_a_second() {
         wait_committed(cluster.broker(healthy), &["a"]);
 
         let filler = fill(other);
-        eventually("the transaction log is under its min ISR", || {
-            replication::state(&cluster, healthy, "__transaction_state").1 == [healthy]
+        eventually("the topic is under its min ISR", || {
+            replication::state(&cluster, healthy, "t").1 == [healthy]
         });
         std::fs::remove_dir_all(filler).unwrap();
         second.end(&mut clients, ABORT);

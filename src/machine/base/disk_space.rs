@@ -9,6 +9,9 @@
 //! the shards may use a quarter of that for their WAL. So the WAL shrinks as the volume fills, and has given back its
 //! free files before produce is refused.
 //!
+//! The coordinators go on into a part of the reserve, so that consumers can drain a full disk. Acknowledged records never
+//! need that part: they count as unwritten, or are covered by the RESERVE file.
+//!
 //! Contract of [`DiskSpace`], a pure machine: a [`Sample`] in, a [`Plan`] out.
 
 use ringlog_storage::disk::block_ceil;
@@ -17,6 +20,8 @@ use ringlog_storage::disk::block_ceil;
 const RESERVE_BYTES: u64 = 256 << 20;
 /// ... or this fraction of a small volume.
 const RESERVE_PART: u64 = 8;
+/// The coordinators may use this fraction of the reserve.
+const COORDINATOR_PART: u64 = 2;
 /// Produce is accepted again once the headroom is this fraction of the reserve, so that it does not flap.
 const RESUME_PART: u64 = 8;
 /// Smallest size of the file that keeps space for a start...
@@ -55,6 +60,8 @@ pub struct Sample {
 pub struct Plan {
     /// Produce is refused.
     pub is_low: bool,
+    /// The coordinators have used up their part of the reserve, and are refused too.
+    pub is_exhausted: bool,
     /// Bytes that can be written before produce is refused.
     pub headroom: u64,
     /// Bytes that each shard may use for its WAL.
@@ -97,11 +104,18 @@ impl DiskSpace {
         let needed = sample.unwritten + file.saturating_sub(sample.file) + reserve;
         self.is_low = sample.free < needed + if self.is_low { reserve / RESUME_PART } else { 0 };
         let headroom = sample.free.saturating_sub(needed);
-        let period_ms = match self.is_low {
-            true => PERIOD_MS.1,
-            false => (headroom / FILL_BYTES_PER_MS).clamp(PERIOD_MS.0, PERIOD_MS.1),
-        };
-        Plan { is_low: self.is_low, headroom, share: self.share, file, period_ms }
+        let for_coordinators = sample.free.checked_sub(needed - reserve / COORDINATOR_PART);
+        let writable = if self.is_low { for_coordinators } else { Some(headroom) };
+        let period_ms =
+            writable.map_or(PERIOD_MS.1, |bytes| (bytes / FILL_BYTES_PER_MS).clamp(PERIOD_MS.0, PERIOD_MS.1));
+        Plan {
+            is_low: self.is_low,
+            is_exhausted: for_coordinators.is_none(),
+            headroom,
+            share: self.share,
+            file,
+            period_ms,
+        }
     }
 
     /// Each change of the share replaces the WAL files. So it is a power of two, and grows only with a margin.
@@ -152,6 +166,16 @@ mod tests {
         assert!(!is_low(sample));
         assert!(is_low(Sample { unwritten: 23 * MIB, ..sample }));
         assert!(is_low(Sample { file: 0, ..sample }));
+    }
+
+    #[test]
+    fn the_coordinators_use_half_of_the_reserve_and_no_space_of_acknowledged_records() {
+        let plan = |sample| DiskSpace::new(1).plan(sample);
+        let sample = volume(GIB, 64 * MIB);
+        assert_eq!(plan(sample), Plan { is_low: true, is_exhausted: false, period_ms: 10, ..plan(sample) });
+        assert!(plan(Sample { unwritten: 1, ..sample }).is_exhausted);
+        assert!(plan(Sample { file: 0, ..sample }).is_exhausted);
+        assert!(plan(Sample { recovery: 16 * MIB, ..sample }).is_exhausted);
     }
 
     #[test]

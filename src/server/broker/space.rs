@@ -168,7 +168,8 @@ impl Space {
         for shard in shards {
             shard.share.store(plan.share, Ordering::Relaxed);
         }
-        dir.headroom.store(plan.headroom, Ordering::Relaxed);
+        dir.headroom.bytes.store(plan.headroom, Ordering::Relaxed);
+        dir.headroom.is_exhausted.store(plan.is_exhausted, Ordering::Relaxed);
         if dir.is_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
             if plan.is_low {
                 logging::error!(

@@ -32,8 +32,7 @@ pub(crate) struct DataDir {
     pub room: Arc<DiskRoom>,
     /// Whether the directory is so full that produce requests are refused.
     pub is_low: Slot<AtomicBool>,
-    /// In bytes. The space thread sets it at each sample, and shards subtract the large batches that they admit in between.
-    pub headroom: AtomicU64,
+    pub headroom: DiskHeadroom,
     /// One for each shard.
     pub shares: Vec<DiskShare>,
     /// Whether each shard's store has recently run out of space.
@@ -49,6 +48,14 @@ pub(crate) struct DataDir {
     /// Set from a failed write until the process has ended.
     pub has_failed: AtomicBool,
     pub index_list: IndexList,
+}
+
+/// What may still be written. The space thread sets it at each sample.
+pub(crate) struct DiskHeadroom {
+    /// For producers. Shards subtract the large batches that they admit in between.
+    pub bytes: AtomicU64,
+    /// Whether the coordinators' records are refused too.
+    pub is_exhausted: AtomicBool,
 }
 
 /// One shard's share of the free space, and its usage. All values are bytes.
@@ -89,7 +96,7 @@ impl DataDir {
             segments: Arc::new(segments),
             room: Arc::default(),
             is_low: Slot::default(),
-            headroom: AtomicU64::new(u64::MAX),
+            headroom: DiskHeadroom { bytes: AtomicU64::new(u64::MAX), is_exhausted: AtomicBool::new(false) },
             shares: (0..shards).map(unlimited).collect(),
             stores_full: per_shard(shards).into(),
             stores_stalled: per_shard(shards).into(),

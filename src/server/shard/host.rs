@@ -76,13 +76,21 @@ impl Host for ShardHost {
         self.node.is_disk_low(volume)
     }
 
+    fn is_disk_exhausted(&self, volume: VolumeIx) -> bool {
+        self.node.data_dirs[volume].headroom.is_exhausted.load(Ordering::Relaxed)
+    }
+
     fn disk_headroom(&self, volume: VolumeIx) -> u64 {
-        self.node.data_dirs[volume].headroom.load(Ordering::Relaxed)
+        self.node.data_dirs[volume].headroom.bytes.load(Ordering::Relaxed)
     }
 
     fn take_disk_headroom(&self, volume: VolumeIx, bytes: u64) {
         let take = |left: u64| Some(left.saturating_sub(bytes));
-        let _ = self.node.data_dirs[volume].headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let _ = self.node.data_dirs[volume].headroom.bytes.fetch_update(
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+            take,
+        );
     }
 
     fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T {

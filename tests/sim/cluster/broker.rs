@@ -87,6 +87,11 @@ impl Host for SimHost {
         self.is_disk_low[volume.index()].get()
     }
 
+    /// In about half of the runs, a full disk still has space for the coordinators.
+    fn is_disk_exhausted(&self, volume: VolumeIx) -> bool {
+        self.is_disk_low(volume) && self.sizes.replication.marks_at_once
+    }
+
     fn disk_headroom(&self, _: VolumeIx) -> u64 {
         u64::MAX
     }

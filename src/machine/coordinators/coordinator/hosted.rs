@@ -252,7 +252,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     }
 
     fn is_read_only(&self, cx: &Context<'_, M, H>) -> bool {
-        cx.replicas.view().is_read_only(cx.replicas.store().volume_of(self.ix))
+        !cx.replicas.view().has_coordinator_space(cx.replicas.store().volume_of(self.ix))
     }
 
     fn environment(&self, cx: &Context<'_, M, H>) -> Environment {

@@ -102,7 +102,7 @@ impl TransactionCoordinator {
         let is_overloaded = self.journal.waiting() + self.held.len() + self.hold.commits.len() >= WAITING_MAX
             || self.journal.in_flight_bytes() >= IN_FLIGHT_BYTES_MAX;
         require(!env.is_under_min_isr && !is_overloaded, ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        // The disk's reserve is only for ending transactions.
+        // The rest of the disk's reserve is only for ending transactions.
         let has_room = require(!env.is_read_only, ErrorCode::COORDINATOR_NOT_AVAILABLE);
         match request {
             Request::Init { id, timeout_ms, .. } => {

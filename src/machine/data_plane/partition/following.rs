@@ -1,7 +1,7 @@
 //! The follower's side: what its logs are asked for, and what comes of the answers.
 
 use super::action::{Action, Actions, Lane, Leader};
-use super::intake::Space;
+use super::intake::{ReserveUse, Space};
 use super::message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log, Step};
@@ -314,11 +314,12 @@ impl Replication {
         let volume = store.volume_of(ix);
         let space = self.intake.space(volume);
         while appended < records.len() {
-            let uses_reserve = || {
-                replica.uses_reserve || batch::peek(&records[appended..]).is_ok_and(|info| info.is_control())
+            let reserve_use = || match batch::peek(&records[appended..]) {
+                Ok(info) if info.is_control() => ReserveUse::All,
+                _ => replica.reserve_use,
             };
-            let has_room = space == Space::Available
-                || (uses_reserve() && self.intake.has_reserve(volume, &self.settings));
+            let has_room =
+                space == Space::Available || self.intake.has_reserve(volume, reserve_use(), &self.settings);
             if following.must_refetch || (!has_room && space == Space::Isolated) {
                 self.drop_records(ix, records.len() - appended);
                 return records.len();

@@ -30,10 +30,23 @@ pub(super) enum Space {
     Isolated,
 }
 
+/// How much of a full volume's reserve a follower's records may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReserveUse {
+    None,
+    CoordinatorPart,
+    /// They are needed to end transactions.
+    All,
+}
+
 /// What followers have appended in one volume.
 #[derive(Debug, Default)]
 struct VolumeIntake {
     space: Space,
+    /// Whether the coordinators' part of the reserve is used up.
+    is_exhausted: bool,
+    /// Whether that has just ended.
+    must_resume: bool,
     /// The appends that are not durable yet: frame, lane and bytes.
     unwritten: VecDeque<(AppendPosition, Lane, u64)>,
     unwritten_bytes: u64,
@@ -95,16 +108,35 @@ impl Intake {
         self.volumes.get(volume.index()).map_or(Space::Available, |volume| volume.space)
     }
 
-    /// Returns the previous value.
+    /// Sets whether the coordinators' part of a volume's reserve is used up. [`set_room`](Self::set_room) follows.
     #[inline]
-    pub(super) fn set_space(&mut self, volume: VolumeIx, space: Space) -> Space {
-        std::mem::replace(&mut self.volume_mut(volume).space, space)
+    pub fn set_exhausted(&mut self, volume: VolumeIx, is_exhausted: bool) {
+        let volume = self.volume_mut(volume);
+        volume.must_resume |= std::mem::replace(&mut volume.is_exhausted, is_exhausted) && !is_exhausted;
     }
 
-    /// Whether a full volume accepts the records that may use its reserve. No window limits them in an isolated one.
-    pub fn has_reserve(&self, volume: VolumeIx, settings: &Settings) -> bool {
-        self.space(volume) != Space::Isolated
-            || self.volumes[volume.index()].unwritten_bytes <= settings.window_bytes
+    /// Sets whether one of `volumes` has room. Returns whether it accepts records that it has refused so far.
+    #[inline]
+    pub(super) fn set_room(&mut self, volume: VolumeIx, has_room: bool, volumes: usize) -> bool {
+        let space = match has_room {
+            true => Space::Available,
+            false if volumes == 1 => Space::Full,
+            false => Space::Isolated,
+        };
+        let volume = self.volume_mut(volume);
+        let has_changed = std::mem::replace(&mut volume.space, space) != space;
+        std::mem::take(&mut volume.must_resume) || (has_changed && has_room)
+    }
+
+    /// Whether a full volume accepts records into its reserve. No window limits them in an isolated one.
+    pub fn has_reserve(&self, volume: VolumeIx, reserve_use: ReserveUse, settings: &Settings) -> bool {
+        let volume = &self.volumes[volume.index()];
+        let is_allowed = match reserve_use {
+            ReserveUse::None => false,
+            ReserveUse::CoordinatorPart => !volume.is_exhausted,
+            ReserveUse::All => true,
+        };
+        is_allowed && (volume.space != Space::Isolated || volume.unwritten_bytes <= settings.window_bytes)
     }
 
     fn counted(&self) -> impl Iterator<Item = &VolumeIntake> {

@@ -91,6 +91,7 @@ mod throttle_settings;
 
 pub use action::{Action, Actions, Broken, Lane, Leader, Role};
 pub(crate) use handover::Handovers;
+pub(crate) use intake::ReserveUse;
 pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};

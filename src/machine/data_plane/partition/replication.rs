@@ -3,7 +3,7 @@
 use super::Map;
 use super::action::{Actions, Leader};
 use super::following::{Following, Stage};
-use super::intake::{Intake, Space};
+use super::intake::{Intake, ReserveUse};
 use super::lag::Delays;
 use super::leadership::Leadership;
 use super::link::Link;
@@ -71,8 +71,7 @@ pub(super) struct Replica {
     pub key: PartitionKey,
     /// `ringlog.durability=async`: what is in memory counts.
     pub in_memory: bool,
-    /// Its records are needed to end transactions, so they may use the disk's reserve.
-    pub uses_reserve: bool,
+    pub reserve_use: ReserveUse,
     pub place: Place,
     /// While another broker leads, or none.
     pub high_watermark: i64,
@@ -219,7 +218,7 @@ impl Replication {
         let new = Replica {
             key,
             in_memory: false,
-            uses_reserve: false,
+            reserve_use: ReserveUse::None,
             place: Place::Idle,
             high_watermark,
             is_moved,
@@ -232,8 +231,8 @@ impl Replication {
     }
 
     /// Lets a follower append to a partition while the disk is down to its reserve.
-    pub(crate) fn allow_reserve(&mut self, ix: PartitionIx) {
-        self.replicas.get_mut(&ix).expect("the partition is open").uses_reserve = true;
+    pub(crate) fn allow_reserve(&mut self, ix: PartitionIx, reserve_use: ReserveUse) {
+        self.replicas.get_mut(&ix).expect("the partition is open").reserve_use = reserve_use;
     }
 
     /// Precedes [`assign`](Self::assign), which passes the policy to a leadership together with the ISR that it is for.
@@ -298,12 +297,7 @@ impl Replication {
         (store, wall_ms): (&mut Store<B>, i64),
         out: &mut Actions,
     ) {
-        let space = match has_room {
-            true => Space::Available,
-            false if store.volumes().count() == 1 => Space::Full,
-            false => Space::Isolated,
-        };
-        if self.intake.set_space(volume, space) == space || !has_room {
+        if !self.intake.set_room(volume, has_room, store.volumes().count()) {
             return;
         }
         for ix in

@@ -509,10 +509,12 @@ pub(super) fn admit<H: Host>(
 ) -> Result<(), Failure> {
     let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
     let volume = logs.store.volume_of(partition.ix);
-    // Markers and applied changes may use the disk's reserve.
+    // Markers and applied changes may use all of the disk's reserve, and a coordinator's other records a part.
     let uses_reserve = || {
         request.is_some_and(AppendRequest::is_applied)
             || (info.is_control() && !logs.store.volume(volume).is_full())
+            || (request.is_some_and(|request| matches!(request.origin, Origin::Coordinator(_)))
+                && logs.has_coordinator_space(host, volume))
     };
     if logs.is_read_only(host, volume) && !uses_reserve() {
         return Err(storage_error("The disk is full. Produce requests are rejected until space is freed."));

@@ -26,6 +26,11 @@ pub trait Host {
     /// The bytes that can be written before it is.
     fn disk_headroom(&self, volume: VolumeIx) -> u64;
 
+    /// Whether the coordinators have used up their part of a volume's reserve. By default they have no part.
+    fn is_disk_exhausted(&self, volume: VolumeIx) -> bool {
+        self.is_disk_low(volume)
+    }
+
     /// Subtracts a large batch from the headroom, so that other shards do not count on the same space.
     fn take_disk_headroom(&self, volume: VolumeIx, bytes: u64);
 

@@ -10,7 +10,8 @@ use crate::config::{BrokerConfig, IndexMode};
 use crate::key_index::catalog::Catalog;
 use crate::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::partition::{
-    Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, Role, Settings,
+    Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, ReserveUse, Role,
+    Settings,
 };
 use ringlog_storage::batch::Checked;
 use ringlog_storage::read_plan::ColdRead;
@@ -233,7 +234,9 @@ impl<B: CommitBuffer> Logs<B> {
             replication.open(partition.ix, partition.key, partition.is_leader, store);
             replication.set_archive(partition.ix, archive, store, actions);
             if partition.is_transaction_log() {
-                replication.allow_reserve(partition.ix);
+                replication.allow_reserve(partition.ix, ReserveUse::All);
+            } else if partition.has_coordinator() {
+                replication.allow_reserve(partition.ix, ReserveUse::CoordinatorPart);
             }
         }
         if handovers.delays(now.ms(), partition.ix, role, image, replication) {
@@ -351,6 +354,11 @@ impl<B: CommitBuffer> Logs<B> {
     #[inline]
     pub fn is_read_only(&self, host: &impl Host, volume: VolumeIx) -> bool {
         host.is_disk_low(volume) || self.store.volume(volume).is_full()
+    }
+
+    /// Whether a volume has disk space for the coordinators' records.
+    pub fn has_coordinator_space(&self, host: &impl Host, volume: VolumeIx) -> bool {
+        !host.is_disk_exhausted(volume) && !self.store.volume(volume).is_full()
     }
 
     /// Whether the result of a file read can be trusted: the log was not truncated or deleted in the meantime.

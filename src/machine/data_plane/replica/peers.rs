@@ -123,9 +123,11 @@ impl<H: Host> Peers<'_, H> {
     /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
     pub fn check_followers(&mut self, now: Time) {
         for volume in self.logs.store.volumes() {
-            let has_room = !self.logs.is_read_only(self.host, volume)
-                && !hangs::is_isolated(self.host, &self.metadata.config, &self.logs.store, volume);
+            let is_working = !hangs::is_isolated(self.host, &self.metadata.config, &self.logs.store, volume);
+            let has_room = is_working && !self.logs.is_read_only(self.host, volume);
+            let for_coordinators = is_working && self.logs.has_coordinator_space(self.host, volume);
             let Logs { store, replication, actions, .. } = &mut *self.logs;
+            replication.intake.set_exhausted(volume, !for_coordinators);
             replication.set_room(volume, has_room, (store, now.wall_ms), actions);
         }
         let Logs { store, replication, actions, .. } = &mut *self.logs;

@@ -58,6 +58,11 @@ impl<'a, H: Host> ReplicaView<'a, H> {
         self.logs.is_read_only(self.host, volume)
     }
 
+    /// Whether a volume has disk space for the coordinators' records.
+    pub(crate) fn has_coordinator_space(&self, volume: VolumeIx) -> bool {
+        self.logs.has_coordinator_space(self.host, volume)
+    }
+
     pub(crate) fn coordinator_memory(&self) -> CoordinatorMemory {
         self.metadata.coordinator_memory
     }

@@ -11,6 +11,7 @@ use crate::metadata::election::{Departure, depart, elect, trim_eligible};
 use crate::metadata::image::{CORDONED, Image};
 use crate::metadata::mutant::{self, Mutant};
 use crate::metadata::record::{Broker, BrokerState, Record};
+use crate::topics::is_internal;
 
 /// Takes a broker out of service: out of every leadership and every ISR. One that is heard of stays: whoever asks had not
 /// heard of it yet.
@@ -123,6 +124,16 @@ pub(super) fn stop(
         // first; a disk that hangs may not even let this broker lead.
         let has_heir = partition.isr.iter().any(others) || (hangs(&id) && partition.elr.iter().any(others));
         let has_heir = has_heir && !mutant::on(Mutant::StoppingLeads);
+        // A full disk still has space for the coordinators, which would stop under min ISR.
+        let is_needed = comes_back
+            && !hangs(&id)
+            && is_internal(&held.topic.name)
+            && partition.isr.contains(&id)
+            && partition.isr.len() <= held.min_isr();
+        if is_needed {
+            leads += u64::from(partition.leader == Some(id));
+            return (partition.clone(), false);
+        }
         if partition.leader == Some(id) && is_waited_for && !has_heir {
             leads += 1;
             return (partition.clone(), false);
