@@ -11,6 +11,7 @@
 //! ```
 
 mod acceptor;
+mod copies;
 mod data;
 mod data_dir;
 #[cfg(test)]
@@ -345,6 +346,7 @@ fn serve(
     security::check_peers(security, options, &image)?;
     security::warn_of_missing_listeners(&security.config, options, &image);
     let mut plan = directories.prepare(node.node_id, &image)?;
+    let evidence = copies::Evidence::read(node, options, &plan);
     let volumes = directories.recover(&mut plan, node, &image)?;
     space::look(node);
     Logs::keep_buffers(&node.data_dirs, host::memory::remote_bytes(&node.settings.file));
@@ -354,7 +356,7 @@ fn serve(
         capacity: Capacity { disk_bytes, ..node.identity.capacity },
         ..data::registration(identity, &volumes, reports, node, &image, options)
     };
-    node.control.send(ControlMessage::Recovered(Box::new(registration)));
+    node.control.send(ControlMessage::Recovered(Box::new(evidence.add_to(registration, &image))));
     let image = block_on(reached.registered).map_err(ended)??;
     // The mode may have changed during recovery. From now on the controller checks this broker's registration.
     security::check_peers(security, options, &image)?;

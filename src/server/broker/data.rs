@@ -351,6 +351,7 @@ fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerF
         has_remote_store: node.remote.is_some(),
         has_portable_io: Backend::of(&node.settings.file) == Backend::Portable,
         version: Some(ringlog_platform::version::get().to_owned()),
+        ..BrokerFeatures::default()
     }
 }
 

@@ -64,6 +64,9 @@ fn a_broker_from_a_snapshot_continues_after_its_archive() {
     let (remote, data, snapshot) = (Remote::new(), folder(), folder());
     archive(&remote, data.path(), 0..1);
     copy(data.path(), snapshot.path());
+    // A block snapshot keeps the inodes.
+    fs::remove_file(snapshot.path().join("LOCK")).unwrap();
+    fs::hard_link(data.path().join("LOCK"), snapshot.path().join("LOCK")).unwrap();
     archive(&remote, data.path(), 1..3);
     let broker = remote.start(snapshot.path()).ready();
     append(&mut broker.client(), "t", 0, 3..4);
@@ -86,6 +89,77 @@ fn a_clone_deletes_nothing() {
     append(&mut original.client(), "t", 0, 1..3);
     check_from_store(&original, 3);
     run(&original, "remote verify t --deep");
+}
+
+/// The claims in the store, oldest first.
+fn claims(remote: &Remote) -> Vec<PathBuf> {
+    let markers = fs::read_dir(remote.path().join("owners")).unwrap().flatten();
+    let entries = markers.flat_map(|marker| fs::read_dir(marker.path()).unwrap().flatten());
+    let mut claims: Vec<PathBuf> = entries.map(|claim| claim.path()).collect();
+    claims.sort();
+    claims
+}
+
+#[test]
+fn a_copy_of_a_stopped_broker_changes_nothing_in_the_store() {
+    let (remote, data, copied, renamed) = (Remote::new(), folder(), folder(), folder());
+    archive(&remote, data.path(), 0..2);
+    let original = remote.start(data.path()).ready();
+    check_from_store(&original, 2);
+    original.stop();
+    copy(data.path(), copied.path());
+    let before = (claims(&remote), remote.objects());
+    for deletes in [false, true] {
+        let broker = remote.start(copied.path()).ready();
+        if deletes {
+            assert_eq!(broker.client().delete_topic("t"), 0);
+        } else {
+            append(&mut broker.client(), "t", 0, 2..3);
+        }
+        broker.wait_stderr("ringlog remote take-over", 1);
+        broker.stop();
+    }
+    assert_eq!((claims(&remote), remote.objects()), before);
+
+    // The same files at another path are no copy.
+    fs::rename(data.path(), renamed.path()).unwrap();
+    let original = remote.start(renamed.path()).ready();
+    append(&mut original.client(), "t", 0, 2..3);
+    check_from_store(&original, 3);
+}
+
+#[test]
+fn voters_move_to_copies_one_by_one_but_need_a_take_over_together() {
+    let remote = Remote::new();
+    let mut cluster = remote.cluster(3, &[]);
+    create(&mut cluster.client(1), "t", 1, 3, &KEEPS_SEGMENTS);
+    let move_to_copies = |cluster: &mut Cluster, ids: &[i32], offset: i64| {
+        ids.iter().for_each(|id| cluster.take(*id).stop());
+        for id in ids {
+            let copied = folder();
+            copy(&cluster.data_dirs(*id)[0], copied.path());
+            cluster.change_folder(*id, copied);
+        }
+        cluster.start_again(ids);
+        crate::replication::whole(cluster, "t");
+        append(&mut cluster.client(leader(cluster, "t", 0)), "t", 0, offset..offset + 1);
+    };
+    let wait_for_upload = |cluster: &Cluster, offset: i64| {
+        wait_archived(&mut cluster.client(leader(cluster, "t", 0)), "t", 0, offset + 1);
+    };
+    for (offset, id) in [(0, 1), (1, 2)] {
+        move_to_copies(&mut cluster, &[id], offset);
+        wait_for_upload(&cluster, offset);
+        // The first new claim may have been committed before the restart.
+        for _ in 0..2 {
+            let newest = claims(&remote).pop();
+            eventually("the claim is renewed", || claims(&remote).pop() > newest);
+        }
+    }
+    move_to_copies(&mut cluster, &[1, 2, 3], 2);
+    cluster.broker(1).wait_stderr("ringlog remote take-over", 1);
+    run(cluster.broker(1), "remote take-over");
+    wait_for_upload(&cluster, 2);
 }
 
 #[test]

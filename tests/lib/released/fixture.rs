@@ -12,6 +12,7 @@ use crate::cluster::Cluster;
 use crate::requests::batch;
 use crate::small_disk::run;
 use bytes::Bytes;
+use ringlog_storage::layout::CURRENT;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
@@ -132,6 +133,8 @@ impl Fixture {
         let into = utf8(directory.path());
         run("tar", &["-xzf", utf8(&archive), "--no-same-owner", "--strip-components=1", "-C", into, name])
             .expect("the archive can be extracted");
+        // The tests upgrade a broker in place. With the recorded time, it would recognize a copy and upload nothing.
+        run("touch", &["--no-create", utf8(&directory.path().join(CURRENT))]).expect("its time can be set");
         directory
     }
 

@@ -25,8 +25,9 @@
 //! itself, when its last founder registers (`founder_level`). An upgraded cluster waits for the operator, and can be rolled
 //! back until then.
 
+use super::copies::FileId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use crate::levels::*;
 
@@ -63,6 +64,10 @@ pub struct BrokerFeatures {
     pub has_portable_io: bool,
     /// The version of Ringlog. Releases before 0.3.0 state none.
     pub version: Option<String>,
+    /// The files by which a [copy](super::copies) of its directories is recognized. Releases before 0.6.0 state none.
+    pub lock_files: BTreeSet<FileId>,
+    /// The generation of the claim to the archives in which it is a copy.
+    pub copied_at: Option<u64>,
 }
 
 /// The levels that this version of Ringlog supports, lowest and highest, as a broker registers with them.

@@ -22,6 +22,7 @@ mod codec;
 mod command;
 #[doc(hidden)]
 pub mod compat;
+pub mod copies;
 mod cow;
 mod decide;
 #[doc(hidden)]

@@ -33,7 +33,7 @@ pub enum ClaimState {
     Held = 0,
     /// The claim may not be written yet.
     Pending = 1,
-    /// The store has a rival, or the quorum was recovered. Only a take-over ends this.
+    /// The store has a rival, most voters are copies, or the quorum was recovered. Only a take-over ends this.
     Lost = 2,
 }
 

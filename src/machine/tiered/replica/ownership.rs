@@ -1,13 +1,15 @@
 //! Renews the cluster's [claim](crate::archive::owner), and decides whether this shard may upload and delete.
 //!
 //! One shard renews, and the others learn the result from the metadata. A process trusts only claims that were made
-//! after its start: the first one that it sees may have been copied with its data directory.
+//! after its start: the first one that it sees may have been copied with its data directory. A broker that is known
+//! to be a [copy](copies) does not renew.
 
 use super::{ArchiveJob, Context};
 use crate::archive::mutant::{self, Mutant};
 use crate::archive::owner::{Claim, ClaimState, NOT_THE_OWNER};
 use crate::archive::pointer::ArchiveChange;
 use crate::levels::LEVEL_13;
+use crate::metadata::copies;
 use crate::objects::StoreError;
 use crate::peer::backoff::Backoff;
 use crate::replica::{Effect, Host, LogEvent, Time};
@@ -69,7 +71,7 @@ impl Ownership {
         if !self.has_looked || (is_due && claim.state == ClaimState::Pending) {
             self.is_busy = true;
             cx.start(ArchiveJob::Claim(marker, claim));
-        } else if is_due {
+        } else if is_due && !copies::is_copy(&cx.metadata.image, cx.metadata.identity.node_id) {
             let id = cx.id_source(("claim", claim.generation)).issue(0).random;
             self.proposed_id = Some(id);
             self.propose(

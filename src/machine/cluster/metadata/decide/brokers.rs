@@ -16,6 +16,7 @@ use crate::config::Durability;
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{StoredMode, founded_record, mode_record};
 use crate::metadata::command::{ApiError, Registration};
+use crate::metadata::copies;
 use crate::metadata::election::{Departure, depart};
 use crate::metadata::features::{LEVEL_5, LEVEL_13};
 use crate::metadata::id_text;
@@ -52,6 +53,7 @@ pub(super) fn register(
     records.append(&mut draft.records);
     records.extend(claims::update(image, registration, &partitions));
     records.append(&mut partitions);
+    records.extend(copies::lost_claim(image, context.voters, registration));
     agree(image, context, records);
     if let Some(StoredMode::Removed { directory }) = image.stored_modes().get(&id) {
         // A decommissioned broker that is restarted by mistake must not get replicas again.

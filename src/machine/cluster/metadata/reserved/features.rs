@@ -9,10 +9,13 @@
 //! | `ringlog.remote.store` | 0 to 0 | `has_remote_store` |
 //! | `ringlog.io.portable` | 0 to 0 | `has_portable_io` |
 //! | `ringlog.version=<version>` | 0 to 0 | `version` |
+//! | `ringlog.lock=<inode>[@<birth time>]` | 0 to 0 | each of `lock_files` |
+//! | `ringlog.copy=<generation>` | 0 to 0 | `copied_at` |
 //!
 //! A controller stores the entries that it does not know unchanged. It cannot finalize one whose range is 0 to 0, so such an
 //! entry is safe at every metadata level.
 
+use crate::metadata::copies::FileId;
 use crate::metadata::features::{BrokerFeatures, LEVEL_8, METADATA_LEVEL};
 use crate::metadata::record::Broker;
 use std::collections::BTreeMap;
@@ -24,6 +27,23 @@ const PEER_OFFSETS: &str = "ringlog.peers.offsets";
 const REMOTE_STORE: &str = "ringlog.remote.store";
 const PORTABLE_IO: &str = "ringlog.io.portable";
 const VERSION_PREFIX: &str = "ringlog.version=";
+const LOCK_PREFIX: &str = "ringlog.lock=";
+const COPY_PREFIX: &str = "ringlog.copy=";
+
+fn lock_file_name(file: FileId) -> String {
+    let born = file.born_ns.map(|born_ns| format!("@{born_ns}")).unwrap_or_default();
+    format!("{LOCK_PREFIX}{}{born}", file.inode)
+}
+
+fn parse_lock_file(name: &str) -> Option<FileId> {
+    let text = name.strip_prefix(LOCK_PREFIX)?;
+    let (inode, born) = text.split_once('@').map_or((text, None), |(inode, born)| (inode, Some(born)));
+    Some(FileId { inode: inode.parse().ok()?, born_ns: born.map(str::parse).transpose().ok()? })
+}
+
+fn parse_copied_at(name: &str) -> Option<u64> {
+    name.strip_prefix(COPY_PREFIX)?.parse().ok()
+}
 
 impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
     fn from(features: BrokerFeatures) -> Self {
@@ -36,6 +56,8 @@ impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
             has_remote_store,
             has_portable_io,
             version,
+            lock_files,
+            copied_at,
         } = features;
         let entry = |name: &str, level| (name.to_owned(), (level, level));
         levels.extend(founder_level.map(|level| entry(FOUNDER_LEVEL, level)));
@@ -45,6 +67,8 @@ impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
         levels.extend(has_remote_store.then(|| entry(REMOTE_STORE, 0)));
         levels.extend(has_portable_io.then(|| entry(PORTABLE_IO, 0)));
         levels.extend(version.map(|version| entry(&format!("{VERSION_PREFIX}{version}"), 0)));
+        levels.extend(lock_files.into_iter().map(|file| entry(&lock_file_name(file), 0)));
+        levels.extend(copied_at.map(|generation| entry(&format!("{COPY_PREFIX}{generation}"), 0)));
         levels
     }
 }
@@ -63,6 +87,10 @@ impl From<BTreeMap<String, (i16, i16)>> for BrokerFeatures {
                 (_, (0, 0)) if features.version.is_none() && name.starts_with(VERSION_PREFIX) => {
                     features.version = name.strip_prefix(VERSION_PREFIX).map(str::to_owned);
                 }
+                (_, (0, 0)) if name.starts_with(LOCK_PREFIX) => {
+                    features.lock_files.extend(parse_lock_file(&name))
+                }
+                (_, (0, 0)) if name.starts_with(COPY_PREFIX) => features.copied_at = parse_copied_at(&name),
                 _ => _ = features.levels.insert(name, range),
             }
         }
@@ -77,7 +105,7 @@ impl Broker {
     pub fn feature_levels(&self) -> impl Iterator<Item = (&str, (i16, i16))> {
         self.features.iter().map(|(name, range)| (name.as_str(), *range)).filter(|(name, _)| {
             ![FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED, PEER_OFFSETS, REMOTE_STORE, PORTABLE_IO].contains(name)
-                && !name.starts_with(VERSION_PREFIX)
+                && ![VERSION_PREFIX, LOCK_PREFIX, COPY_PREFIX].iter().any(|prefix| name.starts_with(prefix))
         })
     }
 
@@ -100,6 +128,10 @@ impl Broker {
 
     pub(crate) fn founder_level(&self) -> Option<i16> {
         self.features.get(FOUNDER_LEVEL).map(|(_, level)| *level)
+    }
+
+    pub(crate) fn copied_at(&self) -> Option<u64> {
+        self.features.keys().find_map(|name| parse_copied_at(name))
     }
 
     pub(crate) fn hash_base(&self) -> Option<i16> {

@@ -1,6 +1,7 @@
 //! The names and values here are on disks, and released brokers read them.
 
 use crate::metadata::balancing::{Reason, StoredMode, factor_record, manual_record, mode_record};
+use crate::metadata::copies::FileId;
 use crate::metadata::fixture::{Cluster, registration};
 use crate::metadata::record::tests::encoded;
 use crate::metadata::replaced::{Claim, Claims};
@@ -97,7 +98,7 @@ fn security_examples() -> [(Record, Record); 8] {
     .map(|(record, name, value)| (record, of_broker(None, name, value)))
 }
 
-/// Features with every field set.
+/// Features with every field of release 0.3.0 set.
 pub(crate) fn all_features() -> BrokerFeatures {
     BrokerFeatures {
         levels: [(METADATA_LEVEL.to_owned(), (1, 9))].into(),
@@ -108,6 +109,7 @@ pub(crate) fn all_features() -> BrokerFeatures {
         has_remote_store: false,
         has_portable_io: false,
         version: Some("0.3.0".to_owned()),
+        ..BrokerFeatures::default()
     }
 }
 
@@ -160,6 +162,16 @@ fn broker_features_are_sent_as_one_map_of_ranges() {
         \xb5ringlog.version=0.3.0\x92\0\0";
     assert_eq!(rmp_serde::to_vec_named(&all_features()).unwrap(), bytes);
     assert_eq!(rmp_serde::from_slice::<BrokerFeatures>(bytes).unwrap(), all_features());
+}
+
+#[test]
+fn lock_files_and_the_mark_of_a_copy_are_entries_that_cannot_be_finalized() {
+    let lock_files = [FileId { inode: 12, born_ns: Some(34) }, FileId { inode: 56, born_ns: None }].into();
+    let features = BrokerFeatures { lock_files, copied_at: Some(7), ..BrokerFeatures::default() };
+    let names = ["ringlog.copy=7", "ringlog.lock=12@34", "ringlog.lock=56"];
+    let entries = BTreeMap::from(names.map(|name| (name.to_owned(), (0, 0))));
+    assert_eq!(BTreeMap::from(features.clone()), entries);
+    assert_eq!(BrokerFeatures::from(entries), features);
 }
 
 #[test]
