@@ -20,6 +20,7 @@ const RUNS: usize = 5;
 fn record(release: Release, released: &str) {
     use_binary(released);
     println!("recording the data directories");
+    std::fs::create_dir_all(release.recorded("")).expect("the directory can be created");
     SINGLE.of(release).record();
     CLUSTER.of(release).record();
     let runs = (1..=RUNS).map(|run| {
@@ -27,7 +28,10 @@ fn record(release: Release, released: &str) {
         interface::collect(&Lines::new())
     });
     let common = runs.reduce(|common, lines| &common & &lines).expect("there was a run");
-    let portable = common.into_iter().filter(|line| !interface::needs_locked_memory(line));
+    // Whether a new cluster has a health problem depends on the host's load and disk.
+    let is_problem = |line: &str| line.starts_with("json `cluster status` .health.problems[]");
+    let portable =
+        common.into_iter().filter(|line| !interface::needs_locked_memory(line) && !is_problem(line));
     let text: String = portable.map(|line| line + "\n").collect();
     std::fs::write(release.recorded(interface::FILE), text).expect("the list can be written");
 }

@@ -3,7 +3,7 @@
 //! broker must forward security and balance changes. From 0.3.0 on, brokers have two data directories, and every round
 //! also uses a share group, uploads to a tiered store and extends a backup. From 0.4.0 on, it also registers a
 //! schema and writes to a `quorum` topic, and the cluster has a streams group. From 0.4.0, the cluster is finally upgraded for
-//! good, and gets a role.
+//! good, and gets a role. From 0.5.0 on, it has a role and topic policies throughout.
 
 use crate::{forwarding, roles};
 use ringlog::clock::monotonic_ms;
@@ -89,7 +89,7 @@ fn start(release: Release, state: &State, released: &Path) -> (Cluster, [String;
     let places = IDS.map(|_| (folder(), free_address(), Some(free_address())));
     let addresses = places.each_ref().map(|(_, address, _)| address.clone());
     let mut cluster = Cluster::stopped(places, &[]);
-    state.configure(&mut cluster);
+    state.configure(&mut cluster, &[]);
     for id in (1..release.directories).flat_map(|_| IDS) {
         cluster.add_data_dir(id);
     }
@@ -109,11 +109,8 @@ fn stop(cluster: &mut Cluster, id: i32, signal: &str, release: Release) {
         broker.stop()
     }
     for directory in cluster.data_dirs(id) {
-        assert_eq!(
-            format_of(&directory),
-            release.format,
-            "the released binary must still be able to open it"
-        );
+        // A directory gets format 10 only if its drive is saturated.
+        assert!(format_of(&directory) <= release.format, "the released binary must still be able to open it");
     }
 }
 

@@ -3,13 +3,14 @@
 use ringlog::control::raft_log;
 use ringlog_machine::metadata::{Batch, BrokerFeatures, METADATA_LEVEL, Record};
 use ringlog_storage::disk::RealDisk;
+use ringlog_storage::layout::CURRENT;
 use ringlog_tests::broker::{Broker, eventually};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::contents::{Contents, Lines};
 use ringlog_tests::released::fixture::{CLUSTER, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch};
 use ringlog_tests::released::state::State;
-use ringlog_tests::released::{RELEASES, V0_2, V0_3, V0_4, interface};
+use ringlog_tests::released::{RELEASES, V0_2, V0_3, V0_4, V0_5, gathered, interface, teams};
 use std::os::unix::fs::MetadataExt;
 
 /// Where a record batch has its producer id.
@@ -18,6 +19,9 @@ const PRODUCER_ID: std::ops::Range<usize> = 43..51;
 fn opens_whole(fixture: Fixture) {
     let (ids, mut opened) = (fixture.ids(), fixture.open());
     let (cluster, state) = (&mut opened.cluster, &opened.state);
+    if fixture.release.format >= gathered::FORMAT {
+        assert!(gathered::has_run(&cluster.data_dirs(1)), "recovery has a run to replay");
+    }
     cluster.start_again(&ids);
     let address = cluster.broker(1).address.clone();
     let contents = Contents(&address);
@@ -118,6 +122,40 @@ fn the_schemas_and_the_streams_group_of_a_killed_broker_of_0_4_open_whole() {
 #[test]
 fn the_schemas_and_the_streams_group_of_a_killed_cluster_of_0_4_open_whole() {
     opens_whole(CLUSTER.of(V0_4));
+}
+
+#[test]
+fn the_runs_roles_and_policies_of_a_killed_broker_of_0_5_open_whole() {
+    opens_whole(SINGLE.of(V0_5));
+}
+
+#[test]
+fn the_runs_roles_and_policies_of_a_killed_cluster_of_0_5_open_whole() {
+    opens_whole(CLUSTER.of(V0_5));
+}
+
+#[test]
+fn the_backup_of_0_5_restores_its_role() {
+    let opened = SINGLE.of(V0_5).open();
+    let destination = Cluster::start_with(1, &V0_5.settings());
+    let restored = destination.broker(1);
+    let _ = restored.cli(&["acl", "mode", "enforce"]).done();
+    let _ = restored.cli(&["restore", &opened.state.store.as_ref().unwrap().backup_url()]).done();
+    teams::verify_security(restored);
+}
+
+#[test]
+fn a_copy_of_a_broker_of_0_5_needs_a_take_over() {
+    let mut opened = SINGLE.of(V0_5).open();
+    for directory in opened.cluster.data_dirs(1) {
+        // As `cp -a` leaves it.
+        let current = std::fs::File::open(directory.join(CURRENT)).unwrap();
+        current.set_modified(directory.join("VERSION").metadata().unwrap().modified().unwrap()).unwrap();
+    }
+    opened.cluster.start_again(&[1]);
+    let broker = opened.cluster.broker(1);
+    assert_eq!(broker.cli(&["remote", "take-over", "--json"]).done().json()["changed"], true);
+    opened.state.write(&opened.cluster, ROUNDS);
 }
 
 /// The committed records of some topics. A restore changes leader epochs and producer ids, so batches would differ.

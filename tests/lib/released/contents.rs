@@ -220,16 +220,25 @@ impl Contents<'_> {
     fn read_partition(self, name: &str, partition: i32, lines: &mut Lines) -> Option<()> {
         let mut leader = self.leader(name, partition)?;
         let (0, _, start) = leader.list_offset(name, partition, -2) else { return None };
-        let mut next = start;
+        // One line for each batch would be too many.
+        let is_long = name == super::gathered::TOPIC;
+        let (mut next, mut all) = (start, crc32fast::Hasher::new());
         loop {
             let data = Some(leader.fetch(name, partition, next)).filter(|data| data.error_code == 0)?;
             if next >= data.high_watermark {
                 lines.insert(format!("log {name}-{partition} {start}..{}", data.high_watermark));
+                lines.extend(
+                    is_long.then(|| format!("batches {name}-{partition} crc={:08x}", all.finalize())),
+                );
                 return Some(());
             }
             let fetched = batches(data.records.unwrap_or_default());
             next = fetched.last()?.end;
             for batch in fetched {
+                if is_long {
+                    all.update(&batch.bytes);
+                    continue;
+                }
                 let (bytes, crc) = (batch.bytes.len(), crc32fast::hash(&batch.bytes));
                 lines.insert(format!(
                     "batch {name}-{partition} {}..{} {bytes} B crc={crc:08x}",

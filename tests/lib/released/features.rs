@@ -23,7 +23,7 @@ pub(super) const SETTINGS: &[&str] = &[
     "log.cleaner.backoff.ms=200",
 ];
 const TRANSACTIONS: &str = "__transactional";
-const PASSWORD: &str = "open sesame";
+pub(super) const PASSWORD: &str = "open sesame";
 
 pub(super) fn cli(broker: &Broker, line: &str, input: &str) -> Ran {
     broker.cli_fed(&line.split(' ').collect::<Vec<_>>(), input).done()

@@ -5,6 +5,7 @@
 //! just before the kill.
 
 use super::contents::{Contents, Lines};
+use super::gathered::{self, Drives};
 use super::state::State;
 use super::{Release, V0_1, features};
 use crate::broker::folder;
@@ -124,7 +125,7 @@ impl Fixture {
             }
         }
         let state = State::new(self.release, || directory(STORE));
-        state.configure(&mut cluster);
+        state.configure(&mut cluster, &[]);
         Opened { cluster, directories: paths, state, _addresses: lock }
     }
 
@@ -177,6 +178,7 @@ impl Fixture {
         let ids = self.ids();
         let mut opened = self.over(neutral_directory);
         let Opened { cluster, state, .. } = &mut opened;
+        let drives = (self.release.format >= gathered::FORMAT).then(|| Drives::mount(cluster, &ids));
         cluster.start_again(&ids);
         let address = cluster.broker(1).address.clone();
         let contents = Contents(&address);
@@ -184,6 +186,10 @@ impl Fixture {
         state.create(cluster);
         state.write(cluster, 0);
         ids.iter().for_each(|id| cluster.take(*id).stop());
+        if let Some(drives) = &drives {
+            state.configure(cluster, gathered::SETTINGS);
+            drives.slow_down();
+        }
         cluster.start_again(&ids);
         contents.wait_in_sync(ids.len());
         state.write(cluster, 1);
@@ -196,8 +202,13 @@ impl Fixture {
             store.back_up(cluster);
         }
         state.verify(cluster);
+        drives.iter().for_each(|drives| drives.saturate(cluster));
         let listing: Vec<String> = contents.read().into_iter().collect();
         ids.iter().for_each(|id| cluster.take(*id).kill());
+        if let Some(drives) = drives {
+            drives.unmount();
+            assert!(ids.iter().all(|id| gathered::has_run(&cluster.data_dirs(*id))), "a WAL has no run");
+        }
         std::fs::write(self.listing(), listing.join("\n") + "\n").expect("the listing can be written");
         self.pack(&opened);
     }

@@ -2,7 +2,7 @@
 
 use super::contents::{Contents, Lines};
 use super::fixture::{CLUSTER, SINGLE};
-use super::{V0_2, V0_3, V0_4, features, flags, outputs, outputs_0_3, outputs_0_4};
+use super::{V0_2, V0_3, V0_4, V0_5, features, flags, outputs, outputs_0_3, outputs_0_4, outputs_0_5};
 use crate::broker::{Broker, PATIENCE, eventually};
 use crate::cluster::Cluster;
 use crate::requests::Resource;
@@ -123,6 +123,10 @@ pub fn collect(expected: &Lines) -> Lines {
     recorded.cluster.start_again(&[1]);
     recorded.state.verify(&recorded.cluster);
     outputs_0_4::collect(&recorded, &mut lines);
+    drop(recorded);
+    let mut recorded = SINGLE.of(V0_5).open();
+    recorded.cluster.start_again(&[1]);
+    outputs_0_5::collect(&recorded, &mut lines);
     drop(recorded);
     outputs::of_quorum_commands(&cluster, &mut lines);
     outputs::of_single_broker(&mut lines);

@@ -7,29 +7,34 @@
 //! | `features` | the same for compaction, transactions, users, ACLs and quotas |
 //! | `fixture` | archives of data directories |
 //! | `flags` | the flags of all subcommands |
+//! | `gathered` | records on slow drives, so that the brokers gather batches |
 //! | `groups` | writes and checks consumer groups and share groups |
 //! | `interface` | API versions, settings, metrics and routes, and the whole list |
 //! | `outputs` | exit codes and JSON keys of the subcommands |
 //! | `outputs_0_3` | the same for the subcommands that 0.3.0 added |
-//! | `outputs_0_4` | the same for 0.4.0 |
+//! | `outputs_0_4`, `outputs_0_5` | the same for 0.4.0 and 0.5.0 |
 //! | `registry` | writes and checks schemas |
 //! | `state` | selects the kinds of state that a release can store |
 //! | `store` | writes and checks a tiered topic and a backup |
 //! | `streams` | writes and checks a streams group |
+//! | `teams` | writes and checks a role and topic policies |
 
 pub mod contents;
 pub mod features;
 pub mod fixture;
 mod flags;
+pub mod gathered;
 mod groups;
 pub mod interface;
 mod outputs;
 mod outputs_0_3;
 mod outputs_0_4;
+mod outputs_0_5;
 mod registry;
 pub mod state;
 pub mod store;
 mod streams;
+pub mod teams;
 
 use std::path::{Path, PathBuf};
 
@@ -48,6 +53,8 @@ pub struct Release {
     pub has_store: bool,
     /// Whether it has the schema registry, streams groups and `quorum` durability.
     pub has_streams: bool,
+    /// Whether it has roles and topic policies.
+    pub has_teams: bool,
     /// The number of data directories of each of its brokers in these tests.
     pub directories: usize,
 }
@@ -60,6 +67,7 @@ pub const V0_1: Release = Release {
     has_groups: false,
     has_store: false,
     has_streams: false,
+    has_teams: false,
     directories: 1,
 };
 /// Commit 8c86e7c.
@@ -69,8 +77,10 @@ pub const V0_3: Release =
     Release { version: "0.3.0", format: 9, has_groups: true, has_store: true, directories: 2, ..V0_2 };
 /// Commit 750f78c.
 pub const V0_4: Release = Release { version: "0.4.0", has_streams: true, ..V0_3 };
+/// Commit 7d9f6f4.
+pub const V0_5: Release = Release { version: "0.5.0", format: 10, has_teams: true, ..V0_4 };
 /// All releases, oldest first.
-pub const RELEASES: [Release; 4] = [V0_1, V0_2, V0_3, V0_4];
+pub const RELEASES: [Release; 5] = [V0_1, V0_2, V0_3, V0_4, V0_5];
 
 impl Release {
     /// The path of a recorded file.

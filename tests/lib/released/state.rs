@@ -2,7 +2,7 @@
 
 use super::contents::{Contents, mixed_batch};
 use super::store::{self, Store};
-use super::{Release, features, groups, registry, streams};
+use super::{Release, features, groups, registry, streams, teams};
 use crate::broker::Broker;
 use crate::cluster::Cluster;
 use ringlog_storage::compression::Codec;
@@ -25,9 +25,9 @@ impl State {
     }
 
     /// Gives the brokers their settings, from their next start on.
-    pub fn configure(&self, cluster: &mut Cluster) {
+    pub fn configure(&self, cluster: &mut Cluster, more: &[&'static str]) {
         let of_store: Vec<String> = self.store.iter().flat_map(Store::settings).collect();
-        let mut settings = self.release.settings();
+        let mut settings = [&self.release.settings(), more].concat();
         settings.extend(of_store.iter().map(String::as_str));
         cluster.configure(&settings);
     }
@@ -50,6 +50,9 @@ impl State {
             streams::create(cluster);
             registry::create(cluster);
         }
+        if self.release.has_teams {
+            teams::create(cluster);
+        }
         if self.store.is_some() {
             store::create(cluster);
         }
@@ -64,6 +67,9 @@ impl State {
         if self.release.has_streams {
             Contents(&cluster.broker(1).address).produce(QUORUM_TOPIC, 0, &mixed_batch(Codec::None, round));
             registry::write(cluster, round);
+        }
+        if self.release.has_teams {
+            teams::write(cluster, round);
         }
         if let Some(store) = &self.store {
             store::write(cluster, round);
@@ -82,6 +88,9 @@ impl State {
         if self.release.has_streams {
             streams::verify(cluster);
             registry::verify(cluster);
+        }
+        if self.release.has_teams {
+            teams::verify(cluster);
         }
         if let Some(store) = &self.store {
             store.verify(cluster);
