@@ -340,6 +340,15 @@ impl Producers {
         before - self.len()
     }
 
+    /// Forgets the longest idle producers beyond `kept`, as long as their last records are older than `timestamp`.
+    pub(crate) fn expire_by_records(&mut self, kept: usize, timestamp: i64) {
+        let is_old =
+            |entry: &Entry| entry.batches().last().is_some_and(|batch| batch.max_timestamp() < timestamp);
+        while self.len() > kept && is_old(&self.entries[index(self.oldest)]) {
+            self.remove(self.oldest);
+        }
+    }
+
     /// Gives producers that were rebuilt from a log the times and the order that they have in `known`. The others had
     /// expired, and are the first to expire again.
     pub(crate) fn copy_times(&mut self, known: &Producers) {

@@ -129,6 +129,26 @@ fn what_comes_while_a_checkpoint_is_written_is_in_the_next_one_before_the_end() 
 }
 
 #[test]
+fn a_replica_that_catches_up_bounds_only_producers_with_old_records() {
+    const MAX: i64 = crate::store::logs::COPIED_PRODUCERS_MAX as i64;
+    const NOW_MS: i64 = 36_000_000;
+    let (mut store, first) = (store(), batch(1, 10).info);
+    let ix = open(&mut store, 0, LogSettings::default());
+    for (ids, age_ms, known) in
+        [(0..MAX + 9, PRODUCERS_KEPT_MS as i64 + 1, MAX), (MAX + 9..2 * MAX + 18, 0, MAX + 9)]
+    {
+        for producer_id in ids {
+            let max_timestamp = NOW_MS - age_ms;
+            let sent = BatchInfo { producer_id, producer_epoch: 0, base_sequence: 0, max_timestamp, ..first };
+            store.log_mut(ix).state.producers.apply(&sent, producer_id);
+            store.expire_copied_producers(ix, NOW_MS);
+        }
+        assert_eq!(store.producers(ix).len() as i64, known);
+    }
+    assert!(store.producers(ix).knows(MAX + 9));
+}
+
+#[test]
 fn of_too_many_producers_the_longest_idle_go_but_none_within_ten_minutes() {
     const HOUR_MS: i64 = 3_600_000;
     const NOW_MS: i64 = 10 * HOUR_MS;

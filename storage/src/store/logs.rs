@@ -10,6 +10,8 @@ use std::ops::{Index, IndexMut};
 /// A shard with too many producers still keeps each for this long after its last write. Clients retry a batch for two to
 /// five minutes by default.
 pub const PRODUCERS_KEPT_MS: u64 = 600_000;
+/// The producers with old records that a replica keeps while it catches up.
+pub(super) const COPIED_PRODUCERS_MAX: usize = 20_000;
 
 /// A deleted log loses its key at once, and keeps its handle until its files are removed. Indexing panics after that.
 #[derive(Default)]

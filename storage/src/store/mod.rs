@@ -364,6 +364,18 @@ impl<B: CommitBuffer> Store<B> {
         self.shard.logs.expire_producers(wall_ms, expiration_ms, wanted);
     }
 
+    /// Bounds the producers of a replica that catches up. It copies those of a log's whole history within minutes, and only
+    /// their records' timestamps tell when they wrote.
+    #[inline]
+    pub fn expire_copied_producers(&mut self, ix: PartitionIx, wall_ms: i64) {
+        if self.producers(ix).len() > logs::COPIED_PRODUCERS_MAX {
+            let state = &mut self.log_mut(ix).state;
+            state.keep_transactional_producers();
+            let timestamp = wall_ms.saturating_sub_unsigned(PRODUCERS_KEPT_MS);
+            state.producers.expire_by_records(logs::COPIED_PRODUCERS_MAX, timestamp);
+        }
+    }
+
     /// The wall clock has jumped ahead by `ms`. No producer expires earlier for that.
     pub fn postpone_producers(&mut self, ms: i64) {
         self.shard.logs.postpone_producers(ms);

@@ -371,6 +371,9 @@ impl Replication {
                 stored.base_offset, batch.info.base_offset,
                 "a replica stores a batch at the leader's offset"
             );
+            if following.lacks(stored.last_offset + 1) > 0 {
+                store.expire_copied_producers(ix, wall_ms);
+            }
             let position = AppendPosition::of(ix, stored.lsn, store);
             self.intake.note_append(volume, position, following.leader.lane, size as u64);
             appended += size;

@@ -128,8 +128,8 @@ fn producers_max(metadata: &Metadata) -> usize {
 
 /// The producers of a partition that count towards the budget.
 ///
-/// A new replica copies the producers of a log's whole history within minutes, and cannot tell when they wrote. It keeps
-/// them like any others, but those with old records do not count: they would lock out new producers after each
+/// A new replica copies the producers of a log's whole history within minutes, and cannot tell when they wrote. Those
+/// with old records that it [keeps](Store::expire_copied_producers) do not count: they would lock out new producers after each
 /// reassignment.
 fn counted<B: CommitBuffer>(now: Time, store: &Store<B>, partition: &Partition) -> usize {
     let led = store.epochs(partition.ix).latest().filter(|_| partition.is_leader);
