@@ -16,7 +16,7 @@
 //! | 12 | tiered topics and their archives; leaders also seed followers, which needs a new peer frame and WAL frame |
 //! | 13 | settings that release 0.3.0 refuses; the claim to the archives; unverified, emptied and degraded replicas; leaders also repair archives, and followers report records in memory; brokers serve streams groups |
 //! | 14 | the log ends of partitions without a leader; packet loss as a symptom; the times of broker failures; roles, and ACLs for roles and groups; topic policies and leader racks; quotas by IP address, and connection limits of 0; brokers also gather batches on a busy drive, which needs data directory format 10, and patch damaged replicas, which needs a new peer frame |
-//! | 15 | settings that release 0.5.0 refuses |
+//! | 15 | topic policies for `async` and unclean elections; lifted protections |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
