@@ -228,7 +228,7 @@ def open_transaction(t):
 
 
 def relay(listener, port, lost):
-    """Forwards connections to a local port. In place of the first Produce response, it closes that one and sets `lost`."""
+    """Forwards connections to a port. It drops the first Produce response with its connection, and sets `lost`."""
 
     def frame(stream):
         size = stream.read(4)
