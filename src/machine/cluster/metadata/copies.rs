@@ -66,8 +66,8 @@ pub(super) fn lost_claim(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::METADATA_LEVEL;
     use crate::metadata::fixture::{Cluster, registration};
+    use crate::metadata::{METADATA_LEVEL, supported_features};
     use uuid::Uuid;
 
     const ORIGINAL: FileId = FileId { inode: 12, born_ns: Some(1) };
@@ -87,6 +87,7 @@ mod tests {
     fn restart(cluster: &mut Cluster, id: i32, files: &[FileId], looks_copied: bool) -> bool {
         let incarnation = Uuid::from_u128(1_000 + cluster.log.len() as u128);
         let mut next = Registration { incarnation, ..registration(id) };
+        next.features.levels = supported_features();
         next.features.lock_files = files.iter().copied().collect();
         next.features.copied_at = recognize(&cluster.image, &next, looks_copied);
         cluster.register(next).unwrap();
