@@ -331,10 +331,8 @@ impl<H: Host> ReplicaManager<H> {
             Validity::Unknown => {
                 let rules = rules_for(partition, request);
                 let bytes_max = self.host.inline_validation_bytes();
-                let Some(result) = self.validation.check(records, &rules, now.wall_ms, bytes_max) else {
-                    return Err(Failure::Compressed(rules));
-                };
-                validated = result;
+                let result = self.queues.validation.check(records, &rules, now.wall_ms, bytes_max);
+                validated = result.ok_or(Failure::Compressed(rules))?;
                 validated.as_ref()
             }
         };

@@ -13,6 +13,7 @@
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
 //! | `shard_moves` | hands replicas to other shards |
 //! | `append`, `sequences`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
+//! | `validation` | decides whether the shard or a worker validates a batch |
 //! | `producer_budget` | expires idempotent producers, and refuses new ones that the shard has no memory for |
 //! | `waits`, `progress`, `pending` | the wait lists; completes their entries; long polls, and fails requests |
 //! | `fetch`, `record_handle`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
@@ -119,7 +120,6 @@ use schedule::{SECOND_MS, Schedule};
 
 use std::rc::Rc;
 use std::sync::Arc;
-use validation::InlineValidation;
 use waits::Waits;
 
 /// The replicas of one shard.
@@ -140,7 +140,6 @@ pub struct ReplicaManager<H: Host> {
     table: PartitionTable,
     logs: Logs<H::Buffer>,
     queues: AppendQueues<H>,
-    validation: InlineValidation,
     waits: Waits<H>,
     proposals: Proposals<H>,
     cleaner: Cleaner,
@@ -169,7 +168,6 @@ impl<H: Host> ReplicaManager<H> {
             table: PartitionTable::default(),
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
-            validation: InlineValidation::default(),
             moves: Moves::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),
@@ -180,7 +178,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// The next effect to carry out.
     pub fn poll(&mut self, now: Time) -> Option<Effect<H>> {
-        self.validation.on_poll();
+        self.queues.validation.on_poll();
         loop {
             if let Some(effect) = self.out.next_effect() {
                 return Some(effect);

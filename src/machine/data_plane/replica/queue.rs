@@ -8,6 +8,7 @@ use super::import::{Import, Slices};
 use super::producer_budget::ProducerBudget;
 use super::retention::Deletion;
 use super::transactions::{Fence, Write};
+use super::validation::InlineValidation;
 use super::{Host, Map, PartitionTable};
 use bytes::Bytes;
 use ringlog_storage::batch::{Checked, Refusal};
@@ -38,6 +39,7 @@ pub(super) enum Validity {
 pub(super) struct AppendQueues<H: Host> {
     queues: Map<PartitionIx, VecDeque<Queued<H>>>,
     last_validation: u64,
+    pub validation: InlineValidation,
     pub imports: Slices,
     /// Transactional writes wait here for their verification before they are queued.
     pub fence: Fence<Write<H>>,
@@ -50,6 +52,7 @@ impl<H: Host> Default for AppendQueues<H> {
         AppendQueues {
             queues: Map::default(),
             last_validation: 0,
+            validation: InlineValidation::default(),
             imports: Slices::default(),
             fence: Fence::default(),
             producers: ProducerBudget::default(),
