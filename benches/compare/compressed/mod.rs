@@ -19,7 +19,8 @@ const TOPIC: &str = "bench-compressed";
 const PARTITIONS: i32 = 100;
 const CODECS: [&str; 4] = ["lz4", "zstd", "snappy", "gzip"];
 /// The client's name for a load, its settings, and the title of its figure.
-const LOADS: [(&str, &[&str], &str); 3] = [
+const LOADS: [(&str, &[&str], &str); 4] = [
+    ("small", &["batch.size=16384"], "CPU with batches of 16 KiB, s/GB"),
     ("unkeyed", &[], "CPU without keys, s/GB"),
     ("keyed", &["enable.idempotence=true"], "CPU with keys and idempotence, s/GB"),
     ("single", &[], "p50 of one batch of 16 KiB at a time, ms"),

@@ -1,6 +1,6 @@
 """Produces JSON records with librdkafka, and prints their size and the median round trip as JSON.
 
-Usage: producer.py BOOTSTRAP TOPIC SECONDS unkeyed|keyed|single [NAME=VALUE...]
+Usage: producer.py BOOTSTRAP TOPIC SECONDS small|unkeyed|keyed|single [NAME=VALUE...]
 
 `single` sends one batch of 16 KiB at a time. The other loads run at full speed.
 """
@@ -59,7 +59,9 @@ def main(bootstrap: str, topic: str, seconds: float, load: str, settings: list[s
     })
     partitions = itertools.cycle(producer.list_topics(topic, timeout=60).topics[topic].partitions)
     rng = random.Random(1)
-    orders = itertools.cycle([order(rng) for _ in range(RECORDS)])
+    keys, values = zip(*(order(rng) for _ in range(RECORDS)), strict=True)
+    # Cycles of different lengths: otherwise a partition's few values would repeat within a batch.
+    orders = zip(itertools.cycle(keys[1:]), itertools.cycle(values))
     sent, end = 0, time.monotonic() + seconds
     while time.monotonic() < end:
         if load == "single":
