@@ -78,6 +78,7 @@ impl Host for ShardHost {
 
     fn is_disk_exhausted(&self, volume: VolumeIx) -> bool {
         self.node.data_dirs[volume].headroom.is_exhausted.load(Ordering::Relaxed)
+            || self.node.perturb.disk_is_full()
     }
 
     fn disk_headroom(&self, volume: VolumeIx) -> u64 {
