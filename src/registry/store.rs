@@ -1,6 +1,6 @@
 //! The shell around the follower and the write protocol. Requests call it from many threads.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 use std::thread::sleep;
 use std::time::Duration;
@@ -37,6 +37,8 @@ pub struct Store {
     reads: Mutex<Reads>,
     /// The number of reads that have begun.
     read_count: AtomicU64,
+    /// Whether the last read has found no broker that serves the topic.
+    was_down: AtomicBool,
     writer: Mutex<Writer>,
     /// The time from the last transaction's begin to its commit.
     write_ms: AtomicU64,
@@ -58,6 +60,7 @@ impl Store {
             reads: Mutex::new(Reads { reader: Reader::new(client, topic), last_result: Ok(()) }),
             write_ms: AtomicU64::new(0),
             read_count: AtomicU64::new(0),
+            was_down: AtomicBool::new(false),
         };
         while let Err(fault) = store.read() {
             match fault {
@@ -96,6 +99,11 @@ impl Store {
         Ok(self.read()?)
     }
 
+    /// Whether no broker serves the topic on the registry's own connections. It does not wait during a known outage.
+    pub fn is_down(&self) -> bool {
+        self.was_down.load(Ordering::Relaxed) || matches!(self.read(), Err(Fault::Transient(_)))
+    }
+
     pub(crate) fn follower(&self) -> RwLockReadGuard<'_, Arc<Follower>> {
         self.follower.read().expect(UNPOISONED)
     }
@@ -119,6 +127,7 @@ impl Store {
                 (Err(_), Ok(())) => logging::info!("the registry's topic is readable again"),
                 _ => {}
             }
+            self.was_down.store(matches!(result, Err(Fault::Transient(_))), Ordering::Relaxed);
             reads.last_result = result;
         }
         reads.last_result.clone()

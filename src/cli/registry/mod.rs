@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `server` | checks, runs and logs each HTTP request |
 //! | `users` | HTTP Basic and bearer logins, and each user's cached permissions |
+//! | `connections` | the few connections that all users share |
 
+mod connections;
 mod server;
 mod users;
 

@@ -95,7 +95,8 @@ impl Registry {
     fn call(&self, head: &Parts, body: &[u8], user: Option<&User>, address: IpAddr) -> Result<String> {
         let method = if head.method == Method::HEAD { "GET" } else { head.method.as_str() };
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
-        let caller = user.map_or(&Anonymous as &dyn Caller, |user| user);
+        let logged_in = self.users.as_ref().zip(user).map(|(users, user)| users.caller(user, &self.store));
+        let caller = logged_in.as_ref().map_or(&Anonymous as &dyn Caller, |it| it);
         let has_new_fields =
             !self.is_legacy || header(&head.headers, api::NEW_FIELDS_HEADER).eq_ignore_ascii_case("true");
         let result = api::handle(&self.store, caller, method, path, body, has_new_fields);
@@ -157,7 +158,8 @@ async fn authenticate(
         (Arc::clone(registry), header.to_owned(), oneshot::channel());
     let job = move || {
         let _turn = turn;
-        let _ = sender.send(registry.users.as_ref().map(|users| users.log_in(&header, address)).transpose());
+        let user = registry.users.as_ref().map(|users| users.log_in(&header, address, &registry.store));
+        let _ = sender.send(user.transpose());
         Response::default()
     };
     context.run_blocking(Box::new(job)).await;

@@ -1,15 +1,18 @@
-//! Maps an `Authorization` header to a connection of that user, on which the brokers evaluate the ACLs.
+//! Maps an `Authorization` header to a user, on whose own connection the brokers evaluate the ACLs.
 //!
-//! Logins and permissions are cached briefly. While no broker responds, the last results count for longer.
+//! Logins and permissions are cached briefly. A check that fails refuses the request. The exception is an outage, in which
+//! the registry cannot read its topic either: then a result counts for [`OUTAGE_MS`] after a broker has confirmed it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
+use super::connections::Connections;
 use crate::serving::lock;
 use crate::serving::logins::{self, LoginError, Logins};
 use ringlog_client::client::Client;
@@ -20,14 +23,15 @@ use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::logging;
 use ringlog_registry::acl::{self, Caller, Operations};
 use ringlog_registry::error::{Code, Error, Result};
+use ringlog_registry::store::Store;
 
 /// How long the result of a login counts. One client that repeats a wrong password stays below the limit of its address.
 const LOGIN_MS: u64 = 10_000;
 /// How long a permission counts. A denial is always checked again.
 const PERMISSION_MS: u64 = 2_000;
-/// The same while no broker responds.
+/// How long both count during an outage.
 const OUTAGE_MS: u64 = 10 * 60_000;
-/// Unused credentials and their connection are dropped after this time.
+/// Unused credentials are dropped after this time.
 const IDLE_MS: u64 = 10 * 60_000;
 /// Beyond this, refused credentials are dropped first, and then the oldest.
 const CREDENTIALS_MAX: usize = 1_024;
@@ -36,6 +40,7 @@ const SUBJECTS_MAX: usize = 1_000;
 
 pub(super) struct Users {
     logins: Logins,
+    connections: Connections,
     /// By the hash of the header.
     entries: Mutex<BTreeMap<Vec<u8>, Entry>>,
 }
@@ -49,10 +54,19 @@ struct Entry {
 
 pub(super) struct User {
     pub name: Option<String>,
-    login: Login,
-    client: Mutex<Client>,
+    /// Never connects. It is locked during a check, so that a user occupies one connection.
+    template: Mutex<Client>,
+    /// When a broker last accepted the credentials.
+    confirmed_ms: AtomicU64,
     /// By subject, with the time of the check.
     permissions: Mutex<BTreeMap<String, (u64, Operations)>>,
+}
+
+/// A user during one request.
+pub(super) struct LoggedIn<'a> {
+    user: &'a User,
+    connections: &'a Connections,
+    store: &'a Store,
 }
 
 fn hash(header: &str) -> Vec<u8> {
@@ -69,7 +83,7 @@ fn no_broker() -> Error {
 
 impl Users {
     pub fn new(logins: Logins) -> Users {
-        Users { logins, entries: Mutex::default() }
+        Users { logins, connections: Connections::default(), entries: Mutex::default() }
     }
 
     /// The result of a recent login. It does not block.
@@ -78,7 +92,7 @@ impl Users {
         (monotonic_ms() < entry.checked_ms + LOGIN_MS).then(|| entry.user.ok_or_else(refused))
     }
 
-    pub fn log_in(&self, header: &str, address: IpAddr) -> Result<Arc<User>> {
+    pub fn log_in(&self, header: &str, address: IpAddr, store: &Store) -> Result<Arc<User>> {
         // Another request may have logged in while this one waited for a worker.
         if let Some(result) = self.cached(header) {
             return result;
@@ -86,18 +100,22 @@ impl Users {
         let known = lock(&self.entries).get(&hash(header)).and_then(|entry| entry.user.clone());
         let (name, logins) = self.parse(header).map_err(|why| Code::Unauthenticated.error(why))?;
         let result = match &known {
-            Some(user) => self.logins.reconnect(&user.login),
-            None => self.logins.connect(&logins, address),
+            Some(user) => self.recheck(user).map(|()| Arc::clone(user)),
+            None => self.connections.with(None, |client| {
+                Ok(Arc::new(User::new(client.insert(self.logins.connect(&logins, address)?))))
+            }),
         };
         if let Some(reason) = result.as_ref().err().and_then(LoginError::reason) {
             logging::warn!(user = name, %address, reason, "login failed");
         }
         let user = match (result, known) {
+            (Ok(user), _) => Some(user),
             (Err(LoginError::Limited), _) => return Err(Code::TooManyRequests.error(logins::LIMITED)),
             (Err(LoginError::Refused(_)), _) => None,
-            (_, Some(user)) => Some(user),
-            (Err(LoginError::Failed(_)), None) => return Err(no_broker()),
-            (Ok(client), None) => Some(Arc::new(User::new(client))),
+            (Err(LoginError::Failed(_)), Some(user)) if user.is_confirmed(OUTAGE_MS) && store.is_down() => {
+                Some(user)
+            }
+            (Err(LoginError::Failed(_)), _) => return Err(no_broker()),
         };
         let mut entries = lock(&self.entries);
         entries.insert(hash(header), Entry { checked_ms: monotonic_ms(), user: user.clone() });
@@ -109,9 +127,33 @@ impl Users {
         user.ok_or_else(refused)
     }
 
+    /// Logs in on a new connection, because an old one outlives a change of the password. The credentials are no guess, so
+    /// the limit of failed logins does not apply.
+    fn recheck(&self, user: &User) -> std::result::Result<(), LoginError> {
+        let mut template = lock(&user.template);
+        // Another request has done it meanwhile.
+        if user.is_confirmed(LOGIN_MS) {
+            return Ok(());
+        }
+        let profile = Arc::clone(template.profile());
+        self.connections.with(Some(&profile), |client| {
+            let client = client.insert(template.fork());
+            client.refresh_routes().map_err(|error| LoginError::of(&profile, error))?;
+            template.copy_brokers(client);
+            user.confirmed_ms.store(monotonic_ms(), Ordering::Relaxed);
+            Ok(())
+        })
+    }
+
+    pub fn caller<'a>(&'a self, user: &'a User, store: &'a Store) -> LoggedIn<'a> {
+        LoggedIn { user, connections: &self.connections, store }
+    }
+
     pub fn drop_idle(&self) {
         let now_ms = monotonic_ms();
         lock(&self.entries).retain(|_, entry| now_ms < entry.checked_ms + IDLE_MS);
+        // The next request of such a user begins with a new login.
+        self.connections.close_unused_since(now_ms.saturating_sub(LOGIN_MS));
     }
 
     /// The user name, unless the header has a token, and a login for each mechanism that fits.
@@ -144,9 +186,17 @@ impl Users {
 }
 
 impl User {
-    fn new(client: Client) -> User {
-        let login = client.profile().login.clone().expect("the client has logged in");
-        User { name: login.user(), login, client: Mutex::new(client), permissions: Mutex::default() }
+    fn new(client: &Client) -> User {
+        User {
+            name: client.profile().login.as_ref().and_then(Login::user),
+            template: Mutex::new(client.fork()),
+            confirmed_ms: AtomicU64::new(monotonic_ms()),
+            permissions: Mutex::default(),
+        }
+    }
+
+    fn is_confirmed(&self, age_ms: u64) -> bool {
+        monotonic_ms() < self.confirmed_ms.load(Ordering::Relaxed) + age_ms
     }
 
     /// Returns `None` if a subject has not been checked within `age_ms`.
@@ -171,21 +221,29 @@ impl User {
     }
 }
 
-impl Caller for User {
+impl Caller for LoggedIn<'_> {
     fn allows(&self, operation: Operation, subjects: &[&str]) -> Result<Vec<bool>> {
+        let LoggedIn { user, connections, store } = self;
         if let Some(results) =
-            self.cached(operation, subjects, PERMISSION_MS).filter(|it| !it.contains(&false))
+            user.cached(operation, subjects, PERMISSION_MS).filter(|it| !it.contains(&false))
         {
             return Ok(results);
         }
-        let mut client = lock(&self.client);
-        match acl::fetch(&mut client, subjects) {
+        let template = lock(&user.template);
+        let fetched = connections.with(Some(template.profile()), |client| {
+            acl::fetch(client.get_or_insert_with(|| template.fork()), subjects)
+        });
+        match fetched.map_err(|error| LoginError::of(template.profile(), error)) {
             Ok(operations) => {
-                self.remember(subjects, &operations);
+                user.remember(subjects, &operations);
                 Ok(operations.iter().map(|it| it.contains(operation)).collect())
             }
-            Err(_) if client.profile().is_login_refused() => Err(refused()),
-            Err(_) => self.cached(operation, subjects, OUTAGE_MS).ok_or_else(no_broker),
+            Err(LoginError::Refused(_)) => Err(refused()),
+            Err(_) if store.is_down() => user.cached(operation, subjects, OUTAGE_MS).ok_or_else(no_broker),
+            Err(error) => {
+                logging::warn!(user = user.name, reason = error.reason(), "cannot check the ACLs");
+                Err(no_broker())
+            }
         }
     }
 }

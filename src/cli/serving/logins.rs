@@ -42,6 +42,11 @@ pub(crate) enum LoginError {
 }
 
 impl LoginError {
+    /// The failure of a connection with this profile.
+    pub fn of(profile: &Profile, error: ClientError) -> LoginError {
+        if profile.is_login_refused() { LoginError::Refused(error) } else { LoginError::Failed(error) }
+    }
+
     /// For the log. It names brokers, which an anonymous visitor must not learn.
     pub fn reason(&self) -> Option<String> {
         match self {
@@ -96,7 +101,7 @@ impl Logins {
         }
         let mut refusal = None;
         for login in logins {
-            match self.reconnect(login) {
+            match self.try_login(login) {
                 Err(error @ LoginError::Refused(_)) => refusal = Some(error),
                 Err(error) if refusal.is_some() => return Err(error),
                 // An outage of the brokers must not lock anyone out afterwards.
@@ -109,18 +114,11 @@ impl Logins {
         Err(refusal.expect("there is at least one login"))
     }
 
-    /// Checks credentials again that a broker has accepted before. They are no guess, so no limit applies.
-    pub fn reconnect(&self, login: &Login) -> Result<Client, LoginError> {
+    fn try_login(&self, login: &Login) -> Result<Client, LoginError> {
         let profile = self.profile.for_console(Some(login.clone()));
         let peers = [self.bootstrap.clone(), lock(&self.brokers).clone()].concat();
-        let client =
-            Client::connect_with(&peers, self.timeout_ms, Arc::clone(&profile)).map_err(|error| {
-                if profile.is_login_refused() {
-                    LoginError::Refused(error)
-                } else {
-                    LoginError::Failed(error)
-                }
-            })?;
+        let client = Client::connect_with(&peers, self.timeout_ms, Arc::clone(&profile))
+            .map_err(|error| LoginError::of(&profile, error))?;
         *lock(&self.brokers) = client.broker_addresses();
         Ok(client)
     }
