@@ -117,8 +117,14 @@ fn check_unreferenced<'a>(
     Version { subject, number, .. }: &Version,
     is_permanent: bool,
 ) -> Result<()> {
-    let Some(Version { id, .. }) = referrers.find(|it| is_permanent || !it.is_deleted) else { return Ok(()) };
-    let message = format!("Schema {id} references version {number} of '{subject}'; delete that schema first");
+    if !referrers.any(|it| is_permanent || !it.is_deleted) {
+        return Ok(());
+    }
+    // The caller may not be allowed to read the other schema.
+    let message = format!(
+        "Another schema references version {number} of '{subject}'; see its `referencedby`, and \
+         delete that schema first"
+    );
     Err(Code::Referenced.error(message))
 }
 

@@ -72,6 +72,11 @@ impl Content {
         sha256(&format!("{}{}{identity}", self.format.name(), json!(references)))
     }
 
+    /// Comments are the only information that the fingerprint leaves out.
+    pub fn may_have_comments(&self) -> bool {
+        self.format == Format::Protobuf && (self.text.contains("//") || self.text.contains("/*"))
+    }
+
     pub fn has_same_contract(&self, other: &Content) -> bool {
         self.metadata == other.metadata && self.rules == other.rules
     }

@@ -1,6 +1,6 @@
 //! Collects the direct and indirect references of a schema.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::content::{Content, Fingerprint, Reference, sha256};
 use crate::error::{Code, Error, Result};
@@ -57,6 +57,26 @@ pub(crate) fn sources(state: &State, context: &str, content: &Content) -> Result
     // The last one is `content` itself.
     sources.pop();
     Ok(sources)
+}
+
+/// The subjects that schemas of `subject` reference, directly or not. Each follows a subject that references it.
+pub(crate) fn subjects(state: &State, subject: &str, contents: &[&Content]) -> Vec<String> {
+    let mut queue: VecDeque<_> = contents.iter().map(|it| (subject::context(subject), *it)).collect();
+    let (mut subjects, mut names, mut visited) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    while let Some((context, content)) = queue.pop_front() {
+        for reference in &content.references {
+            let name = subject::qualify(context, &reference.subject);
+            // The latest version depends on whether deleted ones count.
+            let found =
+                [false, true].map(|with_deleted| state.version(&name, reference.version, with_deleted));
+            let new = found.into_iter().flatten().filter(|it| visited.insert((&it.subject, it.number)));
+            queue.extend(new.map(|it| (it.context(), &it.content)));
+            if names.insert(name.clone()) {
+                subjects.push(name);
+            }
+        }
+    }
+    subjects
 }
 
 pub(crate) fn parse_version(state: &State, version: &Version) -> Result<Schema> {

@@ -173,6 +173,16 @@ impl Candidate {
         }))
     }
 
+    /// Checks the schema without the subject's versions.
+    pub fn validate(&self, state: &State) -> Result<()> {
+        self.parse(state, true).map(drop)
+    }
+
+    /// The schemas that [`Self::check`] and [`Self::warnings`] can quote.
+    pub fn counterparts<'a>(&self, state: &'a State, version: Option<&Version>) -> Vec<&'a Content> {
+        self.compared(state, version).take(depth(&self.config(state)).max(1)).map(|it| &it.content).collect()
+    }
+
     /// Why the schema is incompatible with `version`, or else with the versions that a registration checks.
     pub fn check(&self, state: &State, version: Option<&Version>) -> Result<Vec<String>> {
         self.compare(state, &self.parse(state, true)?.1, version)
@@ -200,13 +210,8 @@ impl Candidate {
     fn compare(&self, state: &State, new: &Schema, only: Option<&Version>) -> Result<Vec<String>> {
         let config = self.config(state);
         let level = config[settings::LEVEL].as_str().unwrap_or_default();
-        let count = match level {
-            "NONE" => 0,
-            _ if level.ends_with("_TRANSITIVE") => usize::MAX,
-            _ => 1,
-        };
         let mut steps = 0;
-        for version in self.compared(state, only).take(count) {
+        for version in self.compared(state, only).take(depth(&config)) {
             let (number, format) = (version.number, version.content.format);
             if format != self.content.format {
                 return Ok(vec![format!("{level}: version {number} has the schema type {}", format.name())]);
@@ -304,6 +309,8 @@ impl Candidate {
                 .by_fingerprint
                 .get(fingerprint)
                 .filter_map(|it| state.schema(context, it.id))
+                // An id has one text, which must not reveal the comments of another subject.
+                .filter(|it| !it.content.may_have_comments() || it.content.text == content.text)
                 .find(is_equal),
         };
         let (id, guid, content) = match owner {
@@ -336,5 +343,14 @@ impl Candidate {
             timestamp_ms: None,
             other_fields: Map::new(),
         })
+    }
+}
+
+/// The number of versions that a new one must be compatible with.
+fn depth(config: &Value) -> usize {
+    match config[settings::LEVEL].as_str().unwrap_or_default() {
+        "NONE" => 0,
+        level if level.ends_with("_TRANSITIVE") => usize::MAX,
+        _ => 1,
     }
 }

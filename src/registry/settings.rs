@@ -14,8 +14,13 @@ const LEVELS: [&str; 7] =
 const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
 /// Confluent's additional checks of a new version. They can only be turned off.
 const MISSING_CHECKS: [&str; 2] = ["validateFields", "validateRules"];
-/// Where Confluent's registry keeps the defaults of all contexts.
-const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+/// Confluent's registry keeps the defaults of all contexts in the first. The second overrides it.
+const GLOBAL_SCOPES: [&str; 2] = [":.__GLOBAL:", ""];
+
+/// Whether all subjects inherit the settings of this scope.
+pub(crate) fn is_global(scope: &str) -> bool {
+    GLOBAL_SCOPES.contains(&scope)
+}
 
 /// The fields in effect.
 pub(crate) fn effective(state: &State, setting: Setting, scope: &str) -> Value {
@@ -23,7 +28,7 @@ pub(crate) fn effective(state: &State, setting: Setting, scope: &str) -> Value {
         Setting::Config => json!({LEVEL: "BACKWARD"}),
         Setting::Mode => json!({"mode": "READWRITE"}),
     };
-    for scope in [GLOBAL_CONTEXT, "", subject::context(scope), scope] {
+    for scope in GLOBAL_SCOPES.into_iter().chain([subject::context(scope), scope]) {
         for (name, value) in state.setting(setting, scope).and_then(Value::as_object).into_iter().flatten() {
             fields[name] = value.clone();
         }

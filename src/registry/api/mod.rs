@@ -3,10 +3,12 @@
 //! | file | what it does |
 //! |---|---|
 //! | `request` | parses the path, the query and the body |
+//! | `access` | checks permissions, and limits what a response shows |
 //! | `schemas` | lookups by id, and listings, which span subjects |
 //! | `subjects` | the routes of one subject |
 //! | `fuzz` | records and requests without brokers, for the fuzzer |
 
+mod access;
 pub mod fuzz;
 mod request;
 mod schemas;
@@ -106,14 +108,21 @@ impl Handler<'_> {
         if self.method == "GET" {
             return self.get_setting(setting, &scope);
         }
-        self.require(Operation::Alter, &scope)?;
+        self.require(Operation::Alter, &[&scope])?;
         self.write(match (self.method, setting) {
-            ("DELETE", _) => Command::Reset { scope, setting },
+            ("DELETE", _) => {
+                let previous = self.write(Command::Reset { scope: scope.clone(), setting })?;
+                return Ok(if settings::is_global(&scope) || self.may_show(&[scope]) {
+                    previous
+                } else {
+                    json!({})
+                });
+            }
             ("PUT", Setting::Config) => {
                 let request = self.request.fields()?.into();
                 if let Some(target) = settings::alias(&scope, &request) {
                     // An alias sends the changes of other users to its target.
-                    self.require(Operation::Alter, &target)?;
+                    self.require(Operation::Alter, &[target])?;
                 }
                 Command::SetConfig { scope, request }
             }
@@ -121,7 +130,7 @@ impl Handler<'_> {
                 let mode = settings::parse_mode(&Value::from(self.request.fields()?)["mode"])?;
                 if mode == "IMPORT" {
                     // An import chooses ids, which all subjects share.
-                    self.require(Operation::Alter, "")?;
+                    self.require(Operation::Alter, &[""])?;
                 }
                 Command::SetMode { scope, mode, is_forced: self.request.flag("force") }
             }
@@ -130,8 +139,8 @@ impl Handler<'_> {
     }
 
     fn get_setting(&self, setting: Setting, scope: &str) -> Result<Value> {
-        if !scope.is_empty() {
-            self.require(Operation::Describe, scope)?;
+        if !settings::is_global(scope) {
+            self.require(Operation::Read, &[scope])?;
         }
         let inherits =
             scope == self.request.context || scope.is_empty() || self.request.flag("defaultToGlobal");
@@ -144,16 +153,6 @@ impl Handler<'_> {
         })
     }
 
-    fn require(&self, operation: Operation, subject: &str) -> Result<()> {
-        if self.caller.allows(operation, &[subject])? == [true] {
-            return Ok(());
-        }
-        let subject = if subject.is_empty() { "*" } else { subject };
-        Err(Code::Forbidden.error(format!(
-            "The ACLs do not allow {operation:?} on subject '{subject}'; grant it with `ringlog acl add --subject`"
-        )))
-    }
-
     /// Runs a request on the subject that `name` resolves to. The caller needs the permission on both.
     ///
     /// The alias is read from the known state, which saves a request to the brokers. `run` refreshes that state, and runs
@@ -164,11 +163,12 @@ impl Handler<'_> {
         name: &str,
         run: &dyn Fn(&str) -> Result<Value>,
     ) -> Result<Value> {
-        self.require(operation, name)?;
+        self.require(operation, &[name])?;
         let resolve = || settings::resolve(self.store.follower().state(), name);
         let attempt = |subject: &str| {
-            if subject != name {
-                self.require(operation, subject).inspect_err(|_| _ = self.store.refresh())?;
+            if subject != name && !self.may(operation, &[subject])? {
+                let _ = self.store.refresh();
+                return Err(access::denied(operation, &format!("the target of the alias '{name}'")));
             }
             run(subject)
         };
@@ -182,20 +182,13 @@ impl Handler<'_> {
         }
     }
 
-    /// The items on whose subject the operation is allowed.
-    fn allowed<T>(&self, operation: Operation, mut items: Vec<(String, T)>) -> Result<Vec<(String, T)>> {
-        let subjects: Vec<_> = items.iter().map(|(subject, _)| subject.as_str()).collect();
-        let mut results = self.caller.allows(operation, &subjects)?.into_iter();
-        items.retain(|_| results.next() == Some(true));
-        Ok(items)
-    }
-
     /// Runs a query on the latest state.
     fn read<T>(&self, query: &dyn Fn(&State) -> Result<T>) -> Result<T> {
         self.store.refresh()?;
         self.read_cached(query)
     }
 
+    /// A request that parses schemas gets a snapshot. Any other query locks the state.
     fn read_cached<T>(&self, query: &dyn Fn(&State) -> Result<T>) -> Result<T> {
         match self.method == "POST" || !self.request.text("format").is_empty() {
             true => query(self.store.snapshot().state()),
@@ -217,6 +210,7 @@ impl Handler<'_> {
             return Err(Code::NotPermitted.error(message));
         }
         if self.request.text("format") == "serialized" && version.content.format == Format::Protobuf {
+            self.require_references(state, &version.subject, &version.content)?;
             document["schema"] = references::parse_version(state, version)?.serialized().into();
         }
         Ok(document)

@@ -1,13 +1,11 @@
-//! Lookups by id, and listings. They reveal only the subjects that the caller may see.
-//!
-//! Checking an ACL can wait for a broker, so it never happens inside a query, which locks the state.
+//! Lookups by id, and listings. They reveal only the subjects that the caller may read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 use super::{Handler, no_route, no_schema};
-use crate::error::{Code, Result};
+use crate::error::{Code, Error, Result};
 use crate::record::Version;
 use crate::state::{LATEST, State};
 use crate::{settings, subject};
@@ -36,13 +34,28 @@ pub(super) fn by_id(handler: &Handler<'_>, id: &str, path: &[&str]) -> Result<Va
                 .filter(move |it| it.context() == context && Some(it.fingerprint) == defined),
         )
     };
-    match path {
+    let response = match path {
         [] => get(handler, uses, Some(&hint)),
         ["schema"] => Ok(get(handler, uses, None)?["schema"].take()),
         ["subjects"] => list_uses(handler, uses, |it| json!(it.subject)),
         ["versions"] => list_uses(handler, uses, |it| json!({"subject": it.subject, "version": it.number})),
         _ => Err(no_route()),
-    }
+    };
+    // Ignoring a subject that the caller may not read could select another schema, so the request is refused.
+    let selectors = handler.read_cached(&|state| Ok(selectors(state, id, &hint)))?;
+    if handler.may(Operation::Read, &selectors)? { response } else { Err(unreadable()) }
+}
+
+/// The subjects whose alias or versions decide what an id means.
+fn selectors(state: &State, id: i32, hint: &str) -> Vec<String> {
+    let target = settings::resolve(state, hint);
+    let elsewhere = state.context_of(id, &target).filter(|it| *it != subject::context(&target));
+    let alias = (target != hint).then(|| hint.to_owned());
+    alias.into_iter().chain(elsewhere.map(|context| subject::qualify(context, &target))).collect()
+}
+
+fn unreadable() -> Error {
+    Code::Forbidden.error("The ACLs do not allow Read on the subject of this schema")
 }
 
 pub(super) fn by_guid(handler: &Handler<'_>, guid: &str, path: &[&str]) -> Result<Value> {
@@ -70,21 +83,24 @@ fn get(handler: &Handler<'_>, uses: Uses<'_>, hint: Option<&str>) -> Result<Valu
         let hint = settings::resolve(state, hint.unwrap_or_default());
         move |it: &&Version| (subject::split(&it.subject).1 != subject::split(&hint).1, it.is_deleted)
     };
-    let query = |state: &State| {
-        let version = uses(state).next().ok_or_else(no_schema)?;
+    let show = |state: &State, version: &Version| -> Result<Value> {
         let mut document = version.content.to_json();
         document["schema"] = handler.show(state, version)?["schema"].take();
         document["guid"] = json!(version.guid);
         if handler.request.flag("fetchMaxId") {
             document["maxId"] = state.highest_id(version.context()).into();
         }
-        Ok((describe(uses(state).min_by_key(rank(state)).unwrap_or(version)), document))
+        Ok(document)
+    };
+    let query = |state: &State| {
+        let version = uses(state).next().ok_or_else(no_schema)?;
+        Ok((describe(uses(state).min_by_key(rank(state)).unwrap_or(version)), show(state, version)))
     };
     if handler.request.flag("fetchMaxId") {
         handler.store.refresh()?;
     }
-    let (best, mut document) = handler.read_cached(&query).or_else(|_| handler.read(&query))?;
-    let mut readable = handler.allowed(Operation::Read, vec![best])?;
+    let (best, shown) = handler.read_cached(&query).or_else(|_| handler.read(&query))?;
+    let mut readable = handler.readable(vec![best])?;
     if readable.is_empty() {
         let refreshed = handler.store.refresh();
         let all = handler.read_cached(&|state| {
@@ -92,12 +108,14 @@ fn get(handler: &Handler<'_>, uses: Uses<'_>, hint: Option<&str>) -> Result<Valu
             all.sort_by_key(rank(state));
             Ok(all.into_iter().map(describe).collect())
         })?;
-        readable = handler.allowed(Operation::Read, all)?;
+        readable = handler.readable(all)?;
         if readable.is_empty() {
             refreshed?;
-            return Err(Code::Forbidden.error("The ACLs do not allow Read on any subject with this schema"));
+            return Err(unreadable());
         }
     }
+    // An error can describe the schema too.
+    let mut document = shown?;
     for (name, value) in readable.swap_remove(0).1 {
         document[name] = value;
     }
@@ -111,14 +129,13 @@ fn list_uses(handler: &Handler<'_>, uses: Uses<'_>, show: fn(&Version) -> Value)
         listed.sort_by_key(|it| (it.context(), &it.subject, it.number));
         Ok(listed.into_iter().map(|it| (it.subject.clone(), show(it))).collect())
     })?;
-    let mut items: Vec<_> =
-        handler.allowed(Operation::Describe, all)?.into_iter().map(|(_, it)| it).collect();
+    let mut items: Vec<_> = handler.readable(all)?.into_iter().map(|(_, it)| it).collect();
     items.dedup();
     Ok(handler.request.page(items)?.collect())
 }
 
-/// The allowed subjects that `subjectPrefix` selects, and whether each is soft-deleted. `:*:` stands for all contexts.
-fn selected(handler: &Handler<'_>, operation: Operation) -> Result<Vec<(String, bool)>> {
+/// The readable subjects that `subjectPrefix` selects, and whether each is soft-deleted. `:*:` stands for all contexts.
+fn selected(handler: &Handler<'_>) -> Result<Vec<(String, bool)>> {
     let request = &handler.request;
     let given = request.all("subjectPrefix").next().unwrap_or(":*:");
     let prefix = request.subject(given.trim_start_matches(":*:"))?;
@@ -134,16 +151,16 @@ fn selected(handler: &Handler<'_>, operation: Operation) -> Result<Vec<(String, 
         }
         Ok(subjects.into_iter().collect())
     })?;
-    handler.allowed(operation, all)
+    handler.readable(all)
 }
 
 pub(super) fn subjects(handler: &Handler<'_>) -> Result<Value> {
-    let listed = selected(handler, Operation::Describe)?.into_iter().filter(|(_, it)| handler.lists(*it));
+    let listed = selected(handler)?.into_iter().filter(|(_, it)| handler.lists(*it));
     Ok(handler.request.page(listed)?.map(|(subject, _)| subject).collect())
 }
 
 pub(super) fn contexts(handler: &Handler<'_>) -> Result<Value> {
-    let subjects = selected(handler, Operation::Describe)?;
+    let subjects = selected(handler)?;
     let contexts: BTreeSet<_> = subjects.iter().map(|(it, _)| subject::context(it)).chain([""]).collect();
     Ok(handler.request.page(contexts)?.map(context_name).collect())
 }
@@ -153,7 +170,7 @@ fn context_name(prefix: &str) -> &str {
 }
 
 pub(super) fn list(handler: &Handler<'_>) -> Result<Value> {
-    let (request, subjects) = (&handler.request, selected(handler, Operation::Read)?);
+    let (request, subjects) = (&handler.request, selected(handler)?);
     let (with_deleted, is_latest_only) = (request.flag("deleted"), request.flag("latestOnly"));
     handler.read_cached(&|state| {
         let is_latest = |it: &Version| {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::access::{denied, without_details};
 use super::request::version_number;
 use super::{Handler, no_route, no_schema};
 use crate::command::Command;
@@ -11,12 +12,11 @@ use crate::error::{Code, Result};
 use crate::record::{Version, integer};
 use crate::register::Candidate;
 use crate::state::{LATEST, State};
-use crate::subject;
+use crate::{references, subject};
 use ringlog_machine::security::acl::Operation;
 
 pub(super) fn route(handler: &Handler<'_>, name: &str, path: &[&str]) -> Result<Value> {
     let operation = match (handler.method, path) {
-        ("GET", ["versions"]) => Operation::Describe,
         ("POST", ["versions"]) => Operation::Write,
         ("DELETE", _) => Operation::Delete,
         _ => Operation::Read,
@@ -32,29 +32,23 @@ fn run(handler: &Handler<'_>, name: &str, subject: String, path: &[&str]) -> Res
         let (name, subject) = (name.to_owned(), subject.clone());
         handler.write(Command::Resolved { name, subject, command: Box::new(command) })
     };
+    // `blind` is the response to a caller that may not read the subject.
+    let delete = |command, blind: Value| {
+        let result = write(command);
+        if handler.may_show(&[&subject]) { result } else { result.map(|_| blind).map_err(without_details) }
+    };
     match (handler.method, path) {
-        ("POST", []) => in_any_context(handler, &subject, &|subject| {
-            let candidate = candidate(handler, subject)?;
-            handler.read(&|state| {
-                state.version(subject, LATEST, with_deleted)?;
-                handler.show(state, candidate.look_up(state, with_deleted)?.ok_or_else(no_schema)?)
-            })
-        }),
-        ("POST", ["versions"]) => {
-            let candidate = candidate(handler, &subject)?;
-            if candidate.keeps_schema {
-                // The response has the schema of the latest version.
-                handler.require(Operation::Read, &subject)?;
-            }
-            Ok(registered(handler, &subject, write(Command::Register(candidate))?))
-        }
+        ("POST", []) => in_any_context(handler, &subject, &|subject| look_up(handler, subject)),
+        ("POST", ["versions"]) => register(handler, &subject, &write),
         ("POST", ["versions", _, "tags"]) => Err(Code::NotPermitted.error(
             "Editing tags is not supported; register a version with the tags in its schema or metadata",
         )),
-        ("DELETE", []) => write(Command::DeleteSubject { subject: subject.clone(), is_permanent }),
+        ("DELETE", []) => {
+            delete(Command::DeleteSubject { subject: subject.clone(), is_permanent }, json!([]))
+        }
         ("DELETE", ["versions", number]) => {
             let (subject, number) = (subject.clone(), version_number(number)?);
-            write(Command::DeleteVersion { subject, number, is_permanent })
+            delete(Command::DeleteVersion { subject, number, is_permanent }, number.into())
         }
         ("GET", ["versions"]) => handler.read(&|state| {
             state.version(&subject, LATEST, handler.lists(true))?;
@@ -63,12 +57,15 @@ fn run(handler: &Handler<'_>, name: &str, subject: String, path: &[&str]) -> Res
         }),
         ("GET", ["versions", number]) => get(handler, &subject, number),
         ("GET", ["versions", number, "schema"]) => Ok(get(handler, &subject, number)?["schema"].take()),
-        ("GET", ["versions", number, "referencedby"]) => handler.read(&|state| {
+        ("GET", ["versions", number, "referencedby"]) => {
             let number = version_number(number)?;
-            let referrers = state.referrers(state.version(&subject, number, number != LATEST)?);
-            let ids: BTreeSet<_> = referrers.filter(|it| !it.is_deleted).map(|it| it.id).collect();
+            let referrers = handler.read(&|state| {
+                let all = state.referrers(state.version(&subject, number, number != LATEST)?);
+                Ok(all.filter(|it| !it.is_deleted).map(|it| (it.subject.clone(), it.id)).collect())
+            })?;
+            let ids: BTreeSet<i32> = handler.readable(referrers)?.into_iter().map(|(_, id)| id).collect();
             Ok(request.page(ids)?.collect())
-        }),
+        }
         ("GET", ["metadata"]) => handler.read(&|state| {
             state.version(&subject, LATEST, with_deleted)?;
             let has_properties = |it: &&Version| {
@@ -85,11 +82,68 @@ fn run(handler: &Handler<'_>, name: &str, subject: String, path: &[&str]) -> Res
     }
 }
 
+fn look_up(handler: &Handler<'_>, subject: &str) -> Result<Value> {
+    let (candidate, with_deleted) = (candidate(handler, subject)?, handler.request.flag("deleted"));
+    handler.read(&|state| {
+        state.version(subject, LATEST, with_deleted)?;
+        handler.require_references(state, subject, &candidate.content)?;
+        let found = candidate.look_up(state, with_deleted)?.ok_or_else(no_schema)?;
+        // A match confirms what the version's references contain.
+        match handler.may(Operation::Read, &references::subjects(state, subject, &[&found.content]))? {
+            true => handler.show(state, found),
+            false => Err(no_schema()),
+        }
+    })
+}
+
+/// Write alone returns the id and the guid, which a producer needs.
+fn register(handler: &Handler<'_>, subject: &str, write: &dyn Fn(Command) -> Result<Value>) -> Result<Value> {
+    let candidate = candidate(handler, subject)?;
+    if candidate.keeps_schema {
+        // The request copies the schema of the latest version.
+        handler.require(Operation::Read, &[subject])?;
+    }
+    if !candidate.content.references.is_empty() {
+        // The change reports an outage.
+        let _ = handler.store.refresh();
+    }
+    let require_references = |state: &State| handler.require_references(state, subject, &candidate.content);
+    handler.read_cached(&require_references)?;
+    let quotable = |state: &State| {
+        let stored = state.versions(subject, false).map(|it| &it.content);
+        Ok(references::subjects(state, subject, &stored.chain([&candidate.content]).collect::<Vec<_>>()))
+    };
+    // The change is decided on a state between these two.
+    let before = handler.read_cached(&quotable)?;
+    let result = write(Command::Register(candidate.clone()));
+    let after = handler.read_cached(&quotable)?;
+    let may_quote = || handler.may_show(&[subject]) && handler.may_show(&before) && handler.may_show(&after);
+    match result {
+        Ok(reply) if !handler.has_new_fields => Ok(json!({"id": reply["id"]})),
+        Ok(reply) if !handler.may_show(&[subject]) => Ok(json!({"id": reply["id"], "guid": reply["guid"]})),
+        Ok(mut reply) => {
+            if let Some(fields) =
+                reply.as_object_mut().filter(|it| it.contains_key("warnings") && !may_quote())
+            {
+                fields.remove("warnings");
+            }
+            Ok(registered(handler, subject, reply))
+        }
+        Err(error) if may_quote() => Err(error),
+        Err(error) => {
+            if error.code == Code::InvalidSchema && !candidate.keeps_schema {
+                // A mistake in the caller's own schema is no secret.
+                handler.read_cached(&|state| {
+                    require_references(state).and_then(|()| candidate.validate(state))
+                })?;
+            }
+            Err(without_details(error))
+        }
+    }
+}
+
 /// The response to a registration. Only the stored version has its timestamp.
 fn registered(handler: &Handler<'_>, subject: &str, reply: Value) -> Value {
-    if !handler.has_new_fields {
-        return json!({"id": reply["id"]});
-    }
     let stored = handler.read_cached(&|state| {
         let is_same = |it: &&Version| reply["version"] == it.number && reply["id"] == it.id;
         handler.show(state, state.versions(subject, false).rfind(is_same).ok_or_else(no_schema)?)
@@ -130,7 +184,7 @@ fn in_any_context(handler: &Handler<'_>, name: &str, find: &dyn Fn(&str) -> Resu
             .map(|it| (it, ()))
             .collect())
     })?;
-    for (other, ()) in handler.allowed(Operation::Read, others)? {
+    for (other, ()) in handler.readable(others)? {
         let found = match find(&other) {
             Ok(found) => found,
             Err(error) if error.code == Code::Store => return Err(error),
@@ -158,6 +212,11 @@ pub(super) fn check(handler: &Handler<'_>, subject: &str, number: Option<&str>) 
             ),
         };
         let candidate = candidate.complete(state)?;
+        handler.require_references(state, subject, &candidate.content)?;
+        let quotable = references::subjects(state, subject, &candidate.counterparts(state, version));
+        if !handler.may(Operation::Read, &quotable)? {
+            return Err(denied(Operation::Read, &format!("a subject that '{subject}' references")));
+        }
         let messages = candidate.check(state, version)?;
         let mut reply = json!({"is_compatible": messages.is_empty()});
         // Clients take any entry of `messages` for a refusal.
@@ -171,12 +230,10 @@ pub(super) fn check(handler: &Handler<'_>, subject: &str, number: Option<&str>) 
     })
 }
 
-/// Error messages can quote a referenced schema, so the caller must be allowed to read it.
 fn candidate(handler: &Handler<'_>, name: &str) -> Result<Candidate> {
     let candidate = Candidate::new(name, handler.request.fields()?, handler.request.flag("normalize"))?;
     for reference in &candidate.content.references {
         subject::check(&reference.subject)?;
-        handler.require(Operation::Read, &subject::qualify(subject::context(name), &reference.subject))?;
     }
     Ok(candidate)
 }

@@ -1,5 +1,6 @@
 //! The schema registry.
 
+mod access;
 mod api;
 mod contracts;
 mod faults;

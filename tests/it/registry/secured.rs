@@ -12,7 +12,7 @@ use ringlog_tests::tls::{self, Ca};
 use serde_json::{Value, json};
 use std::fs;
 
-fn basic(user: &str, password: &str) -> String {
+pub fn basic(user: &str, password: &str) -> String {
     format!("authorization: Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
