@@ -4,6 +4,7 @@
 //! not fail: run with `-- --show-output` to see them.
 
 mod tidy {
+    pub mod commands;
     pub mod compat;
     pub mod dependencies;
     pub mod documents;

@@ -7,6 +7,7 @@ use ringlog_client::output::{counted, progress, warn};
 use ringlog_client::stop::Stop;
 use ringlog_machine::balance::Status;
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::escape;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -64,15 +65,15 @@ impl Wait<'_> {
 
     pub fn pause(&mut self, bytes_left: u64, message: String) -> Result<(), Failure> {
         if self.stop.asked() {
+            let subcommand = self.command;
             return Err(Failure::failed(format!(
-                "interrupted; the work continues: see `ringlog {}`",
-                self.command
+                "interrupted; the work continues: see `ringlog {subcommand}`"
             )));
         }
         self.total_bytes = bytes_left.max(self.total_bytes);
         self.bar.set_length(self.total_bytes);
         self.bar.set_position(self.total_bytes - bytes_left);
-        self.bar.set_message(message.clone());
+        self.bar.set_message(escape::terminal(&message).into_owned());
         if self.bar.is_hidden() && monotonic_ms() >= self.next_message_ms {
             self.next_message_ms += MESSAGE_INTERVAL_MS;
             warn(message);

@@ -14,23 +14,33 @@ use ringlog_platform::stderr::say;
 
 /// Prints one JSON document on one line.
 pub fn print_json(value: &Value) -> Result<(), Failure> {
-    print_line(&value.to_string())
+    print_raw(&escape::json(&value.to_string()))
 }
 
-/// Prints one line.
+/// Prints one line. Any line may hold text from clients or brokers, so it is escaped.
 pub fn print_line(line: &str) -> Result<(), Failure> {
+    print_raw(&escape::terminal(line))
+}
+
+/// The same as [`print_line`].
+pub fn print_escaped(line: &str) -> Result<(), Failure> {
+    print_line(line)
+}
+
+/// Prints several lines. The line feeds must be the program's own.
+pub fn print_lines(text: &str) -> Result<(), Failure> {
+    text.split('\n').try_for_each(print_line)
+}
+
+/// Prints a line without escaping it: data for a file or a pipe, or the program's own control sequence.
+pub fn print_raw(line: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}").and_then(|()| out.flush()).map_err(|error| Failure::of_stdout(&error))
 }
 
-/// Prints one line that may hold text from clients or brokers, which is escaped.
-pub fn print_escaped(line: &str) -> Result<(), Failure> {
-    print_line(&escape::terminal(line))
-}
-
-/// Prints a warning, or an error that does not end the command, as one escaped line on stderr.
+/// Prints a warning, or an error that does not end the command, as one line on stderr.
 pub fn warn(message: impl Display) {
-    say(format_args!("ringlog: {}", escape::terminal(&message.to_string())));
+    say(format_args!("ringlog: {message}"));
 }
 
 /// A count and its noun, which must have a regular plural: `1 topic`, `2 topics`.

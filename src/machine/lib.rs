@@ -7,7 +7,7 @@
 mod base;
 pub use base::{awaited, budget, connection, deadlines, error, latency, limits, rows, unsynced};
 #[doc(hidden)]
-pub use base::{backoff, disk_space, io};
+pub use base::{backoff, disk_space, escape, io};
 use base::{capacity, cold, levels, msgpack, pattern, time, topics};
 
 mod tiered;

@@ -10,8 +10,6 @@
 pub mod address;
 pub mod clock;
 #[doc(hidden)]
-pub mod escape;
-#[doc(hidden)]
 pub mod kerberos;
 #[doc(hidden)]
 pub mod logging;
@@ -32,3 +30,6 @@ pub mod tls;
 pub mod units;
 #[doc(hidden)]
 pub mod version;
+
+#[doc(hidden)]
+pub use ringlog_machine::escape;

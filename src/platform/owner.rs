@@ -1,5 +1,6 @@
 //! Explains the I/O errors that occur because a file belongs to another user.
 
+use ringlog_machine::escape::CommandLine;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -34,8 +35,8 @@ pub fn explained_to_broker(place: &Path, error: &io::Error) -> String {
         return explained(place, error);
     }
     let folder = if place.is_dir() { place } else { place.parent().unwrap_or(place) };
-    let (user, folder) = (user(), folder.display());
-    format!("{error}; it belongs to root: make this user the owner with `sudo chown -R {user} {folder}`")
+    let chown = CommandLine::new("sudo chown -R").operand(user()).operand(folder.display());
+    format!("{error}; it belongs to root: make this user the owner with `{chown}`")
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! or a disk that is full must not stop the shard that has something to say: lines that find no room are left out and
 //! counted. Commands without a log write their lines at once.
 
-use crate::logging;
+use crate::{escape, logging};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,10 +123,10 @@ impl Write for Log {
     }
 }
 
-/// Writes a line for people, in a command without a log.
+/// Writes an escaped line for people, in a command without a log.
 pub fn say(line: impl Display) {
     // Whoever cannot be told is served all the same.
-    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+    let _ = io::stderr().write_all(format!("{}\n", escape::terminal(&line.to_string())).as_bytes());
 }
 
 /// Says why the process ends, as its last line; where there is a log, without waiting for it to be written. Of several
@@ -137,7 +137,7 @@ pub fn last(line: &str) {
         thread::park();
     }
     match QUEUE.get() {
-        Some(queue) => queue.close(line),
+        Some(queue) => queue.close(&escape::terminal(line)),
         None => say(line),
     }
 }

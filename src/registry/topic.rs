@@ -18,6 +18,7 @@ use ringlog_client::client::records::Batches;
 use ringlog_client::client::{Client, TopicPartition, caps, check, check_led, topic_name, wire_text};
 use ringlog_client::settings::Resource;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::escape::CommandLine;
 use ringlog_platform::clock::wall_ms;
 use ringlog_platform::logging;
 use ringlog_storage::batch::BatchBuilder;
@@ -188,7 +189,10 @@ impl Writer {
         {
             true => Ok(()),
             false => Err(Fault::fatal(format!(
-                "retention would delete schemas; run `ringlog topic alter {topic} --config cleanup.policy=compact`"
+                "retention would delete schemas; run `{}`",
+                CommandLine::new("ringlog topic alter")
+                    .operand(topic)
+                    .flag("--config cleanup.policy=compact")
             ))),
         }
     }

@@ -25,6 +25,7 @@ pub(crate) mod write_lock;
 use crate::logging;
 pub(crate) use drives::total_bytes;
 use file_system::Medium;
+use ringlog_machine::escape::CommandLine;
 pub use ringlog_platform::owner::{explained, explained_to_broker, user};
 use ringlog_storage::disk::is_full;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -357,10 +358,10 @@ fn refuse_root(dir: &Path, own: u32) -> Result<(), String> {
     // another user, `own`.
     match std::fs::metadata(dir.join("LOCK")).map(|lock| lock.uid()) {
         Ok(theirs) if user() == 0 && theirs != own => Err(format!(
-            "the files in {0} belong to another user, and files created by root would keep that user's broker \
-             from starting: put `sudo -u '#{theirs}'` before the command, or make root the owner with \
-             `chown -R 0 {0}`",
-            dir.display()
+            "the files in {} belong to another user, and files created by root would keep that user's broker \
+             from starting: put `sudo -u '#{theirs}'` before the command, or make root the owner with `{}`",
+            dir.display(),
+            CommandLine::new("chown -R 0").operand(dir.display())
         )),
         _ => Ok(()),
     }

@@ -3,6 +3,7 @@
 use crate::cli::{column, done};
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{GroupId, JoinGroupRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
@@ -53,7 +54,14 @@ fn join(client: &mut Client) -> i16 {
     if joined.error_code != 0 {
         return joined.error_code;
     }
+    // The consumer protocol's format, with partition 0 of topics that cannot exist.
+    let mut assignment = vec![0, 0, 0, 0, 0, 3];
+    for name in [&b""[..], b"a b", &[0xff; 20_000]] {
+        assignment.extend([&(name.len() as i16).to_be_bytes(), name, &[0, 0, 0, 1, 0, 0, 0, 0]].concat());
+    }
+    let own = SyncGroupRequestAssignment::default().with_member_id(joined.member_id.clone());
     let sync = SyncGroupRequest::default()
+        .with_assignments(vec![own.with_assignment(assignment.into())])
         .with_group_id(GroupId(hostile()))
         .with_generation_id(joined.generation_id)
         .with_member_id(joined.member_id);
@@ -73,9 +81,12 @@ fn text_from_clients_is_escaped_on_the_terminal_and_in_the_log_but_exact_in_json
     let mut member = broker.client();
     assert_eq!(join(&mut member), 0);
     assert_escaped(&done(broker.cli(&["group", "list"])).out, 2);
-    assert_escaped(&done(broker.cli(&["group", "describe", HOSTILE])).out, 2);
-    let listed = ringlog(&broker, "group list --json").json();
-    assert_eq!(column(&listed["groups"], "group"), [HOSTILE]);
+    let described = done(broker.cli(&["group", "describe", HOSTILE])).out;
+    assert_escaped(&described, 2);
+    assert!(described.contains("\na b "), "the assignment is shown");
+    let listed = ringlog(&broker, "group list --json");
+    assert_escaped(&listed.out, 0);
+    assert_eq!(column(&listed.json()["groups"], "group"), [HOSTILE]);
     // The first error ends the command, and the second is printed on the way.
     let refused = broker.cli(&["group", "delete", HOSTILE, HOSTILE]);
     assert_eq!(refused.status, Some(1));
@@ -85,6 +96,33 @@ fn text_from_clients_is_escaped_on_the_terminal_and_in_the_log_but_exact_in_json
     broker.wait_stderr("forged", 1);
     assert_escaped(&broker.stderr(), 1);
     broker.stop();
+}
+
+#[test]
+fn an_invalid_topic_in_another_members_subscription_does_not_end_consume() {
+    let data = folder();
+    let broker = start(data.path()).ready();
+    done(broker.cli_fed(&words("produce t"), "first\n"));
+    let leader = broker.cli_started(&words("consume t --group g --from earliest"));
+    leader.wait_out("first");
+    let protocol = JoinGroupRequestProtocol::default()
+        .with_name(StrBytes::from_static_str("range"))
+        .with_metadata(b"\0\0\0\0\0\x01\0\x03a b\0\0\0\0"[..].into());
+    let request = JoinGroupRequest::default()
+        .with_group_id(GroupId(StrBytes::from_static_str("g")))
+        .with_session_timeout_ms(600_000)
+        .with_rebalance_timeout_ms(600_000)
+        .with_protocol_type(StrBytes::from_static_str("consumer"))
+        .with_protocols(vec![protocol]);
+    let mut other = broker.client();
+    let joined = other.call(&request, 3);
+    let sync = SyncGroupRequest::default()
+        .with_group_id(request.group_id)
+        .with_generation_id(joined.generation_id)
+        .with_member_id(joined.member_id);
+    assert_eq!(other.call(&sync, 2).error_code, 0);
+    done(broker.cli_fed(&words("produce t"), "second\n"));
+    leader.wait_out("second");
 }
 
 #[test]

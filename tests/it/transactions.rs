@@ -437,6 +437,28 @@ fn an_operator_aborts_in_one_partition_only_by_force_while_a_coordinator_has_the
 }
 
 #[test]
+fn a_shell_runs_the_suggested_abort_of_any_transactional_id() {
+    let data = folder();
+    let (broker, mut client) = start(data.path());
+    client.create_topic("t", 1, &[]);
+    for id in ["x;echo injected", "'$(echo a)' `echo b` \\ \"*\"\n\u{202e}7", "--help"] {
+        let mut producer = Producer::init(&mut client, id);
+        producer.write(&mut client, 0, "aborted");
+        let abort = format!("transaction abort --topic t --partition 0 --producer-id {}", producer.id.0);
+        let refused = cli(&broker, &abort);
+        let suggested = refused.failed().split('`').nth(1).unwrap();
+        // The function reports the arguments that the shell has made of the command.
+        let script = format!("ringlog() {{ printf '%s\\0' \"$@\"; }}; {suggested}");
+        let printed = std::process::Command::new("bash").args(["-c", &script]).output().unwrap().stdout;
+        let printed = String::from_utf8(printed).unwrap();
+        let arguments: Vec<_> = printed.split_terminator('\0').collect();
+        assert_eq!(arguments.last(), Some(&id), "{suggested}");
+        let _ = run(&[&arguments[..2], &["-b", &broker.address], &arguments[2..]].concat()).done();
+        assert_eq!(producer.try_end(&mut client, COMMIT, 5), ErrorCode::PRODUCER_FENCED);
+    }
+}
+
+#[test]
 fn a_new_producer_starts_with_sequence_0() {
     let data = folder();
     let (_broker, mut client) = start(data.path());

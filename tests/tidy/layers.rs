@@ -9,7 +9,7 @@ use super::rust::{UsedPath, paths};
 pub const LAYERS: &[(&str, &str)] = &[
     (
         "base",
-        "error limits levels time backoff topics pattern capacity rows deadlines awaited unsynced \
+        "error escape limits levels time backoff topics pattern capacity rows deadlines awaited unsynced \
          msgpack cold disk_space latency budget connection io",
     ),
     ("tiered", "objects archive"),

@@ -20,7 +20,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, print_lines};
 use ringlog_machine::balance::{self, BrokerMode};
 use ringlog_machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
 use ringlog_machine::error::ErrorCode;
@@ -418,7 +418,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
         drives::table(&drives).print()?;
     }
     if log != LogFigures::default() {
-        print_line(&shown_log(quorum.leader_id.0, &log))?;
+        print_lines(&shown_log(quorum.leader_id.0, &log))?;
     }
     print_line(&format!(
         "{}, {}, {} without leader, {} under-replicated, {} moving",

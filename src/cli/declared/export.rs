@@ -9,7 +9,7 @@ use super::write;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{print_json, print_line, warn};
+use ringlog_client::output::{print_json, print_lines, warn};
 use ringlog_machine::metadata::is_internal;
 use ringlog_registry::topic::DEFAULT_TOPIC;
 
@@ -78,7 +78,7 @@ pub(crate) fn export(args: &ExportArgs) -> Result<(), Failure> {
     state.quotas.retain(|entity, _| scope.covers_quota(entity));
     match args.connect.json {
         true => print_json(&write::json(&state, &sections)),
-        false => print_line(write::yaml(&state, &sections).trim_end()),
+        false => print_lines(write::yaml(&state, &sections).trim_end()),
     }
 }
 

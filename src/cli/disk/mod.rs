@@ -13,6 +13,7 @@ use ringlog_client::client::{Client, shown_id};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_escaped, print_json};
 use ringlog_machine::balance::{Change, DirectoryAction, DirectoryStatus, Status};
+use ringlog_machine::escape::CommandLine;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -105,7 +106,8 @@ pub(super) fn run(DiskArgs { connect, command }: &DiskArgs) -> Result<(), Failur
         }
         DirectoryAction::Drain => {
             await_drain(&mut client, directory, &name)?;
-            ("empty", format!("{name} is empty: to stop using it, run `ringlog disk drop {node} {path}`"))
+            let drop = CommandLine::new("ringlog disk drop").operand(node).operand(path);
+            ("empty", format!("{name} is empty: to stop using it, run `{drop}`"))
         }
         DirectoryAction::CancelDrain => (directory.state.as_str(), format!("{name} is not draining")),
         DirectoryAction::Drop { .. } if directory.is_identity => (

@@ -5,6 +5,7 @@ use clap::Subcommand;
 use ringlog_client::failure::Failure;
 use ringlog_client::settings::{Change, Resource};
 use ringlog_client::{ConnectArgs, units};
+use ringlog_machine::escape::CommandLine;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum ConfigCommand {
@@ -56,9 +57,8 @@ fn get(connect: &ConnectArgs, group: &str, names: &[String]) -> Result<(), Failu
     let resource = Resource::Group(group);
     let mut settings = connect.client()?.retry(|client| resource.describe(client))?;
     if let Some(name) = names.iter().find(|name| !settings.iter().any(|it| it.name == **name)) {
-        return Err(Failure::failed(format!(
-            "unknown group setting {name}; see `ringlog group config get {group}`"
-        )));
+        let get = CommandLine::new("ringlog group config get").operand(group);
+        return Err(Failure::failed(format!("unknown group setting {name}; see `{get}`")));
     }
     settings.retain(|it| names.is_empty() || names.contains(&it.name));
     resource.print_settings(connect, settings)

@@ -9,6 +9,7 @@ use ringlog_client::client::offsets::Offsets;
 use ringlog_client::client::{Client, TopicInfo, TopicPartition, share_offsets};
 use ringlog_client::output::{counted, warn};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::check_topic_name;
 
 /// A group's position in one partition.
 #[derive(Debug, Default, Clone)]
@@ -41,10 +42,11 @@ impl GroupLag {
     pub fn fetch(client: &mut Client, name: &str, group: &Group) -> Result<GroupLag> {
         let mut lag = GroupLag::fetch_commits(client, name, group)?;
         let mut leaderless = Vec::new();
-        for topic in lag.topics() {
-            let (topic, (starts, ends)) = match partial::topic_with_bounds(client, &topic) {
-                // A commit or an assignment can outlive its topic.
-                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+        // A commit or an assignment can outlive its topic, and a classic group's leader can assign any text.
+        let absent = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::TOPIC_AUTHORIZATION_FAILED].map(Some);
+        for topic in lag.topics().iter().filter(|name| check_topic_name(name).is_ok()) {
+            let (topic, (starts, ends)) = match partial::topic_with_bounds(client, topic) {
+                Err(error) if absent.contains(&error.code()) => continue,
                 found => found?,
             };
             let offline = topic.partitions.iter().filter(|partition| partition.leader < 0);

@@ -5,10 +5,9 @@ use std::io::IsTerminal;
 use serde_json::{Map, Value, json};
 
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, print_escaped, print_json, print_line, print_lines, print_raw};
 use ringlog_machine::io::Class;
 use ringlog_machine::latency::Stage;
-use ringlog_platform::escape;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
 use ringlog_server::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
 
@@ -37,7 +36,7 @@ pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bo
         }));
     }
     if repeats && std::io::stdout().is_terminal() {
-        print_line(CLEAR)?;
+        print_raw(CLEAR)?;
     }
     let seconds = took_ms as f64 / 1e3;
     if apis.is_empty() {
@@ -206,8 +205,8 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
             clock(request.at_ms),
             ms(request.total_us),
             request.api.clone(),
-            escape::terminal(&request.client).into_owned(),
-            escape::terminal(request.partition.as_deref().unwrap_or("-")).into_owned(),
+            request.client.clone(),
+            request.partition.as_deref().unwrap_or("-").to_owned(),
             request.bytes.to_string(),
             background.map_or("-".into(), |classes| class_list(classes)),
             stages.join(", "),
@@ -215,7 +214,7 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
     }
     table.print()?;
     if !report.io.iter().all(ClassReport::is_empty) {
-        print_line("\nbackground I/O since the broker started")?;
+        print_lines("\nbackground I/O since the broker started")?;
     }
     print_classes(&report.io)
 }

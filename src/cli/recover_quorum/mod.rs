@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use ringlog_machine::escape::CommandLine;
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::survey::{Surveyed, survey};
 use ringlog_storage::{PartitionKey, layout};
@@ -170,7 +171,8 @@ fn logs(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<PartitionKey, Surveyed>,
 }
 
 fn damaged(dir: &Path, cause: impl Display) -> Failure {
-    Failure::failed(format!("nothing was changed: {cause}; run `ringlog check --data-dir {}`", dir.display()))
+    let check = CommandLine::new("ringlog check").option("--data-dir", dir.display());
+    Failure::failed(format!("nothing was changed: {cause}; run `{check}`"))
 }
 
 fn refused(refusal: Refusal) -> Failure {

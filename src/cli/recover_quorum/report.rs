@@ -71,7 +71,7 @@ impl Report<'_> {
                 "import_file": self.export().map(|path| path.display().to_string()),
             }));
         }
-        output::print_line(&format!(
+        output::print_lines(&format!(
             "broker {}: its metadata end at term {term}, index {index}\nnew voter: {}  other survivors: {}  lost brokers: {}",
             self.node,
             list(&members.voters),

@@ -20,7 +20,7 @@ use args::{DeleteArgs, FileArgs, SchemaCommand};
 use input::{Format, Version};
 use requests::{Candidate, Subject};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, confirm, print_escaped, print_json, print_line, warn};
+use ringlog_client::output::{Table, confirm, print_escaped, print_json, print_raw, warn};
 use ringlog_client::schema::registry::{Document, Registry};
 
 pub(super) fn run(args: &SchemaArgs) -> Result<(), Failure> {
@@ -95,7 +95,7 @@ fn print_schema(subject: Option<&str>, document: &Document, json: bool) -> Resul
     } else if io::stdout().is_terminal() {
         document.schema.lines().try_for_each(|line| print_escaped(&line.replace('\t', "    ")))
     } else {
-        print_line(document.schema.trim_end())
+        print_raw(document.schema.trim_end())
     }
 }
 

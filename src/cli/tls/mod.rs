@@ -18,6 +18,7 @@ use clap::Subcommand;
 use files::{Files, PRIVATE, PUBLIC};
 use ringlog_client::failure::Failure;
 use ringlog_client::{output, units};
+use ringlog_machine::escape::CommandLine;
 use rustls::pki_types::ServerName;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
@@ -172,11 +173,13 @@ fn report(files: &Files, directory: &Path, first: Option<&Node>) -> Result<(), F
         output::print_line(&format!("Created {}", directory.join(name).display()))?;
     }
     let Some(Node { id, .. }) = first else { return Ok(()) };
-    let directory = directory.display();
-    output::print_line(&format!(
+    let [server, admin] =
+        [&format!("node-{id}/server.properties"), "admin.properties"].map(|it| directory.join(it));
+    let start = CommandLine::new("ringlog start").option("--config", server.display());
+    let create = CommandLine::new("ringlog user create alice").option("--command-config", admin.display());
+    output::print_lines(&format!(
         "\nCopy each node-* directory to the same path on its host. Then start each broker, and create users and ACLs:\n  \
-         ringlog start --config {directory}/node-{id}/server.properties\n  \
-         ringlog user create alice --command-config {directory}/admin.properties"
+         {start}\n  {create}"
     ))
 }
 

@@ -13,6 +13,7 @@ use ringlog_client::client::metadata::partitions_of;
 use ringlog_client::client::{Client, TopicPartition, caps, check_led, topic_name};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_escaped, print_json, warn};
+use ringlog_machine::escape::CommandLine;
 
 /// An open transaction in a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,8 +104,9 @@ pub fn abort_hanging(
         return Err(Failure::failed(format!("producer {producer_id} has no open transaction in {at}")));
     };
     if let Some(id) = id {
+        let abort = CommandLine::new("ringlog transaction abort").operand(id);
         return Err(Failure::failed(format!(
-            "the transaction does not hang; abort all of it with `ringlog transaction abort {id}`"
+            "the transaction does not hang; abort all of it with `{abort}`"
         )));
     }
     client.retry(|client| write_marker(client, at, open))?;

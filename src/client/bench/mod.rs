@@ -32,6 +32,7 @@ use super::client::{Client, TopicPartition, caps, check, topic_name};
 use super::failure::Failure;
 use super::{ConnectArgs, units};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::escape::CommandLine;
 use ringlog_platform::clock::monotonic_ms;
 
 /// The subcommands of `ringlog bench` that generate load.
@@ -189,9 +190,10 @@ fn prepare_topic(client: &mut Client, topic: &str, partitions: i32) -> Result<Ve
     })?;
     let have = client.topic_made_by_use(topic)?.partitions.len() as i32;
     if have < partitions {
+        let alter = CommandLine::new("ringlog topic alter").operand(topic).option("--partitions", partitions);
         return Err(Failure::failed(format!(
             "topic `{topic}` has only {have} of {partitions} partitions; use --partitions {have}, or add them with \
-             `ringlog topic alter {topic} --partitions {partitions}`"
+             `{alter}`"
         )));
     }
     let list: Vec<TopicPartition> = (0..partitions).map(|p| TopicPartition::new(topic, p)).collect();

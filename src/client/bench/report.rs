@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::meter::Measured;
 use super::stats::Counts;
 use crate::failure::Failure;
-use crate::output::{counted, print_json, print_line};
+use crate::output::{counted, print_json, print_lines};
 
 /// A finished run.
 pub struct Report {
@@ -84,7 +84,7 @@ impl Report {
 
     /// Prints the report, then fails if there were errors or nothing was measured.
     pub fn print(&self, json: bool) -> Result<(), Failure> {
-        let printed = if json { print_json(&self.document()) } else { print_line(&self.text()) };
+        let printed = if json { print_json(&self.document()) } else { print_lines(&self.text()) };
         self.check_errors()?;
         match self.counts.requests {
             0 => Err(Failure::failed("no request completed during the measurement; raise --duration")),

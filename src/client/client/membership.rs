@@ -27,6 +27,7 @@ use super::offsets::Committer;
 use super::profile::Profile;
 use super::{Client, TopicPartition, caps, check, topic_name};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::check_topic_name;
 use ringlog_net::wire::{Cause, Reader};
 
 const PROTOCOL_TYPE: &str = "consumer";
@@ -206,10 +207,15 @@ impl Member {
             subscriptions.insert(member.member_id.to_string(), topics);
         }
         let mut partitions = BTreeMap::new();
-        for topic in subscriptions.values().flatten() {
+        // Another member can subscribe to any text, which must not stop this one.
+        for topic in subscriptions.values().flatten().filter(|name| check_topic_name(name).is_ok()) {
             if !partitions.contains_key(topic) {
                 client.forget_topic(topic);
-                partitions.insert(topic.clone(), client.topic(topic, false)?.partitions.len() as i32);
+                let found = match self.topics.contains(topic) {
+                    true => Some(client.topic(topic, false)?),
+                    false => client.topics_named(&[topic])?.pop(),
+                };
+                partitions.insert(topic.clone(), found.map_or(0, |it| it.partitions.len() as i32));
             }
         }
         let assigned = range_assign(&subscriptions, &partitions);

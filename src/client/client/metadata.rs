@@ -12,10 +12,13 @@ use super::error::{ClientError, Result};
 use super::{BACKOFF_MS, Client, bracketed, caps, check, topic_name};
 use crate::output::counted;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::check_topic_name;
 use ringlog_platform::clock::monotonic_ms;
 
 /// How long a topic may stay unknown after its first use.
 const CREATION_MS: u64 = 5_000;
+/// The most topics in one request. A broker closes the connection if there are too many.
+const NAMES_MAX: usize = 10_000;
 
 /// One partition of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,9 +85,12 @@ impl Client {
         Ok(self.topics.values().cloned().collect())
     }
 
-    /// The named topics, from one request. Unknown and forbidden topics are left out.
+    /// The named topics. Unknown and forbidden ones are left out. So are invalid names, which a group's members can supply.
     pub fn topics_named(&mut self, names: &[&str]) -> Result<Vec<TopicInfo>> {
-        self.load_metadata(Some(names), false)?;
+        let valid: Vec<&str> = names.iter().copied().filter(|name| check_topic_name(name).is_ok()).collect();
+        for chunk in valid.chunks(NAMES_MAX) {
+            self.load_metadata(Some(chunk), false)?;
+        }
         Ok(names.iter().filter_map(|name| self.topics.get(*name).cloned()).collect())
     }
 

@@ -6,6 +6,7 @@ use super::fetch::Fetched;
 use crate::client::TopicPartition;
 use crate::client::offsets::Offsets;
 use crate::failure::Failure;
+use ringlog_machine::escape::CommandLine;
 
 /// Fails an export that would skip records, or that an open transaction keeps from its end.
 pub(super) struct Completeness {
@@ -36,9 +37,10 @@ impl Completeness {
         } else if let Some(at) = fetched.keys().next()
             && now_ms - *self.stalled_since_ms.get_or_insert(now_ms) > self.timeout_ms
         {
+            let describe = CommandLine::new("ringlog transaction describe").option("--topic", &at.topic);
             return Err(incomplete(&format!(
-                "an open transaction blocks {at} at offset {}; raise --timeout, or see `ringlog transaction describe --topic {}`",
-                unread[at], at.topic
+                "an open transaction blocks {at} at offset {}; raise --timeout, or see `{describe}`",
+                unread[at]
             )));
         }
         Ok(())

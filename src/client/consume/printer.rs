@@ -8,7 +8,6 @@ use clap::Args;
 
 use super::export::incomplete;
 use super::format::{self, Format, Style};
-use super::terminal;
 use crate::client::TopicPartition;
 use crate::client::records::Record;
 use crate::failure::Failure;
@@ -16,6 +15,7 @@ use crate::output::warn;
 use crate::property::{self, Property};
 use crate::schema::{Decoder, Part};
 use crate::{record_json, units};
+use ringlog_platform::escape;
 use ringlog_platform::text::LINE_BYTES_MAX;
 
 /// The most causes of undecodable records that get a warning.
@@ -114,7 +114,7 @@ impl Printer {
             }
         }
         if self.is_terminal && self.style == Style::Json {
-            self.line = terminal::json(&self.line);
+            self.line = escape::json(&String::from_utf8_lossy(&self.line)).as_bytes().to_vec();
         }
         if self.is_export && self.line.len() > LINE_BYTES_MAX {
             return Err(incomplete(&format!(

@@ -24,7 +24,6 @@ use report::{Finding, Report};
 use ringlog_client::failure::Failure;
 use ringlog_client::output;
 use ringlog_machine::files::version_file;
-use ringlog_platform::escape;
 use ringlog_server::host;
 
 /// What `ringlog check` takes.
@@ -174,7 +173,7 @@ fn print(all: &[Checked<'_>], as_json: bool) -> Result<(), Failure> {
             output::print_json(&json!({ "directories": all.iter().map(to_json).collect::<Vec<_>>() }))
         }
         (_, false) => all.iter().try_for_each(|checked| {
-            output::print_line(&format!("{}:", escape::terminal(&checked.dir.to_string_lossy())))?;
+            output::print_line(&format!("{}:", checked.dir.display()))?;
             print_text(checked)
         }),
     }
@@ -195,16 +194,16 @@ fn print_text(Checked { report, repaired, .. }: &Checked<'_>) -> Result<(), Fail
     let (repairs, left) =
         repaired.as_ref().map_or((&[][..], None), |(done, left)| (done.as_slice(), Some(left)));
     for finding in &report.findings {
-        output::print_line(&finding.text())?;
+        output::print_lines(&finding.text())?;
     }
     for note in &report.notes {
-        output::print_line(&format!("note: {}", escape::terminal(note)))?;
+        output::print_line(&format!("note: {note}"))?;
     }
     for repair in repairs {
         output::print_line(&format!("repaired: {repair}"))?;
     }
     for finding in left.map_or(&[][..], |left| &left.findings) {
-        output::print_line(&format!("not repaired: {}", finding.text()))?;
+        output::print_lines(&format!("not repaired: {}", finding.text()))?;
     }
     let report = left.unwrap_or(report);
     output::print_line(&format!(

@@ -13,6 +13,7 @@ use std::io::{self, BufWriter, Stdout, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use ringlog_platform::escape;
 use ringlog_storage::disk::{Disk, RealDisk, read_file};
 use serde_json::Value;
 
@@ -150,8 +151,11 @@ impl Lines {
 
     /// Prints one line, of whichever kind is wanted.
     fn line(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result<(), Failure> {
-        let line = if self.json { json().to_string() } else { text() };
-        writeln!(self.out, "{line}").map_err(|e| Failure::of_stdout(&e))
+        let written = match self.json {
+            true => writeln!(self.out, "{}", escape::json(&json().to_string())),
+            false => text().split('\n').try_for_each(|line| writeln!(self.out, "{}", escape::terminal(line))),
+        };
+        written.map_err(|e| Failure::of_stdout(&e))
     }
 
     fn finish(mut self) -> Result<(), Failure> {

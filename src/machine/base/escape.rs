@@ -1,6 +1,7 @@
-//! Escaping of untrusted text, such as group, member and client ids, for terminals and the text log.
+//! Keeps untrusted text, such as group, member and transactional ids, from acting on a terminal or a shell.
 
 use std::borrow::Cow;
+use std::fmt;
 
 /// Replaces each character that could start a new line, control the terminal or reorder the text with its Rust
 /// escape (`\n`, `\u{1b}`). Backslashes are kept, so escaping twice changes nothing.
@@ -17,6 +18,91 @@ pub fn terminal(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(escaped)
+}
+
+/// An equal JSON document that is safe on a terminal. JSON itself requires escapes only below U+0020.
+pub fn json(document: &str) -> Cow<'_, str> {
+    let is_left = |character: char| character > '~' && needs_escape(character);
+    if !document.contains(is_left) {
+        return Cow::Borrowed(document);
+    }
+    let mut escaped = String::with_capacity(document.len() + 8);
+    for character in document.chars() {
+        if is_left(character) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// A command that a message suggests. A shell passes each value on as one argument, which is not taken for an option.
+#[must_use]
+pub struct CommandLine {
+    command: &'static str,
+    operands: Vec<String>,
+    options: String,
+}
+
+impl CommandLine {
+    /// `command` is the fixed beginning, such as `ringlog topic alter`.
+    pub fn new(command: &'static str) -> CommandLine {
+        CommandLine { command, operands: Vec::new(), options: String::new() }
+    }
+
+    /// Adds a positional argument.
+    pub fn operand(mut self, value: impl fmt::Display) -> CommandLine {
+        self.operands.push(value.to_string());
+        self
+    }
+
+    /// Adds an option with its value.
+    pub fn option(mut self, name: &'static str, value: impl fmt::Display) -> CommandLine {
+        let value = value.to_string();
+        let separator = if value.starts_with('-') { '=' } else { ' ' };
+        self.options.push_str(&format!(" {name}{separator}{}", shell_word(&value)));
+        self
+    }
+
+    /// Adds an option without a value.
+    pub fn flag(mut self, name: &'static str) -> CommandLine {
+        self.options.extend([" ", name]);
+        self
+    }
+}
+
+impl fmt::Display for CommandLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let CommandLine { command, operands, options } = self;
+        let words: String = operands.iter().flat_map(|it| [Cow::Borrowed(" "), shell_word(it)]).collect();
+        match operands.iter().any(|it| it.starts_with('-')) {
+            true => write!(f, "{command}{options} --{words}"),
+            false => write!(f, "{command}{words}{options}"),
+        }
+    }
+}
+
+/// One word of a POSIX shell. It has no backtick, with which messages end a command, and nothing that [`terminal`] changes.
+fn shell_word(text: &str) -> Cow<'_, str> {
+    if !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "_-.,:/@+".contains(it)) {
+        return Cow::Borrowed(text);
+    }
+    // A backslash can end the quotes in fish.
+    let is_special = |character: char| "'\\`".contains(character) || needs_escape(character);
+    if !text.contains(is_special) {
+        return Cow::Owned(format!("'{text}'"));
+    }
+    // With octal escapes, the word also stays quoted in a shell that does not know `$'`.
+    let mut word = "$'".to_owned();
+    for character in text.chars() {
+        if is_special(character) {
+            word.extend(character.encode_utf8(&mut [0; 4]).bytes().map(|byte| format!("\\{byte:03o}")));
+        } else {
+            word.push(character);
+        }
+    }
+    Cow::Owned(word + "'")
 }
 
 fn needs_escape(character: char) -> bool {
@@ -38,6 +124,19 @@ mod tests {
     fn printable_text_is_unchanged() {
         for text in ["", "billing-1", "a b 'c' \"d\" \\n", "größe 注文 👩\u{200d}💻"] {
             assert!(matches!(terminal(text), Cow::Borrowed(same) if same == text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_value_stays_one_argument() {
+        for (value, line) in [
+            ("User:a-1", "run User:a-1 --to User:a-1"),
+            ("", "run '' --to ''"),
+            ("a;b $c", "run 'a;b $c' --to 'a;b $c'"),
+            ("'`\\\n1", r"run $'\047\140\134\0121' --to $'\047\140\134\0121'"),
+            ("-a", "run --to=-a -- -a"),
+        ] {
+            assert_eq!(CommandLine::new("run").operand(value).option("--to", value).to_string(), line);
         }
     }
 

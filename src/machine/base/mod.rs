@@ -12,6 +12,8 @@ pub mod deadlines;
 pub mod disk_space;
 pub mod error;
 #[doc(hidden)]
+pub mod escape;
+#[doc(hidden)]
 pub mod io;
 pub mod latency;
 pub(crate) mod levels;

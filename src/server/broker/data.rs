@@ -11,6 +11,7 @@ use crate::host::backend::Backend;
 use crate::logging;
 use crate::shard::NodeState;
 use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::escape::CommandLine;
 use ringlog_machine::files::directories::Membership;
 use ringlog_machine::files::directories::report_misplaced;
 use ringlog_machine::files::version_file::{
@@ -49,9 +50,10 @@ pub(super) fn look(
     let read = raft_log::read(disk).map_err(cannot)?;
     if known.as_ref().is_some_and(|known| control::recovery::is_interrupted(known, &read.stored)) {
         return Err(format!(
-            "a quorum recovery was interrupted; nothing was changed. Finish it with \
-             `ringlog recover-quorum --data-dir {} --accept-data-loss`",
-            options.data_dir.display()
+            "a quorum recovery was interrupted; nothing was changed. Finish it with `{}`",
+            CommandLine::new("ringlog recover-quorum")
+                .option("--data-dir", options.data_dir.display())
+                .flag("--accept-data-loss")
         ));
     }
     let carried = if read.stored.is_fresh() { raft_log::carried_over(disk).map_err(cannot)? } else { None };
@@ -101,9 +103,8 @@ pub(super) fn check_repaired(
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(e) => Err(format!("{UNFINISHED_REPAIR} cannot be read: {e}")),
         Ok(_) => Err(format!(
-            "a repair of the data directory was interrupted; nothing was changed. Finish it with \
-             `ringlog check --data-dir {} --repair`",
-            path.display()
+            "a repair of the data directory was interrupted; nothing was changed. Finish it with `{}`",
+            CommandLine::new("ringlog check").option("--data-dir", path.display()).flag("--repair")
         )),
     }
 }
@@ -176,9 +177,9 @@ impl Recovery<'_> {
         Error::Io(e) => format!("recovery of the data directory failed: {e}"),
         damaged @ Error::Damaged { .. } => format!(
             "acknowledged data are damaged: {damaged}{}; nothing outside metadata/raft/ was changed. Inspect it with \
-             `ringlog check --data-dir {}`",
+             `{}`",
             touches(&damaged, image),
-            path.display()
+            CommandLine::new("ringlog check").option("--data-dir", path.display())
         ),
     })?;
         report(&recovered, version.clean);

@@ -19,6 +19,7 @@ use crate::shard::NodeState;
 use counting::Counting;
 use paths::Paths;
 use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::escape::CommandLine;
 use ringlog_machine::files::directories::{Home, Inventory, Membership, Online, Plan, REPLACE_HOME, inspect};
 use ringlog_machine::files::version_file::{self, VersionFile};
 use ringlog_machine::metadata::Image;
@@ -279,11 +280,13 @@ fn recover_one(
 fn warn_of_unusable(plan: &Plan, node: i32) {
     for offline in &plan.offline {
         let directory = &offline.path;
+        let [retry, drop] = ["ringlog disk retry", "ringlog disk drop"]
+            .map(|it| CommandLine::new(it).operand(node).operand(directory));
         let repair = match offline.state {
-            DirectoryState::Failed => format!("repair it, run `ringlog disk retry {node} {directory}`"),
+            DirectoryState::Failed => format!("repair it, run `{retry}`"),
             _ => "mount it".to_owned(),
         };
-        let fix = format!("{repair} and restart, or give it up with `ringlog disk drop {node} {directory}`");
+        let fix = format!("{repair} and restart, or give it up with `{drop}`");
         logging::warn!(%directory, reason = offline.reason, fix, "a data directory is offline");
     }
     for (directory, reason) in &plan.unused {

@@ -5,6 +5,7 @@ use super::storage_io::blocking_on;
 use crate::device::with_class;
 use crate::logging;
 use crate::runtime::blocking::Lane;
+use ringlog_machine::escape::CommandLine;
 use ringlog_machine::io::Class;
 use ringlog_machine::replica::repair::{RepairEvent, RepairJob};
 use std::rc::Rc;
@@ -32,8 +33,11 @@ pub(super) fn log(topic: &str, partition: i32, event: RepairEvent) {
             first_offset = offsets.start,
             last_offset = offsets.end - 1,
             "no running replica can read these records, and nothing was deleted; start the other replicas, or give up the \
-             records and all earlier ones with `ringlog topic trim {topic} --partition {partition} --before {}`",
-            offsets.end
+             records and all earlier ones with `{}`",
+            CommandLine::new("ringlog topic trim")
+                .operand(topic)
+                .option("--partition", partition)
+                .option("--before", offsets.end)
         ),
         RepairEvent::Verified { offset, node } => logging::warn!(
             %topic,

@@ -2,7 +2,7 @@
 
 use super::levels;
 use ringlog_platform::{escape, stderr};
-use std::fmt;
+use std::{fmt, io};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
@@ -53,13 +53,26 @@ pub fn install(levels: &str, filter: EnvFilter, is_json: bool) {
             builder.init();
         }
         true => {
-            let builder = builder.json().with_filter_reloading();
+            let builder = builder.json().with_writer(|| JsonLog).with_filter_reloading();
             let handle = builder.reload_handle();
             levels::begin(levels, move |directives| {
                 handle.reload(filter_of(directives)?).map_err(|e| e.to_string())
             });
             builder.init();
         }
+    }
+}
+
+/// Takes the lines of the JSON log, each in one write.
+struct JsonLog;
+
+impl io::Write for JsonLog {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        stderr::Log.write_all(escape::json(&String::from_utf8_lossy(line)).as_bytes()).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

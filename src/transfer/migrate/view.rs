@@ -5,6 +5,7 @@ use crate::sink::{Destination, Group};
 use crate::transfer::kafka::{TopicMetadata, TopicPartition};
 use crate::transfer::{Failure, Selection};
 use ringlog_machine::config::{Settings, is_tiered};
+use ringlog_machine::escape::CommandLine;
 use ringlog_machine::import::request::{Checkpoint, ImportedTopic, Phase, Run};
 use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::request::QuotaChange;
@@ -151,10 +152,8 @@ impl Topic {
         } else if self.source.is_none() {
             let cause =
                 format!("topic {name} is stopped: it was deleted in the source, or is no longer visible");
-            Some(Failure::new(
-                cause,
-                &format!("delete the copy, or keep it with `ringlog migrate cutover --force --topic {name}`"),
-            ))
+            let cutover = CommandLine::new("ringlog migrate cutover --force").option("--topic", name);
+            Some(Failure::new(cause, &format!("delete the copy, or keep it with `{cutover}`")))
         } else if self.original().is_none() {
             Some(stopped("it was recreated in the source"))
         } else if let Some(reason) = &mirror.state.halted {

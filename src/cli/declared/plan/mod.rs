@@ -16,6 +16,7 @@ use super::model::{Actual, Declared, Key, Kind, Scope, Topic, Values};
 use super::yaml::Remark;
 use access::Access;
 use ringlog_machine::config::{self, OptionDef, broker_setting, canonical, topic_option};
+use ringlog_machine::escape::CommandLine;
 use ringlog_machine::security::acl::AclMode;
 
 #[derive(Debug, Default)]
@@ -166,9 +167,11 @@ impl Planner<'_> {
         if let Some((to, from)) = wanted.replication_factor.zip(found.replication_factor)
             && to != from
         {
+            let alter =
+                CommandLine::new("ringlog topic alter").operand(name).option("--replication-factor", to);
             let text = format!(
                 "topic `{name}` has replication factor {from}, and apply moves no data; first run \
-                 `ringlog topic alter {name} --replication-factor {to}`, or reassign the partitions in Kafka"
+                 `{alter}`, or reassign the partitions in Kafka"
             );
             self.refuse(&key, text);
         }

@@ -10,6 +10,7 @@ use super::quota::{Entity, QuotaKey};
 use super::role::RoleChange;
 use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
+use crate::escape::CommandLine;
 use crate::levels::{LEVEL_14, METADATA_LEVEL};
 use crate::metadata::security::{acl_record, credential_record, quota_record, role_record, secret_record};
 use crate::metadata::{ApiError, Image, Record};
@@ -181,7 +182,8 @@ pub fn check_principal(level: i16, principal: &str) -> Result<Subject<'_>, ApiEr
 }
 
 fn unknown_role(role: &str) -> ApiError {
-    let message = format!("Role {role} does not exist. Create it with `ringlog role create {role}`.");
+    let create = CommandLine::new("ringlog role create").operand(role);
+    let message = format!("Role {role} does not exist. Create it with `{create}`.");
     ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, message)
 }
 
@@ -252,9 +254,8 @@ fn alter_roles(
     if !deleted.is_empty()
         && let Some(Acl { principal, .. }) = image.acls().iter().find(is_orphaned)
     {
-        let message = format!(
-            "ACLs name {principal}. Remove them first: `ringlog acl remove --principal {principal} --all`."
-        );
+        let remove = CommandLine::new("ringlog acl remove").option("--principal", principal).flag("--all");
+        let message = format!("ACLs name {principal}. Remove them first: `{remove}`.");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     let (count, members) = roles.counts();

@@ -6,6 +6,7 @@ use super::{BalanceMode, BrokerMode, Change, PlannedMoves, Reason, Step, directo
 use crate::config::BalanceConfig;
 use crate::config::min_insync;
 use crate::error::ErrorCode;
+use crate::escape::CommandLine;
 use crate::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
 use crate::metadata::features::{LEVEL_5, LEVEL_9};
 use crate::metadata::policy::Policy;
@@ -168,9 +169,11 @@ fn decommission(image: &Image, context: &Context<'_>, node: i32, force: bool) ->
         let factor = image.target_factors().get(&topic.id).copied().unwrap_or(replicas.len());
         let brokers = targets.len() + kept().count();
         if brokers < factor {
+            let alter =
+                CommandLine::new("ringlog topic alter").operand(name).option("--replication-factor", brokers);
             return refuse(format!(
                 "{name}-{index} has {factor} replicas, but only {brokers} broker(s) could hold them without broker {node}. \
-                 Add a broker, or run `ringlog topic alter {name} --replication-factor {brokers}`."
+                 Add a broker, or run `{alter}`."
             ));
         }
         let before = racks(image, replicas.iter().copied()).len().min(factor);

@@ -2,6 +2,7 @@
 
 use super::{BrokerMode, BrokerStatus, DirectoryStatus, directories, topology};
 use crate::config::{Settings, leader_racks};
+use crate::escape::CommandLine;
 use crate::metadata::directories::DirectoryState;
 use crate::metadata::{Image, LeaderRacks};
 use ringlog_storage::PartitionKey;
@@ -65,17 +66,19 @@ pub(crate) fn directories(image: &Image) -> Vec<DirectoryStatus> {
 /// One warning for each offline directory, with its fix.
 pub(crate) fn offline_directories(image: &Image) -> Vec<String> {
     let warnings = directories::offline(image).map(|(node, it)| {
-let (path, state, replicas) = (&it.path, it.state.name(), image.directory_replicas(node, it.id));
-let fix = match it.state {
-DirectoryState::Missing => "mount it and ".to_owned(),
-_ if it.is_retry_requested => String::new(),
-_ => format!("run `ringlog disk retry {node} {path}` and "),
-};
-format!(
-            "directory {path} of broker {node} is offline ({state}) with {replicas} replica(s); {fix}restart the broker, or \
-             run `ringlog disk drop {node} {path}`"
-)
-});
+        let (path, state, replicas) = (&it.path, it.state.name(), image.directory_replicas(node, it.id));
+        let [retry, drop] = ["ringlog disk retry", "ringlog disk drop"]
+            .map(|it| CommandLine::new(it).operand(node).operand(path));
+        let fix = match it.state {
+            DirectoryState::Missing => "mount it and ".to_owned(),
+            _ if it.is_retry_requested => String::new(),
+            _ => format!("run `{retry}` and "),
+        };
+        format!(
+            "directory {path} of broker {node} is offline ({state}) with {replicas} replica(s); {fix}restart the \
+             broker, or run `{drop}`"
+        )
+    });
     warnings.collect()
 }
 

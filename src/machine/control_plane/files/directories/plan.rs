@@ -13,6 +13,7 @@ use super::counters::Counters;
 use super::inventory::{Formatted, Found, Home, Inventory, Locations, new_version, write_both};
 use super::membership::{Membership, Sibling, mark_failed};
 use crate::cold::ColdSort;
+use crate::escape::CommandLine;
 use crate::files::version_file::{self, VersionFile};
 use crate::metadata::Image;
 use crate::metadata::directories::{DirectoryReport, DirectoryState};
@@ -108,10 +109,11 @@ impl Plan {
         }
         plan.add_absent(inventory, image);
         let blocker = plan.offline.first().map(|absent| {
+            let path = &absent.path;
+            let drop = CommandLine::new("ringlog disk drop").operand(inventory.node_id).operand(path);
             format!(
-                "it is not formatted while {0} is missing: mount that directory, or give it up with `ringlog disk drop \
-                 {1} {0}`, and restart",
-                absent.path, inventory.node_id
+                "it is not formatted while {path} is missing: mount that directory, or give it up with `{drop}`, \
+                 and restart"
             )
         });
         plan.add_formatted(inventory, image, blocker.as_deref())?;

@@ -13,6 +13,7 @@
 use super::{Draft, invalid, replicas_in};
 use crate::cold::ColdSort;
 use crate::config::Durability;
+use crate::escape::CommandLine;
 use crate::metadata::command::ApiError;
 use crate::metadata::decide::Context;
 use crate::metadata::decide::durability;
@@ -71,8 +72,9 @@ fn check_unused(image: &Image, node: i32, directory: &Directory) -> Result<(), A
     match image.directory_replicas(node, *id) {
         0 => Ok(()),
         replicas => invalid(format!(
-            "Data directory {path} of broker {node} is online and holds {replicas} replica(s): run \
-             `ringlog disk drain {node} {path}` first."
+            "Data directory {path} of broker {node} is online and holds {replicas} replica(s): run `{}` \
+             first.",
+            CommandLine::new("ringlog disk drain").operand(node).operand(path)
         )),
     }
 }

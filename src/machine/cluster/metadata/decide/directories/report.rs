@@ -12,6 +12,7 @@
 use super::{Draft, claims, invalid};
 use crate::cold::ColdSort;
 use crate::error::ErrorCode;
+use crate::escape::CommandLine;
 use crate::metadata::command::{ApiError, Registration};
 use crate::metadata::decide::repeated;
 use crate::metadata::directories::{
@@ -128,8 +129,9 @@ fn check_report(
         }
         Some(known) if *start < known.start => invalid(format!(
             "Data directory {path} is an old copy (start count {start}, but {} is registered): mount the current one, \
-             or empty it and run `ringlog disk drop {node} {}`.",
-            known.start, known.path
+             or empty it and run `{}`.",
+            known.start,
+            CommandLine::new("ringlog disk drop").operand(node).operand(&known.path)
         )),
         _ => Ok(()),
     }
