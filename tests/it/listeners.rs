@@ -133,3 +133,17 @@ fn acls_are_not_enforced_beside_an_open_peer_port() {
     let (code, errors) = Start::new(data.path()).args(&["--peer-listen", "127.1:0"]).refused();
     assert!(code == Some(1) && errors.contains("ringlog.peer.tls=require"), "{errors}");
 }
+
+#[test]
+fn logins_need_a_choice_for_an_open_peer_port() {
+    let data = folder();
+    // `127.1` is loopback, but not in a form that counts as such.
+    let start =
+        |listeners| Start::new(data.path()).args(&["--peer-listen", "127.1:0", "--listen", listeners]);
+    for listeners in ["SASL_PLAINTEXT://127.1:0", "SASL_PLAINTEXT://127.1:0,PLAINTEXT://127.0.0.1:0"] {
+        let (_, errors) = start(listeners).refused();
+        assert!(errors.contains("set ringlog.peer.tls=require, or ringlog.peer.tls=off"), "{errors}");
+    }
+    start("SASL_PLAINTEXT://127.1:0").set("ringlog.peer.tls", "off").ready().stop();
+    start("SASL_PLAINTEXT://127.1:0,PLAINTEXT://127.1:0").ready().stop();
+}

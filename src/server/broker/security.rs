@@ -8,7 +8,7 @@ use crate::security::Security;
 use crate::tls::{PEER_PORT, ReloadEvent, Reloader};
 use ringlog_machine::config::Settings;
 use ringlog_machine::config::security::{
-    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive, kerberos,
+    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_loopback, is_sensitive, kerberos,
 };
 use ringlog_machine::metadata::{BrokerState, Image};
 use ringlog_machine::peer;
@@ -19,13 +19,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 impl Options {
-    /// Whether other hosts may reach the peer port. Of all host names, only `localhost` counts as loopback.
+    /// Whether other hosts may reach the peer port.
     #[doc(hidden)]
     pub fn has_open_peer_port(&self) -> bool {
-        self.peer_listen.as_ref().is_some_and(|address| match address.parse::<SocketAddr>() {
-            Ok(address) => !address.ip().to_canonical().is_loopback(),
-            Err(_) => !address.starts_with("localhost:"),
-        })
+        self.peer_listen.as_ref().is_some_and(|address| !is_loopback(address))
     }
 
     /// The settings with the client listeners. Unless the settings name some, `listen` and `advertise` are the only one.

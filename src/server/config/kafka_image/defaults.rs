@@ -5,7 +5,7 @@ use super::Warning;
 use crate::config::keys::{self, VOTERS};
 use crate::config::listeners::{ADVERTISED, LISTENERS};
 use crate::config::source::{Entries, Entry, Origin};
-use ringlog_machine::config::security::Protocol;
+use ringlog_machine::config::security::{Protocol, is_loopback};
 use ringlog_machine::config::split_list;
 
 const ALLOW_PLAINTEXT: &str = "ringlog.sasl.allow.plaintext";
@@ -73,6 +73,15 @@ pub(super) fn sasl(given: &mut Entries) -> Vec<Warning> {
     warnings
 }
 
+/// Whether a client listener has TLS or SASL, and other hosts reach none without.
+fn has_only_secured_listeners(given: &Entries, controllers: &str) -> bool {
+    let all = split_list(value(given, LISTENERS)).filter_map(|item| item.split_once("://"));
+    let (plaintext, secured): (Vec<_>, Vec<_>) = all
+        .filter(|(name, _)| !split_list(controllers).any(|it| it.eq_ignore_ascii_case(name)))
+        .partition(|(name, _)| protocol_of(given, name) == Some(Protocol::Plaintext));
+    !secured.is_empty() && plaintext.iter().all(|(_, address)| is_loopback(address))
+}
+
 /// A secured broker refuses a plaintext peer port that other hosts can reach. A single node needs none.
 pub(super) fn protect_single_node(given: &mut Entries) -> Option<Warning> {
     let voters = given.get(VOTERS).filter(|voters| split_list(&voters.value).count() == 1)?.clone();
@@ -82,6 +91,7 @@ pub(super) fn protect_single_node(given: &mut Entries) -> Option<Warning> {
     let is_secured =
         |key: &&str| protocol_of(given, value(given, key)).is_some_and(|it| it != Protocol::Plaintext);
     let needs_protection = given.get("authorizer.class.name").is_some()
+        || has_only_secured_listeners(given, &controllers)
         || ["inter.broker.listener.name", "security.inter.broker.protocol"].iter().any(is_secured);
     let has_peer_tls = given.get("ringlog.peer.tls").is_some()
         || split_list(&controllers).any(|name| protocol_of(given, name).is_some_and(Protocol::has_tls));

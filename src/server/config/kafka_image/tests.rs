@@ -95,11 +95,15 @@ fn only_a_secured_single_node_moves_its_peer_listener() {
         ("RINGLOG_PEER_TLS", "off"),
         ("KAFKA_NODE_ID", "2"),
         ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:2,2@b:2"),
-        ("KAFKA_INTER_BROKER_LISTENER_NAME", "PLAINTEXT"),
         ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "CONTROLLER:SSL"),
     ] {
         let result = translate(&[variable], &[(MOUNTED, mounted)]);
         assert_eq!(result.get(LISTENERS), "SSL://:1,CONTROLLER://:2", "{variable:?}");
+    }
+    for (host, peer_listener) in [("localhost", "127.0.0.1:2"), ("", "")] {
+        let list = format!("SSL://:1,CONTROLLER://:2,PLAINTEXT://{host}:3");
+        let variables = [("KAFKA_INTER_BROKER_LISTENER_NAME", "PLAINTEXT"), ("KAFKA_LISTENERS", &*list)];
+        assert_eq!(translate(&variables, &[(MOUNTED, mounted)]).get("ringlog.peer.listen"), peer_listener);
     }
 }
 

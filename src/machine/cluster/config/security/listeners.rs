@@ -4,6 +4,7 @@ use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Protocol, sasl, tls};
 use crate::config::peers;
 use crate::config::{Settings, split_list};
+use core::net::SocketAddr;
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -61,6 +62,14 @@ pub fn addresses(settings: &Settings) -> Vec<(String, &str, Option<&str>)> {
         (str::to_ascii_uppercase(name), bind, advertised.map(|(_, address)| address))
     };
     list(LISTENERS).map(listener).collect()
+}
+
+/// Whether only this host can reach `HOST:PORT`. Of all host names, only `localhost` counts as loopback.
+pub fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().to_canonical().is_loopback(),
+        Err(_) => address.starts_with("localhost:"),
+    }
 }
 
 /// The listeners that are valid. The others are added to `errors`.

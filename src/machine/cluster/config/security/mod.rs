@@ -19,7 +19,7 @@ mod scope;
 mod tls;
 mod unused;
 
-pub use listeners::addresses as listener_addresses;
+pub use listeners::{addresses as listener_addresses, is_loopback};
 pub(super) use options::is_per_listener;
 pub use options::{ACL_MODE, SECURITY_OPTIONS, is_sensitive};
 pub use resolve::OPEN_PEER_PORT;
@@ -113,6 +113,11 @@ impl ListenerConfig {
     /// Set if and only if GSSAPI is enabled.
     pub fn kerberos(&self) -> Option<&kerberos::KerberosConfig> {
         self.sasl.as_ref()?.kerberos.as_ref()
+    }
+
+    /// Whether every client must authenticate, with SASL or a certificate.
+    fn needs_login(&self) -> bool {
+        self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required)
     }
 }
 

@@ -78,8 +78,8 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     new("ssl.principal.mapping.rules", String, "DEFAULT", "Rules that turn a client certificate's subject into a user name."),
     new("ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", "The TLS versions. Those before TLSv1.2 are never used."),
     new("ssl.cipher.suites", List, "", "The cipher suites, by their IANA names; empty for the defaults."),
-    // TLS between brokers, and on the HTTP port.
-    new("ringlog.peer.tls", String, "off", "Mutual TLS between brokers. A running cluster moves through accept, dial and require, with a rolling restart for each.")
+    // TLS between brokers, and the HTTP port.
+    new("ringlog.peer.tls", String, "off", "Mutual TLS between brokers. It must be set if other hosts reach the peer port and their clients must log in. A running cluster moves through accept, dial and require, with a rolling restart for each.")
         .one_of(&["off", "accept", "dial", "require"]),
     text("ringlog.peer.tls.cert.file", "PEM file with this broker's certificate for its peers. It must name the node id."),
     text("ringlog.peer.tls.key.file", "PEM file with the private key of that certificate."),

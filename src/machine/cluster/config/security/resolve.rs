@@ -5,7 +5,7 @@ use super::listeners::{self, Names};
 use super::options::ACL_MODE;
 use super::scope::{Invalid, Scope};
 use super::tls::{self, PEER_TLS};
-use super::{AclConfig, AuditConfig, PeerTlsMode, Protocol, SecurityConfig};
+use super::{AclConfig, AuditConfig, ListenerConfig, PeerTlsMode, Protocol, SecurityConfig};
 use crate::config::listener::{listener_of, listener_option};
 use crate::config::option::parse_bool;
 use crate::config::validate::check_broker_value;
@@ -92,16 +92,11 @@ impl SecurityConfig {
             let setting = if scope.find(ACL_MODE).is_some() { ACL_MODE } else { AUTHORIZER };
             errors.push(Invalid::new(setting, OPEN_PEER_PORT));
         }
-        let is_undecided = has_open_peer_port && self.peer_tls.is_none() && scope.find(PEER_TLS).is_none();
-        for option in ["inter.broker.listener.name", "security.inter.broker.protocol"] {
-            let protocol = scope.find(option).and_then(|(_, name)| names.protocol(name));
-            if is_undecided && protocol.is_some_and(|protocol| protocol != Protocol::Plaintext) {
-                let reason = format!(
-                    "replication uses the peer listener, which is in plaintext: set {PEER_TLS}=require, or \
-                     {PEER_TLS}=off to accept that"
-                );
-                errors.push(Invalid::new(option, reason));
-            }
+        if has_open_peer_port && self.peer_tls.is_none() && scope.find(PEER_TLS).is_none() {
+            errors.extend(self.bypassed_by_peers(scope, names).map(|(setting, cause)| {
+                let fix = format!("set {PEER_TLS}=require, or {PEER_TLS}=off to accept that");
+                Invalid::new(setting, format!("{cause}: {fix}"))
+            }));
         }
         if let Some((name, value)) = scope.find("security.protocol")
             && !self.listeners.iter().any(|listener| Protocol::from_name(value) == Some(listener.protocol))
@@ -111,6 +106,23 @@ impl SecurityConfig {
             errors.push(Invalid::new(name, reason));
         }
         errors
+    }
+
+    /// The setting whose protection a plaintext peer port would bypass, and how.
+    fn bypassed_by_peers(&self, scope: &Scope<'_>, names: &Names) -> Option<(&'static str, &'static str)> {
+        let is_secured = |option: &&str| {
+            let protocol = scope.find(option).and_then(|(_, name)| names.protocol(name));
+            protocol.is_some_and(|protocol| protocol != Protocol::Plaintext)
+        };
+        let options = ["inter.broker.listener.name", "security.inter.broker.protocol"];
+        if let Some(option) = options.into_iter().find(is_secured) {
+            return Some((option, "replication uses the peer listener, which is in plaintext"));
+        }
+        let needs_login = self.listeners.iter().any(ListenerConfig::needs_login)
+            && self.listeners.iter().all(|it| it.needs_login() || listeners::is_loopback(&it.bind));
+        let cause =
+            "clients must log in, but any host that reaches the peer port could join and read all records";
+        needs_login.then_some((listeners::LISTENERS, cause))
     }
 
     /// Settings that are valid, as in Kafka, but that no listener uses, each with the reason.

@@ -15,7 +15,7 @@ fn settings(text: &str) -> Settings {
 }
 
 fn resolve(text: &str) -> SecurityConfig {
-    SecurityConfig::resolve(&settings(text), true).unwrap()
+    SecurityConfig::resolve(&settings(text), false).unwrap()
 }
 
 fn file(setting: &str, path: &str) -> PemSource {
@@ -77,6 +77,26 @@ fn enforcing_needs_secured_peers() {
     assert!(is_valid("", false) && is_valid("ringlog.peer.tls=require", true));
     assert!(is_valid("ringlog.acl.allow.plaintext.peers=true", true));
     assert!(!is_valid("", true) && !is_valid("ringlog.peer.tls=dial", true));
+}
+
+#[test]
+fn logins_need_a_choice_for_an_open_peer_port() {
+    for (listeners, more, is_valid) in [
+        ("SASL_SSL://h:1", "", false),
+        ("SASL_PLAINTEXT://127.0.0.1:1", "", false),
+        ("SASL_SSL://h:1,PLAINTEXT://[::1]:2", "", false),
+        ("SASL_SSL://h:1", "ringlog.acl.allow.plaintext.peers=true", false),
+        ("SSL://h:1", "ssl.client.auth=required", false),
+        ("SSL://h:1", "ssl.client.auth=requested", true),
+        ("SASL_SSL://h:1,PLAINTEXT://h:2", "", true),
+        ("PLAINTEXT://localhost:1", "", true),
+        ("SASL_SSL://h:1", "ringlog.peer.tls=off", true),
+        ("SASL_SSL://h:1", "ringlog.peer.tls=accept", true),
+    ] {
+        let text = format!("listeners={listeners}\n{FILES}{PEER_FILES}ringlog.tls.ca.file=a\n{more}");
+        assert_eq!(SecurityConfig::resolve(&settings(&text), true).is_ok(), is_valid, "{text}");
+        assert!(SecurityConfig::resolve(&settings(&text), false).is_ok(), "{text}");
+    }
 }
 
 #[test]
