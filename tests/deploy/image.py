@@ -245,6 +245,8 @@ def test_variables_do_not_override_a_file_for_ringlog() -> None:
     broker = Container("broker")
     broker.write("/etc/ringlog/server.properties", "log.dirs=/var/lib/ringlog\n")
     assert "data /var/lib/ringlog," in broker.start(SINGLE).wait_for(READY).log()
+    assert broker.stop() == 0
+    assert_refused(broker, SASL, "rename it to RINGLOG_LISTENERS")
 
 
 def test_mounted_properties_are_read_as_java_reads_them() -> None:

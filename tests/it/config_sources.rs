@@ -347,6 +347,23 @@ fn a_variable_for_a_listener_with_port_in_its_name_applies() {
 }
 
 #[test]
+fn an_unread_variable_that_asks_for_security_stops_the_start() {
+    let data = folder();
+    for (variable, value, fix) in [
+        ("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:0", "rename it to RINGLOG_LISTENERS"),
+        ("KAFKA_SASL_JAAS_CONFIG", "hunter2", "rename it to RINGLOG_SASL_JAAS_CONFIG"),
+        ("KAFKA_OPTS", "-Djava.security.auth.login.config=hunter2", "into sasl.jaas.config"),
+        ("RINGLOG_ACLS_MODE", "enforce", "rename it to RINGLOG_ACL_MODE"),
+    ] {
+        let mut start = Start::new(data.path());
+        start.command().env(variable, value);
+        let (code, errors) = start.refused();
+        assert!(errors.starts_with(&format!("ringlog: {variable}: ")) && errors.contains(fix), "{errors}");
+        assert!(code == Some(1) && !errors.contains("hunter2"), "{errors}");
+    }
+}
+
+#[test]
 fn security_settings_without_effect_are_reported_at_the_start() {
     let directory = folder();
     let (broker, address) = kraft_node(directory.path(), "", &[]);
@@ -356,9 +373,8 @@ fn security_settings_without_effect_are_reported_at_the_start() {
     );
     drop(broker);
     let properties = "ringlog.acl.mode=enforce\nlistener.name.plaintext.ssl.client.auth=required";
-    let (mut broker, _) = kraft_node(directory.path(), properties, &[("KAFKA_SASL_JAAS_CONFIG", "hunter2")]);
-    for part in ["off overrides enforce", "named PLAINTEXT uses TLS", "rename it to RINGLOG_SASL_JAAS_CONFIG"]
-    {
+    let (mut broker, _) = kraft_node(directory.path(), properties, &[("KAFKA_SASL_PASSWORD", "hunter2")]);
+    for part in ["off overrides enforce", "named PLAINTEXT uses TLS", "KAFKA_SASL_PASSWORD"] {
         let line = broker.line(part);
         assert!(line.contains("a security setting has no effect") && !line.contains("hunter2"), "{line}");
     }

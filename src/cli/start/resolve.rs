@@ -65,7 +65,7 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
-    notices.extend(environment::unread(&unread, &entries).into_iter().map(Notice::Unread));
+    notices.extend(environment::unread(&unread, &entries, &mut problems).into_iter().map(Notice::Unread));
     let warn = |reason| notices.push(Notice::LiteralPassword(reason));
     flag_problems.extend(templates::fill(&mut entries, variables, warn));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);

@@ -1,13 +1,14 @@
 //! `RINGLOG_*` environment variables: a flag or a setting in upper case, with `_` for `-` and `.`.
 //!
-//! Scripts, the client commands and Kubernetes use the same prefix, so an unknown variable is never an error. One that
-//! asks for security is reported, and so are the `KAFKA_*` variables that configure Kafka's container images.
+//! Scripts, the client commands and Kubernetes use the same prefix, so an unknown variable is not an error. The `KAFKA_*`
+//! variables that configure Kafka's container images are reported. A variable that was meant to secure the broker, and is
+//! not read, stops the start.
 
 use super::keys::{self, FLAGS};
 use super::settings;
 use super::source::{Entries, Entry, Origin, Problem};
 use super::unknown::asks_for_security;
-use ringlog_machine::config::{broker_setting, kafka};
+use ringlog_machine::config::{broker_setting, kafka, split_list};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -75,35 +76,77 @@ pub struct Unread {
 }
 
 /// The `KAFKA_*` variables that name a setting with an effect, and those of both prefixes that ask for security and have no effect.
-/// `entries` must still have their references to config providers.
-pub fn unread(variables: &[(OsString, OsString)], entries: &Entries) -> Vec<Unread> {
+/// Those that were meant to secure the broker go to `problems` instead. `entries` must still have their references to
+/// config providers.
+pub fn unread(
+    variables: &[(OsString, OsString)],
+    entries: &Entries,
+    problems: &mut Vec<Problem>,
+) -> Vec<Unread> {
     let check = |(variable, value): &(OsString, OsString)| {
         let (variable, value) = (variable.to_str()?, value.to_string_lossy());
         let suffix =
             ["KAFKA_CFG_", "KAFKA_", "RINGLOG_"].iter().find_map(|prefix| variable.strip_prefix(prefix))?;
-        let own = format!("RINGLOG_{suffix}");
-        let key = key_of(&own, suffix);
+        // Kafka's images write `_` as `__`, and `-` as `___`.
+        let name = suffix.replace("___", "_").replace("__", "_");
+        let own = format!("RINGLOG_{name}");
+        let key = key_of(&own, &name);
         let reference = format!(":{variable}}}");
-        let is_read = (own == variable && key.is_some())
+        let is_read = (variable.starts_with("RINGLOG_") && key_of(variable, suffix).is_some())
             || CLIENT_VARIABLES.contains(&variable)
-            || entries.iter().any(|entry| entry.value.contains(&reference));
+            || entries.iter().any(|entry| entry.value.contains(&reference))
+            // A script has written the variable into the file.
+            || key.as_ref().and_then(|key| entries.get(key)).is_some_and(|it| it.value == value.trim());
         if is_read || value.is_empty() || is_service_link(suffix) {
             return None;
         }
         let has_jaas_file = value.contains("java.security.auth.login.config");
-        let is_security = asks_for_security(suffix)
-            || has_jaas_file
-            || value.contains("SSL://")
-            || value.contains("SASL_PLAINTEXT://");
-        let fix = match key.filter(|key| settings::is_used(key)) {
+        let has_secured_listener =
+            ["SSL://", "SASL_PLAINTEXT://"].iter().any(|it| value.to_ascii_uppercase().contains(it));
+        let is_security =
+            has_jaas_file || has_secured_listener || (asks_for_security(suffix) && !protects_nothing(&value));
+        let fix = match key.as_ref().filter(|key| settings::is_used(key)) {
+            _ if variable == "KAFKA_OPTS" && has_jaas_file => {
+                "move the entries of the JAAS file into sasl.jaas.config, and remove it".to_owned()
+            }
             Some(_) => format!("rename it to {own}"),
-            None if has_jaas_file => "move the entries of the JAAS file into sasl.jaas.config".to_owned(),
-            None if is_security => "remove it, or use a setting from docs/reference/options.md".to_owned(),
+            None if is_security => match nearest(variable, suffix) {
+                Some(nearest) => format!("rename it to {nearest}"),
+                None => "use a setting from docs/reference/options.md instead".to_owned(),
+            },
             None => return None,
         };
+        if is_security && is_for_broker(variable, suffix, key.as_deref(), &value) {
+            problems.push(Origin::Environment(variable.to_owned()).problem(format!(
+                "it asks for security, but `ringlog start` does not read it: {fix}; unset it if it is not for this broker"
+            )));
+            return None;
+        }
         Some(Unread { variable: variable.to_owned(), is_security, fix })
     };
     variables.iter().filter_map(check).collect()
+}
+
+/// Whether a value only turns security off, or maps protocols to themselves as Kafka's default does.
+fn protects_nothing(value: &str) -> bool {
+    split_list(&value.to_ascii_uppercase()).all(|item| match item.split_once(':') {
+        Some((name, protocol)) => protocol == "PLAINTEXT" || protocol == name,
+        None => ["PLAINTEXT", "NONE", "FALSE"].contains(&item),
+    })
+}
+
+/// Whether a variable would configure a Kafka broker, or misspells one of Ringlog's. Applications and scripts use the same
+/// prefixes for their own credentials, as in `KAFKA_SASL_USERNAME`.
+fn is_for_broker(variable: &str, suffix: &str, key: Option<&str>, value: &str) -> bool {
+    if variable.starts_with("RINGLOG_") {
+        return suffix.starts_with("LISTENER") || nearest(variable, suffix).is_some();
+    }
+    match key {
+        Some("security.protocol") => false,
+        Some(key) if key.starts_with("ringlog.") => suffix.starts_with("RINGLOG_"),
+        Some(key) => settings::is_used(key) || kafka::refusal(key, value).is_some(),
+        None => suffix == "OPTS" || (suffix.starts_with("SSL_") && suffix.ends_with("STORE_FILENAME")),
+    }
 }
 
 /// The key that a variable sets. `RINGLOG_LOG_DIR` is not `log.dir`: scripts use such a name for log files.
@@ -197,21 +240,42 @@ mod tests {
     fn variables_that_are_meant_for_the_broker_and_not_read_are_reported() {
         let mut entries = Entries::default();
         entries.extend([Entry::new("super.users", "${env:KAFKA_SUPER_USERS}", Origin::CommandLine)]);
-        for (variable, value, is_security) in [
-            ("KAFKA_CFG_SSL_CLIENT_AUTH", "required", Some(true)),
-            ("KAFKA_LISTENERS", "SASL_SSL://:9093", Some(true)),
-            ("KAFKA_OPTS", "-Djava.security.auth.login.config=jaas.conf", Some(true)),
-            ("RINGLOG_LISTENER_NODE_PORT_SSL_CLIENT_AUTH", "required", Some(true)),
-            ("KAFKA_NUM_PARTITIONS", "3", Some(false)),
-            ("KAFKA_SUPER_USERS", "User:admin", None),
-            ("KAFKA_HEAP_OPTS", "-Xmx1g", None),
-            ("KAFKA_SERVICE_PORT_TLS", "9093", None),
-            ("RINGLOG_SSL_PORT_9093_TCP_PROTO", "tcp", None),
-            ("RINGLOG_SASL_PASSWORD", "x", None),
-            ("RINGLOG_ACL_MODE", "enforce", None),
+        entries.extend([Entry::new("sasl.enabled.mechanisms", "PLAIN", Origin::CommandLine)]);
+        for (variable, value, expected) in [
+            ("KAFKA_CFG_SSL_CLIENT_AUTH", "required", "refused"),
+            ("KAFKA_LISTENERS", "sasl_ssl://:9093", "refused"),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "A:PLAINTEXT,B:SASL_PLAINTEXT", "refused"),
+            ("KAFKA_LISTENER_NAME_SASL__SSL_SCRAM___SHA___256_SASL_JAAS_CONFIG", "x", "refused"),
+            ("KAFKA_AUTHORIZER_CLASS_NAME", "x", "refused"),
+            ("KAFKA_RINGLOG_ACL_MODE", "enforce", "refused"),
+            ("KAFKA_SSL_KEYSTORE_FILENAME", "x", "refused"),
+            ("KAFKA_SASL_ENABLED_MECHANISMS", "GSSAPI", "refused"),
+            ("KAFKA_OPTS", "-Djava.security.auth.login.config=jaas.conf", "refused"),
+            ("RINGLOG_LISTENER_NODE_PORT_SSL_CLIENT_AUTH", "required", "refused"),
+            ("RINGLOG_ACLS_MODE", "enforce", "refused"),
+            ("KAFKA_SASL_USERNAME", "x", "security"),
+            ("KAFKA_SASL_MECHANISM", "PLAIN", "security"),
+            ("KAFKA_SECURITY_PROTOCOL", "SASL_SSL", "security"),
+            ("KAFKA_TLS_CA_FILE", "x", "security"),
+            ("RINGLOG_USER", "ringlog", "security"),
+            ("KAFKA_NUM_PARTITIONS", "3", "ignored"),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "A:PLAINTEXT,SSL:SSL", "ignored"),
+            ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN", ""),
+            ("KAFKA_SUPER_USERS", "User:admin", ""),
+            ("KAFKA_HEAP_OPTS", "-Xmx1g", ""),
+            ("KAFKA_SERVICE_PORT_TLS", "9093", ""),
+            ("RINGLOG_SSL_PORT_9093_TCP_PROTO", "tcp", ""),
+            ("RINGLOG_SASL_PASSWORD", "x", ""),
+            ("RINGLOG_ACL_MODE", "enforce", ""),
         ] {
-            let found = unread(&[(variable.into(), value.into())], &entries).pop();
-            assert_eq!(found.map(|unread| unread.is_security), is_security, "{variable}");
+            let mut problems = Vec::new();
+            let found = match unread(&[(variable.into(), value.into())], &entries, &mut problems).pop() {
+                Some(Unread { is_security: true, .. }) => "security",
+                Some(_) => "ignored",
+                None if problems.is_empty() => "",
+                None => "refused",
+            };
+            assert_eq!(found, expected, "{variable}={value}");
         }
     }
 

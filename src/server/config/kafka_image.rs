@@ -85,7 +85,7 @@ pub fn read(
     let has_data_dir = ["log.dirs", "log.dir", "ringlog.data.dir"].iter().any(|key| given.get(key).is_some())
         || is_set("RINGLOG_DATA_DIR")
         || is_set("RINGLOG_LOG_DIRS");
-    // Otherwise the container was set up for Ringlog, and a leftover KAFKA_OPTS only causes a warning.
+    // Otherwise the container was set up for Ringlog, and a JAAS file in KAFKA_OPTS is not read.
     let is_for_kafka = is_mounted || given.iter().next().is_some();
     if is_for_kafka {
         if let Some(roles) = given.get("process.roles").filter(|roles| roles.value == "controller") {
