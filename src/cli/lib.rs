@@ -153,6 +153,10 @@ pub fn run() -> ExitCode {
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
+    // These write to data directories.
+    if matches!(cli.command, Command::Start(_) | Command::Check(_) | Command::RecoverQuorum(_)) {
+        ringlog_platform::owner::keep_new_files_private();
+    }
     let result = match cli.command {
         Command::Start(args) => start::run(args),
         Command::Console(args) => console::run(&args),

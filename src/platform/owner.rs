@@ -1,4 +1,4 @@
-//! Explains the I/O errors that occur because a file belongs to another user.
+//! The user who owns this process's files, and the I/O errors that occur because a file belongs to another user.
 
 use ringlog_machine::escape::CommandLine;
 use std::io;
@@ -9,6 +9,12 @@ use std::path::Path;
 pub fn user() -> u32 {
     // SAFETY: a system call without arguments that cannot fail.
     unsafe { libc::geteuid() }
+}
+
+/// Closes the files and directories that this process creates from now on to all other users.
+pub fn keep_new_files_private() {
+    // SAFETY: a system call without pointers that cannot fail.
+    unsafe { libc::umask(0o077) };
 }
 
 /// The owner of a place in a data folder, where an error says that it is denied to this process as another user's.

@@ -11,6 +11,7 @@ pub(crate) mod locked;
 pub(crate) mod memory;
 #[doc(hidden)]
 pub mod name;
+mod privacy;
 #[doc(hidden)]
 pub mod sizing;
 #[doc(hidden)]
@@ -413,6 +414,11 @@ pub fn lock(dir: &Path, explain: fn(&Path, &io::Error) -> String) -> Result<std:
         )),
         Err(std::fs::TryLockError::Error(e)) => Err(format!("{} cannot be locked: {e}", path.display())),
     }
+}
+
+/// Locks a directory for the broker, and closes what is in it to other users.
+pub(crate) fn take_directory(dir: &Path) -> Result<std::fs::File, String> {
+    lock(dir, explained_to_broker).inspect(|_| privacy::close_subdirectories(dir))
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@
 //! | `import` | the broker's side of an import: request order, huge offsets, and a failover |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
+//! | `file_modes` | other users of the host cannot read a broker's directories |
 //! | `floods` | idle, slow and unauthenticated connections do not keep a client out |
 //! | `frames` | bad input: a clear answer, or one line and a closed connection |
 //! | `frozen` | a disk that takes nothing for a while: timeouts, what `async` may answer |
@@ -123,6 +124,7 @@ mod disk_full;
 mod export;
 mod fatal;
 mod fetch;
+mod file_modes;
 mod floods;
 mod frames;
 mod frozen;

@@ -25,6 +25,17 @@ pub fn limit(command: &mut Command, resource: libc::__rlimit_resource_t, value: 
     unsafe { command.pre_exec(set) };
 }
 
+/// Lets the child create files that every user can read and write.
+pub fn clear_umask(command: &mut Command) {
+    let clear = || {
+        // SAFETY: a system call without pointers that cannot fail.
+        unsafe { libc::umask(0) };
+        Ok(())
+    };
+    // SAFETY: between fork and exec only an async-signal-safe system call is made.
+    unsafe { command.pre_exec(clear) };
+}
+
 /// Gives the child another standard error than the one that is read.
 pub fn log_to(command: &mut Command, log: impl Into<OwnedFd>) {
     let log = log.into();

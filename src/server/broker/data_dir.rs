@@ -71,7 +71,7 @@ impl Directories {
         match this.home {
             Home::Data(index) => {
                 create(&home, medium).map_err(|why| this.with_hint(why))?;
-                this.locks.insert(index, host::lock(&home, host::explained_to_broker)?);
+                this.locks.insert(index, host::take_directory(&home)?);
             }
             Home::Separate => this.metadata_dir = Some(MetadataDir::open(&home, medium)?),
         }
@@ -162,7 +162,7 @@ impl Directories {
                 continue;
             }
             let path = &self.paths.data[index].path;
-            match create(path, self.medium).and_then(|()| host::lock(path, host::explained_to_broker)) {
+            match create(path, self.medium).and_then(|()| host::take_directory(path)) {
                 Ok(lock) => {
                     self.locks.insert(index, lock);
                     Space::of(path, node_id).give_up_reserve(locations.data[index].disk);

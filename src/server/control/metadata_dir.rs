@@ -62,7 +62,7 @@ pub(crate) fn find_on(
     };
     let shown = place.display();
     host::check_data_dir_on(&place, medium)?;
-    let lock = host::lock(&place, host::explained_to_broker)?;
+    let lock = host::take_directory(&place)?;
     let owner = version_file::read_any(&RealDisk::new(&place)).map_err(|e| format!("{shown}: {e}"))?;
     let own = known.map(|known| known.directory_id);
     if let Some(owner) = owner.filter(|owner| Some(owner.directory_id) != own) {
@@ -98,7 +98,7 @@ impl MetadataDir {
         let created = std::fs::create_dir_all(place).and_then(|()| place.canonicalize());
         let place = created.map_err(|e| format!("metadata.log.dir={}: {e}", place.display()))?;
         host::check_data_dir_on(&place, medium)?;
-        Ok(MetadataDir { _lock: host::lock(&place, host::explained_to_broker)?, place })
+        Ok(MetadataDir { _lock: host::take_directory(&place)?, place })
     }
 
     /// Where it is.
