@@ -310,7 +310,8 @@ fn start_http(
     let metrics = Arc::clone(metrics);
     let source: Arc<dyn Source> =
         Arc::new(health::Health { node: Arc::clone(node), metrics, has_synced: false.into() });
-    http::serve_with(listener, address, source, node.security.http_tls.clone())
+    let Security { http_access, http_tls, .. } = &*node.security;
+    http::serve(listener, address, source, Arc::clone(http_access), http_tls.clone())
         .map_err(|e| format!("cannot start the HTTP server: {e}"))
 }
 

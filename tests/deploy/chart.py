@@ -12,10 +12,10 @@ SCHEMA = """-d '{"schema": "\\"string\\""}'"""
 
 
 def peer_files(release: Release, ordinal: int) -> dict[str, str]:
-    """Asserts that a broker can read no key of another, and no token. Returns its peer files."""
+    """Asserts that a broker can read no key of another, and no API token. Returns its peer files."""
     main = release.broker(ordinal).main
     found = run(*main.exec_line("find", "/mnt", "-name", "*.key", "-o", "-name", "token")).split()
-    assert sorted(found) == [f"/mnt/peer-tls/{ordinal}.key", "/mnt/tls/tls.key"], found
+    assert sorted(found) == ["/mnt/http-token/token", f"/mnt/peer-tls/{ordinal}.key", "/mnt/tls/tls.key"], found
     names = ("ca.crt", f"{ordinal}.crt", f"{ordinal}.key")
     return {name: run(*main.exec_line("cat", f"/mnt/peer-tls/{name}")) for name in names}
 
@@ -53,9 +53,22 @@ def test_lint_and_refused_values() -> None:
 def test_the_values_of_release_0_4_0_suffice() -> None:
     """`helm upgrade --reuse-values` renders the templates without the defaults that were added since."""
     added = ["upgradeCheck", "registry", "networkPolicy", "podTemplate", "tls.certManager", "console.podTemplate"]
-    added += ["declared"]
+    added += ["declared", "monitoring.tokenSecret"]
     template = [*HELM, "template", "ringlog", CHART, "--set=console.enabled=true,tls.secret=t,tls.peerSecret=p"]
     assert run(*template, "--set", ",".join(f"{it}=null" for it in added)) == run(*template)
+
+
+def test_the_http_token_follows_enforced_acls() -> None:
+    for values, name, is_created in [
+        ("replicas=3", "", False),
+        ("sasl.secret=s,tls.peerSecret=p", "ringlog-http-token", True),
+        ("config.ringlog\\.acl\\.mode=enforce", "ringlog-http-token", True),
+        ("monitoring.tokenSecret=own", "own", False),
+    ]:
+        text = run(*HELM, "template", "ringlog", CHART, f"--set=monitoring.podMonitor=true,{values}")
+        assert ("kind: Secret" in text) == is_created, values
+        assert (f'credentials: {{name: "{name}", key: token}}' in text) == bool(name), values
+        assert ("RINGLOG_HTTP_TOKEN_FILE" in text) == bool(name), values
 
 
 def test_the_pod_policy_is_enforced() -> None:
@@ -186,8 +199,10 @@ def test_cert_manager_provides_for_a_new_broker() -> None:
         old = peer_files(release, 0)
         release.namespace.delete("secrets/ringlog-0-peer-tls")
 
+        token = secret(release, "ringlog-http-token", "token")
         release.upgrade("replicas=4")
         release.await_brokers()
+        assert secret(release, "ringlog-http-token", "token") == token
         assert peer_files(release, 3)["3.key"] == secret(release, "ringlog-3-peer-tls", "tls.key")
         client.write("/ca", secret(release, "ringlog-server-tls", "ca.crt"))
         client.write("/password", "a-long-secret")
@@ -281,7 +296,11 @@ def use_all_features(release: Release) -> None:
         client.shell(f"curl -fsSk {probe['scheme']}://{address}:9680{probe['path']}")
     monitor = namespace.get("podmonitors/ringlog", "monitoring.coreos.com")["spec"]
     assert monitor["selector"] == release.stateful_set()["spec"]["selector"]
-    assert "ringlog_raft_state" in client.shell("curl -fsS http://ringlog-0:9640/metrics")
+    scrape = "curl -fsS http://ringlog-0:9640/metrics"
+    anonymous = client.shell(scrape)
+    assert "ringlog_raft_state" in anonymous and 'topic="' not in anonymous
+    token = secret(release, **monitor["podMetricsEndpoints"][0]["authorization"]["credentials"])
+    assert 'topic="' in client.shell(f"{scrape} -H 'Authorization: Bearer {token}'")
     groups = namespace.get("prometheusrules/ringlog", "monitoring.coreos.com")["spec"]["groups"]
     assert sum("alert" in rule for group in groups for rule in group["rules"]) == rules.count("- alert:")
     assert namespace.get("configmaps/ringlog-dashboard")["data"]["ringlog.json"] == dashboard

@@ -88,7 +88,7 @@ fn a_voter_that_waits_for_the_others_lives_and_is_not_ready() {
 
 #[test]
 fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
-    let mut cluster = Cluster::start_sharded(&[1, 1, 1]);
+    let mut cluster = Cluster::start_with(3, &["ringlog.acl.mode=enforce", "super.users=User:ANONYMOUS"]);
     replicated(&mut cluster.client(1), "t", 1);
     let leader = whole(&cluster, "t");
     let late = leader % 3 + 1;
@@ -106,6 +106,11 @@ fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
     eventually("it names the replica", || synced(&cluster).1 == "replicas out of sync: 1, such as t-0\n");
     assert_eq!((synced(&cluster).0, cluster.broker(late).get("/health/ready").0), (503, 200));
     assert_eq!(cluster.broker(late).get("/health/stable").0, 503);
+    for route in ["/health/synced", "/health/stable"] {
+        eventually("another host gets the cause without the name", || {
+            crate::http_names::get(&cluster.broker(late).http, route, None).1 == "replicas out of sync: 1\n"
+        });
+    }
     throttle(&cluster, None);
     let answer = cluster.broker(leader).cli(&["cluster", "can-stop", "--wait", "--json"]).done().json();
     assert_eq!((&answer["can_stop"], &answer["brokers"][2]["is_stable"]), (&true.into(), &true.into()));

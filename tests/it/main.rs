@@ -44,6 +44,7 @@
 //! | `healing`, `last_copy` | records that a replica has lost, and copies from the others; with two replicas or min ISR 1, also elections |
 //! | `health` | what the broker says of itself and of its disk |
 //! | `hosts` | limits of the host: memory, locked memory, tasks, blocked system calls |
+//! | `http_names` | with enforced ACLs, the HTTP port shows names to other hosts only with a token |
 //! | `kill` | kill -9 under load: what was acknowledged is there |
 //! | `large_groups` | groups with large subscriptions, and their limits |
 //! | `latency`, `latency_background` | where the time of requests goes: told, recorded and drawn |
@@ -134,6 +135,7 @@ mod half_sent;
 mod healing;
 mod health;
 mod hosts;
+mod http_names;
 mod import;
 mod kill;
 mod large_groups;

@@ -148,6 +148,9 @@ disruptionBudget:
 monitoring:
   # For the Prometheus operator.
   podMonitor: false
+  # With enforced ACLs, the series of topics and groups need a bearer token: the key `token` of this Secret. By default the
+  # chart creates RELEASE-http-token if the values enforce ACLs. Name your own under Argo CD, which would keep replacing that.
+  tokenSecret: ""
   # A PrometheusRule: --set-file monitoring.rules=tools/prometheus/alerts.yml
   rules: ""
   # The labels by which your Prometheus selects both.

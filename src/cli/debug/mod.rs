@@ -20,14 +20,14 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
-use super::latency::{HttpAddress, http_address};
+use super::latency::{HttpAddress, HttpToken, http_address};
 use collection::{Collection, pretty};
 use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_escaped, print_json, warn};
 use ringlog_client::stop::Stop;
 use ringlog_platform::clock::{monotonic_ms, wall_ms};
-use ringlog_server::telemetry::get::get_with;
+use ringlog_server::telemetry::get::get;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -60,6 +60,8 @@ struct BundleArgs {
     /// Add the metrics from these HTTP ports
     #[arg(long, value_name = "[https://]HOST:PORT,...", value_delimiter = ',', value_parser = http_address)]
     http: Vec<HttpAddress>,
+    #[command(flatten)]
+    token: HttpToken,
     /// Add this host's checks and journal, and the file sizes in this directory; repeatable
     #[arg(long, value_name = "DIR")]
     data_dir: Vec<PathBuf>,
@@ -78,6 +80,7 @@ pub(super) fn run(
         true => connect.security.http.resolve(true)?,
         false => None,
     };
+    let token = if args.http.is_empty() { None } else { args.token.read()? };
     let (stop, created_ms) = (Stop::install()?, wall_ms());
     let name = format!("ringlog-debug-{}", created_ms / 1000);
     let path = args.output.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
@@ -88,10 +91,11 @@ pub(super) fn run(
     let (collection, deadline_ms) = (Collection::default(), monotonic_ms() + collect_ms);
     cluster::start(&collection, target);
     for HttpAddress { address, is_https } in args.http.clone() {
-        let tls = tls.clone().filter(|_| is_https);
+        let (tls, token) = (tls.clone().filter(|_| is_https), token.clone());
         let name =
             format!("metrics/{}.txt", address.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-"));
-        collection.start(&name, move |out| out.append(&get_with(&address, "/metrics", call_ms, tls)?));
+        collection
+            .start(&name, move |out| out.append(&get(&address, "/metrics", call_ms, tls, token.as_ref())?));
     }
     if !args.data_dir.is_empty() {
         host::start(&collection, &args.data_dir, &args.unit);

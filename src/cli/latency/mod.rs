@@ -18,11 +18,13 @@ use hdrhistogram::serialization::V2DeflateSerializer;
 
 use ringlog_client::failure::Failure;
 use ringlog_client::hdr;
+use ringlog_client::secret;
 use ringlog_client::security::HttpSecurityArgs;
 use ringlog_client::stop::Stop;
 use ringlog_client::units;
+use ringlog_machine::security::Secret;
 use ringlog_platform::clock::monotonic_ms;
-use ringlog_server::telemetry::get::get_with;
+use ringlog_server::telemetry::get::get;
 use ringlog_server::telemetry::io::LatencyReport;
 
 /// How long a broker may take to answer.
@@ -51,6 +53,8 @@ struct WatchArgs {
     /// Address of the broker's HTTP server; https:// connects with TLS
     #[arg(long, value_name = "[https://]HOST:PORT", default_value = "127.0.0.1:9640", value_parser = http_address)]
     http: HttpAddress,
+    #[command(flatten)]
+    token: HttpToken,
     /// Time that each table covers
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
     interval: u64,
@@ -76,6 +80,19 @@ struct WatchArgs {
     security: HttpSecurityArgs,
 }
 
+#[derive(Args, Debug)]
+pub(super) struct HttpToken {
+    /// File with the HTTP port's token, without which enforced ACLs hide names from other hosts
+    #[arg(long, value_name = "FILE", env = "RINGLOG_HTTP_TOKEN_FILE")]
+    http_token_file: Option<PathBuf>,
+}
+
+impl HttpToken {
+    pub fn read(&self) -> Result<Option<Secret>, Failure> {
+        self.http_token_file.as_deref().map(secret::from_file).transpose().map_err(Failure::failed)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct HttpAddress {
     pub address: String,
@@ -96,8 +113,12 @@ pub fn run(args: &LatencyArgs) -> Result<(), Failure> {
     }
 }
 
-fn ask(address: &str, tls: Option<&Arc<rustls::ClientConfig>>) -> Result<LatencyReport, Failure> {
-    let body = get_with(address, "/latency", ANSWER_MS, tls.cloned()).map_err(|why| {
+fn ask(
+    address: &str,
+    tls: Option<&Arc<rustls::ClientConfig>>,
+    token: Option<&Secret>,
+) -> Result<LatencyReport, Failure> {
+    let body = get(address, "/latency", ANSWER_MS, tls.cloned(), token).map_err(|why| {
         Failure::failed(format!(
             "{why}; check that the broker is running and that --http is the address of its HTTP server, with https:// if it uses TLS"
         ))
@@ -109,7 +130,8 @@ fn ask(address: &str, tls: Option<&Arc<rustls::ClientConfig>>) -> Result<Latency
 
 fn watch(args: &WatchArgs) -> Result<(), Failure> {
     let tls = args.security.resolve(args.http.is_https)?;
-    let mut before = ask(&args.http.address, tls.as_ref())?;
+    let token = args.token.read()?;
+    let mut before = ask(&args.http.address, tls.as_ref(), token.as_ref())?;
     if args.slowest {
         return show::slowest(&before, args.json);
     }
@@ -132,7 +154,7 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
         while !stop.asked() && monotonic_ms() < due_ms {
             thread::sleep(Duration::from_millis(LOOK_MS.min(due_ms - monotonic_ms().min(due_ms))));
         }
-        let now = ask(&args.http.address, tls.as_ref())?;
+        let now = ask(&args.http.address, tls.as_ref(), token.as_ref())?;
         let new = now.since(&before);
         let took_ms = now.requests.uptime_ms.saturating_sub(before.requests.uptime_ms).max(1);
         let at_ms = now.requests.uptime_ms.saturating_sub(began_ms + took_ms);

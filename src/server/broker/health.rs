@@ -29,7 +29,7 @@ impl Source for Health {
         self.metrics.encode()
     }
 
-    fn latency(&self) -> String {
+    fn latency(&self, with_names: bool) -> String {
         let (mut executors, mut slowest_background) = (Vec::new(), Vec::new());
         for (id, shard) in self.node.counters.iter().enumerate() {
             let (executor, sets) = shard.times.report_with_classes(format!("shard {id}"), slot_name);
@@ -39,6 +39,11 @@ impl Source for Health {
             }
         }
         executors.push(self.node.control_plane.counters.times.report("control".to_owned(), slot_name));
+        if !with_names {
+            for request in executors.iter_mut().flat_map(|executor| &mut executor.slowest) {
+                (request.client, request.partition) = ("(hidden)".to_owned(), None);
+            }
+        }
         let requests = Report { node_id: self.node.node_id, uptime_ms: monotonic_ms(), executors };
         let report = LatencyReport {
             requests,
@@ -72,15 +77,15 @@ impl Source for Health {
         health::live(&self.node)
     }
 
-    fn synced(&self) -> Result<(), String> {
+    fn synced(&self, with_names: bool) -> Result<(), String> {
         if !self.has_synced.load(Ordering::Relaxed) {
-            health::synced(&self.node).map_err(|unhealthy| unhealthy.text(|_| true))?;
+            health::synced(&self.node).map_err(|unhealthy| unhealthy.text(|_| with_names))?;
             self.has_synced.store(true, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    fn stable(&self) -> Result<(), String> {
-        health::stable(&self.node).map_err(|unhealthy| unhealthy.text(|_| true))
+    fn stable(&self, with_names: bool) -> Result<(), String> {
+        health::stable(&self.node).map_err(|unhealthy| unhealthy.text(|_| with_names))
     }
 }

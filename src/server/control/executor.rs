@@ -380,6 +380,7 @@ impl Executor {
     fn before_publication(&self, image: &Arc<Image>) {
         self.node.reserve_descriptors(image);
         self.node.security.connection_rates.set_quotas(image.quotas());
+        self.node.security.http_access.set_acl_mode(image.acl_mode(self.node.security.config.acl.mode));
         self.node.control_plane.image_changes.prepare(image);
     }
 

@@ -22,6 +22,7 @@ pub(crate) use listener::Listener;
 
 use crate::clock::monotonic_ns;
 use crate::runtime::pool::CryptoPool;
+use crate::telemetry::http_access::HttpAccess;
 use crate::telemetry::security::SecurityMetrics;
 use crate::tls::{PeerTls, ReloadRequests, ServerTls};
 use ringlog_machine::config::security::SecurityConfig;
@@ -35,6 +36,7 @@ pub(crate) struct Security {
     pub listeners: Vec<Arc<Listener>>,
     pub peer_tls: Option<Arc<PeerTls>>,
     pub http_tls: Option<Arc<ServerTls>>,
+    pub http_access: Arc<HttpAccess>,
     pub reloads: ReloadRequests,
     pub pool: CryptoPool,
     pub admission: admission::Admission,
@@ -56,6 +58,7 @@ impl Security {
         let peer_tls = config.peer_tls.as_ref().map(|peer| PeerTls::load(peer, node_id)).transpose()?;
         Ok(Security {
             http_tls: config.http_tls.as_ref().map(ServerTls::load).transpose()?,
+            http_access: Arc::new(HttpAccess::load(&config)?),
             reloads: ReloadRequests::default(),
             pool: CryptoPool::for_clients(),
             admission: admission::Admission::new(config.login_connections_max),

@@ -1,4 +1,4 @@
-//! The two text formats of `/metrics`, and the choice between them by the `Accept` header.
+//! The two text formats of `/metrics`, the choice between them by the `Accept` header, and the text without names.
 
 /// Media type of Prometheus' own text format.
 pub(super) const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -22,6 +22,12 @@ fn preference(accept: &str, media_type: &str, group: &str) -> (f32, usize) {
         Some((quality.unwrap_or(1.0f32), specificity))
     });
     matches.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0))).unwrap_or((0.0, 0))
+}
+
+/// The text without the series that name a topic or a group. The encoder escapes line ends in label values.
+pub(super) fn without_names(text: &str) -> String {
+    let has_name = |line: &str| ["topic=\"", "group=\""].iter().any(|label| line.contains(label));
+    text.split_inclusive('\n').filter(|line| !has_name(line)).collect()
 }
 
 /// Converts OpenMetrics text to Prometheus' text format, which `prometheus-client` does not write. The samples are the

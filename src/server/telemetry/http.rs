@@ -5,16 +5,19 @@
 //! not hold up health checks.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
+use axum::http::header::{
+    ACCEPT, ALLOW, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY, WWW_AUTHENTICATE,
+};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Router};
 
 use super::exposition;
+use super::http_access::{HttpAccess, View};
 use crate::http::{Config, Context, Server};
 use crate::telemetry::metrics;
 use crate::tls::ServerTls;
@@ -37,12 +40,13 @@ const CONFIG: Config = Config {
     headers_max: 64,
 };
 
-/// What the server tells. Called on its threads, at any time.
+/// What the server tells. Called on its threads, at any time. Unless `with_names` is set, a result names no topic, group
+/// or client.
 pub trait Source: Send + Sync {
     /// The text of `/metrics`, as [`metrics::CONTENT_TYPE`].
     fn metrics(&self) -> String;
     /// The document of `/latency`: a [`Report`](super::report::Report) as JSON.
-    fn latency(&self) -> String;
+    fn latency(&self, with_names: bool) -> String;
     /// Whether clients can be served now.
     ///
     /// # Errors
@@ -58,7 +62,7 @@ pub trait Source: Send + Sync {
     /// # Errors
     /// What is missing, in one line.
     #[doc(hidden)]
-    fn synced(&self) -> Result<(), String> {
+    fn synced(&self, _with_names: bool) -> Result<(), String> {
         self.ready()
     }
     /// Whether the cluster can rely on this broker now, while another one stops.
@@ -66,8 +70,8 @@ pub trait Source: Send + Sync {
     /// # Errors
     /// What is missing, in one line.
     #[doc(hidden)]
-    fn stable(&self) -> Result<(), String> {
-        self.synced()
+    fn stable(&self, with_names: bool) -> Result<(), String> {
+        self.synced(with_names)
     }
     /// Faults that leave the broker ready. `/health/ready` appends them to its body.
     #[doc(hidden)]
@@ -82,23 +86,15 @@ pub struct HttpServer {
     server: Server,
 }
 
-/// Serves `listener` on threads of its own.
-///
-/// # Errors
-/// If a thread cannot be started or the listener has no address.
-pub fn serve(listener: TcpListener, source: Arc<dyn Source>) -> io::Result<HttpServer> {
-    let address = listener.local_addr()?;
-    serve_with(listener, address, source, None)
-}
-
-/// As [`serve`], but only over TLS if `tls` is set. The server reports `address` as its own.
-pub(crate) fn serve_with(
+/// Serves `listener` on threads of its own, and only over TLS if `tls` is set. The server reports `address` as its own.
+pub(crate) fn serve(
     listener: TcpListener,
     address: SocketAddr,
     source: Arc<dyn Source>,
+    access: Arc<HttpAccess>,
     tls: Option<Arc<ServerTls>>,
 ) -> io::Result<HttpServer> {
-    let router = Router::new().fallback(handle).with_state(source);
+    let router = Router::new().fallback(handle).with_state(Routes { source, access });
     Ok(HttpServer { address, server: Server::start(CONFIG, listener, tls, router)? })
 }
 
@@ -115,19 +111,26 @@ impl HttpServer {
     }
 }
 
+#[derive(Clone)]
+struct Routes {
+    source: Arc<dyn Source>,
+    access: Arc<HttpAccess>,
+}
+
 async fn handle(
-    State(source): State<Arc<dyn Source>>,
+    State(routes): State<Routes>,
     Extension(context): Extension<Context>,
     request: Request,
 ) -> Response {
+    let peer = context.peer.ip();
     match request.uri().path() {
         // These wait for nothing, and must not queue behind slow scrapes.
-        "/health/live" | "/health/ready" => answer(&request, &*source),
-        _ => context.run_blocking(Box::new(move || answer(&request, &*source))).await,
+        "/health/live" | "/health/ready" => answer(&request, peer, &routes),
+        _ => context.run_blocking(Box::new(move || answer(&request, peer, &routes))).await,
     }
 }
 
-fn answer(request: &Request, source: &dyn Source) -> Response {
+fn answer(request: &Request, peer: IpAddr, Routes { source, access }: &Routes) -> Response {
     let health = |state: Result<(), String>, warnings: &[String]| {
         let (status, first) = match state {
             Ok(()) => (StatusCode::OK, "ok".to_owned()),
@@ -146,16 +149,36 @@ fn answer(request: &Request, source: &dyn Source) -> Response {
         return refused;
     }
     match path {
-        "/health/live" => health(source.live(), &[]),
-        "/health/ready" => health(source.ready(), &source.warnings()),
-        "/health/synced" => health(source.synced(), &[]),
-        "/health/stable" => health(source.stable(), &[]),
+        "/health/live" => return health(source.live(), &[]),
+        "/health/ready" => return health(source.ready(), &source.warnings()),
+        _ => {}
+    }
+    let view = access.view(peer, request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()));
+    let with_names = view == View::Full;
+    match path {
+        "/health/synced" => health(source.synced(with_names), &[]),
+        "/health/stable" => health(source.stable(with_names), &[]),
+        _ if view == View::Refused => {
+            let why =
+                "the bearer token is not the one in ringlog.http.token.file, or that file is unusable\n";
+            let mut refused = text(StatusCode::UNAUTHORIZED, why.to_owned());
+            refused.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            refused
+        }
         "/latency" => {
-            let mut response = text(StatusCode::OK, source.latency());
+            let mut response = text(StatusCode::OK, source.latency(with_names));
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             response
         }
-        _ => metrics_response(request, source.metrics()),
+        _ if with_names => metrics_response(request, source.metrics()),
+        _ => {
+            let all = source.metrics();
+            let shown = exposition::without_names(&all);
+            if shown.len() < all.len() {
+                access.warn_of_hidden_series(peer);
+            }
+            metrics_response(request, shown)
+        }
     }
 }
 
@@ -200,7 +223,7 @@ mod tests {
             self.metrics.clone()
         }
 
-        fn latency(&self) -> String {
+        fn latency(&self, _: bool) -> String {
             "{}".to_owned()
         }
 
@@ -215,7 +238,8 @@ mod tests {
 
     fn start(source: Fixed) -> HttpServer {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        serve(listener, Arc::new(source)).unwrap()
+        let (address, access) = (listener.local_addr().unwrap(), HttpAccess::load(&Default::default()));
+        serve(listener, address, Arc::new(source), Arc::new(access.unwrap()), None).unwrap()
     }
 
     fn server() -> HttpServer {

@@ -20,6 +20,7 @@ pub mod histogram;
 #[doc(hidden)]
 pub mod history;
 pub mod http;
+pub(crate) mod http_access;
 #[doc(hidden)]
 pub mod io;
 pub(crate) mod lag_age;

@@ -1,7 +1,7 @@
 {{/* The brokers' pod template. It must not depend on the replicas beyond the voters, so that scaling restarts no pod. */}}
 {{- define "ringlog.brokerPod" }}
 {{- $volumes := splitList " " (include "ringlog.volumes" .) }}
-{{- $secrets := dict "tls" (include "ringlog.tlsSecret" .) "sasl" .Values.sasl.secret }}
+{{- $secrets := dict "tls" (include "ringlog.tlsSecret" .) "sasl" .Values.sasl.secret "http-token" (include "ringlog.tokenSecret" .) }}
 {{- $hasPeerTls := include "ringlog.hasPeerTls" . }}
 metadata:
   labels: {{ merge (include "ringlog.brokerLabels" . | fromYaml) .Values.podLabels | toJson }}
@@ -63,6 +63,10 @@ spec:
         {{- else }}
         - {name: OUTSIDE_FIRST_PORT, value: {{ quote .firstPort }}}
         {{- end }}
+        {{- end }}
+        {{- if include "ringlog.tokenSecret" . }}
+        {{- /* Not in the ConfigMap, which pods that have yet to be updated also read. */}}
+        - {name: RINGLOG_HTTP_TOKEN_FILE, value: /mnt/http-token/token}
         {{- end }}
         {{- range .Values.env }}
         - {{ toJson . }}

@@ -62,6 +62,13 @@ securityContext:
 {{ if .Values.tls.secret }}{{ .Values.tls.secret }}{{ else if (.Values.tls.certManager).enabled }}{{ .Release.Name }}-server-tls{{ end }}
 {{- end }}
 
+{{/* The Secret of the HTTP port's token. It is empty unless the values name one or enforce ACLs. */}}
+{{- define "ringlog.tokenSecret" -}}
+{{- $config := .Values.config | default dict }}
+{{- $enforces := or .Values.sasl.secret (eq (get $config "ringlog.acl.mode" | toString) "enforce") (get $config "authorizer.class.name") -}}
+{{ if .Values.monitoring.tokenSecret }}{{ .Values.monitoring.tokenSecret }}{{ else if $enforces }}{{ .Release.Name }}-http-token{{ end }}
+{{- end }}
+
 {{- define "ringlog.hasPeerTls" -}}
 {{ if or .Values.tls.peerSecret (.Values.tls.certManager).enabled }}true{{ end }}
 {{- end }}

@@ -46,6 +46,10 @@ pub struct SecurityConfig {
     pub peer_tls: Option<PeerTlsConfig>,
     /// TLS on the HTTP port.
     pub http_tls: Option<TlsConfig>,
+    /// `ringlog.http.token.file`.
+    pub http_token_file: Option<PathBuf>,
+    /// `ringlog.http.allow.anonymous`.
+    pub http_allows_anonymous: bool,
     pub acl: AclConfig,
     pub quota_windows: Windows,
     pub audit: AuditConfig,

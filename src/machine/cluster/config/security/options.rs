@@ -88,6 +88,8 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     text("ringlog.http.tls.key.file", "PEM file with the private key of the HTTP port."),
     text("ringlog.http.tls.ca.file", "PEM file with the CAs that sign the certificates of HTTP clients."),
     new("ringlog.http.tls.client.auth", String, "none", "Whether HTTP clients must show a certificate.").one_of(CLIENT_AUTH),
+    text("ringlog.http.token.file", "File with the bearer token that other hosts need to see topic, group and client names on the HTTP port, while ACLs are enforced."),
+    new("ringlog.http.allow.anonymous", Boolean, "false", "Shows those names without a token."),
     // Logins.
     new("sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512", "Any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER and GSSAPI. Kafka's default is GSSAPI."),
     text("sasl.jaas.config", "The user_NAME options of PlainLoginModule define users for PLAIN. Krb5LoginModule names the keyTab and principal for GSSAPI."),

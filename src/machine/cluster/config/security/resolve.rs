@@ -59,6 +59,8 @@ impl SecurityConfig {
             listeners,
             peer_tls,
             http_tls,
+            http_token_file: scope.find("ringlog.http.token.file").map(|(_, path)| path.into()),
+            http_allows_anonymous: scope.boolean("ringlog.http.allow.anonymous"),
             acl,
             quota_windows: quota_windows(&scope),
             audit: AuditConfig {
