@@ -303,7 +303,7 @@ def test_a_new_volume_does_not_hide_existing_data() -> None:
     assert "data /var/lib/ringlog," in broker.start({}).wait_for(READY).wait_for("/tmp/kafka-logs is not used").log()
 
 
-def test_oauth_without_tls_and_without_an_issuer() -> None:
+def test_oauth_needs_an_issuer_and_an_audience_but_no_tls() -> None:
     def encode(data: bytes) -> str:
         return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
@@ -312,8 +312,8 @@ def test_oauth_without_tls_and_without_an_issuer() -> None:
     modulus = bytes.fromhex(run("openssl", "rsa", "-in", key, "-noout", "-modulus").split("=")[1])
     broker.write("/jwks", json.dumps({"keys": [{"kty": "RSA", "kid": "k", "n": encode(modulus), "e": "AQAB"}]}))
 
-    def log_in(audience: str, fails: bool = False) -> None:
-        claims = {"sub": "ann", "iss": "any", "aud": audience, "exp": int(time.time()) + 3600}
+    def log_in(issuer: str, audience: str, fails: bool = False) -> None:
+        claims = {"sub": "ann", "iss": issuer, "aud": audience, "exp": int(time.time()) + 3600}
         signed = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "k"}, claims))
         run("openssl", "dgst", "-sha256", "-sign", key, "-out", signature, text=signed)
         broker.write("/token", f"{signed}.{encode(signature.read_bytes())}")
@@ -323,12 +323,14 @@ def test_oauth_without_tls_and_without_an_issuer() -> None:
 
     env = SASL | kafka(sasl_enabled_mechanisms="OAUTHBEARER", sasl_oauthbearer_jwks_endpoint_url="file:///jwks")
     audience = kafka(sasl_oauthbearer_expected_audience="broker")
-    broker.start(env | audience).wait_for(READY).wait_for("tokens with any issuer").wait_for("has no TLS")
-    log_in("broker")
-    log_in("other", fails=True)
+    issuer = kafka(sasl_oauthbearer_expected_issuer="ours")
+    broker.start(env | issuer | audience).wait_for(READY).wait_for("has no TLS")
+    log_in("ours", "broker")
+    log_in("ours", "other", fails=True)
+    log_in("theirs", "broker", fails=True)
     assert broker.stop() == 0
-    assert_refused(broker, env, "set sasl.oauthbearer.expected.audience")
-    assert_refused(broker, env | audience | kafka(sasl_oauthbearer_allow_unverified_issuer="false"), "expected.issuer")
-    broker.start(env | kafka(sasl_oauthbearer_allow_unverified_audience="true", sasl_oauthbearer_expected_issuer="any"))
+    assert_refused(broker, env | issuer, "set sasl.oauthbearer.expected.audience")
+    assert_refused(broker, env | audience, "set sasl.oauthbearer.expected.issuer")
+    broker.start(env | issuer | kafka(sasl_oauthbearer_allow_unverified_audience="true"))
     assert "any issuer" not in broker.wait_for(READY).wait_for("tokens with any audience").log()
-    log_in("other")
+    log_in("ours", "other")

@@ -63,6 +63,7 @@ fn a_client_logs_in_and_produces_during_floods_within_the_memory_total() {
         .set("ringlog.tls.cert.file", server.certificate.display())
         .set("ringlog.tls.key.file", server.key.display())
         .set("listener.name.sasl_ssl.plain.sasl.jaas.config", JAAS)
+        .set("ringlog.sasl.plain.jaas.only", false)
         .set("ringlog.memory.total.bytes", TOTAL_BYTES)
         .set("ringlog.login.connections.max", size.unauthenticated_max)
         .set("connection.failed.authentication.delay.ms", 10)

@@ -80,20 +80,18 @@ fn without_scram_on_the_listener_a_password_must_match_both_credentials() {
 }
 
 #[test]
-fn a_jaas_user_list_is_open_with_a_warning_until_a_setting_closes_it() {
+fn a_jaas_user_list_is_closed_unless_a_setting_opens_it() {
     let jaas = r#"org.apache.kafka.common.security.plain.PlainLoginModule required user_bob="listed";"#;
     let directory = folder();
     let start = || start(&directory, "PLAIN,SCRAM-SHA-512", "PLAIN");
     let broker =
-        start().set("sasl.jaas.config", jaas).set(&format!("listener.name.a.{JAAS_ONLY}"), true).ready();
+        start().set("sasl.jaas.config", jaas).set(&format!("listener.name.b.{JAAS_ONLY}"), false).ready();
     assert_eq!(admits(&broker, "bob", "listed"), [true; 2]);
     assert_eq!(admits(&broker, "alice", "old"), [false, true]);
     let on_a = |mechanism, user| login(&mut Client::connect(&broker.listener("A")), mechanism, user, "old");
     assert_eq!(on_a("SCRAM-SHA-512", "alice"), Ok(0));
     assert_eq!(on_a("PLAIN", "alice"), on_a("PLAIN", "bob"), "an unlisted user looks like a wrong password");
-    let log = broker.stderr();
-    let warnings: Vec<_> = log.lines().filter(|line| line.contains("also admits SCRAM users")).collect();
-    assert!(matches!(warnings[..], [one] if one.contains("listener=B") && one.contains(JAAS_ONLY)), "{log}");
+    broker.wait_stderr(&format!("{JAAS_ONLY}=false"), 1);
     broker.stop();
 
     let (_, message) = start().set(JAAS_ONLY, true).refused();

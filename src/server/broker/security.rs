@@ -45,21 +45,8 @@ pub(super) fn load(options: &Options) -> Result<Security, String> {
     let config = SecurityConfig::resolve(&settings, options.has_open_peer_port())
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
     config.unused(&settings).iter().for_each(warn_of_unused);
-    config.listeners.iter().for_each(warn_of_open_user_list);
     config.listeners.iter().for_each(warn_of_unverified_claims);
     Security::load(config, options.node_id)
-}
-
-/// In Kafka, a JAAS entry lists all users of PLAIN, and an operator may rely on that.
-fn warn_of_open_user_list(listener: &ListenerConfig) {
-    let Some(sasl) = &listener.sasl else { return };
-    if !sasl.plain_users.is_empty() && sasl.is_plain_jaas_only.is_none() {
-        logging::warn!(
-            listener = %listener.name,
-            fix = "set ringlog.sasl.plain.jaas.only=true to admit only the listed users, or false to keep this",
-            "unlike in Kafka, PLAIN also admits SCRAM users that sasl.jaas.config does not list"
-        );
-    }
 }
 
 fn warn_of_unverified_claims(listener: &ListenerConfig) {

@@ -270,8 +270,10 @@ impl Sasl {
             }
             return self.complete(context, user, false, None, Vec::new());
         }
-        if context.config.is_plain_jaas_only == Some(true) {
-            return Err(Failure::credentials(user, "the user is not in sasl.jaas.config"));
+        if context.config.is_plain_jaas_only {
+            let reason =
+                "the user is not in sasl.jaas.config; ringlog.sasl.plain.jaas.only=false admits SCRAM users too";
+            return Err(Failure::credentials(user, reason));
         }
         self.state = State::ChecksPassword { user: user.to_owned() };
         Ok(Step::CheckPassword(context.users.password_check(context.config, user, password)))

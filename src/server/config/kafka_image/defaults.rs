@@ -45,8 +45,7 @@ pub(super) fn listen_as_advertised(given: &mut Entries) {
     set_default(given, LISTENERS, &list.join(","), &advertised.origin);
 }
 
-/// Kafka allows PLAIN and OAUTHBEARER without TLS, and admits only the users of the JAAS entry to PLAIN. Before 4.4 it also
-/// starts without an expected issuer, of which the broker warns.
+/// Kafka allows PLAIN and OAUTHBEARER without TLS, and admits only the users of the JAAS entry to PLAIN.
 pub(super) fn sasl(given: &mut Entries) -> Vec<Warning> {
     let find = |suffix: &str, word: &str| {
         let has_word = |entry: &&Entry| entry.value.to_ascii_uppercase().contains(word);
@@ -56,9 +55,6 @@ pub(super) fn sasl(given: &mut Entries) -> Vec<Warning> {
     let oauth = find("sasl.enabled.mechanisms", "OAUTHBEARER");
     if let Some(origin) = &plain {
         set_default(given, "ringlog.sasl.plain.jaas.only", "true", origin);
-    }
-    if let Some(origin) = &oauth {
-        set_default(given, "sasl.oauthbearer.allow.unverified.issuer", "true", origin);
     }
     let Some(origin) = plain.or(oauth).filter(|_| given.get(ALLOW_PLAINTEXT).is_none()) else {
         return Vec::new();

@@ -64,6 +64,20 @@ fn problems_name_the_variable_or_the_line() {
 }
 
 #[test]
+fn oauthbearer_needs_an_expected_issuer() {
+    let variables = [
+        ("KAFKA_LISTENERS", "SASL_PLAINTEXT://:9092"),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "OAUTHBEARER"),
+        ("KAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL", "file:/jwks"),
+        ("KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "broker"),
+    ];
+    let entries = translate(&variables, &[]).entries;
+    let settings = entries.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
+    let errors = ringlog_machine::config::security::SecurityConfig::resolve(&settings, false).unwrap_err();
+    assert!(errors[0].reason.ends_with("set sasl.oauthbearer.expected.issuer"), "{errors:?}");
+}
+
+#[test]
 fn a_listeners_jaas_section_overrides_the_shared_one() {
     let module = ringlog_machine::config::security::kerberos::LOGIN_MODULE;
     let text = format!(

@@ -248,8 +248,8 @@ pub struct SaslConfig {
     pub reauth_ms_max: Option<u64>,
     /// The `user_NAME` options of PLAIN's `sasl.jaas.config`.
     pub plain_users: BTreeMap<String, Secret>,
-    /// `ringlog.sasl.plain.jaas.only`, if it is set: whether PLAIN refuses all other users.
-    pub is_plain_jaas_only: Option<bool>,
+    /// `ringlog.sasl.plain.jaas.only`: whether PLAIN refuses all other users.
+    pub is_plain_jaas_only: bool,
     /// The SCRAM credentials that PLAIN checks the other users against. Never empty.
     pub plain_hashes: Vec<ScramHash>,
     /// Set if and only if OAUTHBEARER is enabled.

@@ -93,7 +93,7 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     // Logins.
     new("sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512", "Any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER and GSSAPI. Kafka's default is GSSAPI."),
     text("sasl.jaas.config", "The user_NAME options of PlainLoginModule define users for PLAIN. Krb5LoginModule names the keyTab and principal for GSSAPI."),
-    new("ringlog.sasl.plain.jaas.only", Boolean, "false", "Whether PLAIN admits only the users in sasl.jaas.config, as in Kafka. Otherwise it also admits SCRAM users."),
+    new("ringlog.sasl.plain.jaas.only", Boolean, "", "Whether PLAIN refuses SCRAM users, as in Kafka. By default it does if sasl.jaas.config lists users.").null(),
     new("ringlog.sasl.allow.plaintext", Boolean, "false", "Allows PLAIN and OAUTHBEARER without TLS, which exposes passwords and tokens to the network."),
     text("sasl.oauthbearer.jwks.endpoint.url", "The https:, http: or file: URL of the keys that sign tokens. Required for OAUTHBEARER."),
     new("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, "3600000", "Interval at which those keys are fetched again.")

@@ -19,7 +19,7 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
         mechanisms: Vec::new(),
         reauth_ms_max: None,
         plain_users: BTreeMap::new(),
-        is_plain_jaas_only: listener.find(JAAS_ONLY).map(|_| listener.boolean(JAAS_ONLY)),
+        is_plain_jaas_only: false,
         plain_hashes: ScramHash::ALL.to_vec(),
         oauth: None,
         kerberos: None,
@@ -43,7 +43,11 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
                     Some((option.strip_prefix("user_")?.to_owned(), password))
                 };
                 config.plain_users = options.into_iter().filter_map(user).cold_collect();
-                if config.is_plain_jaas_only == Some(true) && config.plain_users.is_empty() {
+                config.is_plain_jaas_only = match listener.find(JAAS_ONLY) {
+                    Some(_) => listener.boolean(JAAS_ONLY),
+                    None => !config.plain_users.is_empty(),
+                };
+                if config.is_plain_jaas_only && config.plain_users.is_empty() {
                     let reason = format!(
                         "PLAIN would admit no user on listener {name}: add user_NAME options to its {JAAS}, or set \
                          this to false"
