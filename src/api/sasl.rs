@@ -33,6 +33,9 @@ pub struct Reply {
     pub message: Vec<u8>,
     /// Set in the last message of a login whose session expires.
     pub lifetime_ms: Option<u64>,
+    /// Explains later denials, whose responses often have no room for a reason. It is sent as the error message of a
+    /// response without an error, which only Ringlog's client reads.
+    pub notice: Option<&'static str>,
 }
 
 /// Decodes a frame without its length prefix. The body of any other API is never looked at.
@@ -59,8 +62,9 @@ pub fn handshake_response(enabled: &[Mechanism], result: &Result<(), Failure>) -
 pub fn authenticate_response(version: i16, result: Result<Reply, Failure>) -> SaslAuthenticateResponse {
     let response = SaslAuthenticateResponse::default();
     match result {
-        Ok(Reply { message, lifetime_ms }) => {
+        Ok(Reply { message, lifetime_ms, notice }) => {
             let lifetime_ms = lifetime_ms.filter(|_| version >= 1).unwrap_or(0).min(LIFETIME_MS_MAX);
+            let response = response.with_error_message(Some(text(notice.unwrap_or_default())));
             response.with_auth_bytes(message.into()).with_session_lifetime_ms(lifetime_ms.cast_signed())
         }
         Err(failure) => {

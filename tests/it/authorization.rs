@@ -8,6 +8,7 @@ mod records;
 mod roles;
 mod transactions;
 mod transfers;
+mod unknown_groups;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -61,14 +62,19 @@ struct Secured {
 
 impl Secured {
     fn start(topics: &[&str]) -> Secured {
+        Secured::start_with(topics, |start| {
+            start.set("ringlog.oauth.groups.claim.name", "realm_access.roles")
+        })
+    }
+
+    fn start_with(topics: &[&str], configure: impl FnOnce(Start) -> Start) -> Secured {
         let (data, issuer) = (folder(), Issuer::new("k"));
         let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=\"pw\" user_bob=\"pw\";";
         let broker = issuer
-            .trusted_by(Start::new(data.path()))
+            .trusted_by(configure(Start::new(data.path())))
             .args(&["--listen", "PLAINTEXT://127.0.0.1:0", "--listen", "USERS://127.0.0.1:0"])
             .set("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT")
             .set("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER")
-            .set("ringlog.oauth.groups.claim.name", "realm_access.roles")
             .set("listener.name.users.plain.sasl.jaas.config", users)
             .set("super.users", "User:ANONYMOUS")
             .set("offsets.topic.num.partitions", 1)

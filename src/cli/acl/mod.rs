@@ -222,7 +222,9 @@ pub(super) fn warn_without_groups_claim<'a>(
     mut principals: impl Iterator<Item = &'a String>,
 ) {
     if !roles.has_groups_claim && principals.any(|it| it.starts_with("Group:")) {
-        warn("no client is in a group until the brokers have ringlog.oauth.groups.claim.name");
+        warn(
+            "until the brokers have ringlog.oauth.groups.claim.name, tokens get every denial for a group, and no grant",
+        );
     }
 }
 

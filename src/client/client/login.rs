@@ -11,6 +11,7 @@ use super::caps;
 use super::connection::Connection;
 use super::error::{ClientError, NO_TICKET_FIX, Result};
 use super::profile::{Login, Profile};
+use crate::output::warn;
 use crate::secret;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::scram::ScramClient;
@@ -40,6 +41,7 @@ pub fn log_in(connection: &mut Connection, login: &Login, timeout_ms: u64) -> Re
                 exchange.send("\x01")?;
                 return Err(exchange.refusal(&String::from_utf8_lossy(&response.auth_bytes)));
             }
+            exchange.report_notice(&response);
             response
         }
     };
@@ -108,6 +110,17 @@ impl Exchange<'_> {
             return Ok(response);
         }
         Err(self.refusal(response.error_message.as_deref().unwrap_or(ErrorCode(response.error_code).name())))
+    }
+
+    /// Ringlog's brokers put a notice into the error message of a successful login.
+    fn report_notice(&self, response: &SaslAuthenticateResponse) {
+        let profile = self.connection.profile();
+        if let Some(notice) = response.error_message.as_deref().filter(|text| !text.is_empty())
+            && profile.login_notice.set(notice.to_owned()).is_ok()
+            && !profile.is_interactive()
+        {
+            warn(notice);
+        }
     }
 
     fn refusal(&self, reason: &str) -> ClientError {

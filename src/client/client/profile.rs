@@ -1,7 +1,7 @@
 //! How a client identifies itself: its client id, TLS settings and SASL credentials.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use super::liveness::Liveness;
 use super::token::TokenSource;
@@ -23,6 +23,8 @@ pub struct Profile {
     /// Set for an interactive client, which does not wait for a broker that is down.
     pub(super) liveness: Option<Liveness>,
     pub(super) login_refused: AtomicBool,
+    /// What a broker has reported at a login to explain later denials.
+    pub login_notice: OnceLock<String>,
 }
 
 impl Default for Profile {
@@ -33,7 +35,14 @@ impl Default for Profile {
 
 impl Profile {
     pub fn new(client_id: String, tls: Option<Arc<rustls::ClientConfig>>, login: Option<Login>) -> Profile {
-        Profile { client_id, tls, login, liveness: None, login_refused: AtomicBool::new(false) }
+        Profile {
+            client_id,
+            tls,
+            login,
+            liveness: None,
+            login_refused: AtomicBool::new(false),
+            login_notice: OnceLock::new(),
+        }
     }
 
     /// An interactive profile for one session of the console.

@@ -29,6 +29,7 @@ pub(crate) enum Problem {
     ListenerFull,
     TooManyConnections,
     ConnectionQuota,
+    UnknownGroups,
     SessionEnded,
 }
 

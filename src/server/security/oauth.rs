@@ -14,6 +14,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use ringlog_machine::config::security::OAuthConfig;
+use ringlog_machine::security::Groups;
 use ringlog_machine::security::sasl::Token;
 use serde_json::Value;
 use std::io::Read;
@@ -191,12 +192,11 @@ impl TokenValidator {
         let name = &self.config.subject_claim;
         let subject = claims[name].as_str().filter(|subject| !subject.trim().is_empty());
         let subject = subject.ok_or_else(|| format!("it has no {name} claim"))?;
-        let groups = self.config.groups_claim.as_ref().map(|path| groups::read(&claims, path)).transpose()?;
-        Ok(Token {
-            subject: subject.to_owned(),
-            groups: groups.unwrap_or_default(),
-            lifetime_ms: lifetime_ms as u64,
-        })
+        let groups = match &self.config.groups_claim {
+            Some(path) => groups::read(&claims, path, self.config.is_groups_claim_optional)?,
+            None => Groups::UNKNOWN,
+        };
+        Ok(Token { subject: subject.to_owned(), groups, lifetime_ms: lifetime_ms as u64 })
     }
 
     pub(crate) fn has_groups_claim(&self) -> bool {

@@ -72,6 +72,19 @@ pub(super) fn is_off(shard: &Shard) -> bool {
     shard.requests.access.mode.get() == AclMode::Off
 }
 
+/// Whether an enforced denial applies to a client only because its token does not state its groups.
+pub(super) async fn presumes_a_denial(shard: &Shard, conn: &Conn) -> bool {
+    let groups = conn.session.groups();
+    if !groups.is_unknown() || shard.requests.access.mode.get() != AclMode::Enforce {
+        return false;
+    }
+    let (acls, config) = (Arc::clone(shard.image().acls()), shard.security().config.acl.clone());
+    let (principal, host) = (conn.session.principal().clone(), conn.peer.ip());
+    let scan =
+        move || Authorizer::new(&acls, &config, &principal, host).with_groups(&groups).presumes_a_denial();
+    shard.security().pool.run(scan).await.unwrap_or_default()
+}
+
 /// What the sender of a request may do.
 pub(super) fn of<'a>(call: &'a Call, image: &'a Image) -> Access<'a> {
     build(&call.shard, image, (call.api, &call.session, &call.groups, call.client_address), call)

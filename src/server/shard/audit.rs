@@ -2,11 +2,14 @@
 
 use super::handlers::Call;
 use super::{Shard, access};
-use crate::clock::wall_ms;
+use crate::clock::{monotonic_ms, wall_ms};
+use crate::logging;
+use crate::security::admission::Problem;
 use crate::security::audit::{AccessEvent, AdminEvent, Client, DecidingAcl, Outcome, clip};
 use ringlog_api::access::Action;
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::exchange::Steps;
+use ringlog_machine::security::Groups;
 use ringlog_machine::security::authorizer::Match;
 use std::net::{IpAddr, SocketAddr};
 
@@ -72,14 +75,32 @@ pub(super) fn denial(
         true => security.metrics.denials_enforced.inc(),
         false => security.metrics.denials_logged.inc(),
     };
+    let session = context.session;
+    let is_presumed = by.is_some_and(|by| by.is_by_group()) && session.groups().is_unknown();
+    if is_presumed
+        && let Some(suppressed) = security.admission.may_log(monotonic_ms(), Problem::UnknownGroups)
+    {
+        let (principal, listener) = (clip(&session.principal().to_string()), &*session.listener);
+        let fix = "set ringlog.oauth.groups.claim.name, and let the client request that claim; if the provider omits \
+                   empty lists, set ringlog.oauth.groups.claim.optional=true";
+        logging::warn!(
+            principal,
+            listener,
+            reason = Groups::UNKNOWN_REASON,
+            fix,
+            suppressed,
+            "ACLs deny a request"
+        );
+    }
     let event = AccessEvent::Denial {
         enforced: is_enforced,
-        client: client(context.session, context.client_address, context.client_id),
+        client: client(session, context.client_address, context.client_id),
         api: context.api.spec().name,
         operation: action.operation.name(),
         resource_type: action.resource_type.name(),
         resource: clip(action.name),
         acl: by.map(|by| Box::new(DecidingAcl::from(by))),
+        reason: is_presumed.then_some(Groups::UNKNOWN_REASON),
     };
     security.audit.access(wall_ms(), event);
 }

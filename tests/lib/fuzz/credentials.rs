@@ -67,7 +67,7 @@ fn ticket(token: &[u8]) -> bool {
 fn groups_claim(text: &str) -> bool {
     let Some((path, claims)) = text.split_once(' ') else { return false };
     let token = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims));
-    unverified_claims(&token).is_some_and(|claims| groups::read(&claims, path).is_ok())
+    unverified_claims(&token).is_some_and(|claims| groups::read(&claims, path, false).is_ok())
 }
 
 /// The body of AlterRoles. A member that passes the check must be one that a role can store.

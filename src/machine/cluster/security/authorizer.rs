@@ -1,7 +1,8 @@
 //! Whether the ACLs allow an action. The semantics are those of Kafka's `StandardAuthorizer`.
 //!
 //! An ACL applies to a client if it names the user, `User:*`, one of the client's groups, or a role that contains the user or
-//! one of those groups. The first line that applies decides:
+//! one of those groups. If its groups are unknown, every group counts for a denial, and none for a grant. The first line that
+//! applies decides:
 //!
 //! | case | result |
 //! |---|---|
@@ -43,6 +44,13 @@ pub struct Match<'a> {
     pub acl: &'a Acl,
     /// If the ACL names a role: the member through which the client has it.
     pub member: Option<Subject<'a>>,
+}
+
+impl Match<'_> {
+    /// Whether the ACL applies because of a group, which it names itself or through a role.
+    pub fn is_by_group(&self) -> bool {
+        matches!(self.member.or(Subject::of(&self.acl.principal)), Some(Subject::Group(_)))
+    }
 }
 
 /// Whether an action is allowed, and why.
@@ -128,6 +136,13 @@ impl<'a> Authorizer<'a> {
         acls.any(|acl| acl.permission == Permission::Allow && applies(acl) && !is_overridden(acl))
     }
 
+    /// Whether any denial applies only because the client's groups are unknown. It visits all ACLs.
+    pub fn presumes_a_denial(&self) -> bool {
+        self.groups.is_unknown()
+            && !self.is_super_user
+            && self.acls.iter().filter_map(|acl| self.match_of(acl)).any(|it| it.is_by_group())
+    }
+
     fn match_of(&self, acl: &'a Acl) -> Option<Match<'a>> {
         self.match_principal(acl).filter(|_| host_matches(&acl.host, self.host))
     }
@@ -135,12 +150,15 @@ impl<'a> Authorizer<'a> {
     /// Whether an ACL names one of the client's principals, whatever its host.
     pub fn match_principal(&self, acl: &'a Acl) -> Option<Match<'a>> {
         let direct = |is_named: bool| is_named.then_some(Match { acl, member: None });
+        let has_every_group = self.groups.is_unknown() && acl.permission == Permission::Deny;
         match Subject::of(&acl.principal)? {
             Subject::Everyone => direct(true),
             Subject::User(name) => direct(name == self.user),
-            Subject::Group(name) => direct(self.groups.names().contains(name)),
+            Subject::Group(name) => direct(has_every_group || self.groups.names().contains(name)),
             Subject::Role(name) => {
-                let member = self.acls.roles().membership(name, self.user, self.groups)?;
+                let roles = self.acls.roles();
+                let member = roles.membership(name, self.user, self.groups);
+                let member = member.or_else(|| has_every_group.then(|| roles.any_group(name))?)?;
                 Some(Match { acl, member: Some(member) })
             }
         }
@@ -305,6 +323,31 @@ mod tests {
             }
         }
         assert_eq!(explain(&[(Allow, "Role:ops")], "alice", &[]), (true, "Role:ops User:alice".into()));
+    }
+
+    proptest::proptest! {
+        /// Leaving the groups out of a token never gains anything, and costs only what some group is denied.
+        #[test]
+        fn unknown_groups_get_only_what_every_set_of_groups_gets(
+            rules in proptest::collection::vec((proptest::bool::ANY, 0..6_usize), 0..5),
+            members in proptest::collection::vec(0..4_usize, 0..3),
+            allows_without_acl in proptest::bool::ANY,
+        ) {
+            let principals = ["User:alice", "User:bob", "Group:a", "Group:b", "Role:r", "User:*"];
+            let of = |(allows, at): (bool, usize)| Acl {
+                principal: principals[at].into(),
+                ..acl(if allows { Allow } else { Deny }, Read, "t")
+            };
+            let mut acls: Acls = rules.into_iter().map(of).collect();
+            acls.roles_mut().set("r", None, true);
+            members.into_iter().for_each(|at| acls.roles_mut().set("r", Some(principals[at]), true));
+            let (alice, config) = (Principal::user("alice"), config(allows_without_acl));
+            let allows = |groups: Groups| {
+                on(Read, "t")(Authorizer::new(&acls, &config, &alice, [10, 0, 0, 1].into()).with_groups(&groups))
+            };
+            let sets = ["", "a", "b", "ab"].map(|set| Groups::new(set.chars().map(String::from).collect()));
+            proptest::prop_assert_eq!(allows(Groups::UNKNOWN), sets.into_iter().all(allows));
+        }
     }
 
     #[test]

@@ -33,18 +33,30 @@ impl fmt::Display for Principal {
 
 /// The groups in a client's token, without the `Group:` prefix. Copies share the names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Groups(Option<Arc<BTreeSet<String>>>);
+pub struct Groups {
+    names: Option<Arc<BTreeSet<String>>>,
+    is_unknown: bool,
+}
 
 impl Groups {
     /// The groups of a client without a token.
-    pub const NONE: Groups = Groups(None);
+    pub const NONE: Groups = Groups { names: None, is_unknown: false };
+    /// The groups of a token that does not state them. Denials for groups apply to it, and grants do not.
+    pub const UNKNOWN: Groups = Groups { names: None, is_unknown: true };
+    /// Explains a denial to a client with [`Groups::UNKNOWN`], and to its operator.
+    pub const UNKNOWN_REASON: &str =
+        "the token does not state its groups, so every denial for a group applies to it";
 
     pub fn new(names: Vec<String>) -> Groups {
-        Groups((!names.is_empty()).then(|| Arc::new(BTreeSet::from_iter(names))))
+        Groups { names: (!names.is_empty()).then(|| Arc::new(BTreeSet::from_iter(names))), is_unknown: false }
     }
 
     pub fn names(&self) -> &BTreeSet<String> {
-        self.0.as_deref().unwrap_or(const { &BTreeSet::new() })
+        self.names.as_deref().unwrap_or(const { &BTreeSet::new() })
+    }
+
+    pub fn is_unknown(&self) -> bool {
+        self.is_unknown
     }
 }
 

@@ -110,6 +110,11 @@ impl Roles {
         role.groups.get(shared).map(|group| Subject::Group(group))
     }
 
+    /// One of the groups among a role's members.
+    pub(super) fn any_group(&self, role: &str) -> Option<Subject<'_>> {
+        self.by_name.get(role)?.groups.first().map(|group| Subject::Group(group))
+    }
+
     /// Creates or deletes a role, or adds or removes one member of a role that exists.
     pub fn set(&mut self, role: &str, member: Option<&str>, exists: bool) {
         match (member, exists) {

@@ -271,8 +271,7 @@ impl Sasl {
             return self.complete(context, user, false, None, Vec::new());
         }
         if context.config.is_plain_jaas_only {
-            let reason =
-                "the user is not in sasl.jaas.config; ringlog.sasl.plain.jaas.only=false admits SCRAM users too";
+            let reason = "the user is not in sasl.jaas.config; ringlog.sasl.plain.jaas.only=false admits SCRAM users too";
             return Err(Failure::credentials(user, reason));
         }
         self.state = State::ChecksPassword { user: user.to_owned() };

@@ -142,6 +142,9 @@ pub(crate) enum AccessEvent {
         /// `None` if no ACL denies it, but none allows it either.
         #[serde(skip_serializing_if = "Option::is_none")]
         acl: Option<Box<DecidingAcl>>,
+        /// Why that ACL applies, if it names none of the client's principals.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reason: Option<&'static str>,
     },
 }
 

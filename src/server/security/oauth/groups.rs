@@ -3,19 +3,36 @@
 use ringlog_machine::security::Groups;
 use serde_json::Value;
 
-/// The groups in the claim at `path`. A claim that cannot be read is an error, because an ACL may deny one of its groups.
-pub fn read(claims: &Value, path: &str) -> Result<Groups, String> {
-    let values = match find(claims, path).unwrap_or(&Value::Null) {
-        // Entra ID sends such a reference for a user with more than 200 groups.
+/// The groups in the claim at `path`. With `is_optional`, a token without the claim is in no group.
+pub fn read(claims: &Value, path: &str, is_optional: bool) -> Result<Groups, String> {
+    let names = match find(claims, path).unwrap_or(&Value::Null) {
+        // Entra ID sends such a reference for a user with more than 200 groups, or in some flows only `hasgroups`.
         Value::Null if !claims["_claim_names"][path].is_null() => {
             return Err(format!("its {path} claim is a reference to the identity provider, not a list"));
         }
-        Value::Null => return Ok(Groups::NONE),
-        Value::Array(values) => values,
-        value => std::slice::from_ref(value),
+        Value::Null if is_optional && (path != "groups" || claims["hasgroups"] != true) => {
+            return Ok(Groups::NONE);
+        }
+        Value::Null => return Ok(Groups::UNKNOWN),
+        Value::String(text) => Some(split(text)),
+        Value::Array(values) => values.iter().map(|value| value.as_str().map(str::to_owned)).collect(),
+        _ => None,
     };
-    let names: Option<_> = values.iter().map(|value| value.as_str().map(str::to_owned)).collect();
     names.map(Groups::new).ok_or_else(|| format!("its {path} claim is not a string or a list of strings"))
+}
+
+/// Splits at commas, as Strimzi does, except within an LDAP name such as `CN=Doe\, Jo,OU=eng`.
+fn split(text: &str) -> Vec<String> {
+    let mut names: Vec<String> = Vec::new();
+    for part in text.split(',') {
+        match names.last_mut() {
+            Some(name) if name.contains('=') && (part.contains('=') || name.ends_with('\\')) => {
+                name.extend([",", part]);
+            }
+            _ => names.push(part.to_owned()),
+        }
+    }
+    names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 /// A name may itself contain dots, like `https://example.com/groups`.
@@ -35,9 +52,38 @@ mod tests {
             "groups": ["/eng", "ops"], "one": "CN=a,O=b", "https://a.test/g": ["x"], "access": { "my.app": { "roles": ["y"] } },
             "mixed": ["a", 1], "_claim_names": { "remote": "src1" },
         });
-        let names = |path| read(&claims, path).ok().map(|it| Vec::from_iter(it.names().clone()).join(" "));
+        let names =
+            |path| read(&claims, path, false).ok().map(|it| Vec::from_iter(it.names().clone()).join(" "));
         let paths = ["groups", "one", "https://a.test/g", "access.my.app.roles", "missing.too"];
         assert_eq!(paths.map(|path| names(path).unwrap()), ["/eng ops", "CN=a,O=b", "x", "y", ""]);
         assert_eq!(["mixed", "access", "remote"].map(names), [None, None, None]);
+    }
+
+    #[test]
+    fn only_a_claim_that_is_present_states_the_groups() {
+        for (claims, is_unknown) in [
+            (json!({}), [true, false]),
+            (json!({ "groups": null }), [true, false]),
+            (json!({ "hasgroups": true }), [true, true]),
+            (json!({ "groups": [] }), [false, false]),
+            (json!({ "groups": "" }), [false, false]),
+        ] {
+            let found =
+                [false, true].map(|is_optional| read(&claims, "groups", is_optional).unwrap().is_unknown());
+            assert_eq!(found, is_unknown, "{claims}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_string_is_split_between_names_but_not_within_an_ldap_name(
+            mut names in proptest::collection::vec("[a-z/]{1,3}( [a-z])?", 0..4),
+            ldap in r"CN=[a-z](\\, [a-z])?(, ?(OU|dc)=[a-z]){0,3}",
+            at in 0..4_usize,
+            separator in " ?,{1,2} ?",
+        ) {
+            names.insert(at.min(names.len()), ldap);
+            proptest::prop_assert_eq!(split(&names.join(&separator)), names);
+        }
     }
 }

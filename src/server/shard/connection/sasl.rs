@@ -8,15 +8,15 @@ use crate::logging;
 use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::security::kerberos::acceptor::{Exchange, Refusal};
-use crate::shard::{Shard, audit};
+use crate::shard::{Shard, access, audit};
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_api::sasl::{self as api, Reply};
 use ringlog_machine::config::security::{Mechanism, SaslConfig};
 use ringlog_machine::connection::CloseReason;
-use ringlog_machine::security::Principal;
 use ringlog_machine::security::admission::{Progress, Ticket};
 use ringlog_machine::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Users};
+use ringlog_machine::security::{Groups, Principal};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
@@ -109,7 +109,7 @@ pub(in crate::shard) async fn authenticate(
     let mut problem = Problem::Credentials;
     loop {
         step = match step {
-            Ok(Step::Challenge(message)) => return Ok(Reply { message, lifetime_ms: None }),
+            Ok(Step::Challenge(message)) => return Ok(Reply { message, lifetime_ms: None, notice: None }),
             Ok(Step::CheckPassword(check)) => {
                 let matched = pool.run(move || check.run()).await.unwrap_or_default();
                 state.input(shard, |sasl, context| sasl.password_checked(context, &matched))
@@ -132,7 +132,9 @@ pub(in crate::shard) async fn authenticate(
                 conn.session.set_groups(groups);
                 conn.session_ends_ms.set(monotonic_ms().saturating_add(lifetime_ms.unwrap_or(u64::MAX)));
                 audit::login(shard, conn.peer, &conn.session, state.mechanism_name(), &user, Ok(()));
-                return Ok(Reply { message: reply, lifetime_ms });
+                let is_presumed = access::presumes_a_denial(shard, conn).await;
+                let notice = is_presumed.then_some(Groups::UNKNOWN_REASON);
+                return Ok(Reply { message: reply, lifetime_ms, notice });
             }
             Err(failure) => {
                 fail(shard, conn, state, problem, &failure, began_ms).await;

@@ -281,6 +281,8 @@ pub struct OAuthConfig {
     pub subject_claim: String,
     /// The name or path of the claim that lists the groups.
     pub groups_claim: Option<String>,
+    /// Whether a token without that claim is in no group. Otherwise its groups are unknown.
+    pub is_groups_claim_optional: bool,
     pub clock_skew_s: u64,
 }
 

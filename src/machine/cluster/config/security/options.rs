@@ -105,7 +105,8 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     new("sasl.oauthbearer.allow.unverified.issuer", Boolean, "false", "Whether sasl.oauthbearer.expected.issuer may be unset. Tokens of any issuer are then accepted."),
     new("sasl.oauthbearer.allow.unverified.audience", Boolean, "false", "Whether sasl.oauthbearer.expected.audience may be unset. Tokens for any audience are then accepted."),
     new("sasl.oauthbearer.sub.claim.name", String, "sub", "The claim that holds the user name."),
-    text("ringlog.oauth.groups.claim.name", "The claim that lists the user's groups, such as groups or realm_access.roles. Without it, no client is in a group."),
+    text("ringlog.oauth.groups.claim.name", "The claim that lists the user's groups, such as groups or realm_access.roles. Without it, every denial for a group applies to every token."),
+    new("ringlog.oauth.groups.claim.optional", Boolean, "false", "Whether a token without that claim is in no group, and escapes denials for groups. Only for a provider that omits empty lists, and lets no client leave the claim out."),
     new("sasl.oauthbearer.clock.skew.seconds", Int, "30", "Tolerated difference between the clocks of the issuer and the broker.").at_least(0),
     new("connections.max.reauth.ms", Long, "0", "A SASL client must authenticate again within this time; 0 for never. A session always ends with its token.")
         .unit(Milliseconds)

@@ -155,6 +155,7 @@ fn oauth(scope: &Scope<'_>, module_trust: Option<PemSource>) -> Result<OAuthConf
         audiences: split_list(scope.text(AUDIENCE)).map(str::to_owned).collect(),
         subject_claim: scope.text("sasl.oauthbearer.sub.claim.name").to_owned(),
         groups_claim: (!groups_claim.is_empty()).then(|| groups_claim.to_owned()),
+        is_groups_claim_optional: scope.boolean("ringlog.oauth.groups.claim.optional"),
         clock_skew_s: scope.number("sasl.oauthbearer.clock.skew.seconds"),
     })
 }
