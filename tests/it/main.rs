@@ -73,7 +73,7 @@
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
 //! | `segment_reuse`, `trash` | expired segments are overwritten, or freed in steps |
 //! | `runbooks` | the commands of the runbooks for backups and a lost password, as written |
-//! | `sasl`, `sasl_plain` | logins with each mechanism, and sessions that end |
+//! | `sasl`, `sasl_plain`, `sasl_providers` | logins with each mechanism, and sessions that end |
 //! | `security_commands` | `user`, `acl` and `quota`, and the TLS and SASL options of commands |
 //! | `settings` | settings that change while the broker runs |
 //! | `shard_keys` | partitions spread over shards, and brokers with unequal shard counts need few connections |
@@ -168,6 +168,7 @@ mod retention;
 mod runbooks;
 mod sasl;
 mod sasl_plain;
+mod sasl_providers;
 mod search;
 mod security_commands;
 mod segment_reuse;

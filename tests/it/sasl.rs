@@ -6,7 +6,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_tests::broker::{Broker, Start, eventually, folder};
+use ringlog_tests::broker::{Broker, Start, folder};
 use ringlog_tests::client::{Client, frame};
 use ringlog_tests::requests::{FETCH, LONG_MS, fetch, record};
 use ringlog_tests::sasl::{
@@ -356,11 +356,13 @@ fn keys_are_fetched_over_https_only_from_a_trusted_server() {
 }
 
 #[test]
-fn an_unknown_key_makes_the_broker_fetch_the_keys_again() {
-    let (directory, old, new) = (folder(), Issuer::new("old"), Issuer::new("new"));
+fn a_new_key_is_fetched_during_the_login_that_uses_it() {
+    let (directory, [old, new, newest]) = (folder(), ["old", "new", "newest"].map(Issuer::new));
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, documents) =
-        (format!("http://{}/jwks", server.local_addr().unwrap()), [old.jwks(), new.jwks()]);
+    let (url, documents) = (
+        format!("http://{}/jwks", server.local_addr().unwrap()),
+        [&old, &new, &new, &newest].map(Issuer::jwks),
+    );
     std::thread::spawn(move || {
         for (body, stream) in documents.iter().zip(server.incoming()) {
             serve_document(stream.unwrap(), body).unwrap();
@@ -370,8 +372,9 @@ fn an_unknown_key_makes_the_broker_fetch_the_keys_again() {
     let accepts =
         |issuer: &Issuer| login(&mut broker.client(), "OAUTHBEARER", "", &issuer.token("a", 600)).is_ok();
     assert!(accepts(&old));
-    eventually("the new key is known", || accepts(&new));
+    assert!(accepts(&new), "at the first attempt");
     assert!(!accepts(&old));
+    assert!(accepts(&newest), "although the keys have just been fetched");
 
     let other = folder();
     let missing = format!("file://{}/missing.json", other.path().display());

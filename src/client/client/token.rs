@@ -38,6 +38,8 @@ pub struct Endpoint {
     pub client_id: String,
     pub client_secret: Secret,
     pub scope: Option<String>,
+    /// The API that the token is for. Auth0 requires it.
+    pub audience: Option<String>,
     /// The last token, and the time from which it is not reused.
     pub cached: Mutex<Option<(Secret, u64)>>,
 }
@@ -45,7 +47,7 @@ pub struct Endpoint {
 #[derive(Deserialize)]
 struct Grant {
     access_token: String,
-    /// In seconds. Some providers send a string, and their tokens are not reused.
+    /// In seconds. Entra ID's v1 endpoint sends a string.
     #[serde(default)]
     expires_in: serde_json::Value,
 }
@@ -82,7 +84,8 @@ impl Endpoint {
         }
         let grant = self.request().map_err(|why| format!("no token from {}: {why}", self.url))?;
         // Half of its lifetime, so that a re-authentication, which is due later, gets a new token.
-        let reuse_ms = grant.expires_in.as_u64().unwrap_or(0).saturating_mul(500);
+        let lifetime_s = grant.expires_in.as_u64().or_else(|| grant.expires_in.as_str()?.parse().ok());
+        let reuse_ms = lifetime_s.unwrap_or(0).saturating_mul(500);
         let token = Secret::new(grant.access_token);
         *cached = Some((token.clone(), now_ms.saturating_add(reuse_ms)));
         Ok(token)
@@ -91,12 +94,13 @@ impl Endpoint {
     fn request(&self) -> Result<Grant, String> {
         let credentials = STANDARD.encode(format!("{}:{}", self.client_id, self.client_secret.expose()));
         let scope = self.scope.as_deref().map(|scope| ("scope", scope));
+        let audience = self.audience.as_deref().map(|audience| ("audience", audience));
         let mut response = self
             .agent
             .post(&self.url)
             .header("Authorization", format!("Basic {credentials}"))
             .header("Accept", "application/json")
-            .send_form([("grant_type", "client_credentials")].into_iter().chain(scope))
+            .send_form([("grant_type", "client_credentials")].into_iter().chain(scope).chain(audience))
             .map_err(|error| error.to_string())?;
         if !response.status().is_success() {
             return Err(format!("HTTP {}", response.status()));
@@ -124,6 +128,7 @@ mod tests {
             client_id: "id".to_owned(),
             client_secret: Secret::new("secret"),
             scope: Some("kafka".to_owned()),
+            audience: None,
             cached: Mutex::default(),
         };
         let response = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());

@@ -218,6 +218,7 @@ fn endpoint(
         )));
     };
     let scope = properties.take(&["sasl.oauthbearer.scope"]).or(take_option(options, "scope"));
+    let audience = properties.take(&["sasl.oauthbearer.audience"]).or(take_option(options, "audience"));
     let passwords = Passwords::of_truststore(|name| options.remove(name));
     let in_jaas = take_option(options, "ssl.truststore.location").map(|path| PemSource::File {
         setting: "sasl.jaas.config".to_owned(),
@@ -227,7 +228,7 @@ fn endpoint(
     let trust =
         take_pem(properties, &["https.ca.location", "https.ca.pem"], &Passwords::default()).or(in_jaas);
     let agent = ringlog_platform::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?;
-    Ok(Endpoint { agent, url, client_id, client_secret, scope, cached: Default::default() })
+    Ok(Endpoint { agent, url, client_id, client_secret, scope, audience, cached: Default::default() })
 }
 
 fn take_option(options: &mut JaasOptions, name: &str) -> Option<String> {

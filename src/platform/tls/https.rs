@@ -1,34 +1,67 @@
 //! The HTTP client for everything except object stores. ureq's own TLS connector takes no certificate verifier.
 
+use super::proxy::HttpsProxy;
 use super::trust::{Trust, explain_io};
 use ringlog_machine::config::security::PemSource;
+use ringlog_machine::security::sasl::TOKEN_BYTES_MAX;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use std::env;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
+use ureq::config::ConfigBuilder;
+use ureq::typestate::AgentScope;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
-    TransportAdapter,
+    Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
+    TcpConnector, Transport, TransportAdapter,
 };
 use ureq::{Agent, Error};
 
 /// The longest that an HTTP request may take, from the name lookup to the last byte.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An HTTP client that uses no proxy and follows no redirect. Without `trust` it uses the system's CAs.
+/// An HTTP client for an identity provider. It follows no redirect, and reaches `https:` URLs through `HTTPS_PROXY`.
+/// Without `trust` it uses the system's CAs.
 pub fn http_agent(trust: Option<&PemSource>) -> Result<Agent, String> {
-    // The system may have no CAs, which is no obstacle to an `http:` URL.
-    let tls = super::client::builder(Trust::load(trust)?, true).with_no_client_auth();
-    Ok(http_agent_with(Some(Arc::new(tls)), HTTP_TIMEOUT))
+    let variable = |name: &str| {
+        [name.to_owned(), name.to_ascii_lowercase()]
+            .iter()
+            .find_map(|it| env::var(it).ok().filter(|it| !it.is_empty()))
+    };
+    let mut config = config(HTTP_TIMEOUT);
+    if let Some(url) = variable("HTTPS_PROXY") {
+        config = config.middleware(HttpsProxy::new(&url, variable("NO_PROXY").unwrap_or_default()));
+    }
+    Ok(agent(config, Some(trusting(trust)?)))
 }
 
-/// As [`http_agent`], with its own time limit. Without `tls` it refuses `https:` URLs.
+/// As [`http_agent`], but without a proxy: for a service of the cluster.
+pub fn direct_http_agent(trust: Option<&PemSource>) -> Result<Agent, String> {
+    Ok(http_agent_with(Some(trusting(trust)?), HTTP_TIMEOUT))
+}
+
+/// As [`direct_http_agent`], with its own time limit. Without `tls` it refuses `https:` URLs.
 pub fn http_agent_with(tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Agent {
+    agent(config(timeout), tls)
+}
+
+fn trusting(trust: Option<&PemSource>) -> Result<Arc<ClientConfig>, String> {
+    // The system may have no CAs, which is no obstacle to an `http:` URL.
+    Ok(Arc::new(super::client::builder(Trust::load(trust)?, true).with_no_client_auth()))
+}
+
+fn config(timeout: Duration) -> ConfigBuilder<AgentScope> {
     let config = Agent::config_builder().timeout_global(Some(timeout)).proxy(None).max_redirects(0);
-    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
+    // A header with a bearer token must fit.
+    config.output_buffer_size(2 * TOKEN_BYTES_MAX)
+}
+
+fn agent(config: ConfigBuilder<AgentScope>, tls: Option<Arc<ClientConfig>>) -> Agent {
+    let connector =
+        ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(TlsConnector(tls));
     Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 

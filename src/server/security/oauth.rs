@@ -1,6 +1,6 @@
 //! Validates OAUTHBEARER tokens: JWTs with an asymmetric signature by a key of the identity provider's JWKS document.
 //!
-//! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
+//! A thread reloads the document periodically, and early when a token names an unknown key.
 
 mod es512;
 pub mod groups;
@@ -8,6 +8,7 @@ mod redirect;
 pub mod signature;
 
 use crate::logging;
+use crate::runtime::oneshot;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
@@ -26,8 +27,15 @@ const SETTING: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const DOCUMENT_BYTES_MAX: u64 = 1 << 20;
 /// The most keys tried for one token. Several fit only if the token or the keys have no id.
 const KEYS_TRIED_MAX: usize = 8;
-/// The least time between two reloads, since any client can name an unknown key. It is also the delay after a failure.
-const RELOAD_PAUSE: Duration = Duration::from_secs(10);
+/// The least time between two reloads, since any client can name an unknown key.
+const RELOAD_PAUSE: Duration = Duration::from_secs(1);
+/// The same after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// The most logins that wait for one reload. Further ones do not wait.
+const WAITING_MAX: usize = 4096;
+
+/// A request for an early reload. It is dropped when the reload has ended.
+type Waiter = oneshot::Sender<()>;
 
 struct Key {
     id: Option<String>,
@@ -154,8 +162,8 @@ impl Source {
 pub(crate) struct TokenValidator {
     config: OAuthConfig,
     keys: Mutex<Arc<[Key]>>,
-    /// Requests an early reload. Dropping it ends the thread.
-    reload: SyncSender<()>,
+    /// Dropping it ends the thread.
+    reload: SyncSender<Waiter>,
 }
 
 impl TokenValidator {
@@ -166,7 +174,7 @@ impl TokenValidator {
             let url = &config.jwks_url;
             format!("cannot load {url}: {error}; set {SETTING} to the identity provider's JWKS document")
         })?;
-        let (reload, requests) = mpsc::sync_channel(1);
+        let (reload, requests) = mpsc::sync_channel(WAITING_MAX);
         let validator =
             Arc::new(TokenValidator { config: config.clone(), keys: Mutex::new(keys.into()), reload });
         let (weak, interval) = (Arc::downgrade(&validator), Duration::from_millis(config.jwks_refresh_ms));
@@ -177,9 +185,17 @@ impl TokenValidator {
         Ok(validator)
     }
 
-    /// Validates a token at a time of the wall clock. The error quotes nothing of the token.
-    pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<Token, String> {
-        let claims = self.verified_claims(token)?;
+    /// Waits for the end of a reload that begins after this call.
+    pub(crate) async fn reload(&self) {
+        let (waiter, ended) = oneshot::channel();
+        let _ = self.reload.try_send(waiter);
+        let _ = ended.await;
+    }
+
+    /// Validates a token at a time of the wall clock. Returns `None` if no known key has signed it. The error quotes
+    /// nothing of the token.
+    pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<Option<Token>, String> {
+        let Some(claims) = self.verified_claims(token)? else { return Ok(None) };
         let (now_ms, skew_ms) = (now_ms as f64, self.config.clock_skew_s as f64 * 1000.0);
         let time_ms = |name: &str| claims[name].as_f64().map(|seconds| seconds * 1000.0);
         if !claims["nbf"].is_null() && time_ms("nbf").is_none_or(|from_ms| from_ms > now_ms + skew_ms) {
@@ -196,7 +212,7 @@ impl TokenValidator {
             Some(path) => groups::read(&claims, path, self.config.is_groups_claim_optional)?,
             None => Groups::UNKNOWN,
         };
-        Ok(Token { subject: subject.to_owned(), groups, lifetime_ms: lifetime_ms as u64 })
+        Ok(Some(Token { subject: subject.to_owned(), groups, lifetime_ms: lifetime_ms as u64 }))
     }
 
     pub(crate) fn has_groups_claim(&self) -> bool {
@@ -204,7 +220,7 @@ impl TokenValidator {
     }
 
     /// The claims of a token whose signature, issuer and audience are right.
-    fn verified_claims(&self, token: &str) -> Result<Value, String> {
+    fn verified_claims(&self, token: &str) -> Result<Option<Value>, String> {
         let (id, algorithm) = match jsonwebtoken::decode_header(token) {
             Ok(header) => (header.kid, Some(header.alg)),
             Err(_) => (
@@ -222,14 +238,15 @@ impl TokenValidator {
                     check_claim(&claims, ("iss", "issuer"), std::slice::from_ref(&self.config.issuer))?;
                 }
                 if !self.config.audiences.is_empty() {
-                    check_claim(&claims, ("aud", "audience"), &self.config.audiences)?;
+                    // Cognito's access tokens have `client_id` in place of `aud`.
+                    let has_only_client = claims["aud"].is_null() && claims["client_id"].is_string();
+                    let name = if has_only_client { "client_id" } else { "aud" };
+                    check_claim(&claims, (name, "audience"), &self.config.audiences)?;
                 }
-                return Ok(claims);
+                return Ok(Some(claims));
             }
         }
-        // If the channel is full, a reload is already due.
-        let _ = self.reload.try_send(());
-        Err("it is not signed by a known key".to_owned())
+        Ok(None)
     }
 }
 
@@ -249,12 +266,18 @@ fn check_claim(claims: &Value, (name, noun): (&str, &str), expected: &[String]) 
 fn reload_keys(
     validator: &Weak<TokenValidator>,
     source: &Source,
-    requests: &Receiver<()>,
+    requests: &Receiver<Waiter>,
     interval: Duration,
 ) {
-    let (pause, mut wait) = (RELOAD_PAUSE.min(interval), interval);
-    while requests.recv_timeout(wait) != Err(RecvTimeoutError::Disconnected) {
+    let mut wait = interval;
+    loop {
+        let first = match requests.recv_timeout(wait) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            request => request.ok(),
+        };
+        let waiters: Vec<Waiter> = first.into_iter().chain(requests.try_iter().take(WAITING_MAX)).collect();
         let loaded = source.load();
+        let pause = if loaded.is_ok() { RELOAD_PAUSE } else { RETRY_PAUSE }.min(interval);
         wait = if loaded.is_ok() { interval - pause } else { Duration::ZERO };
         match (loaded, validator.upgrade()) {
             (_, None) => return,
@@ -266,6 +289,7 @@ fn reload_keys(
                 logging::warn!(url, error, "cannot reload the JWKS document; keeping the previous keys");
             }
         }
+        drop(waiters);
         std::thread::sleep(pause);
     }
 }

@@ -51,7 +51,7 @@ impl RegistryArgs {
         Ok(Some(Registry {
             url,
             credentials: self.credentials().map_err(Failure::failed)?,
-            agent: ringlog_platform::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?,
+            agent: ringlog_platform::tls::direct_http_agent(trust.as_ref()).map_err(Failure::failed)?,
             access_advice: "; check --schema-registry-auth-file or --schema-registry-token-file",
             outage: Mutex::default(),
         }))

@@ -23,14 +23,31 @@ use super::{Groups, Secret};
 use crate::config::security::{Mechanism, SaslConfig};
 use crate::error::ErrorCode;
 
-/// The longest message of OAUTHBEARER, and the largest frame before a login on a listener without GSSAPI.
-pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// Both limits for GSSAPI. Active Directory's tickets alone have up to 64 KiB.
-pub const KERBEROS_BYTES_MAX: usize = 128 << 10;
+/// The longest token that is certain to be accepted.
+pub const TOKEN_BYTES_MAX: usize = 128 << 10;
+/// The longest message of OAUTHBEARER: a token, an authorization id and extensions.
+const BEARER_MESSAGE_BYTES_MAX: usize = TOKEN_BYTES_MAX + (4 << 10);
+/// The longest message of GSSAPI. Active Directory's tickets alone have up to 64 KiB.
+const KERBEROS_BYTES_MAX: usize = 128 << 10;
 /// The longest message of PLAIN and SCRAM. The machine keeps copies of it.
 const PASSWORD_MESSAGE_BYTES_MAX: usize = 4 << 10;
 /// A client's text is truncated to this length in a failure, which gets logged.
 const QUOTED_BYTES_MAX: usize = 256;
+
+/// The largest frame before a login. No message of the listener's mechanisms may be longer.
+pub fn frame_bytes_max(config: &SaslConfig) -> usize {
+    const HEADER_BYTES: usize = 4 << 10;
+    let limits = config.mechanisms.iter().map(|mechanism| message_bytes_max(Some(*mechanism)) + HEADER_BYTES);
+    limits.fold(64 << 10, usize::max)
+}
+
+fn message_bytes_max(mechanism: Option<Mechanism>) -> usize {
+    match mechanism {
+        Some(Mechanism::OAuthBearer) => BEARER_MESSAGE_BYTES_MAX,
+        Some(Mechanism::Gssapi) => KERBEROS_BYTES_MAX,
+        _ => PASSWORD_MESSAGE_BYTES_MAX,
+    }
+}
 
 /// What a step depends on besides the client's message.
 pub struct Context<'a> {
@@ -182,13 +199,12 @@ impl Sasl {
         if matches!(self.state, State::Idle) && self.login.is_some() {
             return Err(Failure::misplaced("the connection has already authenticated"));
         }
-        let bytes_max = match self.mechanism {
-            Some(Mechanism::OAuthBearer) => MESSAGE_BYTES_MAX,
-            Some(Mechanism::Gssapi) => KERBEROS_BYTES_MAX,
-            _ => PASSWORD_MESSAGE_BYTES_MAX,
-        };
+        let is_too_long = message.len() > message_bytes_max(self.mechanism);
         match (std::mem::replace(&mut self.state, State::Failed), self.mechanism) {
-            _ if message.len() > bytes_max => Err(Failure::refused("", "the SASL message is too long")),
+            (_, Some(Mechanism::OAuthBearer)) if is_too_long => {
+                Err(Failure::refused("", &format!("the token is longer than {} KiB", TOKEN_BYTES_MAX >> 10)))
+            }
+            _ if is_too_long => Err(Failure::refused("", "the SASL message is too long")),
             (State::AwaitsFirst, Some(mechanism)) => match mechanism {
                 _ if self.login.as_ref().is_some_and(|login| login.mechanism != mechanism) => {
                     Err(Failure::refused("", "re-authentication cannot change the mechanism"))

@@ -18,13 +18,14 @@ use futures_lite::FutureExt;
 use kafka_protocol::messages::SaslHandshakeRequest;
 use ringlog_api::api_versions;
 use ringlog_api::sasl::{self as api, LoginRequest};
+use ringlog_api::table::ApiId;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::latency::Arrivals;
 use ringlog_machine::security::Principal;
 use ringlog_machine::security::admission::{Progress, Ticket};
-use ringlog_machine::security::sasl::{KERBEROS_BYTES_MAX, MESSAGE_BYTES_MAX};
-use ringlog_net::frame::LENGTH_BYTES;
+use ringlog_machine::security::sasl::frame_bytes_max;
+use ringlog_net::frame::{LENGTH_BYTES, RequestHead};
 use ringlog_net::response;
 use std::io::IoSlice;
 use std::rc::Rc;
@@ -33,6 +34,8 @@ use std::rc::Rc;
 const TIMEOUT_CHECK_MS_MIN: u64 = 50;
 /// The most requests before a login. GSSAPI needs six if the client has to repeat ApiVersions.
 const REQUESTS_MAX: usize = 8;
+/// The largest frame that is read to its end only to be refused with a reason.
+const REFUSED_BYTES_MAX: usize = 2 << 20;
 /// The first byte of a GSSAPI token. No API key starts with it.
 const GSSAPI_TAG: u8 = 0x60;
 
@@ -256,9 +259,13 @@ impl Login<'_> {
         let mut prefix = [0; LENGTH_BYTES];
         self.read(&mut prefix).await?;
         let len = u32::from_be_bytes(prefix) as usize;
-        let len_max = if self.listener.kerberos.is_some() { KERBEROS_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+        let state = self.conn.sasl.as_ref()?;
+        let len_max = frame_bytes_max(state.config());
         if tls::looks_like_handshake(&prefix) {
             return self.refuse(Problem::TlsOnPlaintext, "TLS handshake in place of a request");
+        } else if len > len_max && len <= REFUSED_BYTES_MAX && state.has_handshake() {
+            self.refuse_long_message(len, len_max).await;
+            return None;
         } else if len > len_max {
             return self.refuse(Problem::MissingSasl, &format!("request of {len} bytes before the login"));
         }
@@ -266,6 +273,29 @@ impl Login<'_> {
         self.read(&mut frame).await?;
         self.record(Progress::Working);
         Some(frame.into())
+    }
+
+    /// Fails the login with a response, because clients take a closed connection for an outage. The frame's first
+    /// `len_max + 1` bytes stand in for its message: they are too long for every mechanism. The rest is discarded, since
+    /// closing a socket with unread bytes can destroy the response.
+    async fn refuse_long_message(&self, len: usize, len_max: usize) -> Option<()> {
+        let (mut start, mut discarded) = (vec![0; len_max + 1], vec![0; 4 << 10]);
+        self.read(&mut start).await?;
+        let mut left = len - start.len();
+        while left > 0 {
+            let count = left.min(discarded.len());
+            self.read(&mut discarded[..count]).await?;
+            left -= count;
+        }
+        let start = Bytes::from(start);
+        let result = sasl::authenticate(self.shard, self.conn, &start).await;
+        let RequestHead { api_key, api_version, correlation_id, .. } = RequestHead::parse(&start).ok()?;
+        let spec = ApiId::SaslAuthenticate.spec();
+        if api_key != spec.key || !spec.serves(api_version) {
+            return None;
+        }
+        let response = api::authenticate_response(api_version, result);
+        self.write(&response::encode(api_version, correlation_id, &response).ok()?).await
     }
 
     async fn read(&self, mut buffer: &mut [u8]) -> Option<()> {

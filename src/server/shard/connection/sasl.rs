@@ -15,12 +15,14 @@ use ringlog_api::sasl::{self as api, Reply};
 use ringlog_machine::config::security::{Mechanism, SaslConfig};
 use ringlog_machine::connection::CloseReason;
 use ringlog_machine::security::admission::{Progress, Ticket};
-use ringlog_machine::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Users};
-use ringlog_machine::security::{Groups, Principal};
+use ringlog_machine::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Token, Users};
+use ringlog_machine::security::{Groups, Principal, Secret};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 const NOT_ENABLED: &str = "this listener does not use SASL";
+/// The longest that a login waits for the identity provider's keys. It holds its place among the logins meanwhile.
+const RELOAD_WAIT_MS: i32 = 3_000;
 
 /// The state of a connection on a SASL listener.
 pub(super) struct SaslState {
@@ -45,7 +47,7 @@ impl SaslState {
         listener.config.sasl.is_some().then(state)
     }
 
-    fn config(&self) -> &SaslConfig {
+    pub fn config(&self) -> &SaslConfig {
         self.listener.config.sasl.as_ref().expect("only a SASL listener has this state")
     }
 
@@ -53,8 +55,29 @@ impl SaslState {
         self.machine.borrow().mechanism().map_or("", Mechanism::name)
     }
 
+    pub fn has_handshake(&self) -> bool {
+        self.machine.borrow().mechanism().is_some()
+    }
+
     pub fn uses_kerberos(&self) -> bool {
         self.machine.borrow().mechanism() == Some(Mechanism::Gssapi)
+    }
+
+    /// Validates a token on a login thread. A provider may sign with a new key at once, so a token with an unknown key
+    /// waits for the keys to be reloaded.
+    async fn check_token(&self, shard: &Shard, token: &Secret) -> Result<Token, String> {
+        let validator = self.listener.oauth.as_ref().expect("OAUTHBEARER has a validator");
+        let validate = async || {
+            let (validator, token) = (Arc::clone(validator), token.clone());
+            let result =
+                shard.security().pool.run(move || validator.validate(token.expose(), wall_ms())).await;
+            result.unwrap_or_else(|| Err("the broker could not check it".to_owned()))
+        };
+        if let Some(token) = validate().await? {
+            return Ok(token);
+        }
+        let _ = shard.timers.within(RELOAD_WAIT_MS, validator.reload()).await;
+        validate().await?.ok_or_else(|| "it is not signed by a known key".to_owned())
     }
 
     /// Runs the next step of a Kerberos login on a login thread.
@@ -115,9 +138,7 @@ pub(in crate::shard) async fn authenticate(
                 state.input(shard, |sasl, context| sasl.password_checked(context, &matched))
             }
             Ok(Step::CheckToken(token)) => {
-                let validator = state.listener.oauth.clone().expect("OAUTHBEARER has a validator");
-                let token = pool.run(move || validator.validate(token.expose(), wall_ms())).await;
-                let token = token.unwrap_or_else(|| Err("the broker could not check it".to_owned()));
+                let token = state.check_token(shard, &token).await;
                 state.input(shard, |sasl, context| sasl.token_checked(context, token))
             }
             Ok(Step::CheckKerberos) => {
