@@ -100,6 +100,10 @@ impl Registry {
         let has_new_fields =
             !self.is_legacy || header(&head.headers, api::NEW_FIELDS_HEADER).eq_ignore_ascii_case("true");
         let result = api::handle(&self.store, caller, method, path, body, has_new_fields);
+        let result = match user {
+            Some(user) => result.map_err(|error| user.explain(error)),
+            None => result,
+        };
         let user = user.and_then(|user| user.name.as_deref());
         match &result {
             Ok(reply) if reply.is_change => logging::info!(user, %address, method, path, "change applied"),

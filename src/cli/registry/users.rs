@@ -199,6 +199,16 @@ impl User {
         monotonic_ms() < self.confirmed_ms.load(Ordering::Relaxed) + age_ms
     }
 
+    /// Adds what the brokers have reported at the login to a denial.
+    pub fn explain(&self, mut error: Error) -> Error {
+        if error.code == Code::Forbidden
+            && let Some(notice) = lock(&self.client).profile().login_notice.get()
+        {
+            error.message = format!("{}; {notice}", error.message);
+        }
+        error
+    }
+
     /// Returns `None` if a subject has not been checked within `age_ms`.
     fn cached(&self, operation: Operation, subjects: &[&str], age_ms: u64) -> Option<Vec<bool>> {
         let (permissions, since_ms) = (lock(&self.permissions), monotonic_ms().saturating_sub(age_ms));

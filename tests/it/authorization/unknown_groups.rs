@@ -1,6 +1,7 @@
 //! A token that does not state its groups cannot escape their denials.
 
 use super::*;
+use ringlog_tests::registry::Registry;
 use serde_json::{Value, json};
 
 const CLAIM: &str = "ringlog.oauth.groups.claim.name";
@@ -53,12 +54,6 @@ fn a_token_without_the_claim_gets_the_denials_of_all_groups() {
     assert_eq!(denied(&mut client), ["granted"]);
     sasl::login(&mut client, "OAUTHBEARER", "", &token(&secured, Value::Null)).unwrap();
     assert_eq!(denied(&mut client), ["direct", "by-role", "granted"]);
-
-    // The registry reads a subject's permissions in this way.
-    let request = metadata(&[":subject:orders"])
-        .with_allow_auto_topic_creation(false)
-        .with_include_topic_authorized_operations(true);
-    assert_eq!(client.call(&request, 12).topics[0].topic_authorized_operations, bits(&[Read, Describe]));
     // The controller would carry this out.
     assert_eq!(client.delete_topic("direct"), TOPIC_DENIED);
 }
@@ -85,6 +80,30 @@ fn the_command_the_log_and_the_audit_log_say_why() {
                 && line["reason"].as_str().is_some_and(|it| it.contains(REASON))
         })
     });
+}
+
+#[test]
+fn the_registry_applies_the_denials_and_says_why() {
+    let secured = start(|start| start.set(CLAIM, "groups"));
+    secured.run("acl add --user bob --operation all --topic _schemas --transactional-id _schemas --group *");
+    let files = folder();
+    let file = files.path().join("token");
+    let mut claims = Issuer::claims("bob", 600);
+    claims["groups"] = json!([]);
+    std::fs::write(&file, secured.issuer.sign(&claims)).unwrap();
+    let flags =
+        ["--login", "-X", "security.protocol=SASL_PLAINTEXT", "--sasl-token-file", file.to_str().unwrap()];
+    let registry = Registry::start(&secured.broker.listener("USERS"), &flags);
+    let register = |groups| {
+        let header = format!("authorization: Bearer {}", token(&secured, groups));
+        registry.call_with("POST /subjects/orders/versions", &[&header], &json!({ "schema": "\"int\"" }))
+    };
+    let refusal = register(Value::Null);
+    assert!(
+        refusal["error_code"] == 40301 && refusal["message"].as_str().unwrap().contains(REASON),
+        "{refusal}"
+    );
+    assert_eq!(register(json!([]))["id"], 1);
 }
 
 #[test]
