@@ -16,6 +16,7 @@ use super::Options;
 use super::users::{User, Users};
 use crate::serving::bodies::Bodies;
 use crate::serving::headers::{client_address, header, is_loopback};
+use ringlog_machine::security::sasl::TOKEN_BYTES_MAX;
 use ringlog_platform::logging;
 use ringlog_registry::acl::{Anonymous, Caller};
 use ringlog_registry::api;
@@ -31,7 +32,7 @@ const CONFIG: Config = Config {
     keep_alive: true,
     head_ms_max: 10_000,
     request_ms_max: 120_000,
-    head_bytes_max: 32 << 10,
+    head_bytes_max: TOKEN_BYTES_MAX + (32 << 10),
     headers_max: 100,
 };
 
