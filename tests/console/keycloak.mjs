@@ -57,6 +57,7 @@ test('Keycloak logs a client into the broker, and a browser into the console', a
   const broker = await startBroker(issuer, {
     settings: ['sasl.oauthbearer.sub.claim.name=preferred_username', 'ringlog.oauth.groups.claim.name=groups'],
     flags: [`--console=${address}`],
+    keys: `${issuer}/protocol/openid-connect/certs`,
     env: {
       RINGLOG_OIDC_ISSUER: issuer, RINGLOG_OIDC_CLIENT_ID: 'console', RINGLOG_OIDC_CLIENT_SECRET_FILE: secretFile(),
       RINGLOG_OIDC_SUB_CLAIM: 'preferred_username',

@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict';
 import { createHash, generateKeyPairSync, randomUUID, sign } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
 import { text } from 'node:stream/consumers';
 
 import { BINARY, PASSWORD, cluster, launch, printed } from './cluster.mjs';
@@ -20,8 +21,7 @@ export function secretFile() {
 }
 
 /** Starts a broker that accepts the issuer's tokens for the audience `ringlog`. Its `cli` runs a command as `admin`. */
-export async function startBroker(issuer, { settings = [], flags = [], env } = {}) {
-  const { jwks_uri: keys } = await (await fetch(`${issuer}/.well-known/openid-configuration`)).json();
+export async function startBroker(issuer, { settings = [], flags = [], env, keys = `${issuer}/keys` } = {}) {
   const all = [
     'sasl.enabled.mechanisms=PLAIN,OAUTHBEARER', 'ringlog.sasl.allow.plaintext=true', 'ringlog.acl.mode=enforce',
     'super.users=User:admin', `sasl.oauthbearer.jwks.endpoint.url=${keys}`, `sasl.oauthbearer.expected.issuer=${issuer}`,
@@ -57,29 +57,40 @@ const encoded = (value) => Buffer.from(JSON.stringify(value)).toString('base64ur
 
 /**
  * Logs `alice` in without a form. It checks PKCE, the redirect URL and the secret of the client `confidential`, and each
- * code and refresh token works once.
+ * code and refresh token works once. Like Keycloak, it lists the scope `groups` even if it refuses it to the client.
  */
 export class MockProvider {
   /** Changes to the next responses: `id` and `access` claims, the `redirect` query, `signer`, and the token `status`. */
   faults = {};
   lifetime = 300;
+  /** Alice's groups, which a token has only with the scope `groups`. Without them, that scope is refused. */
+  groups;
+  /** Like Auth0, it needs `audience`. Like Entra ID, it needs `scope` for a refresh, and sends `expires_in` as a string. */
+  isDemanding = false;
   /** Every token that it has issued. */
   issued = [];
   renewals = 0;
   reuses = 0;
   #keys = newKeys();
   #codes = new Map();
-  #refreshTokens = new Set();
+  #refreshTokens = new Map();
 
-  async start() {
-    const server = createServer(async (request, response) => {
+  /** With `files`, the path of a `.pem` and a `.key`, it serves HTTPS. */
+  async start(files) {
+    const tls = files && { cert: readFileSync(`${files}.pem`), key: readFileSync(`${files}.key`) };
+    const server = (tls ? createTlsServer(tls) : createServer()).on('request', async (request, response) => {
       const [status, body, headers] = this.#respond(new URL(request.url, this.issuer), request.headers, await text(request));
       // Slow enough for concurrent requests to overlap a renewal.
       setTimeout(() => response.writeHead(status, { 'Content-Type': 'application/json', ...headers }).end(JSON.stringify(body)), 50);
     });
     await once(server.listen(0, '127.0.0.1').unref(), 'listening');
-    this.issuer = `http://127.0.0.1:${server.address().port}`;
+    this.issuer = `${tls ? 'https' : 'http'}://127.0.0.1:${server.address().port}`;
     return this;
+  }
+
+  /** Signs with a new key at once, as Dex does. */
+  rotateKey() {
+    this.#keys = newKeys();
   }
 
   static otherKey = () => newKeys().privateKey;
@@ -89,13 +100,15 @@ export class MockProvider {
     if (pathname === '/keys') return [200, { keys: [this.#keys.publicKey.export({ format: 'jwk' })] }];
     if (pathname === '/authorize') return this.#authorize(Object.fromEntries(searchParams));
     if (pathname === '/token') return this.#token(Object.fromEntries(new URLSearchParams(body)), headers.authorization);
-    return [200, { issuer, authorization_endpoint: `${issuer}/authorize`, token_endpoint: `${issuer}/token`, jwks_uri: `${issuer}/keys` }];
+    const endpoints = { authorization_endpoint: `${issuer}/authorize`, token_endpoint: `${issuer}/token`, jwks_uri: `${issuer}/keys` };
+    return [200, { issuer, ...endpoints, scopes_supported: ['openid', 'profile', 'groups'] }];
   }
 
   #authorize(query) {
     const code = randomUUID();
     this.#codes.set(code, query);
-    const response = new URLSearchParams({ code, state: query.state, iss: this.issuer, ...this.faults.redirect });
+    const result = query.scope.includes('groups') && !this.groups ? { error: 'invalid_scope' } : { code };
+    const response = new URLSearchParams({ ...result, state: query.state, iss: this.issuer, ...this.faults.redirect });
     return [302, {}, { Location: `${query.redirect_uri}?${response}` }];
   }
 
@@ -105,23 +118,29 @@ export class MockProvider {
     const basic = `Basic ${btoa(`confidential:${encodeURIComponent(CLIENT_SECRET)}`)}`;
     if (client === 'confidential' && authorization !== basic) return [401, { error: 'invalid_client' }];
     if (form.grant_type === 'refresh_token') {
+      if (this.isDemanding && !form.scope) return [400, { error: 'invalid_request' }];
+      // Otherwise it never grants `profile`, and a refresh must not ask for more than was granted.
+      if (!this.isDemanding && form.scope?.includes('profile')) return [400, { error: 'invalid_scope' }];
+      const login = this.#refreshTokens.get(form.refresh_token);
       const isFresh = this.#refreshTokens.delete(form.refresh_token);
       this[isFresh ? 'renewals' : 'reuses']++;
-      return isFresh ? [200, this.#issue()] : [400, { error: 'invalid_grant' }];
+      return isFresh ? [200, this.#issue({ ...login, ...form })] : [400, { error: 'invalid_grant' }];
     }
     const login = this.#codes.get(form.code);
     const challenge = createHash('sha256').update(form.code_verifier ?? '').digest('base64url');
     const isValid = this.#codes.delete(form.code) && login.code_challenge === challenge && login.redirect_uri === form.redirect_uri;
     if (!isValid) return [400, { error: 'invalid_grant' }];
-    return [200, { ...this.#issue(), id_token: this.#sign({ aud: client, nonce: login.nonce, ...this.faults.id }, this.faults.signer) }];
+    return [200, { ...this.#issue(login), id_token: this.#sign({ aud: client, nonce: login.nonce, ...this.faults.id }, this.faults.signer) }];
   }
 
-  #issue() {
+  #issue({ scope, audience }) {
     const refresh = randomUUID();
-    this.#refreshTokens.add(refresh);
+    this.#refreshTokens.set(refresh, { scope, audience });
     this.issued.push(refresh);
-    const access = this.#sign({ aud: 'ringlog', ...this.faults.access });
-    return { token_type: 'Bearer', access_token: access, refresh_token: refresh, expires_in: this.lifetime };
+    const groups = scope.includes('groups') ? this.groups : undefined;
+    const access = this.isDemanding && !audience ? 'opaque' : this.#sign({ aud: audience ?? 'ringlog', groups, ...this.faults.access });
+    const lifetime = this.isDemanding ? String(this.lifetime) : this.lifetime;
+    return { token_type: 'Bearer', access_token: access, refresh_token: refresh, expires_in: lifetime };
   }
 
   #sign(claims, key = this.#keys.privateKey) {

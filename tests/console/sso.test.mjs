@@ -25,7 +25,7 @@ async function start() {
 
 async function setUp() {
   const all = await (started ??= start());
-  Object.assign(all.provider, { faults: {}, lifetime: 300, renewals: 0 });
+  Object.assign(all.provider, { faults: {}, lifetime: 300, renewals: 0, groups: [] });
   return all;
 }
 
@@ -95,6 +95,7 @@ test('single sign-on refuses a wrong token, and names the cause', async ({ open 
     [{ redirect: { iss: 'https://other.invalid' } }, /response's issuer/],
     [{ access: { sub: null } }, /no sub claim; check --oidc-sub-claim/],
     [{ access: { aud: 'account' } }, /audience \(`account`\) must match sasl.oauthbearer.expected.audience/],
+    [{ access: { aud: undefined, client_id: 'app' } }, /audience \(`app`\) must match/],
   ]) {
     provider.faults = faults;
     const { status, error } = await logInDirectly(server);
@@ -135,7 +136,8 @@ test('single sign-on of a public client under a path returns only to --url', asy
 
 test('single sign-on renews the token, survives an outage, and ends when renewal is refused', async ({ open }) => {
   const { provider, broker, server } = await setUp();
-  provider.lifetime = 2;
+  // The login succeeds at its second attempt, without the scope `groups`.
+  Object.assign(provider, { lifetime: 2, groups: undefined });
   const page = await open('/topics/shared-orders/records', { server });
   await press(page, SSO);
   await press(page, 'Live tail');
@@ -166,6 +168,40 @@ test('single sign-on renews the token, survives an outage, and ends when renewal
   await printed(broker, /session ended.*is revoked/);
   assert.equal(provider.reuses, 0);
   assert.deepEqual(provider.issued.filter((issued) => broker.err.includes(issued)), []);
+});
+
+test('single sign-on on HTTPS gets the groups, and lasts through renewals and a new key', async ({ open, after }) => {
+  await cluster.console({ login: true });
+  const ca = `${cluster.directory}/tls/node-1/ca.pem`;
+  const provider = await new MockProvider().start(`${cluster.directory}/tls/node-1/server`);
+  Object.assign(provider, { isDemanding: true, lifetime: 2, groups: ['eng'] });
+  const broker = await startBroker(provider.issuer, {
+    settings: [`ringlog.oauth.jwks.ca.file=${ca}`, 'ringlog.oauth.groups.claim.name=groups'],
+    flags: ['--console=127.0.0.1:0'],
+    env: { RINGLOG_OIDC_ISSUER: provider.issuer, RINGLOG_OIDC_CLIENT_ID: 'public', RINGLOG_OIDC_CA: ca, RINGLOG_OIDC_AUDIENCE: 'ringlog' },
+  });
+  after(() => broker.stop());
+  await Promise.all(['topic create eng-orders', 'acl add --principal Group:eng --operation read --topic eng-orders'].map((line) => broker.cli(line)));
+  const server = await consoleOf(broker, provider.issuer);
+  const page = await open('/topics', { server });
+  await press(page, SSO);
+  await see(page, 'eng-orders');
+  const token = await page.evaluate(() => localStorage.token);
+  const partitions = () => call(server, 'topics/partitions', { topic: 'eng-orders' }, token);
+  /** After three renewals, every connection has logged in with a new token. */
+  const renew = async () => {
+    const { renewals } = provider;
+    await eventually(async () => (await partitions()).status === 200 && provider.renewals >= renewals + 3);
+  };
+  provider.rotateKey();
+  await renew();
+
+  // A broker's refusal does not end the session, whatever its reason.
+  provider.faults = { access: { aud: 'other' } };
+  await eventually(async () => assert.match((await partitions()).error ?? '', /token was refused/));
+  provider.faults = {};
+  await eventually(async () => (await partitions()).status === 200);
+  assert.doesNotMatch(broker.err, /RINGLOG_OIDC/);
 });
 
 test('a console with wrong single sign-on options names the fix, and limits failed logins', async ({ after }) => {

@@ -131,7 +131,7 @@ fn a_change_needs_the_token_the_host_the_origin_and_json() {
         ("OPTIONS /api/topics/create", "", 405),
         ("POST /api/unknown", "{}", 404),
         ("POST /api/login", "{}", 401),
-        ("POST /api/login", &" ".repeat((64 << 10) + 1), 413),
+        ("POST /api/login", &" ".repeat((132 << 10) + 1), 413),
         (create, &"[".repeat(10_000), 400),
         (create, r#"{"topic":7}"#, 400),
     ] {

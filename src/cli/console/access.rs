@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use axum::http::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::error::{ApiError, Result};
 use super::params::Params;
@@ -87,10 +87,9 @@ impl Access {
         self.sso.as_ref().map(|sso| sso.url.as_str())
     }
 
-    pub fn start_sso(&self, address: IpAddr) -> Result<Value> {
-        let sso = self.sso.as_ref();
-        sso.ok_or_else(|| ApiError::not_found("the console has no single sign-on; reload the page"))?
-            .start(address)
+    pub fn sso(&self) -> Result<&Sso> {
+        let missing = || ApiError::not_found("the console has no single sign-on; reload the page");
+        self.sso.as_ref().ok_or_else(missing)
     }
 
     pub fn session(&self, token: &str) -> Result<Arc<Session>> {
@@ -111,10 +110,15 @@ impl Access {
         self.has_logins() && session.is_refused()
     }
 
-    /// Checks the credentials with a broker, and returns the token of a new session.
-    pub fn log_in(&self, params: &Params, address: IpAddr) -> Result<String> {
+    /// Checks the credentials with a broker, and returns the `token` of a new session, or what [`Sso::restart`] returns.
+    pub fn log_in(&self, params: &Params, address: IpAddr) -> Result<Value> {
         let logins = self.logins.as_ref().ok_or_else(|| self.no_session())?;
-        let session = Arc::new(match self.sso.as_ref().filter(|_| params.0.get("state").is_some()) {
+        // With a state, the parameters come from a URL, so they must never count as a user's credentials.
+        let sso = params.0.get("state").map(|_| self.sso()).transpose()?;
+        if let Some(restarted) = sso.and_then(|sso| sso.restart(params, address)) {
+            return restarted;
+        }
+        let session = Arc::new(match sso {
             Some(sso) => self.finish_sso(sso, logins, params, address)?,
             None => Session::new(check_form(logins, params, address)?, self.registry.clone()),
         });
@@ -126,7 +130,7 @@ impl Access {
             return Err(ApiError::busy(format!("the console is at its limit of {SESSIONS_MAX} sessions")));
         }
         logging::info!(user, %address, "logged in");
-        Ok(token)
+        Ok(json!({ "token": token }))
     }
 
     fn finish_sso(&self, sso: &Sso, logins: &Logins, params: &Params, address: IpAddr) -> Result<Session> {

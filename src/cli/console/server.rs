@@ -85,8 +85,8 @@ impl Console {
         let params = params.ok_or_else(|| ApiError::invalid("the body must be a JSON object"))?;
         let Some(session) = session else {
             return match name {
-                "login/sso" => self.access.start_sso(address),
-                _ => Ok(json!({"token": self.access.log_in(&params, address)?})),
+                "login/sso" => self.access.sso()?.start(address),
+                _ => self.access.log_in(&params, address),
             };
         };
         match name {

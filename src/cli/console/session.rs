@@ -83,10 +83,13 @@ impl Session {
         state
     }
 
-    /// Whether a broker has refused the credentials on any connection, or the identity provider their renewal.
+    /// Whether a broker has refused the credentials on any connection. With single sign-on only the identity provider
+    /// decides, because a broker refuses a renewed token until it has loaded the provider's new key.
     pub fn is_refused(&self) -> bool {
-        lock(&self.template).profile().is_login_refused()
-            || self.grant.as_ref().is_some_and(|grant| grant.has_ended())
+        match &self.grant {
+            Some(grant) => grant.has_ended(),
+            None => lock(&self.template).profile().is_login_refused(),
+        }
     }
 }
 

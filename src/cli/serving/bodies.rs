@@ -8,8 +8,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use ringlog_server::http::acquire;
 
-/// Every connection may hold a body of this size.
-pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
+/// Every connection may hold a body of this size, which fits a login with a token of 128 KiB.
+pub(crate) const SMALL_BYTES_MAX: usize = 132 << 10;
 pub(crate) const LARGE_BYTES_MAX: usize = 16 << 20;
 const LARGE_BODIES_MAX: usize = 4;
 /// Enough for an offset reset of 100,000 partitions.

@@ -17,9 +17,12 @@ pub(in crate::console) struct SsoArgs {
     /// File with the client's secret [default: a public client]
     #[arg(long, env = "RINGLOG_OIDC_CLIENT_SECRET_FILE", help_heading = HEADING, value_name = "FILE")]
     pub oidc_client_secret_file: Option<PathBuf>,
-    /// Scopes to request beside openid, separated by spaces or commas
+    /// Scopes to request beside openid and, if the provider lists it, groups; separated by spaces or commas
     #[arg(long, env = "RINGLOG_OIDC_SCOPES", help_heading = HEADING, value_name = "LIST")]
     pub oidc_scopes: Option<String>,
+    /// The audience to request for access tokens, which Auth0 needs
+    #[arg(long, env = "RINGLOG_OIDC_AUDIENCE", help_heading = HEADING, value_name = "NAME")]
+    pub oidc_audience: Option<String>,
     /// The access token's claim with the user name, as in sasl.oauthbearer.sub.claim.name [default: sub]
     #[arg(long, env = "RINGLOG_OIDC_SUB_CLAIM", help_heading = HEADING, value_name = "NAME")]
     pub oidc_sub_claim: Option<String>,
@@ -33,6 +36,7 @@ impl SsoArgs {
         let has_others = self.oidc_client_id.is_some()
             || self.oidc_client_secret_file.is_some()
             || self.oidc_scopes.is_some()
+            || self.oidc_audience.is_some()
             || self.oidc_sub_claim.is_some()
             || self.oidc_ca.is_some();
         match (&self.oidc_issuer, &self.oidc_client_id) {

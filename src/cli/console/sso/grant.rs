@@ -17,6 +17,8 @@ const RETRY_MS: u64 = 2_000;
 pub(in crate::console) struct Grant {
     pub user: String,
     provider: Arc<Provider>,
+    /// As at the login.
+    adds_groups: bool,
     /// Locked during a renewal, because a provider may end the session if a refresh token is used twice.
     tokens: Mutex<Tokens>,
     /// Readable during a renewal.
@@ -25,9 +27,15 @@ pub(in crate::console) struct Grant {
 
 impl Grant {
     /// `requested_ms` is when the tokens were requested.
-    pub(super) fn new(provider: Arc<Provider>, user: String, issued: Issued, requested_ms: u64) -> Grant {
+    pub(super) fn new(
+        provider: Arc<Provider>,
+        adds_groups: bool,
+        user: String,
+        issued: Issued,
+        requested_ms: u64,
+    ) -> Grant {
         let tokens = Mutex::new(Tokens::new(issued, requested_ms));
-        Grant { user, provider, tokens, has_ended: AtomicBool::new(false) }
+        Grant { user, provider, adds_groups, tokens, has_ended: AtomicBool::new(false) }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -40,7 +48,7 @@ impl RenewedToken for Grant {
         let (mut tokens, user) = (lock(&self.tokens), self.user.as_str());
         let requested_ms = monotonic_ms();
         if let Some(refresh) = tokens.due(requested_ms) {
-            let result = self.provider.renew(refresh);
+            let result = self.provider.renew(refresh, self.adds_groups);
             if let Err(TokenError::Failed(reason)) = &result {
                 logging::warn!(user, reason, "cannot renew the access token; retrying");
             }

@@ -61,10 +61,18 @@ pub(super) struct Sso {
 struct Pending {
     nonce: String,
     verifier: PkceCodeVerifier,
+    /// Whether it requests the scope `groups` beyond `--oidc-scopes`.
+    adds_groups: bool,
 }
 
 fn pending_token(state: &str, key: &str) -> String {
     format!("{state} {key}")
+}
+
+/// The token of the login that the provider's redirect belongs to.
+fn returned_token(params: &Params) -> String {
+    let [state, key] = ["state", "key"].map(|name| params.0[name].as_str().unwrap_or_default());
+    pending_token(state, key)
 }
 
 impl Sso {
@@ -81,10 +89,27 @@ impl Sso {
 
     /// Returns the URL of the provider's login page, and the browser's key.
     pub fn start(&self, address: IpAddr) -> Result<Value> {
+        self.start_with(self.provider.offers_groups, address)
+    }
+
+    /// Starts a login again without the scope `groups`, if the provider may have refused that. Keycloak lists the scopes of
+    /// all its clients.
+    pub fn restart(&self, params: &Params, address: IpAddr) -> Option<Result<Value>> {
+        let (token, now_ms, mut pending) = (returned_token(params), monotonic_ms(), lock(&self.pending));
+        if params.0["error"] != "invalid_scope" || !pending.get(now_ms, &token)?.adds_groups {
+            return None;
+        }
+        pending.take(now_ms, &token);
+        drop(pending);
+        Some(self.start_with(false, address))
+    }
+
+    fn start_with(&self, adds_groups: bool, address: IpAddr) -> Result<Value> {
         let [state, key, nonce] = [(); 3].map(|()| secret::random_text());
-        let ((url, verifier), now_ms) = (self.provider.authorize(&state, &nonce), monotonic_ms());
+        let ((url, verifier), now_ms) =
+            (self.provider.authorize(&state, &nonce, adds_groups), monotonic_ms());
         let entry = Entry {
-            session: Pending { nonce, verifier },
+            session: Pending { nonce, verifier, adds_groups },
             user: Some(attempts::source(address).to_string()),
             used_ms: now_ms,
             ends_ms: now_ms + PENDING_MS_MAX,
@@ -101,10 +126,10 @@ impl Sso {
         if !lock(&self.attempts).admit(began_ms, address) {
             return Err(ApiError::busy(LIMITED));
         }
-        let grant = self.exchange(params).and_then(|(issued, nonce)| {
+        let grant = self.exchange(params).and_then(|(issued, nonce, adds_groups)| {
             lock(&self.attempts).succeed(began_ms, address);
             let user = self.check(&issued, &nonce)?;
-            Ok(Arc::new(Grant::new(Arc::clone(&self.provider), user, issued, began_ms)))
+            Ok(Arc::new(Grant::new(Arc::clone(&self.provider), adds_groups, user, issued, began_ms)))
         });
         grant.map_err(|reason| {
             logging::warn!(%address, reason, "login failed");
@@ -112,12 +137,11 @@ impl Sso {
         })
     }
 
-    /// Returns the tokens, and the nonce of their login.
-    fn exchange(&self, params: &Params) -> std::result::Result<(Issued, String), String> {
+    /// Returns the tokens, and the `nonce` and `adds_groups` of their login.
+    fn exchange(&self, params: &Params) -> std::result::Result<(Issued, String, bool), String> {
         let text = |name: &str| params.0[name].as_str();
-        let token = pending_token(text("state").unwrap_or_default(), text("key").unwrap_or_default());
-        let pending = lock(&self.pending).take(monotonic_ms(), &token);
-        let Pending { nonce, verifier } =
+        let pending = lock(&self.pending).take(monotonic_ms(), &returned_token(params));
+        let Pending { nonce, verifier, adds_groups } =
             pending.ok_or("this login has expired, or did not start in this browser tab; log in again")?;
         // RFC 9207.
         if text("iss").is_some_and(|named| named != self.provider.issuer) {
@@ -133,7 +157,7 @@ impl Sso {
             TokenError::Refused(reason) => refused(reason),
             TokenError::Failed(reason) => reason,
         })?;
-        Ok((issued, nonce))
+        Ok((issued, nonce, adds_groups))
     }
 
     /// Checks the ID token, and returns the user name.
@@ -145,7 +169,7 @@ impl Sso {
         id_token::check(&self.provider.signed_claims(id)?, &expected, wall_ms())?;
         // A broker verifies these claims before the session starts.
         let claims = unverified_claims(issued.access.expose()).ok_or(
-            "the access token is not a JWT, which the brokers need; set its format or audience at the identity provider",
+            "the access token is not a JWT, which the brokers need; add --oidc-audience, or set its format at the identity provider",
         )?;
         let user = claims[&self.user_claim].as_str().ok_or_else(|| {
             format!(
@@ -164,7 +188,9 @@ impl Sso {
 /// Why the brokers may have refused a new access token. They give a client no reason.
 pub(super) fn explain_refusal(grant: &Grant) -> String {
     let claims = grant.current().ok().and_then(|token| unverified_claims(token.expose())).unwrap_or_default();
-    let [issuer, audience] = ["iss", "aud"].map(|name| match &claims[name] {
+    // Cognito's access tokens name only their client.
+    let audience_claim = if claims["aud"].is_null() { "client_id" } else { "aud" };
+    let [issuer, audience] = ["iss", audience_claim].map(|name| match &claims[name] {
         Value::Null => "none".to_owned(),
         Value::String(text) => quoted(text),
         other => quoted(&other.to_string()),

@@ -30,6 +30,8 @@ use ringlog_server::security::oauth::signature::signed_claims;
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The longest text of the provider that an error quotes.
 const QUOTED_CHARS_MAX: usize = 500;
+/// Dex and Okta put a user's groups into a token only with this scope.
+const GROUPS_SCOPE: &str = "groups";
 
 #[derive(Debug, Deserialize, Serialize)]
 struct IdTokenField {
@@ -60,6 +62,9 @@ pub(super) struct Provider {
     pub issuer: String,
     client: Client,
     scopes: Vec<Scope>,
+    /// Whether the provider lists [`GROUPS_SCOPE`], and `scopes` lacks it.
+    pub offers_groups: bool,
+    audience: Option<String>,
     jwks_url: Url,
     agent: Agent,
 }
@@ -114,8 +119,22 @@ impl Provider {
         }
         let listed = args.oidc_scopes.as_deref().unwrap_or_default().split([' ', ',']);
         let scopes = ["openid"].into_iter().chain(listed.filter(|scope| !matches!(*scope, "" | "openid")));
-        let scopes = scopes.map(|scope| Scope::new(scope.to_owned())).collect();
-        Ok(Provider { issuer: named.to_owned(), client, scopes, jwks_url: endpoint("jwks_uri")?, agent })
+        let scopes: Vec<Scope> = scopes.map(|scope| Scope::new(scope.to_owned())).collect();
+        let mut offered = document["scopes_supported"].as_array().into_iter().flatten();
+        Ok(Provider {
+            issuer: named.to_owned(),
+            client,
+            offers_groups: offered.any(|it| it == GROUPS_SCOPE)
+                && !scopes.iter().any(|it| it.as_str() == GROUPS_SCOPE),
+            scopes,
+            audience: args.oidc_audience.clone(),
+            jwks_url: endpoint("jwks_uri")?,
+            agent,
+        })
+    }
+
+    fn scopes(&self, adds_groups: bool) -> impl Iterator<Item = Scope> {
+        self.scopes.iter().cloned().chain(adds_groups.then(|| Scope::new(GROUPS_SCOPE.to_owned())))
     }
 
     pub fn client_id(&self) -> &str {
@@ -123,10 +142,13 @@ impl Provider {
     }
 
     /// The URL of the provider's login page, and the PKCE verifier of that login.
-    pub fn authorize(&self, state: &str, nonce: &str) -> (String, PkceCodeVerifier) {
+    pub fn authorize(&self, state: &str, nonce: &str, adds_groups: bool) -> (String, PkceCodeVerifier) {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let request = self.client.authorize_url(|| CsrfToken::new(state.to_owned()));
-        let request = request.add_scopes(self.scopes.clone()).add_extra_param("nonce", nonce);
+        let mut request = request.add_scopes(self.scopes(adds_groups)).add_extra_param("nonce", nonce);
+        if let Some(audience) = &self.audience {
+            request = request.add_extra_param("audience", audience);
+        }
         (request.set_pkce_challenge(challenge).url().0.into(), verifier)
     }
 
@@ -135,12 +157,25 @@ impl Provider {
         self.issued(code, request.set_pkce_verifier(verifier).request(&|request| self.post(request)))
     }
 
-    pub fn renew(&self, refresh: &Secret) -> Result<Issued, TokenError> {
+    /// Repeats the scopes of the login, which Entra ID requires. A provider that has granted only some of them may refuse
+    /// that, and renews those if the request names none (RFC 6749, section 6).
+    pub fn renew(&self, refresh: &Secret, adds_groups: bool) -> Result<Issued, TokenError> {
         let refresh = RefreshToken::new(refresh.expose().to_owned());
-        self.issued(
-            refresh.secret(),
-            self.client.exchange_refresh_token(&refresh).request(&|request| self.post(request)),
-        )
+        let send = |scopes: Vec<Scope>| {
+            self.client
+                .exchange_refresh_token(&refresh)
+                .add_scopes(scopes)
+                .request(&|request| self.post(request))
+        };
+        let result = match send(self.scopes(adds_groups).collect()) {
+            Err(RequestTokenError::ServerResponse(refusal))
+                if *refusal.error() == BasicErrorResponseType::InvalidScope =>
+            {
+                send(Vec::new())
+            }
+            result => result,
+        };
+        self.issued(refresh.secret(), result)
     }
 
     /// The claims of an ID token whose signature is right.
@@ -166,7 +201,7 @@ impl Provider {
             return Err(io::Error::other(format!("HTTP status {}", head.status)));
         }
         let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(io::Error::other)?;
-        Ok(HttpResponse::from_parts(head, body))
+        Ok(HttpResponse::from_parts(head, with_numeric_lifetime(&body).unwrap_or(body)))
     }
 
     /// `sent` is the code or the refresh token, which some providers quote in a refusal.
@@ -192,6 +227,14 @@ impl Provider {
             lifetime_ms: stated_ms.or_else(claimed_ms).unwrap_or(0),
         })
     }
+}
+
+/// The body with `expires_in` as a number, if it is a string, as from Entra ID's v1 endpoint.
+fn with_numeric_lifetime(body: &[u8]) -> Option<Vec<u8>> {
+    let mut response: Value = serde_json::from_slice(body).ok()?;
+    let lifetime = response.get_mut("expires_in")?;
+    *lifetime = lifetime.as_str()?.parse::<u64>().ok().into();
+    serde_json::to_vec(&response).ok()
 }
 
 fn get_json(agent: &Agent, url: &str) -> Result<Value, String> {

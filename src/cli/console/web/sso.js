@@ -8,7 +8,11 @@ const PENDING_KEY = `sso:${TOKEN_KEY}`;
 export async function startSso(home) {
   // Another origin has another storage.
   if (new URL(home).origin !== location.origin) throw new Error(`single sign-on works only at ${home}`);
-  const { url, key } = await get('login/sso');
+  openProvider(await get('login/sso'));
+}
+
+/** @param {{ url: string, key: string }} login */
+function openProvider({ url, key }) {
   sessionStorage.setItem(PENDING_KEY, JSON.stringify({ key, hash: location.hash }));
   location.assign(url);
 }
@@ -20,5 +24,8 @@ export async function finishSso() {
   const { key, hash = '' } = JSON.parse(sessionStorage.getItem(PENDING_KEY) ?? '{}');
   sessionStorage.removeItem(PENDING_KEY);
   history.replaceState(null, '', Object.assign(new URL(location.href), { search: '', hash }));
-  localStorage.setItem(TOKEN_KEY, (await get('login', { ...Object.fromEntries(response), key })).token);
+  const login = await get('login', { ...Object.fromEntries(response), key });
+  if (login.token) localStorage.setItem(TOKEN_KEY, login.token);
+  // The console has started the login again with fewer scopes.
+  else openProvider(login);
 }
