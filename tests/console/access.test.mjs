@@ -8,17 +8,45 @@ import { createServer as createTlsServer } from 'node:https';
 
 import { logIn } from './actions.mjs';
 import { BINARY, launch, printed } from './cluster.mjs';
-import { MARKUP, cluster, press, see, test } from './harness.mjs';
+import { MARKUP, PASSWORD, cluster, press, see, test } from './harness.mjs';
 
 test('a wrong token shows no data, and the right one leaves the URL', async ({ open }) => {
-  const { token } = await cluster.console();
-  const page = await open('token=wrong');
+  const { origin, token } = await cluster.console();
+  const page = await open('token=wrong', { server: { origin } });
   await see(page, 'This console needs its access token');
   assert.equal(await page.getByRole('navigation').count(), 0);
   await page.evaluate((hash) => (location.hash = hash), `token=${token}`);
   await page.getByRole('navigation', { name: 'Main' }).waitFor();
   assert(!page.url().includes(token));
   assert.deepEqual(await page.context().cookies(), []);
+});
+
+test('a link neither starts nor replaces the session of a user', async ({ open }) => {
+  const [admin, reader] = [await open('/', { login: true }), await open('/', { login: true })];
+  await logIn(reader, 'reader');
+  await see(reader.locator('aside'), 'reader');
+  const { origin } = await cluster.console({ login: true });
+  const links = [`#token=${await reader.evaluate(() => localStorage.token)}`, '#token=wrong', `?state=x&user=reader&password=${PASSWORD}`];
+  const follow = async (page, url) => {
+    await page.goto('about:blank');
+    await page.goto(url);
+  };
+  for (const link of links) {
+    await follow(admin, `${origin}/${link}`);
+    await see(admin, 'Use your credentials');
+  }
+  await logIn(admin, 'admin');
+  await see(admin.locator('aside'), 'admin');
+  for (const link of links) {
+    await follow(admin, `${origin}/${link}`);
+    await see(admin.locator('aside'), 'admin');
+  }
+
+  const local = await cluster.console();
+  const owner = await open(`token=${local.token}`, { server: { origin: local.origin } });
+  await see(owner.locator('aside'), 'admin');
+  await follow(owner, `${local.origin}/#token=wrong`);
+  await see(owner.locator('aside'), 'admin');
 });
 
 test('two users log in, and each has only their own rights', async ({ open }) => {

@@ -24,10 +24,10 @@ export class ApiError extends Error {
  * @param {string} route
  * @param {object} parameters
  * @param {AbortSignal} [signal]
+ * @param {string | null} [token]
  * @returns {Promise<any>}
  */
-export async function get(route, parameters = {}, signal) {
-  const token = localStorage.getItem(TOKEN_KEY);
+export async function get(route, parameters = {}, signal, token = localStorage.getItem(TOKEN_KEY)) {
   const timeout = AbortSignal.timeout(TIMEOUT_MS);
   let response;
   let body;

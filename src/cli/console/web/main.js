@@ -65,13 +65,18 @@ function route() {
   redraw(frame.main, () => draw(path, search));
 }
 
-/** Moves a token from the URL to the storage, so that a copied link does not contain it. */
-function takeToken() {
-  const token = /^#token=([!-~]*)/.exec(location.hash)?.[1];
-  if (token === undefined) return false;
-  localStorage.setItem(TOKEN_KEY, token);
+const linkedToken = () => /^#token=([!-~]*)/.exec(location.hash)?.[1];
+
+/**
+ * Moves a token from the URL to the storage, so that a copied link does not contain it. Anyone can write a link, so the
+ * token must be the one that a console without logins has printed.
+ */
+async function takeToken() {
+  const token = linkedToken();
+  if (token === undefined) return;
   history.replaceState(null, '', '#/');
-  return true;
+  const linked = await get('session', {}, undefined, token).catch(() => null);
+  if (linked && !linked.login) localStorage.setItem(TOKEN_KEY, token);
 }
 
 async function start() {
@@ -86,7 +91,7 @@ async function start() {
 }
 
 addEventListener('hashchange', () => {
-  if (takeToken()) return location.reload();
+  if (linkedToken() !== undefined) return location.reload();
   route();
   scrollTo(0, 0);
   if (!frame?.main.contains(document.activeElement)) frame?.main.focus({ preventScroll: true });
@@ -114,5 +119,4 @@ addEventListener('keydown', (event) => {
 });
 
 applyTheme();
-takeToken();
-finishSso().catch((error) => (ssoProblem = describe(error))).then(start);
+takeToken().then(finishSso).catch((error) => (ssoProblem = describe(error))).then(start);
