@@ -14,6 +14,7 @@ use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_escaped, print_json};
 use ringlog_client::{ConnectArgs, units};
+use ringlog_machine::security::acl::WILDCARD;
 use ringlog_machine::security::quota::{CLIENT_ID, IP, QuotaKey, USER, canonical_ip};
 
 /// Names by entity type. `None` is the type's default.
@@ -79,6 +80,16 @@ pub(super) fn address(text: &str) -> Result<String, String> {
     canonical_ip(text).ok_or_else(|| format!("`{text}` is not an IP address"))
 }
 
+/// Refuses a quota that would limit only a user whose name is the wildcard of ACLs.
+pub(super) fn check_user(entity: &Entity) -> Result<(), String> {
+    match entity.get(USER).and_then(Option::as_deref) {
+        Some(WILDCARD) => {
+            Err("quotas have no wildcard; to limit each user, set the default user's quota".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
 impl EntityArgs {
     fn entity(&self) -> Entity {
         let parts = [
@@ -119,11 +130,11 @@ pub(super) fn key_value(text: &str) -> Result<(&'static str, f64), String> {
 
 pub(super) fn run(args: &QuotaArgs) -> Result<(), Failure> {
     match &args.command {
-        QuotaCommand::Set { entity, quotas } => alter(
-            &args.connect,
-            &entity.entity(),
-            &quotas.iter().map(|(key, value)| (*key, Some(*value))).collect(),
-        ),
+        QuotaCommand::Set { entity, quotas } => {
+            let entity = entity.entity();
+            check_user(&entity).map_err(Failure::usage)?;
+            alter(&args.connect, &entity, &quotas.iter().map(|(key, value)| (*key, Some(*value))).collect())
+        }
         QuotaCommand::Unset { entity, keys } => {
             let entity = entity.entity();
             let all = QuotaKey::of_entity(entity.contains_key(IP)).iter().map(|key| key.name());

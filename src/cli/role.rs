@@ -71,12 +71,12 @@ struct MemberArgs {
     members: Vec<String>,
 }
 
-fn role_name(text: &str) -> Result<String, String> {
+pub(super) fn role_name(text: &str) -> Result<String, String> {
     let name = text.strip_prefix("Role:").unwrap_or(text);
     role::check_name(name).map(|()| name.to_owned())
 }
 
-fn member(text: &str) -> Result<String, String> {
+pub(super) fn member(text: &str) -> Result<String, String> {
     let member = principal(text)?;
     role::check_member(&member).map(|()| member)
 }

@@ -64,7 +64,11 @@ const VIEWS = [
   ['group-reset', '/groups/analytics', (page) => press(page, 'Reset offsets').then(() => press(page, 'Preview'))],
   ['transactions', '/transactions'],
   ['security', '/security'],
+  ['security-roles', '/security/roles'],
+  ['security-role', '/security/roles/analysts'],
+  ['security-create-role', '/security/roles', (page) => press(page, 'Create role')],
   ['security-acls', '/security/acls'],
+  ['security-acls-of-user', '/security/acls?principal=User:reader'],
   ['security-quotas', '/security/quotas'],
   ['security-add-acls', '/security/acls', (page) => press(page, 'Add ACLs')],
   ['security-add-quota', '/security/quotas', (page) => press(page, 'Add quota')],
@@ -97,6 +101,8 @@ async function startShop() {
   await run('consume orders --group analytics --count 300');
   await run('quota set --user reader consumer_byte_rate=50MB');
   await run('acl add --user checkout --producer --topic orders');
+  await run('role create analysts reader Group:analytics');
+  await run('acl add --principal Role:analysts --consumer --topic clickstream');
   for (const command of [
     'consume orders payments --group billing',
     'consume orders --share-group fulfilment',

@@ -1,4 +1,5 @@
-//! `acl list --effective` for principals: the ACLs that apply to them through groups and roles, and the one that decides.
+//! `acl list --effective` and the console: the ACLs that apply to a principal through groups and roles, and the one that
+//! decides.
 //!
 //! It runs the brokers' own authorizer on a copy of the ACLs and roles.
 
@@ -12,12 +13,15 @@ use super::selection::Selection;
 use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json, print_line, warn};
-use ringlog_client::settings;
+use ringlog_client::settings::{self, Setting};
 use ringlog_machine::config::security::AclConfig;
 use ringlog_machine::security::acl::{AclMode, Acls, Operation, ResourceType};
-use ringlog_machine::security::authorizer::{Action, Authorizer, Decision, Match};
+use ringlog_machine::security::authorizer::{Action, Authorizer, Decision};
 use ringlog_machine::security::{Groups, Principal, Subject};
 use ringlog_registry::acl::RESOURCE_PREFIX;
+
+/// Stands for a host that no ACL names.
+const ANY_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// Whether a user may perform an action, and why.
 struct Explained {
@@ -28,39 +32,81 @@ struct Explained {
     acl: Option<Value>,
 }
 
+/// A copy of what the brokers' authorizer reads.
+pub struct Rules {
+    acls: Acls,
+    /// From the first broker.
+    pub config: AclConfig,
+    /// Set if the client may not read the settings.
+    pub warning: Option<String>,
+}
+
+impl Rules {
+    pub fn fetch(client: &mut Client, all: &BTreeSet<Entry>) -> Result<Rules, Failure> {
+        let mut acls: Acls = all.iter().map(Entry::acl).collect();
+        for (role, members) in
+            client.describe_roles().or_else(|it| it.is_unsupported().then(Default::default).ok_or(it))?
+        {
+            acls.roles_mut().set(&role, None, true);
+            members.iter().for_each(|member| acls.roles_mut().set(&role, Some(member), true));
+        }
+        let settings = settings::of_broker(client, None).map(|(_, settings)| settings);
+        let warning = settings.as_ref().err().map(|error| {
+            format!("ignoring super.users and allow.everyone.if.no.acl.found: {}", error.problem())
+        });
+        Ok(Rules { acls, config: config(&settings.unwrap_or_default()), warning })
+    }
+
+    /// The ACLs that apply to a principal from some host. `member_of` has the groups in a user's token.
+    pub fn applying(&self, principal: &str, member_of: &[String]) -> BTreeSet<Row> {
+        let (user, groups) = identity(principal, member_of);
+        let authorizer = Authorizer::new(&self.acls, &self.config, &user, ANY_HOST).with_groups(&groups);
+        let rows = self.acls.iter().filter_map(|acl| {
+            let member = match acl.principal == principal {
+                true => None,
+                false => authorizer.match_principal(acl)?.member,
+            };
+            Some((Entry::from(acl.clone()), member.map(|it| it.to_string())))
+        });
+        rows.collect()
+    }
+
+    pub fn is_super_user(&self, principal: &str) -> bool {
+        matches!(Subject::of(principal), Some(Subject::User(name)) if self.config.super_users.iter().any(|it| it == name))
+    }
+}
+
+/// A client that has this principal. Its name is empty unless the principal is one user.
+fn identity(principal: &str, member_of: &[String]) -> (Principal, Groups) {
+    let listed = || member_of.iter().map(|it| it.strip_prefix("Group:").unwrap_or(it).to_owned()).collect();
+    let (user, groups) = match Subject::of(principal) {
+        Some(Subject::User(name)) => (name, listed()),
+        Some(Subject::Everyone) => ("", listed()),
+        Some(Subject::Group(name)) => ("", vec![name.to_owned()]),
+        _ => ("", Vec::new()),
+    };
+    (Principal::user(user), Groups::new(groups))
+}
+
 pub(super) fn run(
     client: &mut Client,
     all: &BTreeSet<Entry>,
     (selection, member_of): (&Selection, &[String]),
     json: bool,
 ) -> Result<(), Failure> {
-    let mut acls: Acls = all.iter().map(Entry::acl).collect();
-    for (role, members) in
-        client.describe_roles().or_else(|it| it.is_unsupported().then(Default::default).ok_or(it))?
-    {
-        acls.roles_mut().set(&role, None, true);
-        members.iter().for_each(|member| acls.roles_mut().set(&role, Some(member), true));
+    let (rules, address) = (Rules::fetch(client, all)?, selection.address()?);
+    if let Some(warning) = &rules.warning {
+        warn(warning);
     }
-    let (config, host) = (config(client), selection.address().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
     let (mut rows, mut decisions) = (BTreeSet::new(), Vec::new());
     for principal in selection.principals() {
-        let (user, groups) = match Subject::of(principal) {
-            Some(Subject::User(name)) => (name, member_of.to_vec()),
-            Some(Subject::Group(name)) => ("", vec![name.to_owned()]),
-            _ => ("", Vec::new()),
-        };
-        let (user, groups) = (Principal::user(user), Groups::new(groups));
-        let authorizer = Authorizer::new(&acls, &config, &user, host).with_groups(&groups);
-        let mut applying = Vec::new();
-        for acl in acls.iter() {
-            let named = (acl.principal == *principal).then_some(Match { acl, member: None });
-            let Some(found) = authorizer.match_principal(acl).or(named) else { continue };
-            let entry = Entry::from(acl.clone());
-            if selection.selects_for_any_principal(&entry, true) {
-                applying.push(entry.clone());
-                rows.insert((entry, found.member.map(|it| it.to_string())));
-            }
-        }
+        let (user, groups) = identity(principal, member_of);
+        let authorizer = Authorizer::new(&rules.acls, &rules.config, &user, address.unwrap_or(ANY_HOST))
+            .with_groups(&groups);
+        let mut found = rules.applying(principal, member_of);
+        found.retain(|(entry, _)| selection.is_affected_by(&entry.acl(), address));
+        let applying = Vec::from_iter(found.iter().map(|(entry, _)| entry.clone()));
+        rows.extend(found);
         if !user.name.is_empty() {
             let actions = selection.actions(&applying).into_iter();
             decisions.extend(actions.map(|(resource_type, name, operation)| {
@@ -73,7 +119,7 @@ pub(super) fn run(
                     principal,
                     action,
                     on_cluster.filter(|it| it.is_allowed).unwrap_or_else(|| authorizer.decide(action)),
-                    config.super_users.iter().any(|it| *it == user.name),
+                    rules.is_super_user(principal),
                 )
             }));
         }
@@ -81,12 +127,8 @@ pub(super) fn run(
     if json { print_document(&rows, &decisions) } else { print_tables(&rows, &decisions) }
 }
 
-/// The settings of the first broker that bear on a decision.
-fn config(client: &mut Client) -> AclConfig {
-    let settings = settings::of_broker(client, None).map(|(_, settings)| settings).unwrap_or_else(|error| {
-        warn(format!("ignoring super.users and allow.everyone.if.no.acl.found: {}", error.problem()));
-        Vec::new()
-    });
+/// The settings that bear on a decision.
+fn config(settings: &[Setting]) -> AclConfig {
     let value = |name: &str| settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
     let super_users = value("super.users").unwrap_or_default().split(';');
     AclConfig {
@@ -120,9 +162,9 @@ fn explain(user: &str, action: Action<'_>, decision: Decision<'_>, is_super_user
 }
 
 /// An ACL, and the member through which its role applies.
-type Row = (Entry, Option<String>);
+pub type Row = (Entry, Option<String>);
 
-fn document((entry, member): &Row) -> Value {
+pub fn document((entry, member): &Row) -> Value {
     let mut document = entry.document();
     document.extend(member.iter().map(|member| ("through".to_owned(), json!(member))));
     document.into()

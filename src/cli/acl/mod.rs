@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+pub(super) use effective::{Rules, document};
 use entry::COLUMNS;
 pub(super) use entry::{Entry, spelled};
 use ringlog_api::roles::DescribedRoles;
@@ -107,6 +108,7 @@ pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
             if !member_of.is_empty() && !selection.principals().any(|it| it.starts_with("User:")) {
                 return Err(Failure::usage("--member-of needs --user"));
             }
+            let address = if *effective { selection.address()? } else { None };
             let mut client = connect.client()?;
             let mut entries = describe(&mut client)?;
             let is_mistyped =
@@ -119,16 +121,9 @@ pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
             }
             match (effective, selection.principals().next()) {
                 (true, Some(_)) => {
-                    let groups =
-                        member_of.iter().map(|it| it.strip_prefix("Group:").unwrap_or(it).to_owned());
-                    return effective::run(
-                        &mut client,
-                        &entries,
-                        (selection, &Vec::from_iter(groups)),
-                        connect.json,
-                    );
+                    return effective::run(&mut client, &entries, (selection, member_of), connect.json);
                 }
-                (true, None) => entries.retain(|it| selection.selects_for_any_principal(it, true)),
+                (true, None) => entries.retain(|it| selection.is_affected_by(&it.acl(), address)),
                 (false, _) => entries.retain(|it| selection.selects(it)),
             }
             report(connect, None, &Vec::from_iter(entries))

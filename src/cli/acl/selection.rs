@@ -8,8 +8,10 @@ use clap::Args;
 use super::entry::Entry;
 use crate::user::{has_principal_type, user_name};
 use ringlog_client::failure::Failure;
-use ringlog_machine::security::acl::{Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-use ringlog_machine::security::authorizer::is_valid_range;
+use ringlog_machine::security::acl::{
+    Acl, Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
+};
+use ringlog_machine::security::authorizer::{covers, host_matches, is_valid_range};
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 #[derive(Args, Debug)]
@@ -149,9 +151,12 @@ impl Selection {
         self.users.iter().chain(&self.principals)
     }
 
-    /// The first host that is a single address.
-    pub(super) fn address(&self) -> Option<IpAddr> {
-        self.hosts.iter().find_map(|host| host.parse().ok())
+    /// The client's address for `--effective`. A range or several addresses have no single result.
+    pub(super) fn address(&self) -> Result<Option<IpAddr>, Failure> {
+        let address = self.hosts.first().map(|host| host.parse()).transpose().ok();
+        address
+            .filter(|_| self.hosts.len() <= 1)
+            .ok_or_else(|| Failure::usage("with --effective, --host must be one IP address"))
     }
 
     /// The actions that the options name. `entries` supply the resources and operations that they leave out.
@@ -179,37 +184,39 @@ impl Selection {
         actions
     }
 
-    /// Whether `entry` agrees with every option that is given.
+    /// Whether `entry` has exactly the values of every option that is given.
     pub(super) fn selects(&self, entry: &Entry) -> bool {
+        let has_resource = |(resource_type, name): &(ResourceType, &str)| {
+            (*resource_type, self.pattern_of(*resource_type, name), *name)
+                == (entry.resource_type, entry.pattern_type, entry.name.as_str())
+        };
+        let resources = self.resources();
         (self.principals().next().is_none() || self.principals().any(|it| *it == entry.principal))
-            && self.selects_for_any_principal(entry, false)
+            && (resources.iter().any(has_resource)
+                || (resources.is_empty() && (!self.prefixed || entry.pattern_type == PatternType::Prefixed)))
+            && (!self.names_operations()
+                || self.operations_on(entry.resource_type, &entry.name).contains(&entry.operation))
+            && (!self.deny || entry.permission == Permission::Deny)
+            && (self.hosts.is_empty() || self.hosts.contains(&entry.host))
     }
 
-    /// The same without the principals. `is_effective` also accepts wildcards and prefixes that cover a name.
-    pub(super) fn selects_for_any_principal(&self, entry: &Entry, is_effective: bool) -> bool {
-        let covers = |stored: &str, name: &str| stored == name || (is_effective && stored == "*");
-        let has_resource = |(resource_type, name): &(ResourceType, &str)| {
-            let is_prefix = entry.pattern_type == PatternType::Prefixed;
-            *resource_type == entry.resource_type
-                && match is_effective && is_prefix {
-                    true => name.starts_with(&entry.name),
-                    false => {
-                        entry.pattern_type == self.pattern_of(*resource_type, name)
-                            && covers(&entry.name, name)
-                    }
-                }
+    /// Whether the authorizer applies `acl` to an action that the options name, for a client with the ACL's principal.
+    pub(super) fn is_affected_by(&self, acl: &Acl, address: Option<IpAddr>) -> bool {
+        let has_operation = |name: &str| {
+            let mut operations = self.operations_on(acl.resource_type, name).into_iter();
+            !self.names_operations() || operations.any(|it| it == Operation::All || covers(acl, it))
         };
-        let (resources, operations) =
-            (self.resources(), self.operations_on(entry.resource_type, &entry.name));
-        let has_operation = |wanted: &Operation| {
-            *wanted == entry.operation || (is_effective && entry.operation == Operation::All)
+        let has_action = |(resource_type, name): &(ResourceType, &str)| {
+            *resource_type == acl.resource_type && acl.covers(name) && has_operation(name)
         };
-        let names_operations = self.producer || self.consumer || !self.operations.is_empty();
-        (resources.iter().any(has_resource)
-            || (resources.is_empty() && (!self.prefixed || entry.pattern_type == PatternType::Prefixed)))
-            && (!names_operations || operations.iter().any(has_operation))
-            && (!self.deny || entry.permission == Permission::Deny)
-            && (self.hosts.is_empty() || self.hosts.iter().any(|host| covers(&entry.host, host)))
+        let resources = self.resources();
+        (resources.iter().any(has_action) || (resources.is_empty() && has_operation(&acl.name)))
+            && (!self.deny || acl.permission == Permission::Deny)
+            && address.is_none_or(|address| host_matches(&acl.host, address.to_canonical()))
+    }
+
+    fn names_operations(&self) -> bool {
+        self.producer || self.consumer || !self.operations.is_empty()
     }
 
     fn resources(&self) -> Vec<(ResourceType, &str)> {
@@ -295,10 +302,10 @@ mod tests {
             let entry =
                 selection(&format!("{stored} --operation read")).entries().unwrap().pop_first().unwrap();
             let filter = selection("--user a --topic orders");
-            assert!(filter.selects_for_any_principal(&entry, true) && !filter.selects(&entry), "{stored}");
+            assert!(filter.is_affected_by(&entry.acl(), None) && !filter.selects(&entry), "{stored}");
             assert!(selection(stored).selects(&entry) && selection("").selects(&entry), "{stored}");
             for other in ["--group orders", "--deny", "--operation write"] {
-                assert!(!selection(other).selects_for_any_principal(&entry, true), "{stored}: {other}");
+                assert!(!selection(other).is_affected_by(&entry.acl(), None), "{stored}: {other}");
             }
         }
     }

@@ -215,6 +215,7 @@ impl Reader {
         if entity.is_empty() {
             return Err(item.remark("add user, client_id or ip, or one of them as default_user: true"));
         }
+        quota::check_user(&entity).map_err(|why| item.remark(why))?;
         self.add_quotas(item, entity, names.map(|name| (name, name)).as_slice())
     }
 

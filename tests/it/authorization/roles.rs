@@ -21,6 +21,9 @@ fn a_principal_that_matches_no_client_is_refused() {
     for line in ["quota set --user Group:eng producer_byte_rate=1MB", "user create Role:ops --generate"] {
         assert!(secured.try_run(line).misused().contains("is not a user"), "{line}");
     }
+    assert!(
+        secured.try_run("quota set --user User:* producer_byte_rate=1MB").misused().contains("no wildcard")
+    );
     let invalid_request = 42;
     assert_eq!(secured.create(Permission::Deny, "Team:eng", Read, on_topic("t")), invalid_request);
 
@@ -125,6 +128,35 @@ fn groups_and_roles_cover_subjects() {
         |groups| secured.login_in("alice", groups).call(&request, 12).topics[0].topic_authorized_operations;
     assert_eq!(operations(&["eng"]), bits(&[Read, Write, Describe]));
     assert_eq!(operations(&["eng", "guests"]), bits(&[Read, Describe]));
+}
+
+#[test]
+fn the_listing_has_every_acl_that_the_authorizer_applies() {
+    let secured = Secured::start(&[]);
+    for line in [
+        "--user alice --operation read --topic t --host 127.0.0.0/8",
+        "--user alice --deny --operation read --topic t --host 0:0:0:0:0:0:0:1",
+        "--user alice2 --operation all --topic * --host 10.0.0.1",
+    ] {
+        secured.run(&format!("acl add {line}"));
+    }
+    for (options, hosts) in [
+        ("--user alice --host 127.0.0.1", json!(["127.0.0.0/8"])),
+        ("--host ::ffff:127.0.0.1", json!(["127.0.0.0/8"])),
+        ("--user alice --host ::1", json!(["0:0:0:0:0:0:0:1"])),
+        ("--user alice --host 10.0.0.1", json!([])),
+        ("--user alice --topic t --operation describe", json!(["127.0.0.0/8"])),
+        ("--user alice --operation all", json!(["0:0:0:0:0:0:0:1", "127.0.0.0/8"])),
+        ("--subject *", json!(["10.0.0.1"])),
+    ] {
+        let listed = secured.run(&format!("acl list --effective --json {options}")).json();
+        let found = listed["acls"].as_array().unwrap().iter().map(|it| it["host"].clone());
+        assert_eq!(found.collect::<Value>(), hosts, "{options}");
+    }
+    for hosts in ["10.0.0.0/8", "::1 --host 127.0.0.1"] {
+        let ran = secured.try_run(&format!("acl list --effective --user alice --host {hosts}"));
+        assert!(ran.misused().contains("one IP address"), "{hosts}");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod groups;
 mod latency;
 mod lists;
 mod records;
+mod roles;
 mod schemas;
 mod security;
 mod settings;
@@ -18,12 +19,13 @@ use super::error::{ApiError, Result};
 use super::params::Params;
 use super::session::Session;
 
-const TABLE: [&[Route]; 10] = [
+const TABLE: [&[Route]; 11] = [
     brokers::ROUTES,
     cluster::ROUTES,
     groups::ROUTES,
     latency::ROUTES,
     records::ROUTES,
+    roles::ROUTES,
     schemas::ROUTES,
     security::ROUTES,
     settings::ROUTES,

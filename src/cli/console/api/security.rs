@@ -6,12 +6,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session, lists};
-use crate::acl::{self, Entry};
+use crate::acl::{self, Entry, Rules};
 use crate::{quota, user};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::acl::PatternType;
 use ringlog_machine::security::credential::ScramHash;
-use ringlog_machine::security::quota::QuotaKey;
+use ringlog_machine::security::quota::{QuotaKey, USER};
 use ringlog_machine::security::{Secret, Subject};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -77,7 +77,7 @@ fn delete_user(session: &Session, params: &Params) -> Result<Value> {
     Ok(json!({}))
 }
 
-/// All ACLs, or those that apply to `topic`.
+/// All ACLs, or those that apply to `topic`, and to `principal` with a token that lists `groups`.
 fn acls(session: &Session, params: &Params) -> Result<Value> {
     let (mut client, topic) = (session.client(), params.optional_text("topic")?);
     let all = match acl::describe(&mut client) {
@@ -86,9 +86,25 @@ fn acls(session: &Session, params: &Params) -> Result<Value> {
         }
         result => result?,
     };
-    let shown = all.iter().filter(|entry| topic.is_none_or(|topic| entry.covers_topic(topic)));
-    let rows: Vec<Value> = shown.map(|entry| entry.document().into()).collect();
-    let mut page = lists::page(params, &rows, &["principal", "name"])?;
+    let groups = params.optional_text("groups")?.unwrap_or_default().split(';').map(str::trim);
+    let groups = Vec::from_iter(groups.filter(|it| !it.is_empty()).map(str::to_owned));
+    let principal = params.optional_text("principal")?.map(str::trim).filter(|it| !it.is_empty());
+    let (rows, review) = match principal.or((!groups.is_empty()).then_some("User:*")) {
+        None => (all.into_iter().map(|entry| (entry, None)).collect(), Value::Null),
+        Some(principal) => {
+            let principal = acl::principal(principal).map_err(ApiError::invalid)?;
+            let rules = Rules::fetch(&mut client, &all)?;
+            let review = json!({
+                "is_super": rules.is_super_user(&principal),
+                "allows_without_acl": rules.config.allows_without_acl,
+                "warnings": rules.warning.as_slice(),
+            });
+            (rules.applying(&principal, &groups), review)
+        }
+    };
+    let shown = rows.iter().filter(|(entry, _)| topic.is_none_or(|topic| entry.covers_topic(topic)));
+    let mut page = lists::page(params, &Vec::from_iter(shown.map(acl::document)), &["principal", "name"])?;
+    page["review"] = review;
     page["mode"] = json!(acl::mode(&mut client).ok());
     Ok(page)
 }
@@ -130,7 +146,10 @@ fn quotas(session: &Session, params: &Params) -> Result<Value> {
 
 /// `values` has a text such as `10MB` for each quota to set, and an empty one for each to remove.
 fn set_quotas(session: &Session, params: &Params) -> Result<Value> {
-    let entity = quota::Entity::deserialize(&params.0["entity"]).unwrap_or_default();
+    let mut entity = quota::Entity::deserialize(&params.0["entity"]).unwrap_or_default();
+    if let Some(Some(name)) = entity.get_mut(USER) {
+        *name = user::user_name(name).map_err(ApiError::invalid)?;
+    }
     if entity.is_empty() {
         return Err(ApiError::invalid("a quota needs a user or a client id"));
     }
@@ -146,12 +165,8 @@ fn set_quotas(session: &Session, params: &Params) -> Result<Value> {
     if changes.is_empty() {
         return Err(ApiError::invalid("enter at least one limit"));
     }
-    let user =
-        entity.get("user").and_then(Option::as_deref).filter(|_| changes.values().any(Option::is_some));
-    if let Some(user) =
-        user.filter(|it| matches!(Subject::of(it), Some(Subject::Group(_) | Subject::Role(_))))
-    {
-        return Err(ApiError::invalid(format!("`{user}` is not a user; groups and roles have no quotas")));
+    if changes.values().any(Option::is_some) {
+        quota::check_user(&entity).map_err(ApiError::invalid)?;
     }
     quota::store(&mut session.client(), &entity, &changes)?;
     Ok(json!({}))

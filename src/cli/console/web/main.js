@@ -7,6 +7,7 @@ import { routes as cluster } from './pages/cluster.js';
 import { routes as groups } from './pages/groups.js';
 import { routes as latency } from './pages/latency.js';
 import { routes as records } from './pages/records.js';
+import { routes as roles } from './pages/roles.js';
 import { routes as schemas } from './pages/schemas.js';
 import { routes as security } from './pages/security.js';
 import { routes as topics } from './pages/topics.js';
@@ -16,7 +17,7 @@ import { ApiError, card, describe, empty, failure, get, link, notice, page, redr
 import { View } from './view.js';
 
 const ROUTES = Object.entries({
-  ...cluster, ...brokers, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security,
+  ...cluster, ...brokers, ...latency, ...records, ...topics, ...schemas, ...groups, ...transactions, ...security, ...roles,
 });
 
 let visit = new AbortController();

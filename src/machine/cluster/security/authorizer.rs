@@ -166,7 +166,7 @@ impl<'a> Authorizer<'a> {
 }
 
 /// Whether an ACL decides an operation. Only an ACL that allows implies other operations.
-fn covers(acl: &Acl, operation: Operation) -> bool {
+pub fn covers(acl: &Acl, operation: Operation) -> bool {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let is_implied = matches!(
         (acl.operation, operation),
@@ -176,7 +176,7 @@ fn covers(acl: &Acl, operation: Operation) -> bool {
 }
 
 /// Addresses are compared by value, because Java and Rust write IPv6 addresses differently.
-fn host_matches(pattern: &str, host: IpAddr) -> bool {
+pub fn host_matches(pattern: &str, host: IpAddr) -> bool {
     if pattern == WILDCARD {
         return true;
     }

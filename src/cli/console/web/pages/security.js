@@ -4,7 +4,7 @@ import {
   card, change, changeButton, checkbox, confirmByName, empty, field, fill, format, formDialog, h, href, input, link, notice,
   page, pagedTable, select, session, tabs,
 } from '../ui.js';
-import { detail, rowButton, tag } from './common.js';
+import { detail, incomplete, rowButton, tag } from './common.js';
 
 /** @typedef {import('../ui.js').View} View */
 
@@ -31,12 +31,15 @@ const ENTITIES = [['user', 'User'], ['client-id', 'Client id']];
  * @param {[label: string, onclick: () => void]} create
  * @param {Parameters<typeof pagedTable>[1]} options
  */
-function securityPage(view, create, options) {
+export function securityPage(view, create, options) {
   const url = href(['security']);
   return page({ title: 'Security', actions: changeButton(...create, { kind: 'primary', icon: 'plus' }) },
-    tabs([['Users', url], ['ACLs', `${url}/acls`], ['Quotas', `${url}/quotas`]], options.label),
+    tabs([['Users', url], ['Roles', `${url}/roles`], ['ACLs', `${url}/acls`], ['Quotas', `${url}/quotas`]], options.label),
     card({}, pagedTable(view, options)));
 }
+
+/** @param {string} principal */
+export const aclsLink = (principal) => link('Show ACLs', ['security', 'acls'], { principal });
 
 /** @param {string} [user] Omitted for a new user. */
 function editUser(user) {
@@ -77,7 +80,7 @@ const usersPage = (view) => securityPage(view, ['Create user', () => editUser()]
   columns: [
     { title: 'User', sort: 'user', cell: (row) => [row.user, ' ', row.is_super && tag('super user', 'info')] },
     { title: 'Mechanisms', optional: true, cell: (row) => row.credentials.map((/** @type {any} */ it) => tag(it.mechanism)) },
-    { title: 'Access', class: 'nowrap', cell: (row) => (row.is_super ? 'Everything' : link('Show ACLs', ['security', 'acls'], { filter: `User:${row.user}` })) },
+    { title: 'Access', class: 'nowrap', cell: (row) => (row.is_super ? 'Everything' : aclsLink(`User:${row.user}`)) },
     { title: '', cell: (row) => [rowButton('Change password', 'edit', () => editUser(row.user)), rowButton('Delete user', 'trash', () => deleteUser(row))] },
   ],
 });
@@ -135,6 +138,30 @@ function modeNotice({ mode }) {
   return mode === 'log' && notice('warn', 'ACLs are not enforced', 'Denials are only audited until ', h('code', null, 'ringlog acl mode enforce'), '.');
 }
 
+/** @param {any} review What decides beside the ACLs of a principal. */
+const reviewNotices = (review) => review && [
+  incomplete(review),
+  review.is_super
+    ? notice('info', 'This is a super user', 'It may do everything, whatever these ACLs say.')
+    : review.allows_without_acl && notice('info', 'Resources without any ACL are open to everyone'),
+];
+
+/**
+ * A box that narrows the ACLs to those that apply to a client.
+ * @param {View} view
+ * @param {string} key
+ * @param {string} label
+ * @param {string} placeholder
+ */
+function clientBox(view, key, label, placeholder) {
+  /** @param {{ target: HTMLInputElement }} event */
+  const onchange = ({ target }) => {
+    view.setQuery({ [key]: target.value, page: null });
+    view.refresh();
+  };
+  return h('label', { class: 'row' }, h('span', { class: 'muted' }, label), input(key, { value: view.query[key], placeholder, onchange }));
+}
+
 /**
  * @param {View} view Its parameters may name a topic.
  * @returns {Parameters<typeof pagedTable>[1]}
@@ -142,11 +169,12 @@ function modeNotice({ mode }) {
 const aclTable = (view) => ({
   label: 'ACLs',
   filter: 'Filter by principal or name',
-  load: (range) => view.get('acls/list', { ...view.params, ...range }),
-  above: modeNotice,
+  controls: [clientBox(view, 'principal', 'Applying to', 'User, Group:… or Role:…'), clientBox(view, 'groups', 'In groups', 'eng; ops')],
+  load: (range) => view.get('acls/list', { ...view.params, principal: view.query.principal, groups: view.query.groups, ...range }),
+  above: (list) => [modeNotice(list), reviewNotices(list.review)],
   empty: empty('No ACLs', 'An ACL allows or denies a user an operation on a resource.', { icon: 'security' }),
   columns: [
-    { title: 'Principal', sort: 'principal', cell: (row) => [row.principal, detail(row.host !== '*' && `from ${row.host}`)] },
+    { title: 'Principal', sort: 'principal', cell: (row) => [row.principal, detail(row.through && `through ${row.through}`), detail(row.host !== '*' && `from ${row.host}`)] },
     { title: 'Operation', sort: 'operation', cell: (row) => [tag(row.permission, row.permission === 'deny' ? 'bad' : 'ok'), ' ', row.operation] },
     { title: 'Resource', sort: 'name', cell: (row) => [h('span', { class: 'muted' }, row.resource), ` ${row.name} `, row.pattern === 'prefixed' && tag('prefix')] },
     { title: '', cell: (row) => rowButton('Remove ACL', 'trash', () => removeAcl(row)) },
@@ -180,6 +208,9 @@ function entityFields([type, label]) {
 /** @param {object} [entity] */
 const quotasOf = (entity = {}) => ('ip' in entity ? IP_QUOTAS : QUOTAS);
 
+/** @param {any} entity A stored user's name may look like a principal. */
+const exactly = (entity) => (entity.user ? { ...entity, user: `User:${entity.user}` } : entity);
+
 /** @param {any} [row] Omitted for a new entity. */
 function editQuotas(row) {
   const limits = quotasOf(row?.entity).map(({ key, title, hint }) => field(title, input(key, { value: row?.values[key], placeholder: 'Not set' }), hint));
@@ -187,10 +218,10 @@ function editQuotas(row) {
     title: row ? `Quotas of ${entityName(row.entity)}` : 'Add quota',
     submit: 'Save',
     onsubmit: async (form) => {
-      const parts = ENTITIES.filter(([type]) => form[`${type}-scope`] !== 'any').map(([type]) => [type, form[type] ?? null]);
+      const parts = ENTITIES.filter(([type]) => form[`${type}-scope`] !== 'any').map(([type]) => [type, form[type]?.trim() ?? null]);
       // An added entity may exist already, and keeps its other quotas.
       const values = quotasOf(row?.entity).map(({ key }) => [key, form[key]]).filter(([, text]) => row || text);
-      await change('quotas/set', { entity: row?.entity ?? Object.fromEntries(parts), values: Object.fromEntries(values) });
+      await change('quotas/set', { entity: row ? exactly(row.entity) : Object.fromEntries(parts), values: Object.fromEntries(values) });
       return 'Saved the quotas';
     },
   }, !row && ENTITIES.map(entityFields), h('div', { class: 'fields' }, limits), detail('Each broker applies these limits on its own.'));
@@ -203,7 +234,7 @@ function removeQuotas({ entity }) {
     title: 'Remove quotas',
     submit: 'Remove',
     name: entity.user || entity['client-id'] || entity.ip || 'default',
-    onsubmit: () => change('quotas/set', { entity, values }).then(() => 'Removed the quotas'),
+    onsubmit: () => change('quotas/set', { entity: exactly(entity), values }).then(() => 'Removed the quotas'),
   }, `This removes all quotas of ${entityName(entity)}.`);
 }
 
