@@ -6,6 +6,7 @@ import { once } from 'node:events';
 import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { createServer as createTlsServer } from 'node:https';
+import { connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 
 import { BINARY, PASSWORD, cluster, launch, printed } from './cluster.mjs';
@@ -52,6 +53,7 @@ export async function consoleOf(child, issuer) {
   return { origin, provider: new URL(issuer).origin, process: child };
 }
 
+const PROXY_ADDRESS = '127.0.0.2';
 const newKeys = () => generateKeyPairSync('ec', { namedCurve: 'P-256' });
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString('base64url');
 
@@ -71,6 +73,8 @@ export class MockProvider {
   issued = [];
   renewals = 0;
   reuses = 0;
+  /** The paths that were requested without the proxy. */
+  direct = new Set();
   #keys = newKeys();
   #codes = new Map();
   #refreshTokens = new Map();
@@ -79,6 +83,7 @@ export class MockProvider {
   async start(files) {
     const tls = files && { cert: readFileSync(`${files}.pem`), key: readFileSync(`${files}.key`) };
     const server = (tls ? createTlsServer(tls) : createServer()).on('request', async (request, response) => {
+      if (request.socket.remoteAddress !== PROXY_ADDRESS) this.direct.add(request.url.split('?')[0]);
       const [status, body, headers] = this.#respond(new URL(request.url, this.issuer), request.headers, await text(request));
       // Slow enough for concurrent requests to overlap a renewal.
       setTimeout(() => response.writeHead(status, { 'Content-Type': 'application/json', ...headers }).end(JSON.stringify(body)), 50);
@@ -86,6 +91,17 @@ export class MockProvider {
     await once(server.listen(0, '127.0.0.1').unref(), 'listening');
     this.issuer = `${tls ? 'https' : 'http'}://127.0.0.1:${server.address().port}`;
     return this;
+  }
+
+  /** Returns the URL of a proxy whose tunnels all lead to this provider. */
+  async startProxy() {
+    const proxy = createServer().on('connect', (_, client) => {
+      const tunnel = connect({ host: '127.0.0.1', port: new URL(this.issuer).port, localAddress: PROXY_ADDRESS });
+      client.write('HTTP/1.1 200 OK\r\n\r\n');
+      for (const [from, to] of [[client, tunnel], [tunnel, client]]) from.on('error', () => to.destroy()).pipe(to);
+    });
+    await once(proxy.listen(0, '127.0.0.1').unref(), 'listening');
+    return `http://127.0.0.1:${proxy.address().port}`;
   }
 
   /** Signs with a new key at once, as Dex does. */

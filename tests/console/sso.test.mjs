@@ -170,15 +170,18 @@ test('single sign-on renews the token, survives an outage, and ends when renewal
   assert.deepEqual(provider.issued.filter((issued) => broker.err.includes(issued)), []);
 });
 
-test('single sign-on on HTTPS gets the groups, and lasts through renewals and a new key', async ({ open, after }) => {
+test('single sign-on on HTTPS through a proxy gets a large token with groups, and lasts through renewals and a new key', async ({ open, after }) => {
   await cluster.console({ login: true });
   const ca = `${cluster.directory}/tls/node-1/ca.pem`;
   const provider = await new MockProvider().start(`${cluster.directory}/tls/node-1/server`);
-  Object.assign(provider, { isDemanding: true, lifetime: 2, groups: ['eng'] });
+  Object.assign(provider, { isDemanding: true, lifetime: 2, groups: ['eng', 'x'.repeat(90_000)] });
   const broker = await startBroker(provider.issuer, {
     settings: [`ringlog.oauth.jwks.ca.file=${ca}`, 'ringlog.oauth.groups.claim.name=groups'],
-    flags: ['--console=127.0.0.1:0'],
-    env: { RINGLOG_OIDC_ISSUER: provider.issuer, RINGLOG_OIDC_CLIENT_ID: 'public', RINGLOG_OIDC_CA: ca, RINGLOG_OIDC_AUDIENCE: 'ringlog' },
+    flags: ['--console=127.0.0.1:0', '--registry=127.0.0.1:0'],
+    env: {
+      RINGLOG_OIDC_ISSUER: provider.issuer, RINGLOG_OIDC_CLIENT_ID: 'public', RINGLOG_OIDC_CA: ca, RINGLOG_OIDC_AUDIENCE: 'ringlog',
+      HTTPS_PROXY: await provider.startProxy(),
+    },
   });
   after(() => broker.stop());
   await Promise.all(['topic create eng-orders', 'acl add --principal Group:eng --operation read --topic eng-orders'].map((line) => broker.cli(line)));
@@ -188,20 +191,22 @@ test('single sign-on on HTTPS gets the groups, and lasts through renewals and a 
   await see(page, 'eng-orders');
   const token = await page.evaluate(() => localStorage.token);
   const partitions = () => call(server, 'topics/partitions', { topic: 'eng-orders' }, token);
-  /** After three renewals, every connection has logged in with a new token. */
-  const renew = async () => {
-    const { renewals } = provider;
-    await eventually(async () => (await partitions()).status === 200 && provider.renewals >= renewals + 3);
-  };
+  await eventually(async () => assert.equal((await call(server, 'schemas/list', {}, token)).error, undefined));
   provider.rotateKey();
-  await renew();
+  // After four renewals, every connection has logged in with a token of the new key.
+  const { renewals } = provider;
+  await eventually(async () => (await partitions()).status === 200 && provider.renewals >= renewals + 4);
 
   // A broker's refusal does not end the session, whatever its reason.
   provider.faults = { access: { aud: 'other' } };
   await eventually(async () => assert.match((await partitions()).error ?? '', /token was refused/));
   provider.faults = {};
   await eventually(async () => (await partitions()).status === 200);
-  assert.doesNotMatch(broker.err, /RINGLOG_OIDC/);
+  assert.deepEqual([...provider.direct], ['/authorize']);
+
+  await broker.cli('acl add --principal Group:guests --deny --operation all --topic eng-orders');
+  provider.faults = { access: { groups: undefined } };
+  await eventually(async () => assert.match((await partitions()).error ?? '', /does not state its groups/));
 });
 
 test('a console with wrong single sign-on options names the fix, and limits failed logins', async ({ after }) => {

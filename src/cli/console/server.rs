@@ -111,10 +111,11 @@ impl Console {
 
     /// Logs each change, because brokers see only the console's address and do not audit offset commits.
     fn run(&self, route: &Route, session: &Session, params: &Params, address: IpAddr) -> Result<Value> {
-        let Some(logged) = route.logged else { return (route.handler)(session, params) };
+        let handle = || (route.handler)(session, params).map_err(|error| session.explain(error));
+        let Some(logged) = route.logged else { return handle() };
         let result = match self.is_read_only {
             true => Err(ApiError::forbidden("the console is read-only")),
-            false => (route.handler)(session, params),
+            false => handle(),
         };
         let parameters = loggable(params, logged);
         let (user, change, parameters) = (session.user.as_deref(), route.name, truncated(&parameters));

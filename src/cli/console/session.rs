@@ -4,6 +4,8 @@ use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 
+use axum::http::StatusCode;
+
 use super::error::{ApiError, Result};
 use super::lock;
 use super::registry::RegistryAccess;
@@ -81,6 +83,17 @@ impl Session {
         let state = Arc::new(T::default());
         states.push(state.clone());
         state
+    }
+
+    /// Adds what the brokers have reported at the login to a denial. The registry adds it itself.
+    pub fn explain(&self, mut error: ApiError) -> ApiError {
+        if error.status == StatusCode::FORBIDDEN
+            && let Some(notice) = lock(&self.template).profile().login_notice.get()
+            && !error.message.contains(notice)
+        {
+            error.message = format!("{}; {notice}", error.message);
+        }
+        error
     }
 
     /// Whether a broker has refused the credentials on any connection. With single sign-on only the identity provider

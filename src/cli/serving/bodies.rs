@@ -6,10 +6,11 @@ use axum::body::{Body, HttpBody, to_bytes};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use ringlog_machine::security::sasl::TOKEN_BYTES_MAX;
 use ringlog_server::http::acquire;
 
-/// Every connection may hold a body of this size, which fits a login with a token of 128 KiB.
-pub(crate) const SMALL_BYTES_MAX: usize = 132 << 10;
+/// Every connection may hold a body of this size, which fits a login with the longest token.
+pub(crate) const SMALL_BYTES_MAX: usize = TOKEN_BYTES_MAX + (4 << 10);
 pub(crate) const LARGE_BYTES_MAX: usize = 16 << 20;
 const LARGE_BODIES_MAX: usize = 4;
 /// Enough for an offset reset of 100,000 partitions.

@@ -88,4 +88,7 @@ fn an_oauth_token_logs_in_as_its_subject() {
     let token = log_in(&console, json!({"token": issuer.token("carol", 3_600)}));
     assert_eq!(console.call_as(&token, "session", json!({})).ok()["user"], "carol");
     assert_eq!(console.call("login", json!({"token": issuer.token("carol", -3_600)})).status, 401);
+    let mut claims = Issuer::claims("carol", 3_600);
+    claims["padding"] = json!("x".repeat(95 << 10));
+    log_in(&console, json!({"token": issuer.sign(&claims)}));
 }
