@@ -202,7 +202,7 @@ impl User {
     /// Adds what the brokers have reported at the login to a denial.
     pub fn explain(&self, mut error: Error) -> Error {
         if error.code == Code::Forbidden
-            && let Some(notice) = lock(&self.client).profile().login_notice.get()
+            && let Some(notice) = lock(&self.template).profile().login_notice.get()
         {
             error.message = format!("{}; {notice}", error.message);
         }
