@@ -65,6 +65,9 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
+    if !command.is_kafka_image {
+        kafka_image::refuse_unread_mount(Path::new("/"), &entries, &mut problems);
+    }
     notices.extend(environment::unread(&unread, &entries, &mut problems).into_iter().map(Notice::Unread));
     let warn = |reason| notices.push(Notice::LiteralPassword(reason));
     flag_problems.extend(templates::fill(&mut entries, variables, warn));

@@ -101,10 +101,7 @@ pub fn unread(
             return None;
         }
         let has_jaas_file = value.contains("java.security.auth.login.config");
-        let has_secured_listener =
-            ["SSL://", "SASL_PLAINTEXT://"].iter().any(|it| value.to_ascii_uppercase().contains(it));
-        let is_security =
-            has_jaas_file || has_secured_listener || (asks_for_security(suffix) && !protects_nothing(&value));
+        let is_security = has_jaas_file || secures(suffix, &value);
         let fix = match key.as_ref().filter(|key| settings::is_used(key)) {
             _ if variable == "KAFKA_OPTS" && has_jaas_file => {
                 "move the entries of the JAAS file into sasl.jaas.config, and remove it".to_owned()
@@ -125,6 +122,13 @@ pub fn unread(
         Some(Unread { variable: variable.to_owned(), is_security, fix })
     };
     variables.iter().filter_map(check).collect()
+}
+
+/// Whether a variable or a key with this value asks for security.
+pub(super) fn secures(name: &str, value: &str) -> bool {
+    let has_secured_listener =
+        ["SSL://", "SASL_PLAINTEXT://"].iter().any(|it| value.to_ascii_uppercase().contains(it));
+    has_secured_listener || (asks_for_security(name) && !protects_nothing(value))
 }
 
 /// Whether a value only turns security off, or maps protocols to themselves as Kafka's default does.

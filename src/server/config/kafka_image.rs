@@ -15,9 +15,10 @@ mod tests;
 mod variables;
 mod volumes;
 
+use super::environment::secures;
 use super::listeners::{ADVERTISED, LISTENERS};
 use super::properties;
-use super::source::{Entries, Origin, Problem};
+use super::source::{Entries, Entry, Origin, Problem};
 use ringlog_platform::properties::read_text;
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -112,4 +113,19 @@ pub fn read(
     }
     entries.extend(given.iter().cloned());
     warnings
+}
+
+/// For a start that does not [`read`] the inputs: refuses a mounted file that asks for security, which `entries` lack.
+pub fn refuse_unread_mount(root: &Path, entries: &Entries, problems: &mut Vec<Problem>) {
+    let is_config =
+        entries.iter().any(|it| matches!(&it.origin, Origin::File { path, .. } if path == MOUNTED));
+    let Some(text) = (!is_config).then(|| Files { root }.read_text(MOUNTED).ok()).flatten() else { return };
+    let mounted = properties::read(MOUNTED, &text, &mut Vec::new());
+    let differs = |it: &Entry| entries.get(&it.name).is_none_or(|read| read.value != it.value);
+    let unread = mounted.iter().find(|it| secures(&it.name, &it.value) && differs(it));
+    problems.extend(unread.map(|entry| {
+        entry.problem(format!(
+            "it asks for security, but this file is not read: add --config {MOUNTED}, or remove it"
+        ))
+    }));
 }

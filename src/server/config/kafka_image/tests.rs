@@ -52,6 +52,21 @@ fn variables_have_kafkas_names_and_escapes() {
 }
 
 #[test]
+fn an_unread_mount_is_refused_if_it_asks_for_security() {
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().join(&MOUNTED[1..]);
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    let secured = "listeners=SASL_SSL://:9093";
+    for (mounted, read, count) in [(secured, OWN, 1), (secured, secured, 0), ("num.partitions=3", OWN, 0)] {
+        std::fs::write(&path, mounted).unwrap();
+        let (mut entries, mut problems) = (Entries::default(), Vec::new());
+        entries.extend(properties::read("own", read, &mut problems));
+        refuse_unread_mount(root.path(), &entries, &mut problems);
+        assert_eq!(problems.len(), count, "{mounted} beside {read}");
+    }
+}
+
+#[test]
 fn problems_name_the_variable_or_the_line() {
     let variables = [("KAFKA_BROKER_RACK", "'a'"), ("KAFKA_SSL_KEYSTORE_FILENAME", "absent"), JAAS];
     let files = [(MOUNTED, "\n\nlog.dirs=C:\\users"), ("/jaas", "KafkaServer {\n a.B required;\n};")];
