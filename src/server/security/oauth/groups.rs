@@ -3,6 +3,9 @@
 use ringlog_machine::security::Groups;
 use serde_json::Value;
 
+/// Keeps the work linear for a long list such as `team=a,team=b`.
+const LDAP_ATTRIBUTES_MAX: usize = 32;
+
 /// The groups in the claim at `path`. With `is_optional`, a token without the claim is in no group.
 pub fn read(claims: &Value, path: &str, is_optional: bool) -> Result<Groups, String> {
     let names = match find(claims, path).unwrap_or(&Value::Null) {
@@ -10,7 +13,9 @@ pub fn read(claims: &Value, path: &str, is_optional: bool) -> Result<Groups, Str
         Value::Null if !claims["_claim_names"][path].is_null() => {
             return Err(format!("its {path} claim is a reference to the identity provider, not a list"));
         }
-        Value::Null if is_optional && (path != "groups" || claims["hasgroups"] != true) => {
+        Value::Null
+            if is_optional && (path != "groups" || claims.get("hasgroups").is_none_or(|it| it == false)) =>
+        {
             return Ok(Groups::NONE);
         }
         Value::Null => return Ok(Groups::UNKNOWN),
@@ -23,16 +28,33 @@ pub fn read(claims: &Value, path: &str, is_optional: bool) -> Result<Groups, Str
 
 /// Splits at commas, as Strimzi does, except within an LDAP name such as `CN=Doe\, Jo,OU=eng`.
 fn split(text: &str) -> Vec<String> {
-    let mut names: Vec<String> = Vec::new();
+    let mut parts: Vec<String> = Vec::new();
     for part in text.split(',') {
-        match names.last_mut() {
-            Some(name) if name.contains('=') && (part.contains('=') || name.ends_with('\\')) => {
-                name.extend([",", part]);
-            }
-            _ => names.push(part.to_owned()),
+        match parts.last_mut() {
+            Some(last) if last.contains('=') && last.ends_with('\\') => last.extend([",", part]),
+            _ => parts.push(part.to_owned()),
         }
     }
-    names.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    let (mut names, mut rest) = (Vec::new(), &parts[..]);
+    while !rest.is_empty() {
+        let name = rest.split_off(..parts_of_first_name(rest)).expect("a name is within the parts").join(",");
+        names.extend(Some(name.trim().to_owned()).filter(|name| !name.is_empty()));
+    }
+    names
+}
+
+/// An LDAP name has attributes of several types. It ends with its `DC`s, or where its first type begins again.
+fn parts_of_first_name(parts: &[String]) -> usize {
+    let mut types = parts.iter().map_while(|part| Some(part.split_once('=')?.0.trim().to_ascii_uppercase()));
+    let Some(first) = types.next() else { return 1 };
+    let (mut count, mut previous) = (1, first.clone());
+    for next in types.take(LDAP_ATTRIBUTES_MAX) {
+        if next != previous && (previous == "DC" || next == first) {
+            break;
+        }
+        (count, previous) = (count + 1, next);
+    }
+    if previous == first { 1 } else { count }
 }
 
 /// A name may itself contain dots, like `https://example.com/groups`.
@@ -65,6 +87,7 @@ mod tests {
             (json!({}), [true, false]),
             (json!({ "groups": null }), [true, false]),
             (json!({ "hasgroups": true }), [true, true]),
+            (json!({ "hasgroups": "true" }), [true, true]),
             (json!({ "groups": [] }), [false, false]),
             (json!({ "groups": "" }), [false, false]),
         ] {
@@ -74,15 +97,20 @@ mod tests {
         }
     }
 
+    #[test]
+    fn attributes_of_one_type_are_separate_names() {
+        assert_eq!(split("team=a,team=b"), ["team=a", "team=b"]);
+    }
+
     proptest::proptest! {
         #[test]
         fn a_string_is_split_between_names_but_not_within_an_ldap_name(
-            mut names in proptest::collection::vec("[a-z/]{1,3}( [a-z])?", 0..4),
-            ldap in r"CN=[a-z](\\, [a-z])?(, ?(OU|dc)=[a-z]){0,3}",
-            at in 0..4_usize,
+            names in proptest::collection::vec(
+                r"[a-z/]{1,3}( [a-z])?|CN=[a-z](\\, [a-z])?(,CN=Users)?((, ?OU=[a-z]){1,2}|(,OU=[a-z])?(, ?dc=[a-z]){1,2})",
+                0..5,
+            ),
             separator in " ?,{1,2} ?",
         ) {
-            names.insert(at.min(names.len()), ldap);
             proptest::prop_assert_eq!(split(&names.join(&separator)), names);
         }
     }
