@@ -119,7 +119,14 @@ pub fn read(
 pub fn refuse_unread_mount(root: &Path, entries: &Entries, problems: &mut Vec<Problem>) {
     let is_config =
         entries.iter().any(|it| matches!(&it.origin, Origin::File { path, .. } if path == MOUNTED));
-    let Some(text) = (!is_config).then(|| Files { root }.read_text(MOUNTED).ok()).flatten() else { return };
+    let files = Files { root };
+    if is_config || files.at(MOUNTED).symlink_metadata().is_err() {
+        return;
+    }
+    let text = match files.read_text(MOUNTED) {
+        Ok(text) => text,
+        Err(why) => return problems.push(Origin::File { path: MOUNTED.to_owned(), line: None }.problem(why)),
+    };
     let mounted = properties::read(MOUNTED, &text, &mut Vec::new());
     let differs = |it: &Entry| entries.get(&it.name).is_none_or(|read| read.value != it.value);
     let unread = mounted.iter().find(|it| secures(&it.name, &it.value) && differs(it));

@@ -64,6 +64,11 @@ fn an_unread_mount_is_refused_if_it_asks_for_security() {
         refuse_unread_mount(root.path(), &entries, &mut problems);
         assert_eq!(problems.len(), count, "{mounted} beside {read}");
     }
+    std::fs::remove_file(&path).unwrap();
+    std::fs::create_dir(&path).unwrap();
+    let mut problems = Vec::new();
+    refuse_unread_mount(root.path(), &Entries::default(), &mut problems);
+    assert!(report(problems)[0].contains("cannot read"));
 }
 
 #[test]
