@@ -101,7 +101,12 @@ impl Store {
 
     /// Whether no broker serves the topic on the registry's own connections. It does not wait during a known outage.
     pub fn is_down(&self) -> bool {
-        self.was_down.load(Ordering::Relaxed) || matches!(self.read(), Err(Fault::Transient(_)))
+        self.was_down() || matches!(self.read(), Err(Fault::Transient(_)))
+    }
+
+    /// The same as of the last read.
+    pub fn was_down(&self) -> bool {
+        self.was_down.load(Ordering::Relaxed)
     }
 
     pub(crate) fn follower(&self) -> RwLockReadGuard<'_, Arc<Follower>> {

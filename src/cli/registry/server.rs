@@ -32,9 +32,13 @@ const CONFIG: Config = Config {
     keep_alive: true,
     head_ms_max: 10_000,
     request_ms_max: 120_000,
-    head_bytes_max: TOKEN_BYTES_MAX + (32 << 10),
+    head_bytes_max: 32 << 10,
     headers_max: 100,
 };
+
+/// With bearer tokens. Fewer connections bound the memory that unfinished requests hold before a login.
+const TOKEN_CONFIG: Config =
+    Config { connections_max: 1_024, head_bytes_max: TOKEN_BYTES_MAX + CONFIG.head_bytes_max, ..CONFIG };
 
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// The workers for each kind of request that waits for brokers. The others remain for lookups by id.
@@ -64,9 +68,11 @@ impl Registry {
 
     /// Serves `listener` until the process ends.
     pub fn serve(self, listener: TcpListener, tls: Option<Arc<ServerTls>>) -> io::Result<Arc<Registry>> {
+        let config =
+            if self.users.as_ref().is_some_and(Users::accepts_tokens) { TOKEN_CONFIG } else { CONFIG };
         let registry = Arc::new(self);
         let router = Router::new().fallback(handle).with_state(Arc::clone(&registry));
-        Server::start(CONFIG, listener, tls, router).map(|_| registry)
+        Server::start(config, listener, tls, router).map(|_| registry)
     }
 
     /// Checks the topic on a thread of its own, because parsing a large one would delay the start.

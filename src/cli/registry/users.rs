@@ -86,6 +86,10 @@ impl Users {
         Users { logins, connections: Connections::default(), entries: Mutex::default() }
     }
 
+    pub fn accepts_tokens(&self) -> bool {
+        self.logins.mechanisms.contains(&Mechanism::OAuthBearer)
+    }
+
     /// The result of a recent login. It does not block.
     pub fn cached(&self, header: &str) -> Option<Result<Arc<User>>> {
         let entry = lock(&self.entries).get(&hash(header))?.clone();
@@ -99,6 +103,9 @@ impl Users {
         }
         let known = lock(&self.entries).get(&hash(header)).and_then(|entry| entry.user.clone());
         let (name, logins) = self.parse(header).map_err(|why| Code::Unauthenticated.error(why))?;
+        if let Some(user) = known.as_ref().filter(|user| store.was_down() && user.is_confirmed(OUTAGE_MS)) {
+            return Ok(Arc::clone(user));
+        }
         let result = match &known {
             Some(user) => self.recheck(user).map(|()| Arc::clone(user)),
             None => self.connections.with(None, |client| {
@@ -234,9 +241,8 @@ impl User {
 impl Caller for LoggedIn<'_> {
     fn allows(&self, operation: Operation, subjects: &[&str]) -> Result<Vec<bool>> {
         let LoggedIn { user, connections, store } = self;
-        if let Some(results) =
-            user.cached(operation, subjects, PERMISSION_MS).filter(|it| !it.contains(&false))
-        {
+        let age_ms = if store.was_down() { OUTAGE_MS } else { PERMISSION_MS };
+        if let Some(results) = user.cached(operation, subjects, age_ms).filter(|it| !it.contains(&false)) {
             return Ok(results);
         }
         let template = lock(&user.template);
