@@ -43,10 +43,13 @@ impl GroupLag {
         let mut lag = GroupLag::fetch_commits(client, name, group)?;
         let mut leaderless = Vec::new();
         // A commit or an assignment can outlive its topic, and a classic group's leader can assign any text.
-        let absent = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::TOPIC_AUTHORIZATION_FAILED].map(Some);
         for topic in lag.topics().iter().filter(|name| check_topic_name(name).is_ok()) {
             let (topic, (starts, ends)) = match partial::topic_with_bounds(client, topic) {
-                Err(error) if absent.contains(&error.code()) => continue,
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                    warn(format_args!("lag is unknown for topic {topic}: it needs the permission Describe"));
+                    continue;
+                }
                 found => found?,
             };
             let offline = topic.partitions.iter().filter(|partition| partition.leader < 0);
