@@ -39,14 +39,17 @@ pub struct Rules {
     pub config: AclConfig,
     /// Set if the client may not read the settings.
     pub warning: Option<String>,
+    /// Whether the brokers accept tokens, and read no groups from them.
+    ignores_groups: bool,
 }
 
 impl Rules {
     pub fn fetch(client: &mut Client, all: &BTreeSet<Entry>) -> Result<Rules, Failure> {
         let mut acls: Acls = all.iter().map(Entry::acl).collect();
-        for (role, members) in
-            client.describe_roles().or_else(|it| it.is_unsupported().then(Default::default).ok_or(it))?
-        {
+        let described = client.describe_roles_and_claim().map(Some);
+        let described = described.or_else(|it| it.is_unsupported().then_some(None).ok_or(it))?;
+        let has_groups_claim = described.as_ref().is_some_and(|it| it.has_groups_claim);
+        for (role, members) in described.into_iter().flat_map(|it| it.roles) {
             acls.roles_mut().set(&role, None, true);
             members.iter().for_each(|member| acls.roles_mut().set(&role, Some(member), true));
         }
@@ -54,12 +57,18 @@ impl Rules {
         let warning = settings.as_ref().err().map(|error| {
             format!("ignoring super.users and allow.everyone.if.no.acl.found: {}", error.problem())
         });
-        Ok(Rules { acls, config: config(&settings.unwrap_or_default()), warning })
+        let settings = settings.unwrap_or_default();
+        let offers_tokens = |it: &Setting| {
+            it.name.ends_with("sasl.enabled.mechanisms")
+                && it.value.as_ref().is_some_and(|it| it.contains("OAUTHBEARER"))
+        };
+        let ignores_groups = !has_groups_claim && settings.iter().any(offers_tokens);
+        Ok(Rules { acls, config: config(&settings), warning, ignores_groups })
     }
 
     /// The ACLs that apply to a principal from some host. `member_of` has the groups in a user's token.
     pub fn applying(&self, principal: &str, member_of: &[String]) -> BTreeSet<Row> {
-        let (user, groups) = identity(principal, member_of);
+        let (user, groups) = identity(principal, member_of, self.ignores_groups);
         let authorizer = Authorizer::new(&self.acls, &self.config, &user, ANY_HOST).with_groups(&groups);
         let rows = self.acls.iter().filter_map(|acl| {
             let member = match acl.principal == principal {
@@ -77,9 +86,12 @@ impl Rules {
 }
 
 /// A client that has this principal. Its name is empty unless the principal is one user.
-fn identity(principal: &str, member_of: &[String]) -> (Principal, Groups) {
+fn identity(principal: &str, member_of: &[String], ignores_groups: bool) -> (Principal, Groups) {
     let listed = || member_of.iter().map(|it| it.strip_prefix("Group:").unwrap_or(it).to_owned()).collect();
     let (user, groups) = match Subject::of(principal) {
+        Some(Subject::User(name)) if ignores_groups && !member_of.is_empty() => {
+            return (Principal::user(name), Groups::UNKNOWN);
+        }
         Some(Subject::User(name)) => (name, listed()),
         Some(Subject::Everyone) => ("", listed()),
         Some(Subject::Group(name)) => ("", vec![name.to_owned()]),
@@ -100,7 +112,7 @@ pub(super) fn run(
     }
     let (mut rows, mut decisions) = (BTreeSet::new(), Vec::new());
     for principal in selection.principals() {
-        let (user, groups) = identity(principal, member_of);
+        let (user, groups) = identity(principal, member_of, rules.ignores_groups);
         let authorizer = Authorizer::new(&rules.acls, &rules.config, &user, address.unwrap_or(ANY_HOST))
             .with_groups(&groups);
         let mut found = rules.applying(principal, member_of);

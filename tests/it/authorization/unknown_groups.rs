@@ -111,6 +111,12 @@ fn no_token_states_its_groups_to_a_broker_that_reads_no_claim() {
     let secured = start(|start| start);
     assert_eq!(denied(&mut logged_in(&secured, json!(["guests"]))), ["direct", "by-role", "granted"]);
     assert_eq!(denied(&mut secured.login("alice")), ["granted"]);
+    for topic in ["direct", "granted"] {
+        let line = format!(
+            "acl list --effective --json --user alice --member-of eng --member-of guests --operation write --topic {topic}"
+        );
+        assert_eq!(secured.run(&line).json()["decisions"][0]["allowed"], false, "{topic}");
+    }
 }
 
 #[test]
