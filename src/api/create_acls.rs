@@ -57,12 +57,25 @@ pub(super) fn known<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) ->
 }
 
 fn parse(creation: &AclCreation) -> Result<Acl, String> {
-    let (name, principal, host) = (&*creation.resource_name, &*creation.principal, &*creation.host);
-    let resource_type = known("resource type", creation.resource_type, ResourceType::from_code)?;
+    let acl = Acl {
+        resource_type: known("resource type", creation.resource_type, ResourceType::from_code)?,
+        pattern_type: known("pattern type", creation.resource_pattern_type, PatternType::from_code)?,
+        name: creation.resource_name.to_string(),
+        principal: creation.principal.to_string(),
+        host: creation.host.to_string(),
+        operation: known("operation", creation.operation, Operation::from_code)?,
+        permission: known("permission type", creation.permission_type, Permission::from_code)?,
+    };
+    check(&acl).map(|()| acl)
+}
+
+/// Checks the texts of a new ACL, except for the principal's type.
+pub(super) fn check(acl: &Acl) -> Result<(), String> {
+    let Acl { name, principal, host, .. } = acl;
     if [name, principal, host].iter().any(|text| text.len() > NAME_BYTES_MAX) {
         return Err(format!("A resource name, principal or host has at most {NAME_BYTES_MAX} bytes."));
     }
-    if resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
+    if acl.resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
         return Err(format!("The cluster resource must be named {CLUSTER_NAME}."));
     }
     if name.is_empty() {
@@ -71,15 +84,7 @@ fn parse(creation: &AclCreation) -> Result<Acl, String> {
     if host.contains('/') && !is_valid_range(host) {
         return Err(format!("Host `{host}` is not a valid CIDR range, such as 10.0.0.0/8."));
     }
-    Ok(Acl {
-        resource_type,
-        pattern_type: known("pattern type", creation.resource_pattern_type, PatternType::from_code)?,
-        name: name.to_owned(),
-        principal: principal.to_owned(),
-        host: host.to_owned(),
-        operation: known("operation", creation.operation, Operation::from_code)?,
-        permission: known("permission type", creation.permission_type, Permission::from_code)?,
-    })
+    Ok(())
 }
 
 impl Api for CreateAclsRequest {

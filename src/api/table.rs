@@ -17,13 +17,15 @@ use crate::exchange::{self, Messages, Steps};
 use crate::export::ExportRequest;
 use crate::export_metadata::ExportMetadataRequest;
 use crate::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
-use crate::roles::{AlterRolesRequest, DescribeRolesRequest};
+use crate::roles::{AlterAccessRequest, AlterRolesRequest, DescribeRolesRequest};
 use crate::scrub::ScrubRequest;
 use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
-use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14};
+use ringlog_machine::metadata::features::{
+    LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15,
+};
 use ringlog_machine::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
@@ -412,6 +414,8 @@ apis! {
         versions(0, 0).since_level(LEVEL_14), "list roles and their members";
     20_014 AlterRoles(AlterRolesRequest) => acls::alter_roles,
         versions(0, 0).since_level(LEVEL_14).body_bytes_max(4 << 20).exclusive(), "create, change and delete roles";
+    20_015 AlterAccess(AlterAccessRequest) => acls::alter_access,
+        versions(0, 0).since_level(LEVEL_15).body_bytes_max(8 << 20).exclusive(), "change roles and ACLs at once";
 }
 
 /// The slot of the API with this key, if it is served.

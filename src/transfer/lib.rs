@@ -1,7 +1,10 @@
-//! The pure state machines of the commands that back up, restore, migrate and search records. A broker runs none of them.
+//! The pure state machines of the commands that back up, restore, migrate and search records, and their planner for
+//! changes of ACLs and roles. A broker runs none of them.
 //!
 //! The rules of [`ringlog_machine`] apply: no sockets, files, clocks, threads or `async`.
 
+#[doc(hidden)]
+pub mod access;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]

@@ -49,11 +49,6 @@ fn ask(client: &mut Client, is_changed: bool) -> Result<BTreeMap<String, Feature
     Ok(features)
 }
 
-/// The cluster's metadata level, or 0 for Kafka.
-pub(crate) fn metadata_level(client: &mut Client) -> Result<i16> {
-    Ok(ask(client, false)?.get(METADATA_LEVEL).map_or(0, |feature| feature.level))
-}
-
 fn change(client: &mut Client, args: &FeaturesArgs) -> std::result::Result<(), Failure> {
     let mut updates = Vec::new();
     for (name, level) in &args.set {

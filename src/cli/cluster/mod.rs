@@ -15,8 +15,6 @@ mod status;
 mod tiers;
 mod voters;
 
-pub(super) use features::metadata_level;
-
 use clap::{Args, Subcommand};
 use uuid::Uuid;
 

@@ -12,7 +12,6 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest};
 use serde_json::Value;
 
-use crate::cluster::metadata_level;
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::records::Batches;
 use ringlog_client::client::{Client, TopicInfo, TopicPartition, caps, topic_name};
@@ -35,7 +34,7 @@ pub fn is_internal(topic: &TopicInfo) -> bool {
 /// Fails if `topic` is a registry's, unless the brokers decide that. `subcommand` is that of `ringlog topic` which can force
 /// the change.
 pub fn check(client: &mut Client, topic: &str, subcommand: &str) -> Result<()> {
-    if topic == DEFAULT_TOPIC && metadata_level(client).is_ok_and(|level| level >= LEVEL_15) {
+    if topic == DEFAULT_TOPIC && client.metadata_level().is_ok_and(|level| level >= LEVEL_15) {
         return Ok(());
     }
     // A topic that cannot be read must remain deletable, so without a response only the name decides.

@@ -4,15 +4,15 @@
 //! repeated. Where the cluster has no roles, the error [is unsupported](ClientError::is_unsupported).
 
 use super::error::{ClientError, Result};
-use super::{Client, caps, topic_name};
-use kafka_protocol::messages::MetadataRequest;
+use super::{Client, caps, check, topic_name, wire_text};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::Request;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use ringlog_api::roles::{AlterRolesRequest, DescribeRolesRequest, DescribedRoles};
 use ringlog_machine::balance::{Change, PlanSummary, Response, Status};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::metadata::{ApiError, METADATA_LEVEL};
 use ringlog_machine::security::role::RoleChange;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 const BATCH_MEMBERS: usize = 1_000;
 
 impl Client {
+    /// The cluster's metadata level, or 0 for Kafka, in one attempt.
+    pub fn metadata_level(&mut self) -> Result<i16> {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(wire_text("ringlog"))
+            .with_client_software_version(wire_text(env!("CARGO_PKG_VERSION")));
+        let response = self.call_any(&request, caps::ANY)?;
+        check(response.error_code, || "describing features".to_owned(), None)?;
+        let level = response.finalized_features.iter().find(|it| it.name.as_str() == METADATA_LEVEL);
+        Ok(level.map_or(0, |it| it.max_version_level))
+    }
+
     /// The balancer's state, in one attempt.
     pub fn balance_status(&mut self) -> Result<Status> {
         match self.call_balancer(&DescribeBalanceRequest::default(), "describing the balancer")? {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::degraded::HealthChange;
 use super::directories::{DirectoryChange, DirectoryReport};
 use super::durability::LogReport;
-use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14};
+use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15};
 use super::record::{Capacity, Endpoint};
 use super::sharding::ShardMove;
 use crate::archive::pointer::ArchiveChange;
@@ -403,6 +403,7 @@ impl Command {
     /// that level its outcome is not stored, so a retry is decided again.
     pub(crate) fn min_level(&self) -> Option<i16> {
         match self {
+            Command::AlterSecurity(security::Request::AlterAccess(_)) => Some(LEVEL_15),
             Command::AlterSecurity(security::Request::AlterRoles(_)) => Some(LEVEL_14),
             Command::AlterSecurity(_)
             | Command::AlterBalance(_)

@@ -7,11 +7,11 @@ use super::Subject;
 use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
-use super::role::RoleChange;
+use super::role::{RoleChange, Roles};
 use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
 use crate::escape::CommandLine;
-use crate::levels::{LEVEL_14, METADATA_LEVEL};
+use crate::levels::{LEVEL_14, LEVEL_15, METADATA_LEVEL};
 use crate::metadata::security::{acl_record, credential_record, quota_record, role_record, secret_record};
 use crate::metadata::{ApiError, Image, Record};
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,8 @@ const ACLS_MAX: usize = 100_000;
 const ROLES_MAX: usize = 10_000;
 /// The most members of all roles together.
 const MEMBERS_MAX: usize = 100_000;
-/// The most roles and members that one request names.
-const ROLE_ITEMS_PER_REQUEST_MAX: usize = 10_000;
+/// The most roles, members and ACLs that one [`AccessChange`] names.
+pub const ACCESS_ITEMS_MAX: usize = 10_000;
 /// The most SCRAM users in a cluster.
 const USERS_MAX: usize = 20_000;
 /// The most quota values in a cluster.
@@ -61,6 +61,19 @@ pub struct QuotaChange {
 /// Values are validated to be finite.
 impl Eq for QuotaChange {}
 
+/// Changes of roles and ACLs that take effect together or not at all. Repeating it changes nothing. It is sent by clients
+/// and between brokers, so its names are part of the wire format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AccessChange {
+    /// In order. A deleted role's ACLs must be deleted too.
+    pub roles: Vec<RoleChange>,
+    /// They may name the roles that exist afterwards.
+    pub create_acls: Vec<Acl>,
+    /// Exactly these ACLs. None may also be created.
+    pub delete_acls: Vec<Acl>,
+}
+
 /// The body of `Command::AlterSecurity`. It is sent between brokers, so its names are part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -95,6 +108,8 @@ pub enum Request {
     /// Changes roles, in order: all changes or none. It has one result.
     #[doc(hidden)]
     AlterRoles(Vec<RoleChange>),
+    /// Changes roles and ACLs at once. It has one result.
+    AlterAccess(AccessChange),
 }
 
 /// The result of one item of a request. The ACLs are those that a filter has deleted; other items have none.
@@ -120,7 +135,18 @@ pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response
     let response = match request {
         Request::CreateAcls(acls) => create_acls(image, acls, &mut records)?,
         Request::DeleteAcls(filters) => delete_acls(image, filters, &mut records)?,
-        Request::AlterRoles(changes) => alter_roles(image, changes, &mut records)?,
+        Request::AlterRoles(changes) => {
+            check_role_level(image.metadata_level())?;
+            alter_access(
+                image,
+                &AccessChange { roles: changes.clone(), ..AccessChange::default() },
+                &mut records,
+            )?
+        }
+        Request::AlterAccess(change) => {
+            check_access_level(image.metadata_level())?;
+            alter_access(image, change, &mut records)?
+        }
         Request::AlterQuotas { changes, validate_only } => {
             let response = alter_quotas(image, changes, &mut records)?;
             records.retain(|_| !validate_only);
@@ -150,23 +176,29 @@ pub fn check_level(image: &Image) -> Result<(), ApiError> {
 /// Refuses a quota by IP address below metadata level 14. The broker that receives the request must check this too,
 /// because an older controller cannot decode the change.
 pub fn check_quota_level(level: i16, entity: &Entity) -> Result<(), ApiError> {
-    if entity.is_ip() { check_level_14(level, "Quotas by IP address") } else { Ok(()) }
+    if entity.is_ip() { require_level(level, LEVEL_14, "Quotas by IP address") } else { Ok(()) }
 }
 
 /// Refuses roles, and ACLs for roles or groups, below metadata level 14: an older broker would ignore such a denial. The
 /// broker that receives the request must check this too, because an older controller does not.
 #[doc(hidden)]
 pub fn check_role_level(level: i16) -> Result<(), ApiError> {
-    check_level_14(level, "Roles and groups")
+    require_level(level, LEVEL_14, "Roles and groups")
 }
 
-fn check_level_14(level: i16, what: &str) -> Result<(), ApiError> {
-    if level >= LEVEL_14 {
+/// Refuses an [`AccessChange`] below metadata level 15. The broker that receives the request must check this too, because
+/// an older controller cannot decode it.
+pub fn check_access_level(level: i16) -> Result<(), ApiError> {
+    require_level(level, LEVEL_15, "Atomic changes of ACLs and roles")
+}
+
+fn require_level(level: i16, needed: i16, what: &str) -> Result<(), ApiError> {
+    if level >= needed {
         return Ok(());
     }
     let message = format!(
-        "{what} need {METADATA_LEVEL} {LEVEL_14}, but the cluster is at level {level}. Upgrade all brokers, \
-         then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_14}`; after that the cluster cannot be rolled back."
+        "{what} need {METADATA_LEVEL} {needed}, but the cluster is at level {level}. Upgrade all brokers, \
+         then run `ringlog cluster features --set {METADATA_LEVEL}={needed}`; after that the cluster cannot be rolled back."
     );
     Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
 }
@@ -205,10 +237,7 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     if acls.len() > ACLS_PER_REQUEST_MAX {
         return Err(too_large());
     }
-    let check = |acl: &Acl| match check_principal(image.metadata_level(), &acl.principal)? {
-        Subject::Role(role) if !image.acls().roles().contains(role, None) => Err(unknown_role(role)),
-        _ => Ok(Vec::new()),
-    };
+    let check = |acl: &Acl| check_new_acl(image, image.acls().roles(), acl).map(|()| Vec::new());
     let response: Response = acls.iter().map(check).collect();
     let valid = acls.iter().zip(&response).filter_map(|(acl, result)| result.is_ok().then_some(acl));
     let new: BTreeSet<&Acl> = valid.filter(|acl| !image.acls().contains(acl)).cold_collect();
@@ -217,15 +246,58 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     Ok(response)
 }
 
-fn alter_roles(
+fn check_new_acl(image: &Image, roles: &Roles, acl: &Acl) -> Result<(), ApiError> {
+    match check_principal(image.metadata_level(), &acl.principal)? {
+        Subject::Role(role) if !roles.contains(role, None) => Err(unknown_role(role)),
+        _ => Ok(()),
+    }
+}
+
+fn alter_access(
     image: &Image,
-    changes: &[RoleChange],
+    change: &AccessChange,
     records: &mut Vec<Record>,
 ) -> Result<Response, ApiError> {
-    check_role_level(image.metadata_level())?;
-    if changes.iter().map(|change| 1 + change.parts().2.len()).sum::<usize>() > ROLE_ITEMS_PER_REQUEST_MAX {
+    let role_items: usize = change.roles.iter().map(|it| 1 + it.parts().2.len()).sum();
+    if role_items + change.create_acls.len() + change.delete_acls.len() > ACCESS_ITEMS_MAX {
         return Err(too_large());
     }
+    let (acls, invalid) = (image.acls(), |message| ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    let (roles, deleted_roles) = alter_roles(image, &change.roles, records)?;
+    let mut created: BTreeSet<&Acl> = change.create_acls.iter().cold_collect();
+    let mut deleted: BTreeSet<&Acl> = change.delete_acls.iter().cold_collect();
+    if let Some(acl) = created.intersection(&deleted).next() {
+        return Err(invalid(format!("The request both creates and deletes the ACL {acl}.")));
+    }
+    created.iter().try_for_each(|acl| check_new_acl(image, &roles, acl))?;
+    created.retain(|acl| !acls.contains(acl));
+    deleted.retain(|acl| acls.contains(acl));
+    // Otherwise a denial would end unnoticed, and a later role of that name would inherit the grants.
+    let is_orphaned = |acl: &&Acl| {
+        matches!(Subject::of(&acl.principal), Some(Subject::Role(it)) if deleted_roles.contains(it))
+            && !deleted.contains(*acl)
+    };
+    if !deleted_roles.is_empty()
+        && let Some(Acl { principal, .. }) = acls.iter().find(is_orphaned)
+    {
+        let remove = CommandLine::new("ringlog acl remove").option("--principal", principal).flag("--all");
+        return Err(invalid(format!("ACLs name {principal}. Remove them first: `{remove}`.")));
+    }
+    let (count, members) = roles.counts();
+    check_count("roles", count, ROLES_MAX)?;
+    check_count("members of roles", members, MEMBERS_MAX)?;
+    check_count("ACLs", acls.len() + created.len() - deleted.len(), ACLS_MAX)?;
+    records.extend(created.into_iter().map(|acl| acl_record(acl, true)));
+    records.extend(deleted.into_iter().map(|acl| acl_record(acl, false)));
+    Ok(vec![Ok(Vec::new())])
+}
+
+/// Returns the roles after the changes, and the names of the deleted ones.
+fn alter_roles<'a>(
+    image: &Image,
+    changes: &'a [RoleChange],
+    records: &mut Vec<Record>,
+) -> Result<(Roles, BTreeSet<&'a str>), ApiError> {
     let (mut roles, mut deleted) = (image.acls().roles().clone(), BTreeSet::new());
     for change in changes {
         change.check().map_err(|why| ApiError::new(ErrorCode::INVALID_REQUEST, why))?;
@@ -248,20 +320,7 @@ fn alter_roles(
             }
         }
     }
-    // Otherwise a denial would end unnoticed, and a later role of that name would inherit the grants.
-    let is_orphaned =
-        |acl: &&Acl| matches!(Subject::of(&acl.principal), Some(Subject::Role(it)) if deleted.contains(it));
-    if !deleted.is_empty()
-        && let Some(Acl { principal, .. }) = image.acls().iter().find(is_orphaned)
-    {
-        let remove = CommandLine::new("ringlog acl remove").option("--principal", principal).flag("--all");
-        let message = format!("ACLs name {principal}. Remove them first: `{remove}`.");
-        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-    }
-    let (count, members) = roles.counts();
-    check_count("roles", count, ROLES_MAX)?;
-    check_count("members of roles", members, MEMBERS_MAX)?;
-    Ok(vec![Ok(Vec::new())])
+    Ok((roles, deleted))
 }
 
 /// As in Kafka, every filter sees the ACLs as they were before the request.
@@ -486,6 +545,35 @@ mod tests {
             run(&mut image, &delete).unwrap();
         }
         assert_eq!(image, at_level(LEVEL_MAX));
+    }
+
+    #[test]
+    fn roles_and_acls_change_together_or_not_at_all() {
+        let change = |roles: &[RoleChange], create: &[&str], delete: &[&str]| {
+            let [create_acls, delete_acls] =
+                [create, delete].map(|it| it.iter().map(|it| acl_of(it)).collect());
+            Request::AlterAccess(AccessChange { roles: roles.to_vec(), create_acls, delete_acls })
+        };
+        let create = change(&[create_role("ops", &["User:a"])], &["Role:ops"], &[]);
+        assert_eq!(run(&mut at_level(LEVEL_14), &create), Err(ErrorCode::UNSUPPORTED_VERSION));
+        let mut image = at_level(LEVEL_15);
+        run(&mut image, &create).unwrap();
+        let mut sent = Vec::new();
+        crate::msgpack::encode(&mut sent, &create);
+        assert_eq!(crate::msgpack::decode(&sent), Some(create));
+
+        let delete = [RoleChange::Delete { role: "ops".to_owned() }];
+        for (refused, code) in [
+            (change(&delete, &["User:a"], &[]), ErrorCode::INVALID_REQUEST),
+            (change(&delete, &["Role:ops"], &[]), ErrorCode::RESOURCE_NOT_FOUND),
+            (change(&[], &["User:a", "Team:a"], &[]), ErrorCode::INVALID_REQUEST),
+            (change(&[], &["User:a"], &["User:a"]), ErrorCode::INVALID_REQUEST),
+            (change(&delete, &[], &vec!["Role:ops"; ACCESS_ITEMS_MAX]), ErrorCode::POLICY_VIOLATION),
+        ] {
+            assert_eq!(run(&mut image, &refused), Err(code));
+        }
+        run(&mut image, &change(&delete, &[], &["Role:ops"])).unwrap();
+        assert_eq!(image, at_level(LEVEL_15));
     }
 
     #[test]

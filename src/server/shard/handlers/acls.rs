@@ -5,7 +5,8 @@ use crate::shard::{access, bootstrap, controller};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::roles::{
-    AlterRolesRequest, AlterRolesResponse, DescribeRolesRequest, DescribeRolesResponse, DescribedRoles,
+    AlterAccessRequest, AlterRolesRequest, AlterRolesResponse, DescribeRolesRequest, DescribeRolesResponse,
+    DescribedRoles,
 };
 use ringlog_api::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
@@ -13,7 +14,7 @@ use ringlog_api::{
 };
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::credential::LoginSecret;
-use ringlog_machine::security::request::{ItemResult, Request, check_role_level};
+use ringlog_machine::security::request::{ItemResult, Request, check_access_level, check_role_level};
 
 pub(super) async fn describe_acls(
     call: &Call,
@@ -57,6 +58,15 @@ pub(super) async fn alter_roles(call: &Call, request: Authorized<AlterRolesReque
     let altered = async {
         check_role_level(call.shard.image().metadata_level())?;
         controller::alter_security(&call.shard, Request::AlterRoles(request.into_inner().0)).await.map(drop)
+    };
+    AlterRolesResponse(altered.await)
+}
+
+pub(super) async fn alter_access(call: &Call, request: Authorized<AlterAccessRequest>) -> AlterRolesResponse {
+    let altered = async {
+        check_access_level(call.shard.image().metadata_level())?;
+        request.check(access::is_off(&call.shard))?;
+        controller::alter_security(&call.shard, Request::AlterAccess(request.into_inner().0)).await.map(drop)
     };
     AlterRolesResponse(altered.await)
 }

@@ -195,7 +195,9 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
 fn items_scanned(image: &Image, command: &Command, records: &[Record]) -> usize {
     match command {
         Command::AlterSecurity(security::Request::DeleteAcls(filters)) => filters.len() * image.acls().len(),
-        Command::AlterSecurity(security::Request::AlterRoles(_)) => image.acls().len(),
+        Command::AlterSecurity(security::Request::AlterRoles(_) | security::Request::AlterAccess(_)) => {
+            image.acls().len()
+        }
         Command::AlterDirectories(changes) => {
             let scans = |change: &&DirectoryChange| {
                 matches!(change, DirectoryChange::SetFull { .. } | DirectoryChange::Drop { .. })
