@@ -2,6 +2,7 @@
 //!
 //! The administrator is `User:ANONYMOUS` on the listener PLAINTEXT. The users under test log in on the listener USERS.
 
+mod declared;
 mod every_api;
 mod groups;
 mod records;

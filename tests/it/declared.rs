@@ -8,6 +8,7 @@ use crate::security_commands::{ALICE, Secured, await_level};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use ringlog_tests::cluster::Cluster;
+use ringlog_tests::old_metadata::to_format_3;
 use tempfile::TempDir;
 
 const ADMIN: (&str, &str) = ("super.users", "User:ANONYMOUS");
@@ -122,7 +123,7 @@ quotas: [{user: a-1, producer_byte_rate: 1MB}]
     }
     let input = dir.path().join("in").display().to_string();
     let kept = broker.cli(&["apply", "--yes", &input]).done();
-    assert!(kept.out.ends_with("applied 1 change\n") && kept.err.contains("retention.ms"), "{kept:?}");
+    assert!(kept.out.ends_with("applied 2 changes\n") && kept.err.contains("retention.ms"), "{kept:?}");
 
     done(broker.cli(&[
         "apply",
@@ -171,6 +172,30 @@ fn acls_that_were_stored_while_off_are_pruned_before_enforcement() {
     let actions = Vec::from_iter(ran["changes"].as_array().unwrap().iter().map(|it| it["action"].clone()));
     assert_eq!(actions, ["change", "create", "delete", "change"]);
     assert!(!export(&broker).contains("User:old"));
+}
+
+#[test]
+fn an_older_level_changes_roles_and_acls_in_several_requests() {
+    let data = folder();
+    Start::new(data.path()).ready().stop();
+    to_format_3(data.path());
+    let broker = Start::new(data.path()).set(ADMIN.0, ADMIN.1).ready();
+    _ = broker.cli(&["cluster", "features", "--set", "ringlog.metadata.level=14"]).done();
+    let file = |member: &str, operation: &str| {
+        format!(
+            "settings: {{ringlog.acl.mode: enforce}}
+roles: [{{name: r, members: [User:{member}]}}]
+acls:
+  - {{principal: Role:r, resource: topic, name: t, operations: [{operation}]}}
+  - {{principal: Role:r, resource: topic, name: u, operations: [all], permission: deny}}"
+        )
+    };
+    for text in [file("a", "read"), file("b", "write")] {
+        done(apply(&broker, "--yes --prune acls --all-names", &text));
+    }
+    let exported = export(&broker);
+    assert!(exported.contains("User:b") && exported.contains("[write]"), "{exported}");
+    assert!(["User:a", "read", "placeholder"].iter().all(|it| !exported.contains(it)), "{exported}");
 }
 
 #[test]

@@ -26,6 +26,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
 use ringlog_client::settings::{self, Resource};
 use ringlog_machine::security::Subject;
+use ringlog_transfer::access::{self, Step, Support};
 use selection::Selection;
 pub(super) use selection::{host, principal};
 
@@ -141,7 +142,7 @@ pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
                 exact.as_ref().map_or_else(|| selection.selects(it), |exact| exact.contains(it))
             });
             if !dry_run {
-                entries.chunks(BATCH_ACLS).try_for_each(|batch| delete(&mut client, batch))?;
+                delete(&mut client, &entries)?;
             }
             report(connect, Some(if *dry_run { "would remove" } else { "removed" }), &entries)
         }
@@ -224,25 +225,13 @@ pub(super) fn warn_without_groups_claim<'a>(
 }
 
 pub(super) fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
-    let request = acls::create_request(entries.iter().map(Entry::acl));
-    client.retry(|client| {
-        let results = client.call_any(&request, caps::ANY)?.results;
-        results
-            .iter()
-            .try_for_each(|it| check(it.error_code, || "adding ACLs".to_owned(), it.error_message.as_ref()))
-    })
+    let step = Step::CreateAcls(entries.iter().map(Entry::acl).collect());
+    client.retry(|client| client.run_access_step(&step))
 }
 
+/// Removes the grants before the denials that limit them.
 pub(super) fn delete(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
-    let request = acls::delete_request(entries.iter().map(Entry::acl));
-    let what = || "removing ACLs".to_owned();
-    client.retry(|client| {
-        client.call_any(&request, caps::ANY)?.filter_results.iter().try_for_each(|result| {
-            check(result.error_code, what, result.error_message.as_ref())?;
-            result
-                .matching_acls
-                .iter()
-                .try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
-        })
-    })
+    let removed = access::Rules { acls: entries.iter().map(Entry::acl).collect(), ..Default::default() };
+    let steps = access::plan(&removed, &Default::default(), Support::Ordered);
+    steps.iter().try_for_each(|step| client.retry(|client| client.run_access_step(step)))
 }

@@ -13,7 +13,6 @@ use ringlog_client::client::error::Result;
 use ringlog_client::client::{Client, caps, check};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json};
-use ringlog_machine::metadata::METADATA_LEVEL;
 use ringlog_platform::stderr::say;
 
 /// Kafka's numbers of what may happen to a level.

@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 
 use super::change::Change;
 use super::model::{Declared, Key, Kind, ROLE, Scope};
-use super::plan::{Plan, plan};
+use super::plan::{Phase, Plan, plan};
 use super::read::Reader;
 use super::survey::{self, Visibility};
 use super::yaml::Remark;
 use super::{files, requests};
 use ringlog_client::client::Client;
+use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{confirm, counted, print_escaped, print_json, progress, warn};
 use ringlog_client::stop::Stop;
@@ -67,7 +68,9 @@ pub(crate) struct ApplyArgs {
 #[derive(Default)]
 struct Report {
     changes: Vec<Change>,
+    /// The changes of ACLs and roles count once all their steps are done.
     applied: usize,
+    has_sent_steps: bool,
     errors: Vec<Remark>,
     warnings: Vec<Remark>,
 }
@@ -91,12 +94,15 @@ impl Report {
     }
 
     fn stopped(&self, why: &str) -> Failure {
-        Failure::failed(match self.applied {
-            0 => format!("{why}; nothing was changed"),
-            count => {
-                format!("{why}; {count} of {} changes are made: run it again to finish", self.changes.len())
-            }
-        })
+        match self.applied > 0 || self.has_sent_steps {
+            false => Failure::failed(format!("{why}; nothing was changed")),
+            true => self.unfinished(why),
+        }
+    }
+
+    fn unfinished(&self, why: &str) -> Failure {
+        let (done, total) = (self.applied, self.changes.len());
+        Failure::failed(format!("{why}; at least {done} of {total} changes are made: run it again to finish"))
     }
 
     fn document(&self) -> Value {
@@ -132,15 +138,16 @@ fn run(args: &ApplyArgs, report: &mut Report) -> Result<(), Failure> {
     run.validate(&mut plan)?;
     run.report.changes = plan.changes().cloned().collect();
     let count = run.report.changes.len();
-    if count == 0 {
-        return run.print("no changes");
-    }
     plan.changes().try_for_each(|change| run.print(&change.to_string()))?;
-    if args.check {
+    let differences = count + plan.stray_grants.len();
+    if args.check && differences > 0 {
         return Err(Failure::Differs(format!(
             "the cluster differs from the files by {}",
-            counted(count, "change")
+            counted(differences, "change")
         )));
+    }
+    if count == 0 {
+        return run.print("no changes");
     }
     run.ask(&Vec::from_iter(plan.changes()))?;
     let stop = Stop::install()?;
@@ -175,7 +182,7 @@ impl Run<'_> {
         let is_empty = [
             (Kind::Settings, state.settings.is_empty()),
             (Kind::Topics, state.topics.is_empty()),
-            (Kind::Acls, state.acls.is_empty()),
+            (Kind::Acls, state.acls.is_empty() && self.declared.users.is_empty()),
             (Kind::Quotas, state.quotas.is_empty()),
         ];
         let used = is_empty.into_iter().filter(|(kind, is_empty)| !is_empty || self.prune.has(*kind));
@@ -201,6 +208,7 @@ impl Run<'_> {
         }
         let mut plan = plan(&self.declared, &actual, &self.prune);
         plan.errors.extend(errors);
+        plan.warnings.extend(plan.stray_grants.iter().cloned());
         if self.prune.has(Kind::Topics)
             && let Visibility::Hidden(name) = survey::visibility(client, &self.prune, &actual)?
         {
@@ -271,7 +279,7 @@ impl Run<'_> {
         self.report.add(std::mem::take(&mut plan.warnings), std::mem::take(&mut plan.errors))?;
         let shown: BTreeSet<String> = first.changes().map(Change::to_string).collect();
         let new: Vec<&Change> = plan.changes().filter(|it| !shown.contains(&it.to_string())).collect();
-        self.report.changes = first.phases[0].iter().chain(plan.changes()).cloned().collect();
+        self.report.changes = first.phases[0].changes.iter().chain(plan.changes()).cloned().collect();
         if !new.is_empty() {
             new.iter().try_for_each(|change| self.print(&change.to_string()))?;
             self.ask(&new)?;
@@ -279,27 +287,37 @@ impl Run<'_> {
         Ok(plan)
     }
 
-    fn execute(&mut self, phases: &[Vec<Change>], stop: &Stop) -> Result<(), Failure> {
+    fn execute(&mut self, phases: &[Phase], stop: &Stop) -> Result<(), Failure> {
         let total = self.report.changes.len();
         let (bar, mut message_ms) = (bar(total, "applying"), monotonic_ms() + MESSAGE_INTERVAL_MS);
-        for batch in phases.iter().flat_map(|phase| requests::batches(phase, false)) {
-            if stop.asked() {
-                return Err(self.report.stopped("interrupted"));
+        let check_stop =
+            |report: &Report| if stop.asked() { Err(report.stopped("interrupted")) } else { Ok(()) };
+        let lost = |report: &Report, error: ClientError| report.unfinished(&error.to_string());
+        for phase in phases {
+            for step in &phase.steps {
+                check_stop(self.report)?;
+                self.client
+                    .retry(|client| client.run_access_step(step))
+                    .map_err(|it| lost(self.report, it))?;
+                self.report.has_sent_steps = true;
             }
-            let refused = requests::send(&mut self.client, &batch, false).map_err(|error| {
-                let done = self.report.applied;
-                Failure::failed(format!(
-                    "{error}; at least {done} of {total} changes are made: run it again to finish"
-                ))
-            })?;
-            self.report.applied += batch.len() - refused.len();
-            let errors =
-                refused.iter().map(|(change, error)| requests::refusal(&self.declared, change, error));
-            bar.suspend(|| self.report.add(Vec::new(), errors.collect()))?;
-            bar.set_position(self.report.applied as u64);
-            if bar.is_hidden() && monotonic_ms() >= message_ms {
-                message_ms = monotonic_ms() + MESSAGE_INTERVAL_MS;
-                warn(format_args!("{} of {total} changes are made", self.report.applied));
+            if !phase.steps.is_empty() {
+                self.report.applied += phase.changes.len();
+                continue;
+            }
+            for batch in requests::batches(&phase.changes, false) {
+                check_stop(self.report)?;
+                let refused =
+                    requests::send(&mut self.client, &batch, false).map_err(|it| lost(self.report, it))?;
+                self.report.applied += batch.len() - refused.len();
+                let errors =
+                    refused.iter().map(|(change, error)| requests::refusal(&self.declared, change, error));
+                bar.suspend(|| self.report.add(Vec::new(), errors.collect()))?;
+                bar.set_position(self.report.applied as u64);
+                if bar.is_hidden() && monotonic_ms() >= message_ms {
+                    message_ms = monotonic_ms() + MESSAGE_INTERVAL_MS;
+                    warn(format_args!("{} of {total} changes are made", self.report.applied));
+                }
             }
         }
         Ok(())

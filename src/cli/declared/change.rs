@@ -1,4 +1,4 @@
-//! One step of a plan, and how it is shown.
+//! One change of a plan, and how it is shown.
 
 use std::fmt;
 

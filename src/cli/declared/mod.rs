@@ -9,7 +9,7 @@
 //! | `read`, `strimzi` | turn documents into resources |
 //! | `write` | turns resources into a document |
 //! | `plan` | orders the changes, without I/O |
-//! | `change` | one step of a plan |
+//! | `change` | one change of a plan |
 //! | `survey` | reads the cluster |
 //! | `requests` | validates and carries out changes |
 //! | `tests` | the formats and their errors |

@@ -69,6 +69,8 @@ pub(super) struct Actual {
     pub secrets: BTreeSet<String>,
     /// The ACL APIs are disabled, so the stored ACLs are unknown.
     pub are_acls_off: bool,
+    /// It is read with the ACLs, and is 0 for Kafka.
+    pub metadata_level: i16,
 }
 
 /// Identifies a declaration.
@@ -88,6 +90,8 @@ pub(super) struct Declared {
     pub state: State,
     /// The sections that occur, even if empty.
     pub sections: BTreeSet<Kind>,
+    /// The principals of the `KafkaUser` resources. They have exactly their declared ACLs.
+    pub users: BTreeSet<String>,
     pub places: BTreeMap<Key, Place>,
 }
 

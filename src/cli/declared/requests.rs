@@ -1,4 +1,4 @@
-//! Validates and carries out the changes of a plan, many in one request.
+//! Validates a plan, and carries out its changes other than those of ACLs and roles, many in one request.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::model::Declared;
 use super::plan::Plan;
 use super::survey;
 use super::yaml::Remark;
-use crate::{acl, quota, topic};
+use crate::{quota, topic};
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps, check, topic_name};
 use ringlog_client::settings::{self, Resource};
@@ -25,14 +25,13 @@ use ringlog_machine::security::acl::Operation;
 /// The total [`weight`] of one request. Kafka creates at most 10,000 partitions at once.
 const BATCH_WEIGHT: usize = 4_000;
 
-/// A request has up to 500 ACLs or 100 topics. New partitions are validated in larger requests, because the brokers check
+/// A request has up to 100 topics. New partitions are validated in larger requests, because the brokers check
 /// the caps of a policy only within one request.
 fn weight(change: &Change, validate_only: bool) -> usize {
     let of_topic = BATCH_WEIGHT / 100;
     let of_partitions =
         |count: i32| (count.unsigned_abs() as usize).max(if validate_only { 1 } else { of_topic });
     match change {
-        Change::AddAcl(_) | Change::RemoveAcl(_) => BATCH_WEIGHT / 500,
         Change::CreateTopic(_, topic) => topic.partitions.map_or(of_topic, of_partitions),
         Change::AddPartitions { from, to, .. } => of_partitions(to - from),
         Change::TopicSettings(..) | Change::DeleteTopic(_) | Change::Quotas(..) => of_topic,
@@ -69,9 +68,15 @@ pub(super) fn validate(
     advance: &dyn Fn(usize),
 ) -> Result<Vec<(Remark, ClientError)>> {
     let mut refused = Vec::new();
-    for batch in plan.phases.iter().flat_map(|phase| batches(phase, true)) {
-        refused.extend(send(client, &batch, true)?);
-        advance(batch.len());
+    for phase in &plan.phases {
+        if !phase.steps.is_empty() {
+            advance(phase.changes.len());
+            continue;
+        }
+        for batch in batches(&phase.changes, true) {
+            refused.extend(send(client, &batch, true)?);
+            advance(batch.len());
+        }
     }
     let mut deleted = Vec::new();
     for change in plan.changes() {
@@ -106,7 +111,7 @@ pub(super) fn validate(
     for name in survey::denied_topics(client, &deleted, Operation::Delete)? {
         deny(ErrorCode::TOPIC_AUTHORIZATION_FAILED, format!("deleting topic `{name}`"));
     }
-    let changes_access = plan.changes().any(|change| matches!(change.subject().1, "acl" | "role"));
+    let changes_access = plan.phases.iter().any(|phase| !phase.steps.is_empty());
     if changes_access && !survey::may_on_cluster(client, Operation::Alter)? {
         deny(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "changing ACLs and roles".to_owned());
     }
@@ -160,7 +165,7 @@ fn send_once(
     validate_only: bool,
 ) -> Result<BTreeMap<String, ClientError>> {
     let (mut created, mut altered, mut grown, mut deleted) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let (mut quotas, mut acls) = (Vec::new(), Vec::new());
+    let mut quotas = Vec::new();
     for change in batch {
         match change {
             Change::Settings(edits) => altered.push(Resource::AllBrokers.alteration(&pairs(edits))),
@@ -187,7 +192,6 @@ fn send_once(
                 let values = pairs(edits).into_iter().map(|(name, to)| (name, to.map(number)));
                 quotas.push(quota::alteration(entity, &values.collect()));
             }
-            Change::AddAcl(entry) | Change::RemoveAcl(entry) => acls.push(entry.clone()),
             _ => {}
         }
     }
@@ -226,8 +230,8 @@ fn send_once(
                 record(&quota::shown(&parts.collect()), it.error_code, &it.error_message);
             }
         }
-        // The other APIs cannot only validate.
-        _ if validate_only => {}
+        // DeleteTopics cannot only validate.
+        Change::DeleteTopic(_) if validate_only => {}
         Change::DeleteTopic(_) => {
             let request =
                 DeleteTopicsRequest::default().with_topic_names(deleted).with_timeout_ms(timeout_ms);
@@ -235,12 +239,7 @@ fn send_once(
                 record(&it.name.unwrap_or_default(), it.error_code, &it.error_message);
             }
         }
-        Change::AddAcl(_) => acl::create(client, &acls)?,
-        Change::RemoveAcl(_) => acl::delete(client, &acls)?,
-        Change::CreateRole(role) => client.create_role(role)?,
-        Change::AddMembers(role, members) => client.add_role_members(role, members)?,
-        Change::RemoveMembers(role, members) => client.remove_role_members(role, members)?,
-        Change::DeleteRole(role) => client.delete_role(role)?,
+        _ => unreachable!("ACLs and roles change through the steps of their phase"),
     }
     Ok(errors)
 }

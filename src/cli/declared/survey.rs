@@ -37,6 +37,7 @@ pub(super) fn fetch(client: &mut Client, kinds: &[Kind], is_wanted: &dyn Fn(&str
         let acls = enabled_acls(client)?;
         actual.are_acls_off = acls.is_none();
         actual.state.acls = acls.unwrap_or_default();
+        actual.metadata_level = client.retry(Client::metadata_level)?;
     }
     if kinds.contains(&Kind::Quotas) {
         for quota::Entry { entity, values } in quota::describe(client, &quota::Entity::new())? {

@@ -413,6 +413,9 @@ impl Probe<'_> {
             20_008 => r#""Report""#,
             20_012 => r#"{"start":true}"#,
             20_014 => r#"[{"create":{"role":"own","members":["User:alice"]}}]"#,
+            20_015 => {
+                r#"{"roles":[{"create":{"role":"own","members":[]}}],"create_acls":[],"delete_acls":[]}"#
+            }
             20_009 => &serde_json::json!({
                 "topic": self.secret_id, "partition": 0, "offsets": {"start": 0, "end": 1},
                 "last_epoch": -1, "read_committed": false, "conditions": {},

@@ -9,6 +9,7 @@ use ringlog_machine::metadata::{
     Asked, Batch, Broker, BrokerState, Capacity, Command, Endpoint, NewTopic, Origin, Partition, Record,
     Reply,
 };
+use ringlog_machine::security::acl::{Acl, PatternType};
 use ringlog_machine::security::credential::ScramHash;
 use serde_json::json;
 use uuid::Uuid;
@@ -119,8 +120,10 @@ fn nested_commands() -> Vec<Command> {
     });
     let entity = json!({"user": "Absent", "client_id": "Absent", "ip": {"Named": "::1"}});
     let quota = json!({"entity": entity, "values": [["ConnectionCreationRate", 3.0]]});
+    let acl = Acl::example(PatternType::Literal, "t");
     let commands = json!([
         {"AlterSecurity": {"AlterRoles": [{"create": {"role": "ops", "members": ["User:a"]}}, {"delete": {"role": "a"}}]}},
+        {"AlterSecurity": {"AlterAccess": {"roles": [], "create_acls": [acl], "delete_acls": [acl]}}},
         {"AlterSecurity": {"AlterQuotas": {"changes": [quota], "validate_only": false}}},
         {"SetHealth": {"subject": {"node": 1, "directory": ID}, "degradation": degradation}},
         {"CompareLogs": {"broker": 1, "epoch": 2, "reports": findings.map(report)}},

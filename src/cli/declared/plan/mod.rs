@@ -2,7 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `access` | orders the changes of ACLs and roles |
+//! | `access` | the ACLs and roles that the cluster is to have |
 //! | `tests` | the order, the scope of pruning, and every point of interruption |
 
 mod access;
@@ -14,24 +14,33 @@ use std::collections::BTreeMap;
 use super::change::{Change, Edit};
 use super::model::{Actual, Declared, Key, Kind, Scope, Topic, Values};
 use super::yaml::Remark;
-use access::Access;
 use ringlog_machine::config::{self, OptionDef, broker_setting, canonical, topic_option};
 use ringlog_machine::escape::CommandLine;
 use ringlog_machine::security::acl::AclMode;
+use ringlog_transfer::access::Step;
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// A phase starts once the one before it is complete. Its changes are of one variant.
-    pub phases: Vec<Vec<Change>>,
+    /// A phase starts once the one before it is complete.
+    pub phases: Vec<Phase>,
     /// The first phase enables the ACL APIs. That reveals the stored ACLs, so the rest must be planned again.
     pub enables_acls: bool,
     pub errors: Vec<Remark>,
     pub warnings: Vec<Remark>,
+    /// Grants that fail `--check`, although the plan does not remove them.
+    pub stray_grants: Vec<Remark>,
+}
+
+#[derive(Debug)]
+pub(super) struct Phase {
+    pub changes: Vec<Change>,
+    /// The requests that change ACLs and roles. Any other phase has none, and its changes are of one variant.
+    pub steps: Vec<Step>,
 }
 
 impl Plan {
     pub fn changes(&self) -> impl Iterator<Item = &Change> {
-        self.phases.iter().flatten()
+        self.phases.iter().flat_map(|phase| &phase.changes)
     }
 }
 
@@ -53,9 +62,7 @@ pub(super) fn plan(declared: &Declared, actual: &Actual, prune: &Scope) -> Plan 
         mode.iter_mut().for_each(|it| it.from.clone_from(&log));
         planner.plan.enables_acls = true;
     }
-    let Access { first: [roles, denials], middle, last } = access::plan(&mut planner, has_acls);
-    let step = |edits: Vec<Edit>| Vec::from_iter((!edits.is_empty()).then_some(Change::Settings(edits)));
-    let mut phases = vec![step(enable), roles, denials];
+    let [access, revoked] = access::plan(&mut planner, has_acls);
     let [created, changed, grown, deleted, inheriting] = planner.topics(!settings.is_empty());
     let sets_policy =
         settings.iter().any(|it| it.to.is_some() && it.name.starts_with("ringlog.topic.policy."));
@@ -64,12 +71,14 @@ pub(super) fn plan(declared: &Declared, actual: &Actual, prune: &Scope) -> Plan 
             "a new topic policy does not bind the topics of the same run; apply it first to check them";
         planner.plan.warnings.push(Remark::general(text));
     }
-    phases.extend([created, changed, grown, deleted]);
-    phases.push(planner.quotas());
-    phases.extend(middle);
+    let of = |changes| Phase { changes, steps: Vec::new() };
+    let set = |edits: Vec<Edit>| of(Vec::from_iter((!edits.is_empty()).then_some(Change::Settings(edits))));
+    let mut phases = vec![set(enable), of(changed), of(grown), of(planner.quotas())];
+    // A topic never exists without its ACLs.
+    phases.extend([of(deleted), access, of(created)]);
     // After the topics, which were validated against the policies in effect.
-    phases.extend([step(settings), inheriting, last, step(mode)]);
-    phases.retain(|phase| !phase.is_empty());
+    phases.extend([set(settings), of(inheriting), revoked, set(mode)]);
+    phases.retain(|phase| !phase.changes.is_empty());
     for (kind, (first, count)) in planner.kept {
         let more = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };
         let text = format!("{} is not declared and stays{more}; see --prune {}", first.text, kind.name());
@@ -113,7 +122,7 @@ impl Planner<'_> {
     /// Whether the ACL APIs are needed, and work or can be enabled.
     fn can_change_acls(&mut self) -> bool {
         let (first, is_pruned) = (self.declared.state.acls.first(), self.prune.has(Kind::Acls));
-        let is_needed = first.is_some() || is_pruned;
+        let is_needed = first.is_some() || is_pruned || !self.declared.users.is_empty();
         if !is_needed || !self.actual.are_acls_off {
             return is_needed;
         }

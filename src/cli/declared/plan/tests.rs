@@ -6,6 +6,7 @@ use super::*;
 use crate::acl::Entry;
 use crate::declared::model::State;
 use crate::declared::tests::declared;
+use ringlog_machine::metadata::LEVEL_MAX;
 use ringlog_machine::security::acl::{Operation, PatternType, Permission, ResourceType};
 
 fn actual(text: &str) -> Actual {
@@ -41,13 +42,13 @@ acls:
 fn only_what_the_scope_covers_is_deleted() {
     let (wanted, mut found) = ("topics: [{name: a-1}]\nroles: [{name: a-r, members: []}]", actual(FOUND));
     let kept = plan(&declared(wanted), &found, &Scope::default());
-    assert_eq!((kept.phases.len(), kept.warnings.len()), (0, 2));
+    assert_eq!((kept.phases.len(), kept.warnings.len()), (1, 1));
     let expected = [
         "change topic a-1: remove retention.ms=5",
-        "delete topic a-2",
         "change quota user=a-u: remove producer_byte_rate=1",
-        "delete acl User:x allow read group a- prefixed *",
+        "delete topic a-2",
         "change role a-r: remove member=User:x",
+        "delete acl User:x allow read group a- prefixed *",
     ];
     assert_eq!(lines(wanted, &found, &everything(&["a-", "kafka"])), expected);
     found.internal.insert("b".to_owned());
@@ -101,9 +102,9 @@ acls:
   - {principal: User:b, resource: topic, name: t, operations: [read], permission: deny}";
     let expected = [
         "change cluster: ringlog.acl.mode=log",
+        "create acl User:a allow read topic t literal *",
         "create acl User:b deny read topic t literal *",
         "create topic t",
-        "create acl User:a allow read topic t literal *",
         "change cluster: ringlog.acl.mode=enforce (was log)",
     ];
     let wanted = format!("settings: {{ringlog.acl.mode: enforce}}\n{rest}");
@@ -111,8 +112,8 @@ acls:
     assert!(plan(&declared(rest), &found, &Scope::default()).errors[0].text.starts_with("ACLs are off"));
 }
 
-/// Seven bits: whether the user is in the roles `a` and `d`, and five ACLs for one resource.
-fn state(bits: u32, resource_type: ResourceType) -> State {
+/// Seven bits: whether the user is in the roles `a` and `d`, and five ACLs for the cluster.
+fn state(bits: u32) -> State {
     let has = |bit: usize| bits & (1 << bit) != 0;
     let mut state = State::default();
     for (bit, role) in ["a", "d"].into_iter().enumerate() {
@@ -123,7 +124,7 @@ fn state(bits: u32, resource_type: ResourceType) -> State {
     for (_, (principal, permission)) in acls.into_iter().enumerate().filter(|(at, _)| has(at + 2)) {
         state.acls.insert(Entry {
             principal: principal.to_owned(),
-            resource_type,
+            resource_type: ResourceType::Cluster,
             name: "kafka-cluster".to_owned(),
             pattern_type: PatternType::Literal,
             operation: Operation::Alter,
@@ -142,22 +143,25 @@ fn is_granted(state: &State) -> bool {
 }
 
 #[test]
-fn no_interruption_grants_what_both_states_deny() {
-    let (prune, pairs) = (everything(&[]), (0..128).flat_map(|old| (0..128).map(move |new| (old, new))));
-    for ((old, new), kind) in pairs.flat_map(|it| [(it, ResourceType::Topic), (it, ResourceType::Cluster)]) {
-        let wanted = Declared { state: state(new, kind), ..Declared::default() };
-        let mut found = Actual { state: state(old, kind), ..Actual::default() };
-        let may_grant = is_granted(&found.state) || is_granted(&wanted.state);
-        for change in plan(&wanted, &found, &prune).changes() {
+fn removing_the_clusters_acls_last_changes_no_decision_that_both_states_share() {
+    let prune = everything(&[]);
+    for (old, new) in (0..128).flat_map(|old| (0..128).map(move |new| (old, new))) {
+        let wanted = Declared { state: state(new), ..Declared::default() };
+        let mut found = Actual { state: state(old), metadata_level: LEVEL_MAX, ..Actual::default() };
+        let decisions = [is_granted(&found.state), is_granted(&wanted.state)];
+        for phase in plan(&wanted, &found, &prune).phases {
+            assert!(matches!(phase.steps[..], [Step::AlterAccess(_)]));
             let state = &mut found.state;
-            match change.clone() {
-                Change::AddAcl(entry) => assert!(state.acls.insert(entry)),
-                Change::RemoveAcl(entry) => assert!(state.acls.remove(&entry)),
-                Change::AddMembers(role, members) => state.roles.get_mut(&role).unwrap().extend(members),
-                Change::RemoveMembers(role, _) => state.roles.get_mut(&role).unwrap().clear(),
-                other => panic!("{other}"),
+            for change in phase.changes {
+                match change {
+                    Change::AddAcl(entry) => assert!(state.acls.insert(entry)),
+                    Change::RemoveAcl(entry) => assert!(state.acls.remove(&entry)),
+                    Change::AddMembers(role, members) => state.roles.get_mut(&role).unwrap().extend(members),
+                    Change::RemoveMembers(role, _) => state.roles.get_mut(&role).unwrap().clear(),
+                    other => panic!("{other}"),
+                }
             }
-            assert!(may_grant || !is_granted(state), "{old:07b} to {new:07b}, after {change}");
+            assert!(decisions.contains(&is_granted(state)), "{old:07b} to {new:07b}");
         }
         assert_eq!(found.state, wanted.state);
     }
