@@ -84,12 +84,13 @@ struct Cluster(Image);
 
 impl Cluster {
     fn with(rules: &Rules) -> Cluster {
-        let records = vec![Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_MAX }];
-        let mut cluster =
-            Cluster(Image::from_snapshot(&Batch { offset: 1, base: None, timestamp_ms: 0, records }));
-        plan(&Rules::default(), rules, Support::Atomic).iter().for_each(|step| cluster.run(step));
-        assert_eq!(cluster.rules(), *rules);
-        cluster
+        let mut records = vec![Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_MAX }];
+        for (role, members) in &rules.roles {
+            let members = [None].into_iter().chain(members.iter().cloned().map(Some));
+            records.extend(members.map(|member| Record::Role { role: role.clone(), member, exists: true }));
+        }
+        records.extend(rules.acls.iter().map(|acl| Record::Acl { acl: acl.clone(), exists: true }));
+        Cluster(Image::from_snapshot(&Batch { offset: 1, base: None, timestamp_ms: 0, records }))
     }
 
     fn run(&mut self, step: &Step) {
@@ -239,8 +240,8 @@ fn a_large_change_fits_the_controllers_limits_and_ends_with_the_clusters_acls() 
     let own =
         Acl { resource_type: ResourceType::Cluster, ..Acl::example(PatternType::Literal, CLUSTER_NAME) };
     to.acls.insert(own.clone());
-    Cluster::with(&to);
     let steps = plan(&Rules::default(), &to, Support::Atomic);
+    check(&Rules::default(), &to, &steps);
     assert!(matches!(&steps[..], [_, _, _, Step::AlterAccess(last)] if last.create_acls.contains(&own)));
     assert_eq!(plan(&Rules::default(), &to, Support::Ordered).last(), Some(&Step::CreateAcls(vec![own])));
 }
