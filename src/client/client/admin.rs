@@ -1,19 +1,20 @@
-//! Ringlog's own admin APIs: the balancer and roles.
+//! Ringlog's own admin APIs: the balancer, roles, and planned changes of roles and ACLs.
 //!
 //! A role is named without its prefix, and a member with it: `User:alice` or `Group:eng`. Every change to a role may be
 //! repeated. Where the cluster has no roles, the error [is unsupported](ClientError::is_unsupported).
 
 use super::error::{ClientError, Result};
-use super::{Client, caps, check, topic_name, wire_text};
+use super::{Client, acls, caps, check, topic_name, wire_text};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::Request;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
-use ringlog_api::roles::{AlterRolesRequest, DescribeRolesRequest, DescribedRoles};
+use ringlog_api::roles::{AlterAccessRequest, AlterRolesRequest, DescribeRolesRequest, DescribedRoles};
 use ringlog_machine::balance::{Change, PlanSummary, Response, Status};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, METADATA_LEVEL};
 use ringlog_machine::security::role::RoleChange;
+use ringlog_transfer::access::Step;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most members in one request.
@@ -113,6 +114,32 @@ impl Client {
     /// Deletes a role, if it exists. It fails while an ACL names the role.
     pub fn delete_role(&mut self, role: &str) -> Result<()> {
         self.alter_role(RoleChange::Delete { role: role.to_owned() })
+    }
+
+    /// Sends one step of the [planner](ringlog_transfer::access), in one attempt. It fails if any item is refused, and no later step may then be sent.
+    pub fn run_access_step(&mut self, step: &Step) -> Result<()> {
+        match step {
+            Step::AlterAccess(change) => {
+                self.call_roles(&AlterAccessRequest(change.clone()), "changing ACLs and roles", |it| it.0)
+            }
+            Step::AlterRoles(changes) => {
+                self.call_roles(&AlterRolesRequest(changes.clone()), "changing roles", |it| it.0)
+            }
+            Step::CreateAcls(new) => {
+                let results = self.call_any(&acls::create_request(new.iter().cloned()), caps::ANY)?.results;
+                let what = || "adding ACLs".to_owned();
+                results.iter().try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
+            }
+            Step::DeleteAcls(old) => {
+                let response = self.call_any(&acls::delete_request(old.iter().cloned()), caps::ANY)?;
+                let what = || "removing ACLs".to_owned();
+                response.filter_results.iter().try_for_each(|result| {
+                    check(result.error_code, what, result.error_message.as_ref())?;
+                    let mut matching = result.matching_acls.iter();
+                    matching.try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
+                })
+            }
+        }
     }
 
     fn alter_role(&mut self, change: RoleChange) -> Result<()> {

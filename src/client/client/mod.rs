@@ -1,7 +1,6 @@
 //! A small blocking Kafka client, for the subcommands: it finds leaders, coordinators and the controller, and
 //! tries again what a moment's wait may cure. Threads rather than async, because a command has one thing to do.
 
-mod access;
 pub mod acls;
 mod admin;
 pub mod codec;

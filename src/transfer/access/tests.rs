@@ -215,6 +215,25 @@ fn without_an_atomic_command_the_remaining_members_of_a_granting_role_keep_their
 }
 
 #[test]
+fn two_roles_that_deny_each_others_grants_change_their_members_together() {
+    let [from, to] = [&[][..], &["User:u"]].map(|members| {
+        let [p, q] = [["a", "b"], ["b", "a"]].map(|[allowed, denied]| {
+            role(
+                members,
+                &[(Permission::Allow, Operation::All, allowed), (Permission::Deny, Operation::All, denied)],
+            )
+        });
+        let mut both = p;
+        both.acls.extend(q.acls.into_iter().map(|it| Acl { principal: "Role:q".to_owned(), ..it }));
+        both.roles.insert("q".to_owned(), both.roles["p"].clone());
+        both
+    });
+    for (from, to) in [(&from, &to), (&to, &from)] {
+        check(from, to, &plan_within(from, to, Support::Ordered, 1));
+    }
+}
+
+#[test]
 fn the_next_run_removes_the_placeholder_of_an_interrupted_one() {
     let denial = (Permission::Deny, Operation::All, "b");
     let from = role(&["User:u"], &[(Permission::Allow, Operation::Read, "a"), denial]);

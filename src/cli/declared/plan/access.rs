@@ -9,12 +9,19 @@ use crate::declared::model::{Key, Kind, ROLE};
 use ringlog_api::create_acls;
 use ringlog_client::client::acls;
 use ringlog_machine::metadata::LEVEL_MAX;
-use ringlog_machine::security::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
+use ringlog_machine::security::acl::{Acl, Acls, PatternType, Permission, ResourceType, WILDCARD};
 use ringlog_machine::security::role::RoleChange;
 use ringlog_transfer::access::{self, Rules, Support, role_of};
 
-/// The second phase only removes ACLs of the cluster resource, on which the caller may depend until the end.
-pub(super) fn plan(planner: &mut Planner<'_>, has_acls: bool) -> [Phase; 2] {
+pub(super) struct Access {
+    pub first: Phase,
+    /// Removes ACLs of the cluster resource, on which the caller may depend until the end.
+    pub last: Phase,
+    /// The ACLs through which a client loses access.
+    pub restricting: Acls,
+}
+
+pub(super) fn plan(planner: &mut Planner<'_>, has_acls: bool) -> Access {
     let (wanted, found) = (&planner.declared.state, &planner.actual.state);
     let from = Rules { acls: found.acls.iter().map(Entry::acl).collect(), roles: found.roles.clone() };
     let mut to = from.clone();
@@ -50,7 +57,22 @@ pub(super) fn plan(planner: &mut Planner<'_>, has_acls: bool) -> [Phase; 2] {
         between.acls.extend(of_cluster().cloned());
     }
     let support = Support::at_level(planner.actual.metadata_level);
-    [phase(&from, &between, support), phase(&between, &to, support)]
+    let is_restricting = |acl: &&Acl| match acl.permission {
+        Permission::Allow => reaches_more(acl, &from, &to),
+        Permission::Deny => reaches_more(acl, &to, &from),
+    };
+    Access {
+        first: phase(&from, &between, support),
+        last: phase(&between, &to, support),
+        restricting: from.acls.union(&to.acls).filter(is_restricting).cloned().collect(),
+    }
+}
+
+/// Whether an ACL may apply to a client under `these` rules, but not under `those`.
+fn reaches_more(acl: &Acl, these: &Rules, those: &Rules) -> bool {
+    let members = role_of(acl).and_then(|role| these.roles.get(role).zip(those.roles.get(role)));
+    these.acls.contains(acl)
+        && (!those.acls.contains(acl) || members.is_some_and(|(these, those)| !these.is_subset(those)))
 }
 
 fn phase(from: &Rules, to: &Rules, support: Support) -> Phase {

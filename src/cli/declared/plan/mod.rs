@@ -14,9 +14,10 @@ use std::collections::BTreeMap;
 use super::change::{Change, Edit};
 use super::model::{Actual, Declared, Key, Kind, Scope, Topic, Values};
 use super::yaml::Remark;
+use access::Access;
 use ringlog_machine::config::{self, OptionDef, broker_setting, canonical, topic_option};
 use ringlog_machine::escape::CommandLine;
-use ringlog_machine::security::acl::AclMode;
+use ringlog_machine::security::acl::{AclMode, ResourceType};
 use ringlog_transfer::access::Step;
 
 #[derive(Debug, Default)]
@@ -62,7 +63,7 @@ pub(super) fn plan(declared: &Declared, actual: &Actual, prune: &Scope) -> Plan 
         mode.iter_mut().for_each(|it| it.from.clone_from(&log));
         planner.plan.enables_acls = true;
     }
-    let [access, revoked] = access::plan(&mut planner, has_acls);
+    let Access { first, last, restricting } = access::plan(&mut planner, has_acls);
     let [created, changed, grown, deleted, inheriting] = planner.topics(!settings.is_empty());
     let sets_policy =
         settings.iter().any(|it| it.to.is_some() && it.name.starts_with("ringlog.topic.policy."));
@@ -73,11 +74,16 @@ pub(super) fn plan(declared: &Declared, actual: &Actual, prune: &Scope) -> Plan 
     }
     let of = |changes| Phase { changes, steps: Vec::new() };
     let set = |edits: Vec<Edit>| of(Vec::from_iter((!edits.is_empty()).then_some(Change::Settings(edits))));
-    let mut phases = vec![set(enable), of(changed), of(grown), of(planner.quotas())];
-    // A topic never exists without its ACLs.
-    phases.extend([of(deleted), access, of(created)]);
+    // A topic never exists without its restrictions. Other topics precede their grants, with which a waiting client could
+    // create them with the default settings.
+    let (restricted, created) = created
+        .into_iter()
+        .partition(|it: &Change| restricting.matching(ResourceType::Topic, &it.subject().2).next().is_some());
+    let mut phases =
+        vec![set(enable), of(created), of(changed), of(grown), of(deleted), of(planner.quotas())];
+    phases.extend([first, of(restricted)]);
     // After the topics, which were validated against the policies in effect.
-    phases.extend([set(settings), of(inheriting), revoked, set(mode)]);
+    phases.extend([set(settings), of(inheriting), last, set(mode)]);
     phases.retain(|phase| !phase.changes.is_empty());
     for (kind, (first, count)) in planner.kept {
         let more = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };

@@ -45,8 +45,8 @@ fn only_what_the_scope_covers_is_deleted() {
     assert_eq!((kept.phases.len(), kept.warnings.len()), (1, 1));
     let expected = [
         "change topic a-1: remove retention.ms=5",
-        "change quota user=a-u: remove producer_byte_rate=1",
         "delete topic a-2",
+        "change quota user=a-u: remove producer_byte_rate=1",
         "change role a-r: remove member=User:x",
         "delete acl User:x allow read group a- prefixed *",
     ];
@@ -110,6 +110,21 @@ acls:
     let wanted = format!("settings: {{ringlog.acl.mode: enforce}}\n{rest}");
     assert_eq!(lines(&wanted, &found, &Scope::default()), expected);
     assert!(plan(&declared(rest), &found, &Scope::default()).errors[0].text.starts_with("ACLs are off"));
+}
+
+#[test]
+fn a_new_topic_follows_its_restrictions_and_precedes_mere_grants() {
+    let acl = |principal: &str, name: &str| {
+        format!("{{principal: {principal}, resource: topic, name: {name}, operations: [all]}}")
+    };
+    let (of_role, dropped, added) = (acl("Role:r", "a"), acl("User:x", "b"), acl("User:x", "c"));
+    let found = actual(&format!("roles: [{{name: r, members: [User:x]}}]\nacls: [{of_role}, {dropped}]"));
+    let wanted = format!(
+        "topics: [{{name: a}}, {{name: b}}, {{name: c}}]\nroles: [{{name: r, members: []}}]\nacls: [{of_role}, {added}]"
+    );
+    let lines = lines(&wanted, &found, &everything(&[]));
+    assert_eq!(lines[0], "create topic c");
+    assert_eq!(lines[4..], ["create topic a", "create topic b"]);
 }
 
 /// Seven bits: whether the user is in the roles `a` and `d`, and five ACLs for the cluster.
