@@ -137,9 +137,12 @@ impl Api for AlterImportsRequest {
         access::whole(checked, |error| AlterImportsResponse(Err(access::api_error(error))))
     }
 
-    /// Progress is not audited either: a mirror saves it periodically, and brokers do not act on it.
+    /// Progress and marks are not audited either: a mirror saves them periodically, and brokers do not act on them.
     fn is_validate_only(&self) -> bool {
-        matches!(self.0, Change::Create { validate_only: true, .. } | Change::Save(_))
+        matches!(
+            self.0,
+            Change::Create { validate_only: true, .. } | Change::Save(_) | Change::MarkAccess { .. }
+        )
     }
 
     /// The response has no throttle time.

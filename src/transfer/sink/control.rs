@@ -20,7 +20,7 @@ impl Describe {
     /// Describes at least these topics, or all.
     pub fn start(topics: Option<Vec<String>>, with_checkpoints: bool, calls: &mut Calls) -> Describe {
         let topics = topics.filter(|names| names.len() <= TOPICS_MAX);
-        let request = DescribeImports { topics, after: None, with_checkpoints };
+        let request = DescribeImports { topics, with_checkpoints, ..DescribeImports::default() };
         let mut describe = Describe { request, call: None, topics: Some(Vec::new()), can_tier: false };
         describe.send(calls);
         describe

@@ -410,6 +410,7 @@ impl Command {
             | Command::StartMoves(_)
             | Command::AlterDirectories(_) => Some(LEVEL_9),
             Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
+            Command::AlterImports(import::Change::MarkAccess { .. }) => Some(LEVEL_15),
             Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
             Command::AlterArchives(_) => Some(LEVEL_12),
             Command::SetHealth(_) | Command::CompareLogs { .. } | Command::MoveShards(_) => Some(LEVEL_13),

@@ -34,7 +34,7 @@ use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
 use crate::error::ErrorCode;
-use crate::import::request::{DescribeImports, Described, ImportState, Kind, Phase};
+use crate::import::request::{Change, DescribeImports, Described, ImportState, Kind, Phase};
 use crate::topics::{SCHEMAS_TOPIC, is_internal};
 
 static NO_SETTINGS: Settings = Settings::new();
@@ -335,6 +335,15 @@ impl Image {
     #[doc(hidden)]
     pub fn check_import_level(&self) -> Result<(), ApiError> {
         self.check_level(LEVEL_11, "Migration, backup and restore")
+    }
+
+    /// Refuses a change of imports that some broker of the cluster may not know.
+    #[doc(hidden)]
+    pub fn check_import_change_level(&self, change: &Change) -> Result<(), ApiError> {
+        match change {
+            Change::MarkAccess { .. } => self.check_level(LEVEL_15, "Marks of copied ACLs"),
+            _ => self.check_import_level(),
+        }
     }
 
     fn check_level(&self, needed: i16, features: &str) -> Result<(), ApiError> {

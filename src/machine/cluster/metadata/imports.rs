@@ -1,19 +1,22 @@
-//! The imports of topics and the time of the last backup, in the image.
+//! The imports of topics, the marks of copied ACLs and roles, and the time of the last backup, in the image.
 
 use super::cow::CowMap;
-use super::features::LEVEL_12;
+use super::features::{LEVEL_12, LEVEL_15};
 use super::image::Image;
 use super::record::{Record, TransferRecord};
 use crate::import::request::{
-    CHECKPOINTS_MAX, Checkpoint, DescribeImports, Described, ImportState, ImportedTopic, TOPICS_MAX,
+    CHECKPOINTS_MAX, Checkpoint, DescribeImports, Described, ImportState, ImportedTopic, MARKS_MAX,
+    TOPICS_MAX,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Transfers {
     pub imports: CowMap<Uuid, Arc<Import>>,
+    /// By the id of the source cluster. No set is empty.
+    pub access_marks: BTreeMap<String, Arc<BTreeSet<Uuid>>>,
     pub last_backup_ms: Option<i64>,
 }
 
@@ -36,6 +39,15 @@ impl Transfers {
                 Arc::make_mut(import).checkpoints.extend(checkpoints.iter().copied());
             }
             TransferRecord::BackupFinished { time_ms } => self.last_backup_ms = Some(*time_ms),
+            TransferRecord::AccessMarks { cluster_id, marks, exists } => {
+                let stored = Arc::make_mut(self.access_marks.entry(cluster_id.clone()).or_default());
+                for mark in marks {
+                    _ = if *exists { stored.insert(*mark) } else { stored.remove(mark) };
+                }
+                if stored.is_empty() {
+                    self.access_marks.remove(cluster_id);
+                }
+            }
         }
     }
 
@@ -49,6 +61,12 @@ impl Transfers {
                     topic,
                     checkpoints: import.checkpoints.clone().into_iter().collect(),
                 });
+            }
+        }
+        for (cluster_id, marks) in &self.access_marks {
+            for marks in Vec::from_iter(marks.iter().copied()).chunks(MARKS_MAX) {
+                let (cluster_id, marks) = (cluster_id.clone(), marks.to_vec());
+                push(TransferRecord::AccessMarks { cluster_id, marks, exists: true });
             }
         }
         if let Some(time_ms) = self.last_backup_ms {
@@ -86,7 +104,11 @@ impl Transfers {
             topics.push(ImportedTopic { name, id, partitions, state: import.state.clone(), checkpoints });
         }
         let can_tier = image.metadata_level() >= LEVEL_12 && image.broker_without_store().is_none();
-        Described { next: topics.last().filter(|_| has_more).map(|topic| topic.id), topics, can_tier }
+        let source = request.marks_of.as_ref().filter(|_| image.metadata_level() >= LEVEL_15);
+        let access_marks =
+            source.map(|id| self.access_marks.get(id).map(|it| BTreeSet::clone(it)).unwrap_or_default());
+        let next = topics.last().filter(|_| has_more).map(|topic| topic.id);
+        Described { next, topics, can_tier, access_marks }
     }
 
     pub(super) fn check(&self, image: &Image) {

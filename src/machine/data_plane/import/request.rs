@@ -12,7 +12,7 @@ use crate::metadata::{ApiError, GivenSettings, NewTopic};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// The most partitions of one [`ImportRequest`].
@@ -21,6 +21,8 @@ pub const PARTITIONS_MAX: usize = 1_000;
 pub const TOPICS_MAX: usize = 1_000;
 /// The most checkpoints of one [`Change::Save`]. A page of [`Described`] ends with the topic that reaches this number.
 pub const CHECKPOINTS_MAX: usize = 5_000;
+/// The most marks of one [`Change::MarkAccess`].
+pub const MARKS_MAX: usize = 5_000;
 /// The longest text in a [`Source`], and the longest [`Progress::halted`].
 pub const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -204,6 +206,16 @@ pub enum Change {
     Open(Vec<(Run, i32)>),
     /// Deletes topics that are not open.
     Delete(Vec<Run>),
+    /// Stores or removes the marks by which a mirror recognizes the ACLs and roles that it has copied. Brokers do not
+    /// interpret them. It has no results. Level 15.
+    MarkAccess {
+        /// The id of the source cluster.
+        cluster_id: String,
+        /// The marks.
+        marks: Vec<Uuid>,
+        /// False removes them.
+        exists: bool,
+    },
 }
 
 impl Change {
@@ -219,13 +231,14 @@ impl Change {
             Change::Seal(_) => "seal",
             Change::Open(_) => "open",
             Change::Delete(_) => "delete",
+            Change::MarkAccess { .. } => "mark_access",
         }
     }
 
     /// The existing topics that it changes.
     pub fn topic_ids(&self) -> Vec<Uuid> {
         match self {
-            Change::Create { .. } => Vec::new(),
+            Change::Create { .. } | Change::MarkAccess { .. } => Vec::new(),
             Change::BeginRun(ids) | Change::Stop(ids) => ids.clone(),
             Change::AddPartitions(topics) | Change::Open(topics) => {
                 topics.iter().map(|(run, _)| run.topic).collect()
@@ -250,6 +263,8 @@ pub struct DescribeImports {
     pub after: Option<Uuid>,
     /// Whether the response includes checkpoints.
     pub with_checkpoints: bool,
+    /// The id of the source cluster whose [`Described::access_marks`] the response includes.
+    pub marks_of: Option<String>,
 }
 
 /// One page of the response to [`DescribeImports`].
@@ -262,6 +277,9 @@ pub struct Described {
     /// Whether the cluster accepts tiered topics.
     #[serde(default)]
     pub can_tier: bool,
+    /// What [`Change::MarkAccess`] has stored. `None` unless it was requested, and below level 15.
+    #[serde(default)]
+    pub access_marks: Option<BTreeSet<Uuid>>,
 }
 
 /// A topic that is or was imported.

@@ -36,7 +36,7 @@ pub(super) async fn alter(call: &Call, request: Authorized<AlterImportsRequest>)
 
 async fn propose(shard: &Shard, change: Change) -> Changed {
     // An older controller does not respond to the command.
-    shard.image().check_import_level()?;
+    shard.image().check_import_change_level(&change)?;
     match controller::propose(shard, Command::AlterImports(change), PROPOSAL_MS)
         .await
         .map_err(ApiError::bare)?

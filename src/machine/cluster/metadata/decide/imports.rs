@@ -7,7 +7,8 @@ use super::settings::invalid_request;
 use super::{Context, create, delete, partitions, repeated, settings};
 use crate::error::ErrorCode;
 use crate::import::request::{
-    CHECKPOINTS_MAX, Change, Changed, ImportState, Phase, Progress, Run, Source, TEXT_BYTES_MAX, TOPICS_MAX,
+    CHECKPOINTS_MAX, Change, Changed, ImportState, MARKS_MAX, Phase, Progress, Run, Source, TEXT_BYTES_MAX,
+    TOPICS_MAX,
 };
 use crate::metadata::command::{
     AlterOp, ApiError, ConfigResource, GivenSettings, MorePartitions, NewTopic, SettingChange, TopicRef,
@@ -19,6 +20,8 @@ use uuid::Uuid;
 
 /// The highest leader epoch of a source. It leaves as many for the destination's elections.
 const SOURCE_EPOCH_MAX: i32 = 1 << 30;
+/// The most marks of all sources together: enough to replace the most ACLs and roles that a cluster holds.
+const STORED_MARKS_MAX: usize = 250_000;
 
 type Results = Vec<Result<Run, ApiError>>;
 
@@ -34,7 +37,7 @@ pub(super) fn alter(
     change: &Change,
     records: &mut Vec<Record>,
 ) -> Changed {
-    image.check_import_level()?;
+    image.check_import_change_level(change)?;
     check_limits(change)?;
     let results: Results = match change {
         Change::Create { topics, .. } => create(image, context, topics, records)?,
@@ -60,6 +63,9 @@ pub(super) fn alter(
                     .collect()
             },
         ),
+        Change::MarkAccess { cluster_id, marks, exists } => {
+            mark_access(image, cluster_id, marks, *exists, records).map(|()| Vec::new())?
+        }
     };
     if is_atomic(change)
         && let Some(Err(error)) = results.iter().find(|result| result.is_err())
@@ -89,12 +95,15 @@ fn check_limits(change: &Change) -> Result<(), ApiError> {
             let checkpoints = topics.iter().map(|(_, progress)| progress.checkpoints.len()).sum();
             (topics.len(), checkpoints, texts.map(String::len).max())
         }
+        Change::MarkAccess { cluster_id, .. } => (0, 0, Some(cluster_id.len())),
         _ => (ids.len(), 0, None),
     };
     let limit = if topics > TOPICS_MAX && !is_atomic(change) {
         format!("{TOPICS_MAX} topics")
     } else if checkpoints > CHECKPOINTS_MAX {
         format!("{CHECKPOINTS_MAX} checkpoints")
+    } else if matches!(change, Change::MarkAccess { marks, .. } if marks.len() > MARKS_MAX) {
+        format!("{MARKS_MAX} marks")
     } else if text_bytes > Some(TEXT_BYTES_MAX) {
         format!("{TEXT_BYTES_MAX} bytes in each text")
     } else {
@@ -218,6 +227,27 @@ fn save(image: &Image, run: Run, progress: &Progress, records: &mut Vec<Record>)
         records.push(Record::Transfer(TransferRecord::Checkpoints { topic, checkpoints }));
     }
     Ok(run)
+}
+
+fn mark_access(
+    image: &Image,
+    cluster_id: &str,
+    marks: &[Uuid],
+    exists: bool,
+    records: &mut Vec<Record>,
+) -> Result<(), ApiError> {
+    let all = &image.transfers.access_marks;
+    let is_stored = |mark: &Uuid| all.get(cluster_id).is_some_and(|stored| stored.contains(mark));
+    let marks: Vec<Uuid> = marks.iter().copied().filter(|mark| is_stored(mark) != exists).collect();
+    if exists && all.values().map(|it| it.len()).sum::<usize>() + marks.len() > STORED_MARKS_MAX {
+        let message = format!("A cluster remembers at most {STORED_MARKS_MAX} copied ACLs and roles.");
+        return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
+    }
+    if !marks.is_empty() {
+        let cluster_id = cluster_id.to_owned();
+        records.push(Record::Transfer(TransferRecord::AccessMarks { cluster_id, marks, exists }));
+    }
+    Ok(())
 }
 
 fn seal(image: &Image, run: Run, records: &mut Vec<Record>) -> Result<Run, ApiError> {

@@ -265,7 +265,7 @@ const HEALTH: u8 = 31;
 const SHARD_KEY_CHANGED: u8 = 32;
 const BROKER_FAILED: u8 = 34;
 const ROLE: u8 = 35;
-const KIND_MAX: u8 = ROLE;
+const KIND_MAX: u8 = transfer::ACCESS_MARKS;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -434,7 +434,9 @@ impl Record {
             GROUP_SETTING => {
                 Record::GroupSetting { group: r.text()?, name: r.text()?, value: r.option(Reader::text)? }
             }
-            transfer::IMPORT..=transfer::BACKUP_FINISHED => Record::Transfer(TransferRecord::read(r, kind)?),
+            transfer::IMPORT..=transfer::BACKUP_FINISHED | transfer::ACCESS_MARKS => {
+                Record::Transfer(TransferRecord::read(r, kind)?)
+            }
             archive::ENABLED..=archive::CLAIM => Record::Archive(ArchiveRecord::read(r, kind)?),
             durability::DEFAULTS_TO_QUORUM..=durability::EMPTIED | durability::LOG_END => {
                 Record::Durability(DurabilityRecord::read(r, kind)?)

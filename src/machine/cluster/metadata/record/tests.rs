@@ -142,7 +142,7 @@ proptest! {
 #[test]
 fn newer_kinds_and_versions_are_named() {
     let newer = Record::decode(&[KIND_MAX + 1, 0]).unwrap_err();
-    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 36, known: 35 });
+    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 37, known: 36 });
     let mut bytes = encoded(&Record::ProducerIds { next: 5 });
     bytes[1] = 1;
     let newer = Record::decode(&bytes).unwrap_err();

@@ -4,6 +4,7 @@
 //! 18 import       topic id | kind u8 | cluster id | source topic id | point | run | phase u8 | optional halted
 //! 19 checkpoints  topic id | list of { index | offset | source epoch | caught up ms | expired | optional { epoch | offset } }
 //! 20 backup       time ms
+//! 36 access marks cluster id | list of ids | exists u8
 //! ```
 
 use super::index;
@@ -15,6 +16,7 @@ use uuid::Uuid;
 pub(super) const IMPORT: u8 = 18;
 const CHECKPOINTS: u8 = 19;
 pub(super) const BACKUP_FINISHED: u8 = 20;
+pub(super) const ACCESS_MARKS: u8 = 36;
 
 /// By their stored numbers.
 const KINDS: [Kind; 2] = [Kind::Mirror, Kind::Restore];
@@ -30,6 +32,8 @@ pub enum TransferRecord {
     Checkpoints { topic: Uuid, checkpoints: Vec<(i32, Checkpoint)> },
     /// A restore point was committed at this wall-clock time.
     BackupFinished { time_ms: i64 },
+    /// Stores or removes marks of the ACLs and roles that were copied from a cluster. Level 15.
+    AccessMarks { cluster_id: String, marks: Vec<Uuid>, exists: bool },
 }
 
 impl TransferRecord {
@@ -38,6 +42,7 @@ impl TransferRecord {
             TransferRecord::Import { .. } => IMPORT,
             TransferRecord::Checkpoints { .. } => CHECKPOINTS,
             TransferRecord::BackupFinished { .. } => BACKUP_FINISHED,
+            TransferRecord::AccessMarks { .. } => ACCESS_MARKS,
         }
     }
 
@@ -60,6 +65,11 @@ impl TransferRecord {
                 w.list(checkpoints.iter().copied(), write_checkpoint);
             }
             TransferRecord::BackupFinished { time_ms } => w.signed(*time_ms),
+            TransferRecord::AccessMarks { cluster_id, marks, exists } => {
+                w.text(cluster_id);
+                w.list(marks.iter().copied(), Writer::id);
+                w.u8(u8::from(*exists));
+            }
         }
     }
 
@@ -69,6 +79,11 @@ impl TransferRecord {
             CHECKPOINTS => {
                 TransferRecord::Checkpoints { topic: r.id()?, checkpoints: r.list(read_checkpoint)? }
             }
+            ACCESS_MARKS => TransferRecord::AccessMarks {
+                cluster_id: r.text()?,
+                marks: r.list(Reader::id)?,
+                exists: r.u8()? != 0,
+            },
             _ => TransferRecord::BackupFinished { time_ms: r.signed()? },
         })
     }
@@ -83,6 +98,9 @@ impl TransferRecord {
             }
             TransferRecord::BackupFinished { time_ms } => {
                 json!({ "kind": "backup_finished", "time_ms": time_ms })
+            }
+            TransferRecord::AccessMarks { cluster_id, marks, exists } => {
+                json!({ "kind": "access_marks", "cluster_id": cluster_id, "marks": marks, "exists": exists })
             }
         }
     }
@@ -141,6 +159,10 @@ mod tests {
                 b"\x13\0the destination.\x01\x02\x04\x01\x06\x08\x01\x02\x06",
             ),
             (TransferRecord::BackupFinished { time_ms: 2 }, b"\x14\0\x04"),
+            (
+                TransferRecord::AccessMarks { cluster_id: "c".into(), marks: vec![topic], exists: true },
+                b"\x24\0\x01c\x01the destination.\x01",
+            ),
         ] {
             let (record, mut encoded) = (Record::Transfer(record), Vec::new());
             record.encode(&mut encoded);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::import::request::{Checkpoint, DescribeImports, Kind};
-use crate::metadata::features::LEVEL_11;
+use crate::metadata::features::{LEVEL_11, LEVEL_15};
 use crate::metadata::fixture::{Cluster, topic};
 use crate::metadata::{Command, METADATA_LEVEL, OFFSETS_TOPIC, Reply};
 
@@ -45,6 +45,30 @@ fn an_import_needs_the_level_and_a_new_user_topic() {
     for refused in [Change::BeginRun(vec![topic]), Change::Delete(vec![Run { topic, run: 1 }])] {
         assert_eq!(change(cluster, refused), Err(ErrorCode::INVALID_REQUEST));
     }
+}
+
+#[test]
+fn marks_need_level_15_belong_to_their_source_and_survive_a_snapshot() {
+    let cluster = &mut cluster();
+    let [a, b] = [1, 2].map(Uuid::from_u128);
+    let mark = |cluster: &mut Cluster, marks: &[Uuid], exists| {
+        let change = Change::MarkAccess { cluster_id: "c".into(), marks: marks.to_vec(), exists };
+        let Reply::ImportsAltered(changed) = cluster.run(&Command::AlterImports(change)) else { panic!() };
+        changed.map(drop).map_err(|error| error.code)
+    };
+    let marks_of = |image: &Image, source: &str| {
+        let request = DescribeImports { marks_of: Some(source.into()), ..DescribeImports::default() };
+        image.describe_imports(&request).access_marks.map(Vec::from_iter)
+    };
+    assert_eq!(mark(cluster, &[a], true), Err(ErrorCode::UNSUPPORTED_VERSION));
+    assert_eq!(marks_of(&cluster.image, "c"), None);
+    let level = Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_15 };
+    cluster.record(|_, _| Ok(vec![level.clone()])).unwrap();
+    assert_eq!(mark(cluster, &[a; MARKS_MAX + 1], true), Err(ErrorCode::POLICY_VIOLATION));
+    mark(cluster, &[a, b], true).unwrap();
+    mark(cluster, &[a], false).unwrap();
+    let image = Image::from_snapshot(&cluster.image.to_snapshot().unwrap());
+    assert_eq!(["c", "other"].map(|source| marks_of(&image, source)), [Some(vec![b]), Some(Vec::new())]);
 }
 
 #[test]
