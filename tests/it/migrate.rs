@@ -1,11 +1,12 @@
 //! `ringlog migrate` between two brokers. `tests/clients/migration` has Kafka as the source.
 
 use crate::export::call_raw;
-use crate::security_commands::{ALICE, Secured};
+use crate::security_commands::{ALICE, Secured, await_level};
 use crate::transactions::producer::Producer;
 use ringlog_machine::import::request::DescribeImports;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, Running, run};
+use ringlog_tests::old_metadata::to_format_3;
 use ringlog_tests::requests::{batch, record};
 use ringlog_tests::sasl::with_users;
 use serde_json::{Value, json};
@@ -309,6 +310,100 @@ fn the_documented_permissions_suffice_and_acls_and_quotas_follow() {
     assert_eq!(run(&words(&format!("{migrate} {CUTOVER} --json"))).done().json()["groups"], json!(["g"]));
     let errors = mirror.end().done().err;
     assert!(!errors.contains("AUTHORIZATION"), "{errors}");
+}
+
+/// The ACLs and the roles.
+fn rules(broker: &Broker) -> [String; 2] {
+    ["acl list", "role list"].map(|line| cli(broker, line))
+}
+
+/// Turns ACLs on in the source, and gives it a role with a denial, and a grant.
+fn add_rules(source: &Broker) {
+    await_level(source);
+    for line in [
+        "acl mode log",
+        "role create guests bob carol",
+        "acl add --principal Role:guests --deny --operation read --topic t",
+        "acl add --user alice --operation read --topic t",
+    ] {
+        cli(source, line);
+    }
+}
+
+#[test]
+fn a_cutover_fails_while_the_copied_acls_and_roles_have_drifted() {
+    const OWN: &str = "--user own --operation read --topic t";
+    let pair @ Pair { source, destination, .. } = &Pair::start();
+    add_rules(source);
+    await_level(destination);
+    assert_fails(&pair.run("--acls"), "off in the destination");
+    assert_eq!(pair.status()[0]["state"], "not-mirrored");
+    cli(destination, "acl mode log");
+    let mirror = pair.spawn("--acls");
+    eventually("the topic exists", || destination.client().fetch("t", 0, 0).error_code == 0);
+    assert_eq!(rules(destination), rules(source));
+    pair.catch_up();
+    drop(mirror);
+
+    cli(destination, &format!("acl add {OWN}"));
+    for (change, problem) in [
+        ("acl remove --user alice --all", "is gone from the source"),
+        ("acl add --user dave --deny --operation read --topic t", "is missing in the destination"),
+        ("role remove guests carol", "role guests has other members"),
+    ] {
+        cli(source, change);
+        assert_eq!(pair.run("status --json").json()["access_problems"].as_array().unwrap().len(), 1);
+        ["status", "cutover --wait 0"].iter().for_each(|line| assert_fails(&pair.run(line), problem));
+        let _mirror = pair.spawn("--acls");
+        eventually("a new mirror ends the drift", || pair.run("status").status == Some(0));
+    }
+    let _ = pair.run(CUTOVER).done();
+    cli(source, &format!("acl add {OWN}"));
+    let copied = rules(destination);
+    assert_eq!(copied, rules(source));
+
+    cli(source, "role remove guests bob");
+    ["status", CUTOVER].iter().for_each(|line| assert_fails(&pair.run(line), "other members"));
+    let _ = pair.run("--acls").done();
+    assert_eq!(rules(destination), copied, "the cutover has ended the copying");
+}
+
+#[test]
+fn a_forced_cutover_ignores_the_drift() {
+    let pair @ Pair { source, destination, .. } = &Pair::start();
+    add_rules(source);
+    await_level(destination);
+    cli(destination, "acl mode log");
+    let mirror = pair.spawn("--acls");
+    pair.catch_up();
+    drop(mirror);
+    cli(source, "acl remove --user alice --all");
+    assert_fails(&pair.run("status"), "is gone from the source");
+    let _ = pair.run("cutover --force").done();
+    write(destination, "t", 0, "open");
+}
+
+#[test]
+fn an_older_destination_gets_a_topic_only_with_its_denials() {
+    let mut pair = Pair::start();
+    add_rules(&pair.source);
+    let data = pair.data.path().join("older");
+    start(&data).ready().stop();
+    to_format_3(&data);
+    pair.destination = start(&data).ready();
+    let Pair { source, destination, .. } = &pair;
+    cli(destination, "cluster features --set ringlog.metadata.level=13");
+    cli(destination, "acl mode log");
+    let mirror = pair.spawn("--acls");
+    mirror.wait_err("topic t is not mirrored until its ACLs are copied");
+    assert!(!cli(destination, "acl list").contains("alice"));
+    cli(destination, "cluster features --set ringlog.metadata.level=14");
+    pair.catch_up();
+    assert_eq!(rules(destination), rules(source));
+    for line in ["acl remove --principal Role:guests --all", "role delete guests"] {
+        cli(source, line);
+    }
+    eventually("the role is deleted", || rules(destination) == rules(source));
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(super) struct MigrateArgs {
     from_config: Option<PathBuf>,
     #[command(flatten)]
     topics: TopicArgs,
-    /// Also copy all ACLs and quotas
+    /// Also copy all ACLs, roles and quotas
     #[arg(long)]
     acls: bool,
     /// Delete the copies of stopped topics, and copy them again
@@ -53,7 +53,7 @@ pub(super) struct MigrateArgs {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Show each topic's state and lag; fails if a topic is stopped or records were left behind
+    /// Show each topic's state and lag; fails if a topic is stopped, records were left behind, or copied ACLs or roles differ
     Status,
     /// Compare the copied records with the source
     Verify,

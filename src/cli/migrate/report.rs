@@ -27,7 +27,10 @@ pub(super) fn mirror(report: MirrorReport, json: bool) -> Result<(), Failure> {
 pub(super) fn status(report: &StatusReport, json: bool) -> Result<(), Failure> {
     let printed = if json {
         let topics: Vec<Value> = report.topics.iter().map(status_json).collect();
-        print_json(&json!({ "topics": topics, "active_groups": report.active_groups }))
+        let problems: Vec<_> = report.access_problems.iter().map(|it| &it.0).collect();
+        print_json(
+            &json!({ "topics": topics, "active_groups": report.active_groups, "access_problems": problems }),
+        )
     } else {
         let mut table = Table::new(&["TOPIC", "STATE", "PARTITIONS", "LAG", "EXPIRED"]);
         for topic in &report.topics {
@@ -41,7 +44,8 @@ pub(super) fn status(report: &StatusReport, json: bool) -> Result<(), Failure> {
             groups => print_escaped(&format!("groups with members in the source: {}", groups.join(", "))),
         })
     };
-    fail_with(report.topics.iter().filter_map(|topic| topic.problem.as_ref()).collect()).and(printed)
+    let problems = report.topics.iter().filter_map(|topic| topic.problem.as_ref());
+    fail_with(problems.chain(&report.access_problems).collect()).and(printed)
 }
 
 fn status_json(topic: &TopicStatus) -> Value {

@@ -9,17 +9,18 @@ use kafka_protocol::messages::{
 };
 
 use super::cluster::{in_order, item, malformed};
-use crate::client::error::Result;
+use crate::client::error::{ClientError, Result};
 use crate::client::{Client, acls, caps, check, wire_text};
 use crate::settings::{GROUP, alterable};
-use ringlog_api::roles::AlterRolesRequest;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::acl::Acl;
+use ringlog_api::create_acls;
+use ringlog_api::roles::DescribeRolesRequest;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, LEVEL_MAX};
 use ringlog_machine::security::quota::{Entity, QuotaKey};
-use ringlog_machine::security::request::QuotaChange;
-use ringlog_machine::security::role::RoleChange;
+use ringlog_machine::security::request::{QuotaChange, check_role_level};
+use ringlog_machine::security::role::Members;
 use ringlog_transfer::transfer::Reply;
-use ringlog_transfer::transfer::kafka::{ConfigChanges, ConfigEntry, Resource};
+use ringlog_transfer::transfer::kafka::{Access, ConfigChanges, ConfigEntry, Resource};
 
 /// Kafka's resource type.
 const TOPIC: i8 = 2;
@@ -66,43 +67,41 @@ pub(super) fn alter_configs(client: &mut Client, changes: &[(Resource, ConfigCha
     in_order(changes.iter().map(|(resource, _)| type_and_name(resource)), results).map(Reply::Altered)
 }
 
-pub(super) fn describe_acls(client: &mut Client) -> Result<Reply> {
+/// ACLs and roles take two requests. Roles from before a change and ACLs from after it could allow what neither state
+/// allows, so the roles are read on both sides of the ACLs.
+pub(super) fn describe_access(client: &mut Client) -> Result<Reply> {
+    let metadata_level = client.metadata_level()?;
+    let describe_roles = |client: &mut Client| match check_role_level(metadata_level) {
+        Ok(()) => client.call_roles(&DescribeRolesRequest {}, "listing roles", |it| it.0).map(|it| it.roles),
+        Err(_) => Ok(Members::new()),
+    };
+    let mut access = Access { metadata_level, ..Access::default() };
+    access.rules.roles = describe_roles(client)?;
     let response = client.call_any(&acls::describe_request(), caps::ANY)?;
-    check(response.error_code, || "listing ACLs".to_owned(), response.error_message.as_ref())?;
-    let (mut acls, mut unsupported) = (Vec::new(), Vec::new());
+    access.is_off = response.error_code == ErrorCode::SECURITY_DISABLED.0;
+    if !access.is_off {
+        check(response.error_code, || "listing ACLs".to_owned(), response.error_message.as_ref())?;
+    }
+    if describe_roles(client)? != access.rules.roles {
+        let what = "the roles changed while the ACLs were read".to_owned();
+        return Err(ClientError::Kafka { code: ErrorCode::REQUEST_TIMED_OUT, what, message: None });
+    }
     for resource in &response.resources {
         for acl in &resource.acls {
             match acls::decode(resource, acl) {
-                Some(acl) => acls.push(acl),
-                None => unsupported.push(format!(
+                Some(acl) => _ = access.rules.acls.insert(acl),
+                None => access.unsupported.push(format!(
                     "the ACL of {} for operation {} on `{}` of resource type {}",
                     acl.principal, acl.operation, resource.resource_name, resource.resource_type
                 )),
             }
         }
     }
-    Ok(Reply::Acls { acls, unsupported })
-}
-
-pub(super) fn create_acls(client: &mut Client, acls: Vec<Acl>) -> Result<Reply> {
-    let request = acls::create_request(acls.into_iter());
-    let response = client.call_any(&request, caps::ANY)?;
-    let results = response.results.iter().map(|it| item(it.error_code, it.error_message.as_ref()));
-    altered(request.creations.len(), results.collect())
-}
-
-pub(super) fn delete_acls(client: &mut Client, acls: Vec<Acl>) -> Result<Reply> {
-    let request = acls::delete_request(acls.into_iter());
-    let response = client.call_any(&request, caps::ANY)?;
-    let results = response.filter_results.iter().map(|result| {
-        item(result.error_code, result.error_message.as_ref())?;
-        result.matching_acls.iter().try_for_each(|it| item(it.error_code, it.error_message.as_ref()))
-    });
-    altered(request.filters.len(), results.collect())
-}
-
-pub(super) fn alter_roles(client: &mut Client, changes: Vec<RoleChange>) -> Result<Reply> {
-    client.call_roles(&AlterRolesRequest(changes), "roles", |it| it.0).map(|()| Reply::Altered(Vec::new()))
+    let checked = create_acls::plan(&acls::create_request(access.rules.acls.iter().cloned()), LEVEL_MAX);
+    for (acl, result) in access.rules.acls.iter().zip(checked) {
+        access.invalid.extend(result.err().map(|error| (acl.clone(), error.message)));
+    }
+    Ok(Reply::Access(Box::new(access)))
 }
 
 pub(super) fn describe_quotas(client: &mut Client) -> Result<Reply> {

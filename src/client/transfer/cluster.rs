@@ -77,10 +77,8 @@ fn execute(client: &mut Client, request: Request) -> Result<Reply> {
             groups::set_start(client, &group, &offsets)
         }
         Request::CommitOffsets { group, offsets, .. } => groups::commit(client, &group, &offsets),
-        Request::DescribeAcls => admin::describe_acls(client),
-        Request::CreateAcls(acls) => admin::create_acls(client, acls),
-        Request::DeleteAcls(acls) => admin::delete_acls(client, acls),
-        Request::AlterRoles(changes) => admin::alter_roles(client, changes),
+        Request::DescribeAccess => admin::describe_access(client),
+        Request::ChangeAccess(step) => client.run_access_step(&step).map(|()| Reply::Altered(Vec::new())),
         Request::DescribeQuotas => admin::describe_quotas(client),
         Request::AlterQuotas(changes) => admin::alter_quotas(client, &changes),
     }

@@ -1,4 +1,4 @@
-//! Copies what clients need besides records: group offsets, group settings, ACLs and quotas.
+//! Copies what clients need besides records: group offsets, group settings and quotas.
 //!
 //! Only differences from the previous round are written, so the destination keeps what its own operator has added.
 
@@ -12,23 +12,19 @@ use crate::transfer::kafka::{Resource, TopicPartition};
 use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, Time};
 use ringlog_machine::config::Settings;
 use ringlog_machine::config::groups::group_option;
-use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Phase;
-use ringlog_machine::security::acl::{Acl, Permission};
 use ringlog_machine::security::quota::{Entity, QuotaKey};
 use ringlog_machine::security::request::QuotaChange;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-const ENTRIES_MAX: usize = 200;
 /// Unchanged offsets are written again this often, or `offsets.retention.minutes` would expire them in a standby.
 const REWRITE_MS: u64 = 12 * 60 * 60 * 1_000;
 
 type Quotas = BTreeMap<Entity, BTreeMap<QuotaKey, f64>>;
 
-/// An entry of a request. It is remembered once the destination has accepted it.
+/// The only item of a request. It is remembered once the destination has accepted it.
 enum Entry {
-    Acl(Acl, bool),
     Quota(Entity, BTreeMap<QuotaKey, f64>),
     GroupSettings(String, Settings),
 }
@@ -36,8 +32,8 @@ enum Entry {
 enum Step {
     Sleep(u64),
     Survey(Box<Survey>),
-    Alter(Box<Fanout<Vec<Entry>>>),
-    Commit(CommitGroups, Box<Fanout<Vec<Entry>>>),
+    Alter(Box<Fanout<Entry>>),
+    Commit(CommitGroups, Box<Fanout<Entry>>),
 }
 
 pub(super) struct Clients {
@@ -50,7 +46,6 @@ pub(super) struct Clients {
     groups: BTreeMap<String, (Group, Vec<Uuid>)>,
     unconfirmed_groups: BTreeMap<String, (Group, Vec<Uuid>)>,
     group_settings: BTreeMap<String, Settings>,
-    acls: BTreeSet<Acl>,
     quotas: Quotas,
 }
 
@@ -65,7 +60,6 @@ impl Clients {
             groups: BTreeMap::new(),
             unconfirmed_groups: BTreeMap::new(),
             group_settings: BTreeMap::new(),
-            acls: BTreeSet::new(),
             quotas: Quotas::new(),
         }
     }
@@ -85,7 +79,7 @@ impl Clients {
         self.rounds.began_ms = now.ms();
         let mut stages = vec![Stage::Topics(Cluster::Source), Stage::Groups];
         stages.extend((!self.lacks_group_settings).then_some(Stage::GroupSettings));
-        stages.extend(self.options.acls.then_some(Stage::Access));
+        stages.extend(self.options.acls.then_some(Stage::Quotas));
         // Last, so that a slow survey cannot overwrite the offsets of topics that were cut over meanwhile.
         stages.push(Stage::Mirrors { with_checkpoints: false });
         self.step = Step::Survey(Survey::start(&self.options.selection, stages, 0, calls).lenient(true));
@@ -113,8 +107,9 @@ impl Clients {
             },
             Step::Commit(commit, _) => commit.reply(now, id, result, calls),
             Step::Alter(fanout) => {
-                let entries = fanout.complete(id).unwrap_or_default();
-                self.on_altered(entries, result, calls);
+                if let Some(entry) = fanout.complete(id) {
+                    self.on_altered(entry, result, calls);
+                }
             }
         }
         if let Step::Commit(commit, fanout) = &mut self.step
@@ -173,9 +168,6 @@ impl Clients {
         }
         let mut fanout = Box::default();
         self.copy_group_settings(settings, &mut fanout, calls);
-        if let Some(acls) = view.acls {
-            self.copy_acls(&acls.into_iter().collect(), &mut fanout);
-        }
         if let Some(quotas) = view.quotas {
             self.copy_quotas(quotas, &mut fanout);
         }
@@ -186,7 +178,7 @@ impl Clients {
     fn copy_group_settings(
         &mut self,
         groups: BTreeMap<String, Settings>,
-        fanout: &mut Fanout<Vec<Entry>>,
+        fanout: &mut Fanout<Entry>,
         calls: &mut Calls,
     ) {
         for (group, mut settings) in groups {
@@ -196,28 +188,12 @@ impl Clients {
             let changes = changes(self.group_settings.get(&group), &settings);
             if !changes.is_empty() {
                 let request = Request::AlterConfigs(vec![(Resource::Group(group.clone()), changes)]);
-                fanout.push(vec![Entry::GroupSettings(group, settings)], Call::destination(request));
+                fanout.push(Entry::GroupSettings(group, settings), Call::destination(request));
             }
         }
     }
 
-    fn copy_acls(&self, acls: &BTreeSet<Acl>, fanout: &mut Fanout<Vec<Entry>>) {
-        for (exists, changed) in [(true, acls.difference(&self.acls)), (false, self.acls.difference(acls))] {
-            let mut changed: Vec<Acl> = changed.cloned().collect();
-            if exists {
-                withhold_grants(&mut changed);
-            }
-            // What restricts access is sent first.
-            changed.sort_by_key(|acl| (acl.permission == Permission::Allow) == exists);
-            for chunk in changed.chunks(ENTRIES_MAX) {
-                let request = if exists { Request::CreateAcls } else { Request::DeleteAcls };
-                let entries = chunk.iter().map(|acl| Entry::Acl(acl.clone(), exists)).collect();
-                fanout.push(entries, Call::destination(request(chunk.to_vec())));
-            }
-        }
-    }
-
-    fn copy_quotas(&self, quotas: Vec<QuotaChange>, fanout: &mut Fanout<Vec<Entry>>) {
+    fn copy_quotas(&self, quotas: Vec<QuotaChange>, fanout: &mut Fanout<Entry>) {
         let mut wanted: Quotas = self.quotas.keys().map(|entity| (entity.clone(), BTreeMap::new())).collect();
         for QuotaChange { entity, values } in quotas {
             wanted
@@ -227,57 +203,28 @@ impl Clients {
             let values = changes(self.quotas.get(&entity), &quota);
             if !values.is_empty() {
                 let request = Request::AlterQuotas(vec![QuotaChange { entity: entity.clone(), values }]);
-                fanout.push(vec![Entry::Quota(entity, quota)], Call::destination(request));
+                fanout.push(Entry::Quota(entity, quota), Call::destination(request));
             }
         }
     }
 
-    fn on_altered(&mut self, entries: Vec<Entry>, result: CallResult, calls: &mut Calls) {
-        let results = match result {
-            Ok(Reply::Altered(results)) => {
-                results.into_iter().map(|it| it.map_err(CallError::Refused)).collect()
+    fn on_altered(&mut self, entry: Entry, result: CallResult, calls: &mut Calls) {
+        let result = result.and_then(|reply| match reply {
+            Reply::Altered(results) => results.into_iter().try_for_each(|it| it.map_err(CallError::Refused)),
+            _ => Err(unexpected_reply()),
+        });
+        match (entry, result) {
+            (Entry::Quota(entity, quota), Ok(())) => self.quotas.extend([(entity, quota)]),
+            (Entry::GroupSettings(group, settings), Ok(())) => {
+                self.group_settings.extend([(group, settings)])
             }
-            result => vec![Err(result.err().unwrap_or_else(unexpected_reply))],
-        };
-        for (entry, result) in entries.into_iter().zip(results) {
-            match (entry, result) {
-                (Entry::Acl(acl, true), Ok(())) => self.acls.extend([acl]),
-                (Entry::Acl(acl, false), Ok(())) => drop(self.acls.take(&acl)),
-                (Entry::Quota(entity, quota), Ok(())) => self.quotas.extend([(entity, quota)]),
-                (Entry::GroupSettings(group, settings), Ok(())) => {
-                    self.group_settings.extend([(group, settings)])
-                }
-                (entry, Err(error)) => self.rounds.warn(failure(&entry, &error).0, calls),
-            }
+            (entry, Err(error)) => self.rounds.warn(failure(&entry, &error).0, calls),
         }
     }
-}
-
-/// Whether it is a denial whose principal the destination may not evaluate.
-fn may_be_refused(acl: &Acl) -> bool {
-    acl.permission == Permission::Deny && !acl.principal.starts_with("User:")
-}
-
-/// Leaves an allowing ACL for a later round while such a denial of the same resources has not been copied. Otherwise the
-/// destination could allow what the source denies.
-fn withhold_grants(new: &mut Vec<Acl>) {
-    let denials = Vec::from_iter(new.iter().filter(|acl| may_be_refused(acl)).cloned());
-    new.retain(|acl| {
-        acl.permission == Permission::Deny || !denials.iter().any(|denial| acl.overlaps(denial))
-    });
 }
 
 fn failure(entry: &Entry, error: &CallError) -> Failure {
     match entry {
-        Entry::Acl(..) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Failure::new(
-            "cannot copy ACLs: they are off in the destination",
-            "turn them on with `ringlog acl mode log`",
-        ),
-        Entry::Acl(acl, true) if may_be_refused(acl) => Failure::of_call(
-            &format!("copy the ACL {acl}, which the allowing ACLs of its resources wait for"),
-            error,
-        ),
-        Entry::Acl(acl, _) => Failure::of_call(&format!("copy the ACL {acl}"), error),
         Entry::Quota(..) => Failure::of_call("copy a quota", error),
         Entry::GroupSettings(group, _) => {
             Failure::of_call(&format!("copy the settings of group {group}"), error)
@@ -293,30 +240,4 @@ fn changes<K: Ord + Clone, V: PartialEq + Clone>(
     let keys: BTreeSet<&K> = old.into_iter().flat_map(BTreeMap::keys).chain(new.keys()).collect();
     let changed = keys.into_iter().filter(|key| old.and_then(|old| old.get(*key)) != new.get(*key));
     changed.map(|key| (key.clone(), new.get(key).cloned())).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ringlog_machine::security::acl::PatternType::{Literal, Prefixed};
-
-    #[test]
-    fn a_grant_waits_for_a_denial_that_the_destination_may_refuse() {
-        let deny = |principal: &str, name| Acl {
-            principal: principal.to_owned(),
-            permission: Permission::Deny,
-            ..Acl::example(Prefixed, name)
-        };
-        let kept = [
-            deny("Team:a", "ab"),
-            deny("User:a", "x"),
-            Acl::example(Literal, "a"),
-            Acl::example(Literal, "x"),
-        ];
-        let withheld =
-            [(Literal, "abc"), (Prefixed, "a"), (Literal, "*")].map(|(kind, name)| Acl::example(kind, name));
-        let mut new = [&kept[..], &withheld].concat();
-        withhold_grants(&mut new);
-        assert_eq!(new, kept);
-    }
 }

@@ -8,10 +8,11 @@
 //! the seal: they were not compared, so no mirror may resume from them.
 
 use super::Options;
+use super::access::drift;
 use super::copier::saves;
 use super::cursor::{Cursor, unread};
 use super::reader::{Event, Reader, UNCOMPACTED};
-use super::survey::{STATUS, Stage, Survey};
+use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::verify::{differs, not_mirrored};
 use super::view::{Topic, View};
 use crate::sink::{self, ActiveGroups, Alter, Finish, Finished, FinishingTopic};
@@ -30,7 +31,7 @@ pub struct CutoverReport {
     pub topics: Vec<String>,
     /// The groups and the aborted transactions.
     pub finished: Finished,
-    /// The topics are open, but records were left behind or the source could not be checked.
+    /// The topics are open, but records were left behind, ACLs or roles differ, or the source could not be checked.
     pub problems: Vec<Failure>,
 }
 
@@ -85,7 +86,7 @@ impl Cutover {
             let mirrors = Stage::Mirrors { with_checkpoints: true };
             vec![Stage::Topics(Cluster::Destination), mirrors, Stage::Offsets(Cluster::Destination)]
         } else {
-            [&STATUS[..], &clients].concat()
+            [&STATUS[..], &clients, &access_stages(true)].concat()
         };
         Survey::start(&self.options.selection, stages, due_ms, calls)
     }
@@ -120,7 +121,8 @@ impl Cutover {
                 self.report.problems = match survey.reply(now, id, result, calls) {
                     Ok(None) => return Ok(()),
                     Ok(Some(view)) => {
-                        view.topics.iter().filter_map(|(name, topic)| topic.problem(name)).collect()
+                        let left = view.topics.iter().filter_map(|(name, topic)| topic.problem(name));
+                        left.chain(drift(&view)).collect()
                     }
                     Err(failure) => {
                         vec![Failure::new(failure, "check for late records with `ringlog migrate status`")]
@@ -149,15 +151,17 @@ impl Cutover {
         if self.options.force {
             return self.force(calls);
         }
+        // Once all topics are open, the check at the end reports the drift.
+        let drifted = drift(&self.view).into_iter().next().filter(|_| !self.view.topics.is_empty());
         let mut unsealed = self.view.topics.iter().filter(|(_, topic)| !topic.is_sealed()).peekable();
         if unsealed.peek().is_none() {
-            return Ok(self.stop_mirrors(calls));
+            return drifted.map_or_else(|| Ok(self.stop_mirrors(calls)), Err);
         }
         if let Some(problem) = unsealed.find_map(|(name, topic)| topic.problem(name)) {
             return Err(problem);
         }
         let was_quiet = std::mem::take(&mut self.is_quiet);
-        let delay_ms = match change(&earlier, &self.view).or_else(|| obstacle(&self.view)) {
+        let delay_ms = match change(&earlier, &self.view).or(drifted).or_else(|| obstacle(&self.view)) {
             None if was_quiet => return Ok(self.compare()),
             None => {
                 self.is_quiet = true;
@@ -256,7 +260,8 @@ impl Cutover {
                     self.result = Some(Ok(std::mem::take(&mut self.report)));
                     return Ok(None);
                 }
-                Step::Recheck(Survey::start(&self.options.selection, STATUS.to_vec(), 0, calls))
+                let stages = [&STATUS[..], &access_stages(true)].concat();
+                Step::Recheck(Survey::start(&self.options.selection, stages, 0, calls))
             }
             Step::Idle | Step::Watch(_) | Step::ReadEnds(_) | Step::Recheck(_) => return Ok(None),
         }))

@@ -1,15 +1,17 @@
 //! `ringlog migrate`: keeps the destination's topics in step with the source's, until all are cut over.
 //!
-//! Each round surveys both clusters, begins the missing imports, and updates partitions and settings. Records and group
-//! offsets are copied independently of these rounds.
+//! Each round surveys both clusters, copies ACLs and roles, begins the missing imports, and updates partitions and settings.
+//! A mirror is readable at once, so a round that has not stored the ACLs begins no new one. Records and group offsets are
+//! copied independently of these rounds.
 
+use super::access::{AccessCopier, Round};
 use super::clients::Clients;
 use super::copier::{Copier, saves};
 use super::cursor::unread;
-use super::survey::{STATUS, Stage, Survey};
+use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::view::{Topic, View, run_of};
 use super::{Options, Rounds};
-use crate::sink::{self, Alter, Begin, Begun, Destination, SourceTopic};
+use crate::sink::{self, Alter, Begin, Begun, Destination, Sequence, SourceTopic};
 use crate::transfer::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
 use ringlog_machine::config::{Settings, is_tiered};
 use ringlog_machine::error::ErrorCode;
@@ -46,6 +48,8 @@ struct Planned {
 enum Step {
     Sleep(u64),
     Survey(Box<Survey>),
+    /// With the stopped copies that are deleted next.
+    Access(Sequence, Vec<Run>),
     Delete(Alter),
     Begin(Box<Begin>),
     /// With the topic of each result.
@@ -67,6 +71,7 @@ pub struct Mirror {
     runs: BTreeMap<Uuid, u32>,
     copier: Copier,
     clients: Clients,
+    access: AccessCopier,
     /// Whether the topics are cut over, once the command has ended.
     result: Option<Result<bool, Failure>>,
 }
@@ -86,6 +91,7 @@ impl Mirror {
             runs: BTreeMap::new(),
             copier: Copier::new(&options),
             clients: Clients::new(options.clone()),
+            access: AccessCopier::default(),
             result: None,
             options,
         }
@@ -107,6 +113,13 @@ impl Mirror {
                     self.step = Step::Sleep(self.rounds.end(now, self.options.refresh_ms));
                 }
             },
+            Step::Access(requests, _) if requests.owns(id) => {
+                if let Err(failure) = requests.reply(id, result) {
+                    *requests = Sequence::default();
+                    self.report(failure, calls)?;
+                    self.plan.retain(|planned| planned.found.mirror.is_some());
+                }
+            }
             Step::Delete(alter) | Step::Update(alter, _) if alter.owns(id) => alter.reply(result, calls)?,
             Step::Begin(begin) if begin.owns(id) => begin.reply(result, calls)?,
             _ if self.clients.owns(id) => self.clients.reply(now, id, result, &self.copier, calls),
@@ -133,6 +146,12 @@ impl Mirror {
                 self.survey(calls)
             }
             Step::Sleep(_) | Step::Survey(_) => return Ok(None),
+            Step::Access(requests, deleted) => {
+                if !requests.advance(calls) {
+                    return Ok(None);
+                }
+                Step::Delete(Alter::each(deleted, Change::Delete, calls))
+            }
             Step::Delete(alter) => {
                 let Some(results) = alter.take() else { return Ok(None) };
                 let mut errors = results.into_iter().filter_map(Result::err);
@@ -173,6 +192,9 @@ impl Mirror {
             vec![Stage::Topics(Cluster::Source), Stage::Topics(Cluster::Destination), mirrors]
         };
         stages.extend([Cluster::Source, Cluster::Destination].map(Stage::Settings));
+        if self.options.acls {
+            stages.extend(access_stages(false));
+        }
         Step::Survey(Survey::start(&self.options.selection, stages, 0, calls).lenient(!self.is_first_round))
     }
 
@@ -194,11 +216,26 @@ impl Mirror {
         Ok(())
     }
 
+    /// `None` if this round cannot copy the ACLs. After the cutover, the destination's operator owns them.
+    fn plan_access(&mut self, view: &View, calls: &mut Calls) -> Result<Option<Round>, Failure> {
+        if !self.options.acls || self.result.is_some() {
+            return Ok(Some(Round::default()));
+        }
+        let mut round = match self.access.plan(view) {
+            Some(Ok(round)) => round,
+            Some(Err(failure)) => return self.report(failure, calls).map(|()| None),
+            None => return Ok(None),
+        };
+        round.warnings.drain(..).for_each(|warning| self.rounds.warn(warning, calls));
+        Ok(Some(round))
+    }
+
     fn on_surveyed(&mut self, view: View, calls: &mut Calls) -> Result<Step, Failure> {
         self.check(&view)?;
         if !view.topics.is_empty() && view.topics.values().all(Topic::is_open) {
             self.result = Some(Ok(true));
         }
+        let access = self.plan_access(&view, calls)?;
         self.surveyed_wall_ms = view.wall_ms;
         view.warnings.into_iter().for_each(|warning| self.rounds.warn(warning, calls));
         let has_checkpoints = std::mem::take(&mut self.needs_checkpoints);
@@ -215,6 +252,10 @@ impl Mirror {
                 (found.destination, found.destination_settings) = (None, None);
             }
             if !self.can_copy(&name, &found, calls)? {
+                continue;
+            }
+            if found.mirror.is_none() && access.as_ref().is_none_or(|it| it.unprotected.contains(&*name)) {
+                self.rounds.warn(format!("topic {name} is not mirrored until its ACLs are copied"), calls);
                 continue;
             }
             let run = found.mirror.as_ref().map(run_of);
@@ -235,7 +276,7 @@ impl Mirror {
             }
         }
         self.copier.retain(&kept);
-        Ok(Step::Delete(Alter::each(&deleted, Change::Delete, calls)))
+        Ok(Step::Access(access.unwrap_or_default().requests, deleted))
     }
 
     fn can_copy(&mut self, name: &str, found: &Topic, calls: &mut Calls) -> Result<bool, Failure> {

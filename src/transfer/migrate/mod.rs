@@ -10,10 +10,12 @@
 //! | `markers` | detects transaction markers that a tiered source has lost |
 //! | `comparer`, `batches` | compare fetched batches with their copies |
 //! | `copier` | connects the reader to the sink, and stores checkpoints |
-//! | `clients` | copies group offsets, group settings, ACLs and quotas |
+//! | `clients` | copies group offsets, group settings and quotas |
+//! | `access` | compares ACLs and roles, and plans their copy |
 //! | `fanout` | a bounded number of concurrent calls |
 //! | `mutant` | deliberate bugs |
 
+mod access;
 mod batches;
 mod clients;
 mod comparer;
@@ -48,7 +50,7 @@ use std::collections::BTreeSet;
 pub struct Options {
     /// The topics.
     pub selection: Selection,
-    /// Whether [`Mirror`] copies ACLs and quotas.
+    /// Whether [`Mirror`] copies ACLs, roles and quotas.
     pub acls: bool,
     /// Whether [`Mirror`] first deletes the copies that cannot continue.
     pub recopy: bool,

@@ -1,7 +1,8 @@
-//! `ringlog migrate status`: the state and the lag of each topic.
+//! `ringlog migrate status`: the state and the lag of each topic, and the drift of copied ACLs and roles.
 
 use super::Options;
-use super::survey::{STATUS, Stage, Survey};
+use super::access::drift;
+use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::view::{Topic, View};
 use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Progress, Time};
 use ringlog_machine::import::request::Phase;
@@ -54,6 +55,8 @@ pub struct StatusReport {
     pub topics: Vec<TopicStatus>,
     /// The groups that still consume unmigrated topics in the source.
     pub active_groups: Vec<String>,
+    /// How the copied ACLs and roles differ from the source's.
+    pub access_problems: Vec<Failure>,
 }
 
 /// Reads both clusters once.
@@ -73,7 +76,8 @@ impl Status {
     fn report(&self, view: View) -> Result<StatusReport, Failure> {
         view.check_selection(&self.options.selection)?;
         let topics = view.topics.iter().map(|(name, topic)| status_of(name, topic)).collect();
-        Ok(StatusReport { topics, active_groups: view.active_groups.into_iter().collect() })
+        let access_problems = drift(&view);
+        Ok(StatusReport { topics, active_groups: view.active_groups.into_iter().collect(), access_problems })
     }
 }
 
@@ -99,7 +103,7 @@ impl Machine for Status {
     type Output = StatusReport;
 
     fn tick(&mut self, _: Time, calls: &mut Calls) {
-        let stages = [&STATUS[..], &[Stage::Groups, Stage::Members]];
+        let stages = [&STATUS[..], &[Stage::Groups, Stage::Members], &access_stages(true)];
         self.survey.get_or_insert_with(|| Survey::start(&self.options.selection, stages.concat(), 0, calls));
     }
 

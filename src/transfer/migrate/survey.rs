@@ -35,7 +35,17 @@ pub(super) enum Stage {
     /// Reads the offsets of the groups without members again, which includes the last member's final commit.
     StableOffsets,
     GroupSettings,
-    Access,
+    Quotas,
+    /// ACLs and roles. With `only_if_copied`, they are read only if `Mirrors` has found marks.
+    Access {
+        cluster: Cluster,
+        only_if_copied: bool,
+    },
+}
+
+/// The stages that compare ACLs and roles. They follow `Topics`, so that no topic is newer than the ACLs.
+pub(super) fn access_stages(only_if_copied: bool) -> [Stage; 2] {
+    [Cluster::Destination, Cluster::Source].map(|cluster| Stage::Access { cluster, only_if_copied })
 }
 
 /// The stages for the state and the lag of each topic.
@@ -132,7 +142,8 @@ impl Survey {
             Stage::Offsets(cluster) => (cluster, "offsets"),
             Stage::Groups | Stage::Members | Stage::StableOffsets => (Cluster::Source, "groups"),
             Stage::GroupSettings => (Cluster::Source, "group settings"),
-            Stage::Access => (Cluster::Source, "ACLs or quotas"),
+            Stage::Quotas => (Cluster::Source, "quotas"),
+            Stage::Access { cluster, .. } => (cluster, "ACLs and roles"),
         };
         let side = if cluster == Cluster::Source { "source" } else { "destination" };
         let failure = Failure::of_call(&format!("read the {what} of the {side}"), error);
@@ -158,9 +169,12 @@ impl Survey {
             ) if !error.is_retriable() => {
                 self.view.lacks_group_settings = true;
             }
-            (Stage::Settings(_) | Stage::Groups | Stage::GroupSettings | Stage::Access, ..)
+            (Stage::Settings(_) | Stage::Groups | Stage::GroupSettings | Stage::Quotas, ..)
                 if self.is_lenient =>
             {
+                self.view.warnings.push(self.failure(&error).0);
+            }
+            (Stage::Access { .. }, ..) if self.is_lenient && !error.is_retriable() => {
                 self.view.warnings.push(self.failure(&error).0);
             }
             _ => return Err(error),
@@ -175,7 +189,9 @@ impl Survey {
                 fanout.push(Tag::Stage, Call::Cluster(cluster, Request::Metadata { topics: None }))
             }
             Stage::Mirrors { with_checkpoints } => {
-                let request = DescribeImports { with_checkpoints, ..DescribeImports::default() };
+                let compares_access = self.stages.iter().any(|it| matches!(it, Stage::Access { .. }));
+                let marks_of = view.cluster_id.clone().filter(|_| compares_access);
+                let request = DescribeImports { with_checkpoints, marks_of, ..DescribeImports::default() };
                 fanout.push(Tag::Stage, Call::destination(Request::DescribeImports(request)));
             }
             Stage::Settings(cluster) => {
@@ -213,9 +229,11 @@ impl Survey {
                     fetch_offsets(fanout, group.name.clone(), group.is_share, true);
                 }
             }
-            Stage::Access => {
-                fanout.push(Tag::Stage, Call::source(Request::DescribeAcls));
-                fanout.push(Tag::Stage, Call::source(Request::DescribeQuotas));
+            Stage::Quotas => fanout.push(Tag::Stage, Call::source(Request::DescribeQuotas)),
+            Stage::Access { cluster, only_if_copied } => {
+                if !only_if_copied || view.access_marks.as_ref().is_some_and(|marks| !marks.is_empty()) {
+                    fanout.push(Tag::Stage, Call::Cluster(cluster, Request::DescribeAccess));
+                }
             }
         }
         Ok(())
@@ -317,10 +335,11 @@ impl Survey {
             (_, Tag::Group { name, .. }, Reply::Members(count)) => {
                 view.active_groups.extend((count > 0).then(|| name.clone()))
             }
-            (_, _, Reply::Acls { acls, unsupported }) => {
-                view.acls = Some(acls);
-                view.warnings.extend(unsupported.into_iter().map(skipped));
+            (Stage::Access { cluster: Cluster::Source, .. }, _, Reply::Access(mut access)) => {
+                view.warnings.extend(access.unsupported.drain(..).map(skipped));
+                view.source_access = Some(*access);
             }
+            (_, _, Reply::Access(access)) => view.destination_access = Some(*access),
             (_, _, Reply::Quotas { quotas, unsupported }) => {
                 view.quotas = Some(quotas);
                 view.warnings.extend(unsupported.into_iter().map(skipped));
@@ -362,6 +381,7 @@ impl Survey {
 
     fn on_mirrors(&mut self, page: Described, with_checkpoints: bool) {
         self.view.destination.can_tier = page.can_tier;
+        self.view.access_marks = self.view.access_marks.take().or(page.access_marks);
         for mirror in page.topics {
             let source = &mirror.state.source;
             let is_ours = self.view.cluster_id.as_ref().is_none_or(|id| *id == source.cluster_id);
@@ -373,7 +393,8 @@ impl Survey {
             }
         }
         if page.next.is_some() {
-            let request = DescribeImports { topics: None, after: page.next, with_checkpoints };
+            let request =
+                DescribeImports { after: page.next, with_checkpoints, ..DescribeImports::default() };
             self.fanout.push(Tag::Stage, Call::destination(Request::DescribeImports(request)));
         } else {
             self.view.topics.retain(|_, topic| topic.source.is_some() || topic.mirror.is_some());

@@ -2,12 +2,11 @@
 
 use super::slot::Origin;
 use crate::sink::{Destination, Group};
-use crate::transfer::kafka::{TopicMetadata, TopicPartition};
+use crate::transfer::kafka::{Access, TopicMetadata, TopicPartition};
 use crate::transfer::{Failure, Selection};
 use ringlog_machine::config::{Settings, is_tiered};
 use ringlog_machine::escape::CommandLine;
 use ringlog_machine::import::request::{Checkpoint, ImportedTopic, Phase, Run};
-use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::request::QuotaChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +37,10 @@ pub(super) struct View {
     pub group_settings: BTreeMap<String, Settings>,
     /// Whether the source has refused to describe group settings, as Kafka does before 4.0.
     pub lacks_group_settings: bool,
-    pub acls: Option<Vec<Acl>>,
+    /// The destination's marks of what was copied from this source. `None` below metadata level 15.
+    pub access_marks: Option<BTreeSet<Uuid>>,
+    pub source_access: Option<Access>,
+    pub destination_access: Option<Access>,
     pub quotas: Option<Vec<QuotaChange>>,
     pub warnings: Vec<String>,
 }

@@ -1,14 +1,19 @@
 //! The steps of a restore. Nothing changes before [`Step::Begin`].
+//!
+//! The ACLs are stored before any record is copied, and before the users whom they restrict can log in.
 
+use super::access::{AddRules, rules_of};
 use super::copy::Copier;
-use super::metadata::Requests;
+use super::metadata;
 use super::plan::{Plan, choose_point, point_name};
 use super::salvage::{self, Salvage};
 use super::survey::{Findings, Survey};
 use super::{At, Options, Restored, RestoredTopic};
+use crate::access::Rules;
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
 use crate::sink::{
-    ActiveGroups, Alter, Begin, Begun, Describe, Destination, Finish, FinishingTopic, failure, unexpected,
+    ActiveGroups, Alter, Begin, Begun, Describe, Destination, Finish, FinishingTopic, Sequence, failure,
+    unexpected,
 };
 use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Reply, Request, Time};
 use ringlog_machine::error::ErrorCode;
@@ -26,12 +31,13 @@ enum Step {
     Brokers(CallId, Source),
     Validate(Begin),
     Survey(Survey),
-    Check(Requests),
+    Check(AddRules),
     Begin(Begin),
+    Access(AddRules),
     Configure(Alter),
     Copy(Box<Copier>),
     Finish(Box<Finish>),
-    Metadata(Requests),
+    Metadata(Sequence),
     Done(Option<Result<Restored, Failure>>),
 }
 
@@ -44,7 +50,8 @@ pub struct Restore {
     plan: Plan,
     can_tier: bool,
     findings: Findings,
-    metadata: Requests,
+    rules: Rules,
+    metadata: Sequence,
     report: Restored,
 }
 
@@ -52,8 +59,18 @@ impl Restore {
     /// A restore that begins with its first tick.
     #[must_use]
     pub fn new(options: Options) -> Restore {
-        let (point, plan, findings, metadata, report) = Default::default();
-        Restore { options, step: Step::Start, point, plan, can_tier: false, findings, metadata, report }
+        let (point, plan, findings, rules, metadata, report) = Default::default();
+        Restore {
+            options,
+            step: Step::Start,
+            point,
+            plan,
+            can_tier: false,
+            findings,
+            rules,
+            metadata,
+            report,
+        }
     }
 
     /// Passes a result to the current step. Abandoned calls of earlier steps are ignored.
@@ -100,7 +117,8 @@ impl Restore {
             Step::Configure(alter) if alter.owns(id) => alter.reply(result, calls)?,
             Step::Copy(copier) => copier.reply(now, &self.plan, id, result, calls)?,
             Step::Finish(finish) => finish.reply(now, id, result, calls)?,
-            Step::Check(requests) | Step::Metadata(requests) => requests.reply(id, result)?,
+            Step::Check(add) | Step::Access(add) => add.reply(&self.rules, id, result)?,
+            Step::Metadata(requests) => requests.reply(id, result)?,
             _ => {}
         }
         while let Some(step) = self.next_step(now, calls) {
@@ -137,14 +155,16 @@ impl Restore {
             }),
             Step::Survey(survey) => {
                 self.findings = survey.take()?;
-                self.check(now)
+                self.check(now, calls)
             }
-            Step::Check(requests) => Ok(match (requests.advance(calls), self.options.dry_run) {
+            Step::Check(add) => Ok(match (add.advance(calls), self.options.dry_run) {
                 (false, _) => return None,
                 (true, true) => self.done(),
                 (true, false) => Step::Begin(Begin::start(self.plan.requests(), false, calls)),
             }),
-            Step::Begin(begin) => record_begun(&mut self.plan, begin.take()?).map(|()| self.configure(calls)),
+            Step::Begin(begin) => record_begun(&mut self.plan, begin.take()?)
+                .map(|()| Step::Access(AddRules::start(&self.rules, false, calls))),
+            Step::Access(add) => Ok(add.advance(calls).then(|| self.configure(calls))?),
             Step::Configure(alter) => match alter.take()?.into_iter().find_map(Result::err) {
                 Some(error) => Err(failure("apply --config", &error)),
                 None => Ok(Step::Copy(Box::new(Copier::start(&self.plan, self.options.limits, calls)))),
@@ -165,12 +185,15 @@ impl Restore {
         })
     }
 
-    fn check(&mut self, now: Time) -> Result<Step, Failure> {
+    fn check(&mut self, now: Time, calls: &mut Calls) -> Result<Step, Failure> {
         self.findings.check_expiry(now.wall_ms)?;
         self.report.groups = self.findings.groups.len();
-        self.metadata =
-            Requests::new(&take(&mut self.point), &self.findings.groups, &self.options, &mut self.report)?;
-        Ok(Step::Check(self.metadata.checks()))
+        let point = take(&mut self.point);
+        self.metadata = metadata::requests(&point, &self.findings.groups, &self.options, &mut self.report)?;
+        if self.options.restores_security() {
+            self.rules = rules_of(&point, &mut self.report)?;
+        }
+        Ok(Step::Check(AddRules::start(&self.rules, true, calls)))
     }
 
     /// The run that created a topic may have had other overrides.
@@ -280,7 +303,7 @@ impl Machine for Restore {
             }
             Step::Salvage(_) => "finding archives",
             Step::Validate(_) | Step::Survey(_) | Step::Check(_) => "checking",
-            Step::Begin(_) | Step::Configure(_) => "creating topics",
+            Step::Begin(_) | Step::Access(_) | Step::Configure(_) => "creating topics",
             Step::Copy(copier) => return copier.progress(),
             Step::Finish(_) | Step::Metadata(_) | Step::Done(_) => "finishing",
         };

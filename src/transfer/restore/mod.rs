@@ -10,8 +10,10 @@
 //! | `replay` | replays `__consumer_offsets` |
 //! | `reader` | reads records from the store |
 //! | `copy` | passes them to the destination, within the memory budget |
-//! | `metadata` | group settings, users, quotas, roles and ACLs |
+//! | `access` | ACLs and roles |
+//! | `metadata` | group settings, users and quotas |
 
+mod access;
 mod copy;
 mod footers;
 mod machine;
@@ -93,6 +95,10 @@ pub struct Options {
 }
 
 impl Options {
+    fn restores_security(&self) -> bool {
+        self.selection.is_all() && !self.skip_security
+    }
+
     fn given_settings(&self) -> GivenSettings {
         self.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect()
     }

@@ -8,6 +8,7 @@
 //! | `writer` | pipelines records to the leaders |
 //! | `invalid` | names batches whose records are invalid |
 //! | `groups` | writes group offsets |
+//! | `sequence` | sends requests one after the other, such as the steps that change ACLs and roles |
 //! | `finish` | checks the log ends, aborts open transactions, writes group offsets and opens the topics |
 //!
 //! Each submachine shares its owner's [`Calls`](crate::transfer::Calls) and needs no timer. The owner passes a result to the
@@ -19,6 +20,7 @@ mod control;
 mod finish;
 mod groups;
 mod invalid;
+mod sequence;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -30,6 +32,7 @@ pub use finish::{ActiveGroups, Finish, Finished, FinishingTopic};
 pub use groups::{CommitGroups, Committed, Group};
 pub(crate) use invalid::InvalidWarnings;
 pub use invalid::find_invalid;
+pub use sequence::Sequence;
 pub use settings::{Destination, SourceTopic};
 pub use writer::{Event, Writer, WriterOptions};
 

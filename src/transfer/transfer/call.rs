@@ -1,17 +1,16 @@
 //! What a machine requests from its host, and what comes back.
 
 use super::kafka::{
-    ConfigChanges, ConfigEntry, EpochEnd, EpochQuery, Fetch, Fetched, GroupOffset, ListOffsets, ListedGroup,
-    Metadata, PerPartition, Resource,
+    Access, ConfigChanges, ConfigEntry, EpochEnd, EpochQuery, Fetch, Fetched, GroupOffset, ListOffsets,
+    ListedGroup, Metadata, PerPartition, Resource,
 };
+use crate::access::Step;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export;
 use ringlog_machine::import::request as import;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::objects::{StoreError, StoreReply, StoreRequest};
-use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::request::QuotaChange;
-use ringlog_machine::security::role::RoleChange;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::InvalidBatches;
 use std::fmt;
@@ -84,14 +83,10 @@ pub enum Request {
     /// Commits as an administrator, with leader epoch -1, or sets a share group's start offsets. Returns
     /// [`Reply::Altered`].
     CommitOffsets { group: String, is_share: bool, offsets: Vec<GroupOffset> },
-    /// Returns [`Reply::Acls`].
-    DescribeAcls,
-    /// Returns [`Reply::Altered`].
-    CreateAcls(Vec<Acl>),
-    /// Deletes exactly these ACLs. Returns [`Reply::Altered`].
-    DeleteAcls(Vec<Acl>),
-    /// Returns [`Reply::Altered`] without items. Without changes, it shows whether the cluster accepts roles and groups.
-    AlterRoles(Vec<RoleChange>),
+    /// Returns [`Reply::Access`].
+    DescribeAccess,
+    /// Returns [`Reply::Altered`] without items. It fails as a whole if any item is refused.
+    ChangeAccess(Step),
     /// Returns [`Reply::Quotas`].
     DescribeQuotas,
     /// Returns [`Reply::Altered`].
@@ -117,11 +112,8 @@ pub enum Reply {
     Groups(Vec<ListedGroup>),
     Members(usize),
     GroupOffsets(Vec<GroupOffset>),
+    Access(Box<Access>),
     /// `unsupported` describes the entries that Ringlog cannot represent.
-    Acls {
-        acls: Vec<Acl>,
-        unsupported: Vec<String>,
-    },
     Quotas {
         quotas: Vec<QuotaChange>,
         unsupported: Vec<String>,

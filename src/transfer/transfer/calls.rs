@@ -141,7 +141,7 @@ mod tests {
     }
 
     fn call() -> Call {
-        Call::source(Request::DescribeAcls)
+        Call::source(Request::DescribeAccess)
     }
 
     fn due(calls: &mut Calls, ms: u64) -> Vec<CallId> {

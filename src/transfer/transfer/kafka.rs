@@ -2,8 +2,11 @@
 
 #![allow(missing_docs, reason = "undocumented fields are those of Kafka's protocol")]
 
+use crate::access::Rules;
 use bytes::Bytes;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::Acl;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -148,6 +151,21 @@ impl GroupOffset {
     pub(crate) fn from_start(at: TopicPartition) -> GroupOffset {
         GroupOffset { at, offset: 0, metadata: String::new() }
     }
+}
+
+/// The ACLs and roles that a cluster had at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// Kafka has no roles.
+    pub rules: Rules,
+    /// Whether the cluster has ACLs turned off, and so lists none.
+    pub is_off: bool,
+    /// It is 0 for Kafka.
+    pub metadata_level: i16,
+    /// Those of the ACLs that no Ringlog cluster accepts, each with the reason.
+    pub invalid: BTreeMap<Acl, String>,
+    /// Describes the ACLs that Ringlog cannot represent.
+    pub unsupported: Vec<String>,
 }
 
 /// Whether Kafka's own clients retry after this code.

@@ -1,9 +1,10 @@
 //! A backup, a restore and the commands of tiered storage with TLS, SCRAM and enforced ACLs.
 
+use super::Backup;
 use crate::cli::done;
-use crate::security_commands::{ALICE, Secured};
+use crate::security_commands::{ALICE, Secured, await_level};
 use crate::tiered;
-use ringlog_tests::broker::folder;
+use ringlog_tests::broker::{Start, folder};
 use ringlog_tests::requests::record;
 use ringlog_tests::rng::Rng;
 use std::path::Path;
@@ -100,4 +101,36 @@ fn a_user_with_enough_acls_backs_up_and_restores_over_tls() {
     assert!(administer(&destination, &state) == administer(&source, &state));
     let resumed = format!("consume orders --group billing --exit-at-end {}", ALICE.replace("alice", "bob"));
     assert_eq!(done(destination.run("SASL_SSL", &resumed)).out, "last\n");
+}
+
+#[test]
+fn a_denied_user_never_reads_a_topic_while_it_is_restored() {
+    const DENIED: i16 = 29;
+    let (data, backup) = (folder(), Backup::new());
+    let source = Start::new(data.path()).set("offsets.topic.num.partitions", 1);
+    let source = source.set("ringlog.acl.mode", "log").ready();
+    await_level(&source);
+    source.client().create_topic("secret", 1, &[("retention.ms", "-1")]);
+    assert_eq!(source.client().produce("secret", 0, record(b"hidden")).0, 0);
+    let others: String = (0..1_500).map(|index| format!(" --topic t{index}")).collect();
+    for line in [
+        "role create guests ANONYMOUS",
+        &format!("acl add --user * --operation read --topic secret{others}"),
+        "acl add --principal Role:guests --deny --operation read --topic secret --prefixed",
+    ] {
+        done(source.cli(&line.split(' ').collect::<Vec<_>>()));
+    }
+    backup.create(&source);
+
+    let destination =
+        Secured::start(&[("super.users", "User:alice"), ("allow.everyone.if.no.acl.found", "true")]);
+    administer(&destination, &["acl mode enforce"]);
+    let restore = destination.begin("SASL_SSL", &format!("restore {} --json {ALICE}", backup.url));
+    let mut guest = destination.broker.client();
+    let restore = std::thread::spawn(move || restore.end().done().json());
+    while !restore.is_finished() {
+        assert_ne!(guest.fetch("secret", 0, 0).error_code, 0, "the guest has read the topic");
+    }
+    assert_eq!(restore.join().unwrap()["acls"], 1_502);
+    assert_eq!(guest.fetch("secret", 0, 0).error_code, DENIED);
 }
