@@ -12,7 +12,7 @@ use super::user::user_name;
 use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped, print_json};
+use ringlog_client::output::{Table, print_json, print_line};
 use ringlog_client::{ConnectArgs, units};
 use ringlog_machine::security::acl::WILDCARD;
 use ringlog_machine::security::quota::{CLIENT_ID, IP, QuotaKey, USER, canonical_ip};
@@ -161,8 +161,8 @@ fn alter(
         return print_json(&json!({ "entity": entity, "values": changes }));
     }
     changes.iter().try_for_each(|(key, value)| match value {
-        Some(value) => print_escaped(&format!("set {key}={value} for {name}")),
-        None => print_escaped(&format!("unset {key} for {name}")),
+        Some(value) => print_line(&format!("set {key}={value} for {name}")),
+        None => print_line(&format!("unset {key} for {name}")),
     })
 }
 

@@ -14,7 +14,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::ClientError;
 use ringlog_client::client::{Client, TopicInfo, caps};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_escaped, print_json, print_line};
+use ringlog_client::output::{counted, print_json, print_line};
 use ringlog_client::transfer::{self, Endpoints};
 use ringlog_platform::objects::Access;
 use ringlog_transfer::backup::archives::{Check, Checked};
@@ -153,7 +153,7 @@ fn print(args: &VerifyArgs, archives: &[Checked]) -> Result<(), Failure> {
         archives.iter().flat_map(|it| it.damage.iter().map(move |damage| (it.prefix.partition, damage)));
     for (index, damage) in problems.clone().take(PROBLEMS_MAX) {
         let (first, last) = (damage.offsets.start, damage.offsets.end - 1);
-        print_escaped(&format!("{}-{index}, offsets {first} to {last}: {}", args.topic, damage.message))?;
+        print_line(&format!("{}-{index}, offsets {first} to {last}: {}", args.topic, damage.message))?;
     }
     match problems.count() {
         0 => print_line(&format!(

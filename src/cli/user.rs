@@ -16,7 +16,7 @@ use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::confirm;
-use ringlog_client::output::{Table, print_escaped, print_json, warn};
+use ringlog_client::output::{Table, print_json, print_line, warn};
 use ringlog_client::settings;
 use ringlog_client::{ConnectArgs, secret};
 use ringlog_machine::error::ErrorCode;
@@ -129,7 +129,7 @@ pub(super) fn run(args: &UserArgs) -> Result<(), Failure> {
                     store(&mut client, credential, &mechanisms, "created user", json)
                 }
                 (true, true) if json => print_json(&json!({ "user": user, "unchanged": true })),
-                (true, true) => print_escaped(&format!("{user} already exists")),
+                (true, true) => print_line(&format!("{user} already exists")),
                 (true, false) => Err(Failure::failed(format!(
                     "user `{user}` already exists; use `ringlog user set-password`, or --if-not-exists"
                 ))),
@@ -153,7 +153,7 @@ pub(super) fn run(args: &UserArgs) -> Result<(), Failure> {
             }
             match json {
                 true => print_json(&json!({ "deleted": deleted })),
-                false => deleted.iter().try_for_each(|user| print_escaped(&format!("deleted user {user}"))),
+                false => deleted.iter().try_for_each(|user| print_line(&format!("deleted user {user}"))),
             }
         }
     }
@@ -253,8 +253,8 @@ fn store(
     let generated = args.generate.then(|| password.expose());
     match (json, generated) {
         (true, _) => print_json(&json!({ "user": args.user, "password": generated })),
-        (false, Some(password)) => print_escaped(&format!("{done} {}, password {password}", args.user)),
-        (false, None) => print_escaped(&format!("{done} {}", args.user)),
+        (false, Some(password)) => print_line(&format!("{done} {}, password {password}", args.user)),
+        (false, None) => print_line(&format!("{done} {}", args.user)),
     }
 }
 

@@ -22,11 +22,6 @@ pub fn print_line(line: &str) -> Result<(), Failure> {
     print_raw(&escape::terminal(line))
 }
 
-/// The same as [`print_line`].
-pub fn print_escaped(line: &str) -> Result<(), Failure> {
-    print_line(line)
-}
-
 /// Prints several lines. The line feeds must be the program's own.
 pub fn print_lines(text: &str) -> Result<(), Failure> {
     text.split('\n').try_for_each(print_line)

@@ -14,7 +14,7 @@ use super::ConnectArgs;
 use super::client::error::Result as ClientResult;
 use super::client::{Client, caps, check, wire_text};
 use super::failure::Failure;
-use super::output::{Table, print_escaped, print_json};
+use super::output::{Table, print_json, print_line};
 
 /// Kafka's resource types.
 pub const TOPIC: i8 = 2;
@@ -114,8 +114,8 @@ impl Resource<'_> {
             return print_json(&self.document(&settings.collect()));
         }
         changes.iter().try_for_each(|(name, value)| match value {
-            Some(value) => print_escaped(&format!("set {name}={value} for {self}")),
-            None => print_escaped(&format!("unset {name} for {self}")),
+            Some(value) => print_line(&format!("set {name}={value} for {self}")),
+            None => print_line(&format!("unset {name} for {self}")),
         })
     }
 

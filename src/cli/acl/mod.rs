@@ -23,7 +23,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::{ClientError, Result as ClientResult};
 use ringlog_client::client::{Client, acls, caps, check};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_client::settings::{self, Resource};
 use ringlog_machine::security::Subject;
 use ringlog_transfer::access::{self, Step, Support};
@@ -173,7 +173,7 @@ fn set_or_show_mode(connect: &ConnectArgs, wanted: Option<&str>) -> Result<(), F
         }
         None => mode(&mut client)?,
     };
-    if connect.json { print_json(&json!({ "mode": mode })) } else { print_escaped(&mode) }
+    if connect.json { print_json(&json!({ "mode": mode })) } else { print_line(&mode) }
 }
 
 /// `off`, `log` or `enforce`.

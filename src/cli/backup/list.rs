@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::store::StoreArgs;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, print_json, print_line};
 use ringlog_client::transfer::{self, Endpoints};
 use ringlog_platform::objects::Access;
 
@@ -34,7 +34,7 @@ pub(super) fn run(args: &ListArgs) -> Result<(), Failure> {
             &json!({"cluster_id": catalog.cluster_id, "points": points, "unfinished": is_unfinished}),
         );
     }
-    print_escaped(&format!("{url}: backup of cluster {}", catalog.cluster_id))?;
+    print_line(&format!("{url}: backup of cluster {}", catalog.cluster_id))?;
     let mut table = Table::new(&["POINT", "TIME", "TOPICS", "PARTITIONS", "SIZE", "ATOMIC"]);
     for point in &catalog.points {
         table.row(vec![

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::store::StoreArgs;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_escaped, print_json, print_line};
+use ringlog_client::output::{counted, print_json, print_line};
 use ringlog_client::transfer::{self, Endpoints};
 use ringlog_platform::objects::Access;
 
@@ -45,7 +45,7 @@ fn print(verified: &Verified, is_deep: bool) -> Result<(), Failure> {
             [only] => format!("point {only}"),
             [first, .., last] => format!("points {first} to {last}"),
         };
-        print_escaped(&format!("{points}: {}", problem.message))?;
+        print_line(&format!("{points}: {}", problem.message))?;
     }
     match verified.problems.len() {
         0 => print_line(&format!(

@@ -6,7 +6,7 @@ use clap::Args;
 use indicatif::DecimalBytes;
 use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_machine::balance::{BrokerMode, BrokerStatus, Change, PlanSummary, Status};
 use serde_json::{Value, json};
 
@@ -75,7 +75,7 @@ pub(super) struct MoveArgs {
 }
 
 fn report(connect: &ConnectArgs, document: &Value, text: &str) -> Result<(), Failure> {
-    if connect.json { print_json(document) } else { print_escaped(text) }
+    if connect.json { print_json(document) } else { print_line(text) }
 }
 
 pub(super) fn rebalance(connect: &ConnectArgs, args: &RebalanceArgs) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::metadata::partitions_of;
 use ringlog_client::client::{caps, check, topic_name};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_escaped, print_json, print_line};
+use ringlog_client::output::{counted, print_json, print_line};
 use ringlog_machine::error::ErrorCode;
 use serde_json::json;
 
@@ -69,7 +69,7 @@ pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failu
             failed.iter().map(|(name, code, _)| json!({ "partition": name, "error": code.name() })).collect();
         print_json(&json!({ "elected": elected, "failed": failed, "losses": losses }))?;
     } else {
-        losses.iter().try_for_each(|line| print_escaped(line))?;
+        losses.iter().try_for_each(|line| print_line(line))?;
         print_line(&format!("elected {}", counted(elected.len(), "leader")))?;
     }
     let Some((first, code, message)) = failed.first() else { return Ok(()) };

@@ -6,7 +6,7 @@ use indicatif::{DecimalBytes, FormattedDuration};
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, print_json, print_line};
 use ringlog_machine::balance::{Change, Status};
 use serde_json::json;
 use std::time::Duration;
@@ -67,7 +67,7 @@ pub(super) fn moves(connect: &ConnectArgs, args: &MovesArgs) -> Result<(), Failu
         json!(status.mode).as_str().unwrap_or_default(),
         summary(&status)
     ))?;
-    status.blocked.iter().try_for_each(|cause| print_escaped(&format!("blocked: {cause}")))
+    status.blocked.iter().try_for_each(|cause| print_line(&format!("blocked: {cause}")))
 }
 
 fn table(status: &Status) -> Table {

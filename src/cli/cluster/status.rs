@@ -20,7 +20,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, print_lines};
+use ringlog_client::output::{Table, counted, print_json, print_line, print_lines};
 use ringlog_machine::balance::{self, BrokerMode};
 use ringlog_machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
 use ringlog_machine::error::ErrorCode;
@@ -409,7 +409,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     let Status { cluster_id, quorum, members, moving, warnings, tiers, balance } = status;
     let (without, under) = unhealthy(&catalog, &moving);
     let log: LogFigures = figures(&quorum.unknown_tagged_fields);
-    print_escaped(&format!(
+    print_line(&format!(
         "cluster {cluster_id}  leader {}  term {}  high watermark {}",
         quorum.leader_id.0, quorum.leader_epoch, quorum.high_watermark
     ))?;
@@ -428,7 +428,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
         under.len(),
         moving.len()
     ))?;
-    tiers.iter().try_for_each(|tiers| print_escaped(&tiers.to_string()))?;
+    tiers.iter().try_for_each(|tiers| print_line(&tiers.to_string()))?;
     print_names("without leader", &without)?;
     print_names("under-replicated", &under)?;
     print_names("moving", &moves::lines(&moving))?;
@@ -436,8 +436,8 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     let violations: Vec<String> = violations.iter().map(|it| it.message.clone()).collect();
     print_first("topic policy violations", &violations, count)?;
     let warnings: Vec<String> = members.iter().flat_map(degraded_warnings).chain(warnings).collect();
-    warnings.iter().try_for_each(|warning| print_escaped(&format!("warning: {warning}")))?;
-    health.lines(&warnings).iter().try_for_each(|line| print_escaped(line))
+    warnings.iter().try_for_each(|warning| print_line(&format!("warning: {warning}")))?;
+    health.lines(&warnings).iter().try_for_each(|line| print_line(line))
 }
 
 /// The first of the partitions of which this is said, if there are any.
@@ -452,7 +452,7 @@ fn print_first(what: &str, names: &[String], count: usize) -> Result<(), Failure
     }
     print_line(&format!("{what}:"))?;
     for name in names.iter().take(NAMED_MAX) {
-        print_escaped(&format!("  {name}"))?;
+        print_line(&format!("  {name}"))?;
     }
     if count > NAMED_MAX {
         print_line(&format!("  and {} more", count - NAMED_MAX))?;

@@ -24,7 +24,7 @@ use super::latency::{HttpAddress, HttpToken, http_address};
 use collection::{Collection, pretty};
 use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_escaped, print_json, warn};
+use ringlog_client::output::{counted, print_json, print_line, warn};
 use ringlog_client::stop::Stop;
 use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use ringlog_server::telemetry::get::get;
@@ -120,7 +120,7 @@ pub(super) fn run(
         return print_json(&json!({ "path": path.display().to_string(), "manifest": manifest }));
     }
     let (files, failures) = (counted(files.len(), "file"), counted(failures.len(), "failure"));
-    print_escaped(&format!("wrote {}: {files}, {failures}", path.display()))
+    print_line(&format!("wrote {}: {files}, {failures}", path.display()))
 }
 
 fn write_archive(

@@ -20,7 +20,7 @@ use super::{files, requests};
 use ringlog_client::client::Client;
 use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{confirm, counted, print_escaped, print_json, progress, warn};
+use ringlog_client::output::{confirm, counted, print_json, print_line, progress, warn};
 use ringlog_client::stop::Stop;
 use ringlog_client::{ConnectArgs, settings};
 use ringlog_platform::clock::monotonic_ms;
@@ -169,7 +169,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn print(&self, line: &str) -> Result<(), Failure> {
-        match if self.args.connect.json { Ok(()) } else { print_escaped(line) } {
+        match if self.args.connect.json { Ok(()) } else { print_line(line) } {
             // `apply | head` must not end with status 0 before the work is done.
             Err(Failure::StdoutClosed) => Ok(()),
             result => result,

@@ -11,7 +11,7 @@ use indicatif::DecimalBytes;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::{Client, shown_id};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_escaped, print_json};
+use ringlog_client::output::{counted, print_json, print_line};
 use ringlog_machine::balance::{Change, DirectoryAction, DirectoryStatus, Status};
 use ringlog_machine::escape::CommandLine;
 use serde_json::json;
@@ -125,7 +125,7 @@ pub(super) fn run(DiskArgs { connect, command }: &DiskArgs) -> Result<(), Failur
     if connect.json {
         return print_json(&json!({ "node": node, "id": shown_id(&id), "path": path, "state": state }));
     }
-    print_escaped(&text)
+    print_line(&text)
 }
 
 fn check_registered(status: &Status, node: i32) -> Result<(), Failure> {

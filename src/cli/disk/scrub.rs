@@ -7,7 +7,7 @@ use ringlog_api::scrub::ScrubRequest;
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::{Client, caps};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{counted, print_escaped, print_json};
+use ringlog_client::output::{counted, print_json, print_line};
 use ringlog_machine::replica::scrub::{Finding, InvalidRange, Report};
 use ringlog_storage::batch::InvalidBatches;
 use serde::Serialize;
@@ -63,13 +63,13 @@ impl Scrub {
                 .filter(|end| end - 1 > *offset)
                 .map(|end| format!(" to {}", end - 1))
                 .unwrap_or_default();
-            print_escaped(&format!(
+            print_line(&format!(
                 "broker {node}: {topic}-{partition} is unreadable at offset {offset}{last} ({error}); {next}"
             ))?;
         }
         for InvalidRange { topic, partition, offset, error, batches } in &report.invalid {
             let found = InvalidBatches { offset: *offset, cause: error.clone(), count: *batches };
-            print_escaped(&format!("broker {node}: {topic}-{partition}: {found}"))?;
+            print_line(&format!("broker {node}: {topic}-{partition}: {found}"))?;
         }
         let outcome = match error {
             Some(error) => format!("incomplete: {error}"),
@@ -88,7 +88,7 @@ impl Scrub {
             0 => String::new(),
             count => format!("; invalid batches: {count}"),
         };
-        print_escaped(&format!("broker {node}: {outcome}{invalid}{unwritten}"))
+        print_line(&format!("broker {node}: {outcome}{invalid}{unwritten}"))
     }
 }
 

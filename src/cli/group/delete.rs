@@ -12,7 +12,7 @@ use ringlog_client::client::error::Result as ClientResult;
 use ringlog_client::client::groups::{Group, GroupType};
 use ringlog_client::client::{Client, caps, check, share_offsets, topic_name, wire_text};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{print_escaped, print_json, warn};
+use ringlog_client::output::{print_json, print_line, warn};
 
 /// Deletes each group that can be deleted and prints which were; the first error is the command's own.
 pub(super) fn run(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failure> {
@@ -32,7 +32,7 @@ pub(super) fn run(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failur
             Ok(()) => {
                 deleted.push(group);
                 if !connect.json {
-                    printed = printed.and(print_escaped(&format!("deleted {what}")));
+                    printed = printed.and(print_line(&format!("deleted {what}")));
                 }
             }
             Err(error) => {

@@ -9,7 +9,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::groups::{Group, GroupType};
 use ringlog_client::client::{Client, TopicPartition, error};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 
 /// `group list`.
 pub fn list(connect: &ConnectArgs, args: &ListArgs) -> Result<(), Failure> {
@@ -51,7 +51,7 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> Result<(), Failur
             if index > 0 {
                 print_line("")?;
             }
-            print_escaped(&headline(name, &group, &lag))?;
+            print_line(&headline(name, &group, &lag))?;
             match args.members {
                 true => print_members(&group)?,
                 false => print_partitions(&group, &lag)?,

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use serde_json::{Map, Value, json};
 
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped, print_json, print_line, print_lines, print_raw};
+use ringlog_client::output::{Table, print_json, print_line, print_lines, print_raw};
 use ringlog_machine::io::Class;
 use ringlog_machine::latency::Stage;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
@@ -46,7 +46,7 @@ pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bo
         stages(&apis, seconds).print()?;
     }
     if let Some(background) = background {
-        print_escaped(&format!("background I/O: {}", class_list(&background)))?;
+        print_line(&format!("background I/O: {}", class_list(&background)))?;
         print_classes(io)?;
     }
     if let Some(ms @ 1..) = paused_ms {

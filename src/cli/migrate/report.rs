@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line, warn};
+use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_transfer::migrate::{
     Compared, CutoverReport, MirrorReport, PartitionStatus, State, StatusReport, TopicStatus, VerifiedTopic,
 };
@@ -41,7 +41,7 @@ pub(super) fn status(report: &StatusReport, json: bool) -> Result<(), Failure> {
         }
         table.print().and_then(|()| match &report.active_groups[..] {
             [] => Ok(()),
-            groups => print_escaped(&format!("groups with members in the source: {}", groups.join(", "))),
+            groups => print_line(&format!("groups with members in the source: {}", groups.join(", "))),
         })
     };
     let problems = report.topics.iter().filter_map(|topic| topic.problem.as_ref());

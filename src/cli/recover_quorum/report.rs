@@ -88,7 +88,7 @@ impl Report<'_> {
             ))?;
         }
         self.export().map_or(Ok(()), |path| {
-            output::print_escaped(&format!(
+            output::print_line(&format!(
                 "copy {} to each other survivor, and run `ringlog recover-quorum --import FILE` there",
                 path.display()
             ))

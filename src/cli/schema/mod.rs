@@ -20,7 +20,7 @@ use args::{DeleteArgs, FileArgs, SchemaCommand};
 use input::{Format, Version};
 use requests::{Candidate, Subject};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, confirm, print_escaped, print_json, print_raw, warn};
+use ringlog_client::output::{Table, confirm, print_json, print_line, print_raw, warn};
 use ringlog_client::schema::registry::{Document, Registry};
 
 pub(super) fn run(args: &SchemaArgs) -> Result<(), Failure> {
@@ -50,7 +50,7 @@ pub(super) fn run(args: &SchemaArgs) -> Result<(), Failure> {
             let source = if level.inherited { " (the registry's default)" } else { "" };
             match json {
                 true => print_with_subject(name.as_deref(), &level),
-                false => print_escaped(&format!("{}{source}", or_dash(level.compatibility))),
+                false => print_line(&format!("{}{source}", or_dash(level.compatibility))),
             }
         }
         SchemaCommand::Delete(args) => delete(&named(&args.subject)?, args, json),
@@ -64,7 +64,7 @@ fn list_subjects(registry: &Registry, with_deleted: bool, json: bool) -> Result<
             subjects.map(|(name, deleted)| json!({ "subject": name, "deleted": deleted })).collect();
         return print_json(&json!({ "subjects": rows }));
     }
-    subjects.try_for_each(|(name, is_deleted)| print_escaped(&marked(name, is_deleted)))
+    subjects.try_for_each(|(name, is_deleted)| print_line(&marked(name, is_deleted)))
 }
 
 fn list_versions(subject: &Subject, with_deleted: bool, json: bool) -> Result<(), Failure> {
@@ -93,7 +93,7 @@ fn print_schema(subject: Option<&str>, document: &Document, json: bool) -> Resul
         row["schema"] = document.schema.as_str().into();
         print_with_subject(subject, &row)
     } else if io::stdout().is_terminal() {
-        document.schema.lines().try_for_each(|line| print_escaped(&line.replace('\t', "    ")))
+        document.schema.lines().try_for_each(|line| print_line(&line.replace('\t', "    ")))
     } else {
         print_raw(document.schema.trim_end())
     }
@@ -115,10 +115,8 @@ fn register(subject: &Subject, candidate: &Candidate, json: bool) -> Result<(), 
     let (version, id) = (or_dash(result.version), result.id);
     match (json, result.unchanged) {
         (true, _) => print_with_subject(Some(name), &result),
-        (false, true) => {
-            print_escaped(&format!("{name} already has this schema: version {version}, id {id}"))
-        }
-        (false, false) => print_escaped(&format!("registered {name}: version {version}, id {id}")),
+        (false, true) => print_line(&format!("{name} already has this schema: version {version}, id {id}")),
+        (false, false) => print_line(&format!("registered {name}: version {version}, id {id}")),
     }
 }
 
@@ -133,11 +131,11 @@ fn check(
     let printed = if json {
         print_with_subject(Some(name), &result)
     } else if !result.compatible {
-        result.problems.iter().try_for_each(|problem| print_escaped(problem))
+        result.problems.iter().try_for_each(|problem| print_line(problem))
     } else if result.new_subject {
-        print_escaped(&format!("{name} has no version to compare with"))
+        print_line(&format!("{name} has no version to compare with"))
     } else {
-        print_escaped(&format!("compatible with {name}"))
+        print_line(&format!("compatible with {name}"))
     };
     // A closed pipe must not turn a refusal into success.
     if result.compatible {
@@ -166,7 +164,7 @@ fn delete(subject: &Subject, args: &DeleteArgs, json: bool) -> Result<(), Failur
         return print_json(&json!({ "subject": name, "deleted": versions, "permanent": args.permanent }));
     }
     let verb = if args.permanent { "permanently deleted" } else { "soft-deleted" };
-    versions.iter().try_for_each(|version| print_escaped(&format!("{verb} version {version} of {name}")))
+    versions.iter().try_for_each(|version| print_line(&format!("{verb} version {version} of {name}")))
 }
 
 fn print_with_subject(subject: Option<&str>, fields: &impl Serialize) -> Result<(), Failure> {

@@ -21,7 +21,7 @@ use ringlog_client::client::metadata::partitions_of;
 use ringlog_client::client::offsets::Offsets;
 use ringlog_client::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
+use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_client::units::Position;
 use ringlog_client::{partition, settings};
 use ringlog_machine::balance::Change;
@@ -65,8 +65,8 @@ fn report(connect: &ConnectArgs, done: &str, outcomes: Vec<Outcome>) -> std::res
             None => match outcome.unchanged {
                 Some(_) if connect.json => document["unchanged"] = json!(true),
                 None if connect.json => {}
-                Some(case) => printed = printed.and(print_escaped(&format!("{} {case}", outcome.topic))),
-                None => printed = printed.and(print_escaped(&format!("{done} {}", outcome.topic))),
+                Some(case) => printed = printed.and(print_line(&format!("{} {case}", outcome.topic))),
+                None => printed = printed.and(print_line(&format!("{done} {}", outcome.topic))),
             },
             Some(error) => {
                 document["error"] = json!(error.code().map_or("FAILED", |code| code.name()));

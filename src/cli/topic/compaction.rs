@@ -3,7 +3,7 @@
 use ringlog_api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use ringlog_client::client::{Client, PartitionInfo, TopicInfo, caps};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped};
+use ringlog_client::output::{Table, print_line};
 use ringlog_machine::replica::CompactionStatus;
 use ringlog_platform::clock::wall_ms;
 use serde_json::{Value, json};
@@ -52,12 +52,12 @@ impl Compaction {
         table.print()?;
         for ((partition, broker), status) in &self.0 {
             if let Some(error) = &status.error {
-                print_escaped(&format!(
+                print_line(&format!(
                     "partition {partition} cannot be compacted on broker {broker}: {error}"
                 ))?;
             }
             if let count @ 1.. = status.undecodable_batches {
-                print_escaped(&format!(
+                print_line(&format!(
                     "partition {partition} has undecodable batches on broker {broker}: {count}"
                 ))?;
             }

@@ -19,7 +19,7 @@ use ringlog_client::client::{
     Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, shown_id, topic_name,
 };
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_line};
+use ringlog_client::output::{Table, counted, print_json, print_line};
 use ringlog_client::{ConnectArgs, settings};
 use ringlog_machine::import::request::ImportState;
 
@@ -101,7 +101,7 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
                 print_line("")?;
             }
             print_topic(&topic, &bounds, &replicas, &configs)?;
-            replicas.import.iter().try_for_each(|state| print_escaped(&import::to_text(state)))?;
+            replicas.import.iter().try_for_each(|state| print_line(&import::to_text(state)))?;
         }
     }
     if connect.json { print_json(&json!({ "topics": documents })) } else { Ok(()) }
@@ -271,7 +271,7 @@ fn print_topic(
     Replicas { lags, sizes, compaction, tiers, .. }: &Replicas,
     configs: &[DescribeConfigsResourceResult],
 ) -> std::result::Result<(), Failure> {
-    print_escaped(&format!(
+    print_line(&format!(
         "topic {}  id {}  {}",
         topic.name,
         shown_id(&topic.id),

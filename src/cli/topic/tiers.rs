@@ -3,7 +3,7 @@
 use ringlog_api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse};
 use ringlog_client::client::{Client, TopicInfo, caps};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped};
+use ringlog_client::output::{Table, counted, print_line};
 use ringlog_machine::archive::pointer::Pointer;
 use ringlog_machine::archive::status::LeaderStatus;
 use serde_json::{Value, json};
@@ -89,7 +89,7 @@ impl Tiers {
         errors.into_iter().try_for_each(|(error, (first, count))| {
             let others =
                 if count > 1 { format!(" and {}", counted(count - 1, "other")) } else { String::new() };
-            print_escaped(&format!("partition {first}{others} cannot be uploaded: {error}"))
+            print_line(&format!("partition {first}{others} cannot be uploaded: {error}"))
         })
     }
 }

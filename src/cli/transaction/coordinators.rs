@@ -11,7 +11,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::ClientError;
 use ringlog_client::client::{Client, TopicPartition, caps, check, wire_text};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, warn};
+use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::{Status, TRANSACTION_TOPIC};
 use ringlog_platform::clock::wall_ms;
@@ -139,7 +139,7 @@ pub fn abort(connect: &ConnectArgs, id: &str) -> Result<(), Failure> {
     if connect.json {
         return print_json(&document);
     }
-    print_escaped(&format!("fenced the producer of {id}, and aborted what it had not committed"))
+    print_line(&format!("fenced the producer of {id}, and aborted what it had not committed"))
 }
 
 /// Takes the id over, as a new producer would. With `started_ms`, it refuses if another transaction has begun since.

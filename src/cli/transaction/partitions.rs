@@ -12,7 +12,7 @@ use ringlog_client::client::error::ClientError;
 use ringlog_client::client::metadata::partitions_of;
 use ringlog_client::client::{Client, TopicPartition, caps, check_led, topic_name};
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, print_escaped, print_json, warn};
+use ringlog_client::output::{Table, print_json, print_line, warn};
 use ringlog_machine::escape::CommandLine;
 
 /// An open transaction in a partition.
@@ -81,7 +81,7 @@ pub fn abort(
             "topic": at.topic, "partition": at.partition, "producer_id": producer_id, "first_offset": first_offset,
         }));
     }
-    print_escaped(&format!(
+    print_line(&format!(
         "aborted the transaction of producer {producer_id} in {at} from offset {first_offset}"
     ))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use chrono::DateTime;
 use ringlog_client::failure::Failure;
-use ringlog_client::output::{Table, counted, print_escaped, print_json, print_lines};
+use ringlog_client::output::{Table, counted, print_json, print_line, print_lines};
 use ringlog_platform::clock::wall_ms;
 use ringlog_platform::version;
 use ringlog_server::host::backend::Backend;
@@ -144,7 +144,7 @@ impl<'a> Report<'a> {
             return print_json(&self.document());
         }
         print_lines(&self.table())?;
-        print_escaped(&format!("the report and its plot are in {}", self.dir.display()))
+        print_line(&format!("the report and its plot are in {}", self.dir.display()))
     }
 
     fn directories(&self) -> Vec<String> {
