@@ -10,6 +10,7 @@ use crate::sink::Sequence;
 use crate::transfer::kafka::Access;
 use crate::transfer::{Failure, Request};
 use aws_lc_rs::digest::{SHA256, digest};
+use ringlog_machine::escape::CommandLine;
 use ringlog_machine::import::request::{Change, MARKS_MAX};
 use ringlog_machine::security::acl::{Acl, Permission, ResourceType};
 use ringlog_machine::security::request::{check_principal, check_role_level};
@@ -107,25 +108,25 @@ impl<'a> Comparison<'a> {
 
     fn drift(&self) -> Vec<Failure> {
         let fix = |command: &str| {
-            format!("run `ringlog migrate --acls` until the cutover, and use `ringlog {command}` after it")
+            format!("run `ringlog migrate --acls` until the cutover, and use `{command}` after it")
         };
         let mut problems = Vec::new();
         for acl in &self.revoked_acls {
             let cause = format!("the copied ACL {acl} is gone from the source");
-            problems.push(Failure::new(cause, &fix("acl remove")));
+            problems.push(Failure::new(cause, &fix("ringlog acl remove")));
         }
         problems.extend(self.refused.iter().filter(|it| is_denial(it.0)).map(|it| it.1.clone()));
         for acl in difference(self.destination, self.source).create_acls {
             if is_denial(&acl) && !self.refused.contains_key(&acl) {
                 let cause = format!("the source's ACL {acl} is missing in the destination");
-                problems.push(Failure::new(cause, &fix("acl add")));
+                problems.push(Failure::new(cause, &fix("ringlog acl add")));
             }
         }
         for (role, members) in &self.destination.roles {
             let is_revoked = self.revoked_roles.contains(role.as_str()) && !members.is_empty();
             if is_revoked || self.source.roles.get(role).is_some_and(|original| original != members) {
                 let cause = format!("role {role} has other members than in the source");
-                problems.push(Failure::new(cause, &fix("role")));
+                problems.push(Failure::new(cause, &fix("ringlog role")));
             }
         }
         problems
@@ -144,7 +145,8 @@ fn refusal(acl: &Acl, source: &Access, destination: &Access) -> Option<Failure> 
     let role = role_of(acl).filter(|role| !source.rules.roles.contains_key(*role))?;
     let is_empty = destination.rules.roles.get(role).is_none_or(BTreeSet::is_empty);
     is_empty.then(|| {
-        let fix = format!("name them with `ringlog role create {role} MEMBER... --if-not-exists`");
+        let create = CommandLine::new("ringlog role create").operand(role).operand("MEMBER...");
+        let fix = format!("name them with `{}`", create.flag("--if-not-exists"));
         Failure::new(cause("the source does not list the members of its role"), &fix)
     })
 }
