@@ -21,7 +21,7 @@ mod tests;
 
 use ringlog_machine::metadata::features::LEVEL_15;
 use ringlog_machine::security::Subject;
-use ringlog_machine::security::acl::Acl;
+use ringlog_machine::security::acl::{Acl, NAME_BYTES_MAX};
 use ringlog_machine::security::request::{ACCESS_ITEMS_MAX, AccessChange};
 use ringlog_machine::security::role::{Members, RoleChange};
 use std::collections::BTreeSet;
@@ -97,6 +97,13 @@ pub fn difference(from: &Rules, to: &Rules) -> AccessChange {
             .cloned()
             .collect(),
     }
+}
+
+/// Denials that apply to no client, for the patterns of ACLs that cannot be copied. Under
+/// `allow.everyone.if.no.acl.found`, a resource without any ACL would be open. A plan omits those that are not needed.
+pub fn placeholders<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> BTreeSet<Acl> {
+    let has_valid_name = |acl: &&Acl| (1..=NAME_BYTES_MAX).contains(&acl.name.len());
+    acls.into_iter().filter(has_valid_name).map(order::placeholder).collect()
 }
 
 /// The role that an ACL names.

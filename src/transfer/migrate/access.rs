@@ -5,7 +5,7 @@
 //! any host, finds what the source has revoked.
 
 use super::view::View;
-use crate::access::{Rules, difference, role_of};
+use crate::access::{Rules, difference, placeholders, role_of};
 use crate::sink::Sequence;
 use crate::transfer::kafka::Access;
 use crate::transfer::{Failure, Request};
@@ -14,6 +14,7 @@ use ringlog_machine::escape::CommandLine;
 use ringlog_machine::import::request::{Change, MARKS_MAX};
 use ringlog_machine::security::acl::{Acl, Permission, ResourceType};
 use ringlog_machine::security::request::{check_principal, check_role_level};
+use ringlog_machine::security::role::Members;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -49,7 +50,10 @@ struct Comparison<'a> {
     revoked_roles: BTreeSet<&'a str>,
     /// The source's ACLs that the destination would refuse or misread, each with the reason.
     refused: BTreeMap<&'a Acl, Failure>,
-    has_roles: bool,
+    /// For the refused ACLs, and for the grants that wait for a refused denial.
+    placeholders: BTreeSet<Acl>,
+    /// The source's roles that are copied.
+    roles: Members,
 }
 
 impl<'a> Comparison<'a> {
@@ -64,29 +68,47 @@ impl<'a> Comparison<'a> {
         }
         let (from, to) = (&source.rules, &destination.rules);
         let roles = to.roles.keys().map(String::as_str).filter(|role| !from.roles.contains_key(*role));
-        let refused = from.acls.iter().filter_map(|acl| Some((acl, refusal(acl, source, destination)?)));
-        Ok(Comparison {
+        let mut copied_roles = from.roles.clone();
+        let has_roles = check_role_level(destination.metadata_level).is_ok();
+        copied_roles.retain(|role, _| has_roles && !is_own_role(role, from, to, marks));
+        let refused =
+            from.acls.iter().filter_map(|acl| Some((acl, refusal(acl, source, destination, &copied_roles)?)));
+        let mut comparison = Comparison {
             source: from,
             destination: to,
-            revoked_acls: to.acls.difference(&from.acls).filter(|it| marks.contains(&acl_mark(it))).collect(),
+            revoked_acls: BTreeSet::new(),
             revoked_roles: roles.filter(|role| marks.contains(&role_mark(role))).collect(),
             refused: refused.collect(),
-            has_roles: check_role_level(destination.metadata_level).is_ok(),
-        })
+            placeholders: BTreeSet::new(),
+            roles: copied_roles,
+        };
+        let is_copied = comparison.copies();
+        let closing = placeholders(from.acls.iter().filter(|acl| !is_copied(acl)));
+        drop(is_copied);
+        let is_revoked = |acl: &&Acl| marks.contains(&acl_mark(acl)) && !closing.contains(acl);
+        comparison.revoked_acls = to.acls.difference(&from.acls).filter(is_revoked).collect();
+        Ok(Comparison { placeholders: closing, ..comparison })
+    }
+
+    /// Whether an ACL overlaps a refused denial. Access to its resources must not widen.
+    fn withholds(&self) -> impl Fn(&Acl) -> bool {
+        let denials = Vec::from_iter(self.refused.keys().filter(|acl| is_denial(acl)));
+        move |acl| denials.iter().any(|denial| denial.overlaps(acl))
+    }
+
+    /// Whether one of the source's ACLs is copied.
+    fn copies(&self) -> impl Fn(&Acl) -> bool {
+        let is_withheld = self.withholds();
+        move |acl| !self.refused.contains_key(acl) && (is_denial(acl) || !is_withheld(acl))
     }
 
     /// What the destination is to have.
     fn wanted(&self) -> Rules {
-        // While a denial is refused, access to its resources must not widen.
-        let refused_denials = Vec::from_iter(self.refused.keys().filter(|acl| is_denial(acl)));
-        let is_withheld = |acl: &Acl| refused_denials.iter().any(|denial| denial.overlaps(acl));
+        let (is_withheld, is_copied) = (self.withholds(), self.copies());
         let Rules { mut acls, mut roles } = self.destination.clone();
         acls.retain(|acl| !self.revoked_acls.contains(acl) || is_denial(acl) && is_withheld(acl));
-        let accepted = self.source.acls.iter().filter(|acl| !self.refused.contains_key(*acl));
-        acls.extend(accepted.filter(|acl| is_denial(acl) || !is_withheld(acl)).cloned());
-        if self.has_roles {
-            roles.extend(self.source.roles.clone());
-        }
+        acls.extend(self.source.acls.iter().filter(|acl| is_copied(acl)).chain(&self.placeholders).cloned());
+        roles.extend(self.roles.clone());
         let named = BTreeSet::from_iter(acls.iter().filter_map(role_of));
         for &role in &self.revoked_roles {
             // A role cannot be deleted while one of the destination's own ACLs names it.
@@ -116,8 +138,12 @@ impl<'a> Comparison<'a> {
             problems.push(Failure::new(cause, &fix("ringlog acl remove")));
         }
         problems.extend(self.refused.iter().filter(|it| is_denial(it.0)).map(|it| it.1.clone()));
+        // Where a resource has no ACL, a missing grant can leave it open.
+        let closed = placeholders(&self.destination.acls);
         for acl in difference(self.destination, self.source).create_acls {
-            if is_denial(&acl) && !self.refused.contains_key(&acl) {
+            if is_denial(&acl) && !self.refused.contains_key(&acl)
+                || !is_denial(&acl) && !placeholders([&acl]).is_subset(&closed)
+            {
                 let cause = format!("the source's ACL {acl} is missing in the destination");
                 problems.push(Failure::new(cause, &fix("ringlog acl add")));
             }
@@ -133,7 +159,16 @@ impl<'a> Comparison<'a> {
     }
 }
 
-fn refusal(acl: &Acl, source: &Access, destination: &Access) -> Option<Failure> {
+/// Whether the destination's operator uses this name for another role. Its ACLs must not pass to the source's members.
+fn is_own_role(role: &str, source: &Rules, destination: &Rules, marks: &BTreeSet<Uuid>) -> bool {
+    let Some(members) = destination.roles.get(role) else { return false };
+    let has_own_acl = || destination.acls.difference(&source.acls).any(|acl| role_of(acl) == Some(role));
+    *members != source.roles[role]
+        && !marks.contains(&role_mark(role))
+        && (!members.is_empty() || has_own_acl())
+}
+
+fn refusal(acl: &Acl, source: &Access, destination: &Access, copied_roles: &Members) -> Option<Failure> {
     let cause = |reason: &str| format!("cannot copy the ACL {acl}: {}", reason.trim_end_matches('.'));
     let invalid = source.invalid.get(acl).cloned();
     let reason =
@@ -141,8 +176,12 @@ fn refusal(acl: &Acl, source: &Access, destination: &Access) -> Option<Failure> 
     if let Some(reason) = reason {
         return Some(Failure(cause(&reason)));
     }
+    let role = role_of(acl).filter(|role| !copied_roles.contains_key(*role))?;
+    if source.rules.roles.contains_key(role) {
+        let cause = cause("the destination has its own role of this name");
+        return Some(Failure::new(cause, "give both the same members with `ringlog role`, or rename one"));
+    }
     // Kafka can name a role, but cannot list its members. An empty role would void a denial.
-    let role = role_of(acl).filter(|role| !source.rules.roles.contains_key(*role))?;
     let is_empty = destination.rules.roles.get(role).is_none_or(BTreeSet::is_empty);
     is_empty.then(|| {
         let create = CommandLine::new("ringlog role create").operand(role).operand("MEMBER...");
@@ -166,7 +205,7 @@ pub(super) fn drift(view: &View) -> Vec<Failure> {
 pub(super) struct Round {
     pub requests: Sequence,
     pub warnings: Vec<String>,
-    /// The topics that must not become readable, because their ACLs cannot be copied.
+    /// The topics that must not become readable, because a denial cannot be copied.
     pub unprotected: BTreeSet<String>,
 }
 
@@ -189,8 +228,9 @@ impl AccessCopier {
         }
         Some(Comparison::new(source, destination, &marks).map(|comparison| {
             let (wanted, mut round) = (comparison.wanted(), Round::default());
-            let acls = wanted.acls.intersection(&source.rules.acls).map(acl_mark);
-            let roles = source.rules.roles.keys().filter(|_| comparison.has_roles).map(|it| role_mark(it));
+            let acls =
+                wanted.acls.intersection(&source.rules.acls).chain(&comparison.placeholders).map(acl_mark);
+            let roles = comparison.roles.keys().map(|it| role_mark(it));
             let revoked = comparison.revoked_marks(&Rules::default());
             let needed = acls.chain(roles).chain(revoked).chain([COPIES_ACCESS]);
             self.unstored = needed.filter(|mark| !stored.contains(mark)).collect();
@@ -199,17 +239,15 @@ impl AccessCopier {
             round.requests.push(ACTION, mark_requests(view, &comparison.revoked_marks(&wanted), false));
             round.warnings.extend(comparison.refused.values().map(|failure| failure.0.clone()));
             let topics = view.topics.keys().map(|name| name.to_string());
-            round.unprotected = topics.filter(|name| is_unprotected(name, &comparison, &wanted)).collect();
+            round.unprotected = topics.filter(|name| lacks_denial(name, &comparison)).collect();
             round
         }))
     }
 }
 
-/// Whether a topic would lack a denial, or all its ACLs. `allow.everyone.if.no.acl.found` opens a topic that has none.
-fn is_unprotected(topic: &str, comparison: &Comparison<'_>, wanted: &Rules) -> bool {
-    let covers = |acl: &Acl| acl.resource_type == ResourceType::Topic && acl.covers(topic);
-    let refused = Vec::from_iter(comparison.refused.keys().copied().filter(|acl| covers(acl)));
-    !refused.is_empty() && (refused.into_iter().any(is_denial) || !wanted.acls.iter().any(covers))
+fn lacks_denial(topic: &str, comparison: &Comparison<'_>) -> bool {
+    let denies = |acl: &&Acl| is_denial(acl) && acl.resource_type == ResourceType::Topic && acl.covers(topic);
+    comparison.refused.keys().any(denies)
 }
 
 fn mark_requests(view: &View, marks: &BTreeSet<Uuid>, exists: bool) -> Vec<Request> {
@@ -250,6 +288,14 @@ mod tests {
                 rules.acls.insert(acl(word));
             }
         }
+        rules
+    }
+
+    /// The rules, and a placeholder for each topic.
+    fn closing(topics: &str, text: &str) -> Rules {
+        let mut rules = rules(text);
+        let grants = Vec::from_iter(topics.split(' ').map(|topic| acl(&format!("+User:a@{topic}"))));
+        rules.acls.extend(placeholders(&grants));
         rules
     }
 
@@ -305,6 +351,26 @@ mod tests {
     }
 
     #[test]
+    fn a_role_of_the_destination_is_adopted_only_if_that_grants_nothing() {
+        let source = "ops=User:b +Role:ops@t";
+        for own in ["ops=User:a", "ops= +Role:ops@u"] {
+            let view = view(source, own, "");
+            assert_eq!(wanted(&view), closing("t", own));
+            assert!(drift(&view).iter().any(|it| it.0.contains("role ops has other members")));
+        }
+        for own in ["ops=User:b", "ops="] {
+            assert_eq!(wanted(&view(source, own, "")), rules(source));
+        }
+    }
+
+    #[test]
+    fn no_resource_loses_its_last_acl_while_the_source_has_one() {
+        assert_eq!(wanted(&view("-Team:a@t +User:a@*", "", "")), closing("t *", ""));
+        assert_eq!(wanted(&view("+Team:a@t", "", "+User:a@t")), closing("t", ""));
+        assert_eq!(drift(&view("+User:a@t +User:a@u", "+User:b@u", "")).len(), 1);
+    }
+
+    #[test]
     fn marks_outlast_their_items() {
         let view = view("+User:new@t", "", "+User:old@t");
         let sent = sent(&mut AccessCopier::default(), &view);
@@ -333,9 +399,9 @@ mod tests {
     fn a_refused_denial_withholds_its_topics_and_all_that_widens_access_to_them() {
         let view =
             view("-Team:a@t +User:new@t +User:a@t +Team:a@u +Team:a@v +User:a@v", "", "-User:b@t +User:a@t");
-        assert_eq!(wanted(&view), rules("-User:b@t +User:a@t +User:a@v"));
+        assert_eq!(wanted(&view), closing("t u v", "-User:b@t +User:a@t +User:a@v"));
         let round = AccessCopier::default().plan(&view).unwrap().unwrap();
-        assert_eq!(Vec::from_iter(round.unprotected), ["t", "u"]);
+        assert_eq!(Vec::from_iter(round.unprotected), ["t"]);
         assert!(drift(&view).iter().any(|it| it.0.contains("cannot copy the ACL DENY Team:a")));
     }
 
@@ -344,7 +410,7 @@ mod tests {
         let source = "-Role:ops@t +User:*@t";
         for own in ["", "ops=", "ops= -Role:ops@t"] {
             let view = view(source, own, "");
-            assert_eq!(wanted(&view), rules(own));
+            assert_eq!(wanted(&view), closing("t", own));
             assert!(drift(&view)[0].0.contains("role create ops MEMBER..."));
         }
         assert_eq!(wanted(&view(source, "ops=User:a", "")), rules(&format!("{source} ops=User:a")));

@@ -2,7 +2,7 @@
 
 use super::Restored;
 use super::metadata::decode;
-use crate::access::Rules;
+use crate::access::{Rules, placeholders};
 use crate::backup::catalog::{Point, StoredAcl};
 use crate::sink::{Sequence, failure, unexpected};
 use crate::transfer::kafka::Access;
@@ -32,7 +32,7 @@ pub(super) fn rules_of(point: &Point, report: &mut Restored) -> Result<Rules, Fa
     );
     report.skipped_acls = skipped.iter().map(Acl::to_string).collect();
     (report.acls, report.roles) = (acls.len(), point.roles.len());
-    Ok(Rules { acls: acls.into_iter().collect(), roles: point.roles.clone() })
+    Ok(Rules { acls: acls.into_iter().chain(placeholders(&skipped)).collect(), roles: point.roles.clone() })
 }
 
 /// Reads the destination's ACLs and roles, and then sends the planner's steps.
@@ -101,7 +101,8 @@ mod tests {
         let mut report = Restored::default();
         let rules = rules_of(&point, &mut report).unwrap();
         assert_eq!(report.skipped_acls, ["Team:a", "Role:gone"].map(|it| acl(it).to_string()));
-        assert_eq!(rules, Rules { acls: ["Role:ops", "Group:eng"].map(acl).into(), roles: point.roles });
+        let acls = &BTreeSet::from(["Role:ops", "Group:eng"].map(acl)) | &placeholders([&acl("Team:a")]);
+        assert_eq!(rules, Rules { acls, roles: point.roles });
         let accepts = |metadata_level| check(&rules, &Access { metadata_level, ..Access::default() }).is_ok();
         assert_eq!([13, 14].map(accepts), [false, true]);
     }
@@ -112,7 +113,8 @@ mod tests {
         let denial = Acl { principal: "Role:gone".into(), permission: Permission::Deny, ..denied.clone() };
         let point = Point { acls: [&denial, &denied, &other].map(StoredAcl::new).into(), ..Point::default() };
         let mut report = Restored::default();
-        rules_of(&point, &mut report).unwrap();
+        let restored = rules_of(&point, &mut report).unwrap().acls;
+        assert!(restored.iter().any(|acl| acl.covers("t")), "a topic without ACLs can be open to everyone");
         assert_eq!((report.skipped_acls, report.acls), (vec![denial.to_string(), denied.to_string()], 1));
     }
 }
