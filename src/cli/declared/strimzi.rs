@@ -121,10 +121,9 @@ fn topic(reader: &mut Reader, name: &Node, spec: Option<&Node>) -> Result<()> {
 fn user(reader: &mut Reader, name: &Node, spec: Option<&Node>) -> Result<()> {
     reader.declared.sections.extend([Kind::Acls, Kind::Quotas]);
     let mut name = name.text()?.to_owned();
-    let Some(spec) = spec else {
-        reader.declared.users.insert(format!("User:{name}"));
-        return Ok(());
-    };
+    // As in Strimzi, a user that changes its authentication loses the ACLs of its former principal.
+    reader.declared.users.extend([format!("User:{name}"), format!("User:CN={name}")]);
+    let Some(spec) = spec else { return Ok(()) };
     spec.check_keys(&["authentication", "authorization", "quotas", "template"])?;
     if let Some(authentication) = spec.get("authentication") {
         let is_tls = authentication.require("type")?.parsed(|text| match text {
@@ -139,7 +138,6 @@ fn user(reader: &mut Reader, name: &Node, spec: Option<&Node>) -> Result<()> {
         let warning = "credentials are not created: use `ringlog user create`, or issue a certificate";
         reader.strimzi.ignore(authentication, warning);
     }
-    reader.declared.users.insert(format!("User:{name}"));
     if let Some(template) = spec.get("template") {
         reader.strimzi.ignore(template, "`template` is ignored");
     }
