@@ -10,7 +10,7 @@ use std::net::IpAddr;
 /// The most bytes of a text that a client chooses. A topic's name has at most 249.
 const TEXT_BYTES_MAX: usize = 256;
 /// The items of an admin request beyond this size are only counted. It has room for 10,000 ACLs.
-pub(super) const ITEMS_BYTES_MAX: usize = 2 << 20;
+pub(super) const ITEMS_BYTES_MAX: usize = 6 << 20;
 /// The most distinct events per interval, for each of successful logins, failed logins and denials. So a flood of one kind
 /// does not displace the others.
 pub(super) const DISTINCT_MAX: usize = 1_024;
