@@ -21,8 +21,8 @@ mod tests;
 
 use ringlog_machine::metadata::features::LEVEL_15;
 use ringlog_machine::security::Subject;
-use ringlog_machine::security::acl::{Acl, NAME_BYTES_MAX};
-use ringlog_machine::security::request::{ACCESS_ITEMS_MAX, AccessChange};
+use ringlog_machine::security::acl::Acl;
+use ringlog_machine::security::request::{ACCESS_ITEMS_MAX, AccessChange, NAME_BYTES_MAX};
 use ringlog_machine::security::role::{Members, RoleChange};
 use std::collections::BTreeSet;
 

@@ -88,6 +88,7 @@ acls: [{{principal: Role:team, resource: topic, name: t, operations: [read]}}]
         "{authorization: {type: simple, acls: [{resource: {type: topic, name: u}, operation: Read}]}}";
     _ = secured.apply("--yes", &file("User:alice", grant)).done();
     secured.run("acl add --principal Role:team --principal User:carol --operation read --topic other");
+    secured.run("acl add --principal User:CN=bob --operation read --topic other");
     let (mut alice, mut bob) = (secured.login("alice"), secured.login("bob"));
     assert!(may_read(&mut alice, "t") && may_read(&mut bob, "u"));
 
