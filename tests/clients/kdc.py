@@ -93,7 +93,7 @@ class Kdc:
         return cache
 
     @contextlib.contextmanager
-    def running(self, clock_offset_s: int = 0) -> Iterator["Kdc"]:
+    def running(self, clock_offset_s: int = 0) -> Iterator[Kdc]:
         command = ["setpriv", "--pdeathsig=KILL", f"{UNPACKED}/sbin/krb5kdc", "-n", "-T", str(clock_offset_s)]
         with subprocess.Popen(command, env=os.environ | self.env, stderr=subprocess.DEVNULL) as process:
             try:

@@ -70,13 +70,13 @@ class Broker:
         return [f"--config={self.write('server', self.settings)}", "--shards=1", "--ephemeral"]
 
     @contextlib.contextmanager
-    def ringlog(self) -> Iterator["Broker"]:
+    def ringlog(self) -> Iterator[Broker]:
         with single_broker(*self.flags(), env=self.kdc.env) as broker:
             self.log, self.data = broker.log, broker.data
             yield self
 
     @contextlib.contextmanager
-    def kafka(self) -> Iterator["Broker"]:
+    def kafka(self) -> Iterator[Broker]:
         listeners = f"{self.settings['listeners']},CONTROLLER://127.0.0.1:{self.port + 100}"
         options = set_flags(self.settings | {"listeners": listeners})
         try:

@@ -25,7 +25,7 @@ from rig.brokers import ANY_PORT, BINARY, single_broker, web_server
 from registry import mock_registry
 
 LARGE = 2**63 - 1
-NOON = datetime.datetime(2026, 1, 2, 12, tzinfo=datetime.timezone.utc)
+NOON = datetime.datetime(2026, 1, 2, 12, tzinfo=datetime.UTC)
 
 CUSTOMER = {"type": "record", "name": "crm.Customer", "fields": [{"name": "id", "type": "long"}]}
 ORDER = {

@@ -20,7 +20,7 @@ CHECKOUT = WORK / "checkout"
 BUILDAH = ["buildah", f"--root={WORK}/storage", f"--runroot={WORK}/buildah", "--storage-driver=vfs"]
 # The image's user, variables, entry point and command.
 CONFIG: dict[str, Any] = {}
-ALL: list["Container"] = []
+ALL: list[Container] = []
 NUMBERS = itertools.count(2)
 
 # The arguments are the root directory, its mount option, the host name, the user, and the command.
@@ -141,7 +141,7 @@ class Container:
         run("mount", "--bind", source, target)
         self.volumes.append(target)
 
-    def start(self, env: Mapping[str, str], args: Sequence[str] = (), command: Sequence[str] = ()) -> "Container":
+    def start(self, env: Mapping[str, str], args: Sequence[str] = (), command: Sequence[str] = ()) -> Container:
         if not command:
             command, args = CONFIG["Entrypoint"], args or CONFIG["Cmd"]
         line = [*self.prefix, *(f"{name}={value}" for name, value in env.items()), *command, *args]
@@ -155,7 +155,7 @@ class Container:
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
-    def wait_for(self, text: str) -> "Container":
+    def wait_for(self, text: str) -> Container:
         eventually(text, lambda: text in self.log() or not self.is_running())
         assert text in self.log(), f"{self.name} ended without {text!r}"
         return self

@@ -22,7 +22,7 @@ BACKOFF_S = 1
 class Process:
     """A container of a pod. It shares the sandbox's network and image, and has its own mounts."""
 
-    def __init__(self, pod: "Pod", spec: Any) -> None:
+    def __init__(self, pod: Pod, spec: Any) -> None:
         self.pod, self.spec = pod, spec
         self.process: subprocess.Popen[bytes] | None = None
         self.probe: subprocess.Popen[str] | None = None

@@ -31,7 +31,7 @@ class Release:
         # They run after every step.
         self.watchers: list[Callable[[], None]] = []
 
-    def __enter__(self) -> "Release":
+    def __enter__(self) -> Release:
         return self
 
     def __exit__(self, *_: object) -> None:

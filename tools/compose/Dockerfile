@@ -2,7 +2,7 @@
 #
 #   docker build -f tools/compose/Dockerfile -t ringlog .
 #   docker run -p 127.0.0.1:9092:9092 ringlog
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /ringlog
 COPY . .
 # For `ringlog version`: --build-arg BUILD_COMMIT=$(git rev-parse --short HEAD)

@@ -28,7 +28,7 @@ struct InterruptedFile {
 
 fn change(left: &AtomicU64) -> io::Result<()> {
     let less = |left: u64| left.checked_sub(1);
-    let taken = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+    let taken = left.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     taken.map(drop).map_err(|_| io::Error::other("interrupted"))
 }
 

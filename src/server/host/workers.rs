@@ -83,7 +83,7 @@ impl Allowance {
     fn try_borrow(&self) -> bool {
         let max = self.shared_max.load(Ordering::Relaxed);
         let one_more = |used| (used < max).then_some(used + 1);
-        self.shared_used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+        self.shared_used.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
     }
 }
 

@@ -89,7 +89,7 @@ impl Admission {
     pub(crate) fn may_log(&self, now_ms: u64, problem: Problem) -> Option<u64> {
         let LogLimit { next_ms, suppressed } = &self.logs[problem as usize];
         let advance = |next_ms| (now_ms >= next_ms).then_some(now_ms + LOG_INTERVAL_MS);
-        if next_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok() {
+        if next_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok() {
             return Some(suppressed.swap(0, Ordering::Relaxed));
         }
         suppressed.fetch_add(1, Ordering::Relaxed);

@@ -54,6 +54,6 @@ impl Listener {
 
     /// Counts a closed connection. One that reached a shard without the acceptor was never counted.
     pub(crate) fn connection_closed(&self) {
-        let _ = self.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
+        let _ = self.connections.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
     }
 }

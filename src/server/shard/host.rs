@@ -87,11 +87,8 @@ impl Host for ShardHost {
 
     fn take_disk_headroom(&self, volume: VolumeIx, bytes: u64) {
         let take = |left: u64| Some(left.saturating_sub(bytes));
-        let _ = self.node.data_dirs[volume].headroom.bytes.fetch_update(
-            Ordering::Relaxed,
-            Ordering::Relaxed,
-            take,
-        );
+        let _ =
+            self.node.data_dirs[volume].headroom.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
     }
 
     fn with_holders<T>(&self, access: impl FnOnce(&mut Holders) -> T) -> T {

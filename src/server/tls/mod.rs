@@ -97,7 +97,7 @@ impl FailureLog {
         let now_ms = monotonic_ms();
         let renew = |until_ms| (now_ms >= until_ms).then_some(now_ms + WARNING_INTERVAL_MS);
         if !error.is_closed()
-            && self.quiet_until_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, renew).is_ok()
+            && self.quiet_until_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, renew).is_ok()
         {
             logging::warn!(port, %address, reason = error.to_string(), "TLS handshake failed");
         } else {

@@ -30,7 +30,7 @@ impl Disk for Shared {
     }
 
     fn make_dirs(&self, dir: &str) -> io::Result<()> {
-        let left = self.folder_goes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
+        let left = self.folder_goes.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
         if left.is_ok() { Err(io::ErrorKind::NotFound.into()) } else { self.disk.make_dirs(dir) }
     }
 

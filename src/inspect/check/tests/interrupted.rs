@@ -24,7 +24,7 @@ struct Dying {
 
 impl Dying {
     fn step(&self) -> io::Result<()> {
-        let left = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let left = self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         left.map(|_| ()).map_err(|_| io::Error::other("it is over"))
     }
 }

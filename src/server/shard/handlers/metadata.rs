@@ -132,7 +132,7 @@ pub(in crate::shard) fn log_not_created<T>(created: &Outcomes<String, T>) {
 /// Whether a warning is due. If so, the next one is due after [`WARN_EVERY_MS`].
 pub(in crate::shard) fn is_due(due_ms: &AtomicU64, now_ms: u64) -> bool {
     let next = |due_ms: u64| (now_ms >= due_ms).then_some(now_ms + WARN_EVERY_MS);
-    due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+    due_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
 }
 
 pub(super) async fn describe_cluster(

@@ -49,7 +49,7 @@ pub(super) async fn begin(client: &Client<'_>, plan: &mut Plan) -> Result<Sessio
 fn begin_here(shard: &Shard, request: SessionRequest) -> Result<SessionPlan, SessionError> {
     let (total, max) = (&shard.shared.replicas.share_sessions, shard.config().delivery.max_share_sessions);
     let has_slot = request.epoch == OPEN_EPOCH
-        && total.fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1)).is_ok();
+        && total.try_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1)).is_ok();
     shard.input().with_shares(|shares, _| {
         let slots = shares.sessions.count() + usize::from(has_slot);
         let result = shares.sessions.begin(request, has_slot);
