@@ -14,7 +14,7 @@ pub struct Partition {
 pub fn split(text: &str) -> Option<(&str, i32)> {
     let (topic, index) = text.rsplit_once(['-', '/'])?;
     let is_valid = !topic.is_empty() && !topic.contains('/');
-    Some((topic, index.parse().ok()?)).filter(|_| is_valid)
+    is_valid.then_some((topic, index.parse().ok()?))
 }
 
 /// Parses `N`, `TOPIC-N` or `TOPIC/N`.

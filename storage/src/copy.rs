@@ -78,7 +78,7 @@ fn copy_past_caches(from: &[u8], to: &mut [u8]) {
     let (first, rest) = from.split_at(before.len());
     let (middle, last) = rest.split_at(size_of_val(lines));
     before.copy_from_slice(first);
-    for (line, bytes) in lines.iter_mut().zip(middle.chunks_exact(size_of::<Line>())) {
+    for (line, bytes) in lines.iter_mut().zip(middle.as_chunks::<{ size_of::<Line>() }>().0) {
         for at in (0..size_of::<Line>()).step_by(WORD) {
             // SAFETY: `at` and a word from there on lie within the line and within `bytes`, which is as long. A line is aligned
             // for words.

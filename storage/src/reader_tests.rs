@@ -142,7 +142,7 @@ fn a_read_under_way_outlives_its_file_and_not_a_cut_of_its_log() {
     let disk = FaultyDisk::new(folder.path());
     let bytes: Vec<u8> = (0..3).flat_map(|n| batch(n, 1, &[7; 100_000])).collect();
     for sealed in [false, true] {
-        let start = Some(Place { offset: 0, position: 0 }).filter(|_| !sealed);
+        let start = (!sealed).then_some(Place { offset: 0, position: 0 });
         let read = ColdRead { sealed, start, ..segment(&disk, 0..3, &bytes) };
         let segments = Segments::new(4);
         let begin = || {

@@ -64,7 +64,7 @@ fn implemented_type(code: &str, at: usize) -> Option<String> {
     });
     let header: String = outside_generics.collect();
     let is_inherent = (at == 0 || code[..at].ends_with('\n')) && words(&header, "for").next().is_none();
-    Some(header.split_whitespace().next()?.rsplit("::").next()?.to_owned()).filter(|_| is_inherent)
+    is_inherent.then_some(header.split_whitespace().next()?.rsplit("::").next()?.to_owned())
 }
 
 fn impl_end(code: &str, at: usize) -> usize {

@@ -260,7 +260,7 @@ fn scalar(text: &str, style: ScalarStyle, span: Span, has_tag: bool) -> Value {
 /// Pairs keys with values, and resolves the merge key `<<`.
 fn mapping(items: &[Node]) -> Result<Value> {
     let (mut entries, mut merged, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for pair in items.chunks_exact(2) {
+    for pair in items.as_chunks::<2>().0 {
         let (key, mut value) = (&pair[0], pair[1].clone());
         if !seen.insert(key.text()?) {
             return Err(key.remark(format!("the key `{}` appears twice; remove one", key.text()?)));

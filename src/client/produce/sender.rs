@@ -337,13 +337,12 @@ fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
 fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let mut hash = 0x9747_b28c ^ data.len() as u32;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut k = u32::from_le_bytes(word.try_into().expect("chunks of four")).wrapping_mul(M);
+    let (words, tail) = data.as_chunks::<4>();
+    for word in words {
+        let mut k = u32::from_le_bytes(*word).wrapping_mul(M);
         k ^= k >> 24;
         hash = hash.wrapping_mul(M) ^ k.wrapping_mul(M);
     }
-    let tail = words.remainder();
     if !tail.is_empty() {
         for (index, byte) in tail.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * index);

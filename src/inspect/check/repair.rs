@@ -464,7 +464,7 @@ fn take_away(
 /// broker would believe it when other batches lie there.
 fn remove_derived(disk: &dyn Disk, key: &PartitionKey, id: SegmentId, kept: u64) -> io::Result<()> {
     // The producers before a segment's first record stay what they were while it has a record.
-    let snapshot = Some(layout::snapshot_file(key, id.base)).filter(|_| kept == 0);
+    let snapshot = (kept == 0).then(|| layout::snapshot_file(key, id.base));
     for path in snapshot.into_iter().chain([id.index_file(key)]) {
         if exists(disk, &path)? {
             disk.remove_file(&path)?;

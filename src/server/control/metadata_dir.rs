@@ -89,7 +89,7 @@ fn made(data: &Path, place: &Path) -> Result<Option<PathBuf>, String> {
     let place = place.canonicalize().map_err(cannot)?;
     let is_it = |own: &Path| own.canonicalize().is_ok_and(|own| own == place);
     let is_own = is_it(data) || data.join(DIR).parent().is_some_and(is_it);
-    Ok(Some(place).filter(|_| !is_own))
+    Ok((!is_own).then_some(place))
 }
 
 impl MetadataDir {

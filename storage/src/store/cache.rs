@@ -282,7 +282,7 @@ impl BacklogCache {
     fn wanted(&self) -> Option<(usize, usize)> {
         let (class, missing) = self.classes.iter().map(|c| c.missing).enumerate().max_by_key(|c| c.1)?;
         let bytes = missing.min(GROW_BYTES_MAX);
-        Some((class, bytes)).filter(|_| bytes >= CHUNK_BYTES_MIN << class)
+        (bytes >= CHUNK_BYTES_MIN << class).then_some((class, bytes))
     }
 
     /// Removes the oldest chunks until `bytes` are freed, but only those from before the clock `before`.

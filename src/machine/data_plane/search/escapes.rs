@@ -32,7 +32,9 @@ fn parse(bytes: &[u8]) -> Option<(char, usize)> {
         b'r' => '\r',
         b't' => '\t',
         _ => {
-            let character = char::decode_utf16(bytes.chunks_exact(6).map_while(code_unit)).next()?.ok()?;
+            let character = char::decode_utf16(bytes.as_chunks::<6>().0.iter().map_while(|it| code_unit(it)))
+                .next()?
+                .ok()?;
             return Some((character, 6 * character.len_utf16()));
         }
     };

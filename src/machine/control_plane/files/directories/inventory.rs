@@ -177,7 +177,7 @@ impl Inventory {
     pub fn home(&self) -> Result<Home, String> {
         let Some(newest) = self.newest() else { return self.first_home() };
         let found = match self.separate() {
-            Some(separate) => Some((Home::Separate, separate)).filter(|_| separate.id() == newest.identity),
+            Some(separate) => (separate.id() == newest.identity).then_some((Home::Separate, separate)),
             None => {
                 let lacks_log = self.metadata.is_some() && !self.has_separate_log;
                 self.find(newest.identity)
