@@ -16,9 +16,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use serde_json::{Value, json};
+use sirocco::{Format, deflate};
 
 use super::latency::{HttpAddress, HttpToken, http_address};
 use collection::{Collection, pretty};
@@ -129,7 +128,7 @@ fn write_archive(
     created_ms: i64,
     files: &[(String, Vec<u8>)],
 ) -> io::Result<()> {
-    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::fast()));
+    let mut archive = tar::Builder::new(deflate::Writer::new(Format::Gzip, deflate::Level::FASTEST, file));
     for (name, contents) in files {
         let mut header = tar::Header::new_gnu();
         header.set_size(contents.len() as u64);

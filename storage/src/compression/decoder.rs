@@ -2,8 +2,10 @@
 
 use super::lz4_frame::Lz4Context;
 use super::{Codec, XERIAL_MAGIC, XERIAL_VERSIONS};
+use sirocco::{Format, inflate};
 use std::cell::Cell;
 use std::fmt;
+use std::ops::Range;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode;
 use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
@@ -11,7 +13,6 @@ use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective, get
 const BUFFER_BYTES: usize = 128 << 10;
 /// A thread keeps its [`Workspace`] unless a stream was longer. The codecs touch about as much memory as they output.
 const REUSED_BYTES_MAX: usize = 1 << 20;
-const GZIP_WINDOW_BITS: u8 = 15;
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// A flag in the byte after the magic number.
 const LZ4_INDEPENDENT_BLOCKS: u8 = 0x20;
@@ -79,8 +80,7 @@ impl fmt::Display for DecodeError {
 #[derive(Default)]
 struct Workspace {
     buffer: Vec<u8>,
-    /// Created for each member: flate2 cannot reset it for gzip.
-    gzip: Option<flate2::Decompress>,
+    gzip: Option<Box<inflate::Decoder>>,
     lz4: Option<Lz4Context>,
     zstd: Option<DCtx<'static>>,
 }
@@ -111,7 +111,7 @@ impl Drop for Decoder<'_> {
         if self.codec != Codec::None && self.output_bytes.max(self.workspace.buffer.len()) <= REUSED_BYTES_MAX
         {
             let lz4 = self.workspace.lz4.take().filter(|_| !self.is_in_frame);
-            WORKSPACE.set(Workspace { gzip: None, lz4, ..std::mem::take(&mut self.workspace) });
+            WORKSPACE.set(Workspace { lz4, ..std::mem::take(&mut self.workspace) });
         }
     }
 }
@@ -151,8 +151,8 @@ impl<'a> Decoder<'a> {
             return Ok(self.input);
         }
         while self.start == self.end && (self.is_in_frame || !self.input.is_empty()) {
-            (self.start, self.end) = (0, self.refill()?);
-            self.output_bytes += self.end;
+            Range { start: self.start, end: self.end } = self.refill()?;
+            self.output_bytes += self.end - self.start;
             if self.output_bytes > self.limits.output_bytes {
                 return Err(DecodeError::Output(self.limits.output_bytes));
             }
@@ -176,16 +176,16 @@ impl<'a> Decoder<'a> {
         self.output_bytes
     }
 
-    /// Decompresses into the buffer and returns the number of bytes, which may be zero.
-    fn refill(&mut self) -> Result<usize, DecodeError> {
+    /// Decompresses into the buffer and returns the place of the output, which may be empty.
+    fn refill(&mut self) -> Result<Range<usize>, DecodeError> {
         if self.codec == Codec::Snappy {
-            return self.next_snappy_block()?.map_or(Ok(0), |block| self.snappy_block(block));
+            return Ok(0..self.next_snappy_block()?.map_or(Ok(0), |block| self.snappy_block(block))?);
         }
         if !self.is_in_frame {
             self.begin_frame()?;
         }
         let (read, written, is_end) = self.continue_frame()?;
-        if read == 0 && written == 0 && !is_end {
+        if read == 0 && written.is_empty() && !is_end {
             return Err(damaged(self.codec, "it is truncated"));
         }
         (self.input, self.is_in_frame) = (&self.input[read..], !is_end);
@@ -205,7 +205,13 @@ impl<'a> Decoder<'a> {
         self.count_frame()?;
         self.is_in_frame = true;
         match self.codec {
-            Codec::Gzip => self.workspace.gzip = Some(flate2::Decompress::new_gzip(GZIP_WINDOW_BITS)),
+            Codec::Gzip => {
+                self.workspace
+                    .gzip
+                    .get_or_insert_with(|| Box::new(inflate::Decoder::new(Format::Gzip)))
+                    .reset();
+                (self.start, self.end) = (0, 0);
+            }
             Codec::Lz4 => {
                 let flags = self.input.strip_prefix(&LZ4_MAGIC).and_then(<[u8]>::first);
                 if self.is_strict && flags.is_none_or(|flags| flags & LZ4_INDEPENDENT_BLOCKS == 0) {
@@ -224,22 +230,25 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Returns the bytes read, the bytes written, and whether the frame has ended.
-    fn continue_frame(&mut self) -> Result<(usize, usize, bool), DecodeError> {
+    /// Returns the bytes read, the place of the output, and whether the frame has ended.
+    fn continue_frame(&mut self) -> Result<(usize, Range<usize>, bool), DecodeError> {
         let (codec, input) = (self.codec, self.input);
         let output = &mut self.workspace.buffer[..BUFFER_BYTES];
         match (codec, &mut self.workspace.gzip, &mut self.workspace.lz4, &mut self.workspace.zstd) {
             (Codec::Gzip, Some(gzip), _, _) => {
-                let (read, written) = (gzip.total_in(), gzip.total_out());
-                let status = gzip.decompress(input, output, flate2::FlushDecompress::None);
-                let is_end = status.map_err(|e| damaged(codec, e))? == flate2::Status::StreamEnd;
-                Ok(((gzip.total_in() - read) as usize, (gzip.total_out() - written) as usize, is_end))
+                // The buffer also holds gzip's window.
+                let start = self.end - gzip.make_room(output);
+                let progress = gzip.decompress(input, output, true).map_err(|e| damaged(codec, e))?;
+                Ok((progress.consumed, start..start + progress.output.len(), progress.done))
             }
-            (Codec::Lz4, _, Some(lz4), _) => lz4.decompress(input, output).map_err(|e| damaged(codec, e)),
+            (Codec::Lz4, _, Some(lz4), _) => {
+                let (read, written, is_end) = lz4.decompress(input, output).map_err(|e| damaged(codec, e))?;
+                Ok((read, 0..written, is_end))
+            }
             (Codec::Zstd, _, _, Some(zstd)) => {
                 let (mut input, mut output) = (InBuffer::around(input), OutBuffer::around(output));
                 match zstd.decompress_stream(&mut output, &mut input) {
-                    Ok(wanted) => Ok((input.pos(), output.pos(), wanted == 0)),
+                    Ok(wanted) => Ok((input.pos(), 0..output.pos(), wanted == 0)),
                     Err(ZSTD_WINDOW_ERROR) => Err(DecodeError::Window(1 << zstd_window_log(self.limits))),
                     Err(code) => Err(damaged(codec, get_error_name(code))),
                 }
@@ -346,6 +355,20 @@ mod tests {
             for damaged in [&packed[..packed.len() - 1], &packed[1..]] {
                 assert!(drain(codec, damaged, DecodeLimits::MAX).is_err() && is_read(), "{codec:?}");
             }
+        }
+    }
+
+    /// libdeflate accepts both, but consumers use zlib.
+    #[test]
+    fn gzip_is_as_strict_as_zlib() {
+        let good = compress(Codec::Gzip, -1, &[b'a'; 259]);
+        let (header, trailer) = (&good[..10], &good[good.len() - 8..]);
+        let with_body = |body: &[u8]| [header, body, trailer].concat();
+        assert!(drain(Codec::Gzip, &with_body(&[0x4b, 0x1c, 0x05, 0x00]), DecodeLimits::MAX).is_ok());
+        let reserved_length_code = with_body(&[0x4b, 0x1c, 0x03, 0x00]);
+        let wrong_header_crc = [&good[..3], &[2], &good[4..10], &[0, 0], &good[10..]].concat();
+        for stream in [reserved_length_code, wrong_header_crc] {
+            assert!(drain(Codec::Gzip, &stream, DecodeLimits::MAX).is_err());
         }
     }
 

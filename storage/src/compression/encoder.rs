@@ -1,6 +1,7 @@
 //! Streaming compression into memory.
 
 use super::{Codec, XERIAL_BLOCK_BYTES, XERIAL_MAGIC, XERIAL_VERSIONS};
+use sirocco::{Format, deflate};
 use std::io::Write;
 
 /// The zstd window, as a power of two: that of the default level. It also bounds the encoder's tables, which would take
@@ -16,7 +17,7 @@ const IN_MEMORY: &str = "compressing into memory does not fail";
 /// Compresses a piece at a time.
 pub(crate) enum Encoder {
     Plain(Vec<u8>),
-    Gzip(flate2::write::GzEncoder<Vec<u8>>),
+    Gzip(deflate::Writer<Vec<u8>>),
     Snappy(Box<Xerial>),
     Lz4(lz4::Encoder<Vec<u8>>),
     Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
@@ -32,8 +33,8 @@ impl Encoder {
         match codec {
             Codec::None => Encoder::Plain(Vec::new()),
             Codec::Gzip => {
-                let level = u32::try_from(level).map(flate2::Compression::new).unwrap_or_default();
-                Encoder::Gzip(flate2::write::GzEncoder::new(Vec::new(), level))
+                let level = u8::try_from(level).map_or(deflate::Level::DEFAULT, deflate::Level::new);
+                Encoder::Gzip(deflate::Writer::new(Format::Gzip, level, Vec::new()))
             }
             Codec::Snappy => Encoder::Snappy(Box::new(Xerial::new())),
             Codec::Lz4 => {
