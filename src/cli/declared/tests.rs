@@ -39,7 +39,11 @@ quotas:
     for text in [manual_example(), odd, "topics: []"] {
         let state = declared(text).state;
         let (yaml, json) = (write::yaml(&state, &Kind::SECTIONS), write::json(&state, &Kind::SECTIONS));
-        for written in [&yaml, &yaml.replace('\n', "\r\n"), &json.to_string()] {
+        for written in [
+            &yaml,
+            &yaml.replace('\n', "\r\n"),
+            &ringlog_machine::escape::json(&json.to_string()).into_owned(),
+        ] {
             assert_eq!(declared(written).state, state, "{written}");
         }
         yaml_serde::from_str::<yaml_serde::Value>(&yaml).unwrap();

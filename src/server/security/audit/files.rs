@@ -84,9 +84,9 @@ impl Series {
             return Ok((self.rotate()?, 0));
         };
         let mut file = self.open(newest)?;
-        let (mut size, mut last) = (file.metadata()?.len(), [b'\n']);
+        let (mut size, mut last) = (file.metadata()?.len(), *b"\n");
         file.read_at(&mut last, size.saturating_sub(1))?;
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
             size += 1;
         }

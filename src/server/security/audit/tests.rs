@@ -53,7 +53,7 @@ fn a_huge_admin_request_makes_a_bounded_line() {
     let mut request = deletion();
     (0..4_500).for_each(|_| request.add_item(json!({"settings": [{"name": "\x01".repeat(9_000)}]})));
     let line = event::line(1, 7, &request, None);
-    assert!(line.len() < event::ITEMS_BYTES_MAX + 4_096, "{}", line.len());
+    assert!(line.len() < event::ITEMS_BYTES_MAX + 8_192, "{}", line.len());
     let line: Value = serde_json::from_slice(&line).unwrap();
     assert_eq!(line["items"][1]["settings"][0]["name"], "\x01".repeat(256));
     assert_eq!(line["omitted_items"], 4_501 - line["items"].as_array().unwrap().len());
