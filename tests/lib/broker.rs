@@ -57,10 +57,12 @@ pub fn binary() -> &'static Path {
     })
 }
 
-/// The target folder: the test's own binary is `<target>/<profile>/deps/it-<hash>`.
+/// Cargo's target directory. A test's binary is below `PROFILE/build`, and an example's in `PROFILE/examples`.
 fn target_dir() -> PathBuf {
-    let test = std::env::current_exe().expect("the test knows its own path");
-    test.ancestors().nth(3).expect("tests lie in <target>/<profile>/deps").to_owned()
+    let binary = std::env::current_exe().expect("the test knows its own path");
+    let mut below_profile =
+        binary.ancestors().skip_while(|it| !it.ends_with("build") && !it.ends_with("examples"));
+    below_profile.nth(2).expect("the binary is in cargo's target directory").to_owned()
 }
 
 /// A folder on the disk that holds the build, so that it is no file system in memory. It goes with the value.
