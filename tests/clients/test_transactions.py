@@ -46,7 +46,7 @@ def scenario(t, client, has_offsets=True, nests_aborts=True):
             client("offset", producer, group, topic, offset)
 
     def cannot_commit(producer, pattern):
-        pattern += "|code = 90"  # Sarama has no text for PRODUCER_FENCED
+        pattern += "|fences the current one"  # Sarama's text for PRODUCER_FENCED
         error = raises(Exception, client, "commit", producer)
         assert re.search(pattern, repr(error), re.IGNORECASE), f"the commit of {producer} failed with {error!r}"
 

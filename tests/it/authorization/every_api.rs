@@ -236,18 +236,23 @@ impl Probe<'_> {
         Some(())
     }
 
-    fn newer_than_the_library(&mut self, key: i16) {
+    fn streams_and_controllers(&mut self, key: ApiKey) -> Option<()> {
         use latest::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
         let (group_id, denied) = (GroupId(text(NAMED)), &[GROUP_DENIED]);
         match key {
-            88 => self.expect(StreamsGroupHeartbeatRequest { group_id, ..Default::default() }, denied),
-            89 => self.expect(
+            ApiKey::StreamsGroupHeartbeat => {
+                self.expect(StreamsGroupHeartbeatRequest { group_id, ..Default::default() }, denied)
+            }
+            ApiKey::StreamsGroupDescribe => self.expect(
                 StreamsGroupDescribeRequest { group_ids: vec![group_id], ..Default::default() },
                 denied,
             ),
-            94 => self.expect(latest::UnregisterControllerRequest::default(), &[CLUSTER_DENIED]),
-            _ => panic!("API {key} needs a case here"),
+            ApiKey::UnregisterController => {
+                self.expect(latest::UnregisterControllerRequest::default(), &[CLUSTER_DENIED])
+            }
+            _ => return None,
         }
+        Some(())
     }
 
     fn consumer_and_share_groups(&mut self, key: ApiKey) -> Option<()> {
@@ -525,13 +530,7 @@ fn probe_all(secured: &mut Secured, allowed: Option<&str>) {
     let (secret_id, is_allowed) = (secured.admin.topic_id(SECRET), allowed.is_some());
     let mut alice = secured.login_in("alice", &["eng"]);
     for api in alice.call(&ApiVersionsRequest::default(), 0).api_keys {
-        let Ok(key) = ApiKey::try_from(api.api_key) else {
-            for version in api.min_version..=api.max_version {
-                Probe { client: &mut alice, version, secret_id, is_allowed }
-                    .newer_than_the_library(api.api_key);
-            }
-            continue;
-        };
+        let key = ApiKey::try_from(api.api_key).unwrap();
         // Produce lists versions that it does not serve.
         let min = if key == ApiKey::Produce { 3 } else { api.min_version };
         for version in min..=api.max_version {
@@ -541,6 +540,7 @@ fn probe_all(secured: &mut Secured, allowed: Option<&str>) {
                 Probe::topics,
                 Probe::groups,
                 Probe::consumer_and_share_groups,
+                Probe::streams_and_controllers,
                 Probe::transactions,
                 Probe::settings,
                 Probe::security,
