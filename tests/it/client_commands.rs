@@ -5,9 +5,9 @@ use ringlog_tests::broker::{Broker, Start, binary, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use serde_json::Value;
-use std::io::{Seek, Write};
+use std::io::{BufRead, BufReader, Seek, Write};
 use std::net::TcpListener;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// Runs a command line whose arguments contain no spaces, and returns the output of its success.
 #[track_caller]
@@ -121,6 +121,34 @@ fn a_line_on_an_open_pipe_is_sent_at_once() {
     consumer.interrupt();
     assert_eq!(done(consumer.wait_end()).out, "a\nb\n");
     broker.stop();
+}
+
+#[test]
+fn consume_fails_when_its_topic_is_recreated() {
+    let dir = folder();
+    let broker = Start::new(dir.path()).set("group.initial.rebalance.delay.ms", 0).ready();
+    for (topic, flags) in [("alone", &[][..]), ("export", &["--export"]), ("member", &["--group", "g"])] {
+        // More than one fetch returns, so the consumer waits for its reader in the middle of the topic.
+        let create = |word: &str| {
+            output(&broker, &format!("topic create {topic} --partitions 1"), "");
+            output(&broker, &format!("produce {topic}"), &format!("{}\n", word.repeat(30_000)).repeat(60));
+        };
+        create("old");
+        let mut consume = Command::new(binary());
+        consume.args(["consume", topic, "--exit-at-end", "--bootstrap", &broker.address]).args(flags);
+        let mut child = consume.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut out = BufReader::new(child.stdout.take().unwrap());
+        out.fill_buf().unwrap();
+        output(&broker, &format!("topic delete {topic}"), "");
+        create("new");
+        let new_records = out.lines().filter(|line| line.as_ref().unwrap().contains("new")).count();
+        let ended = child.wait_with_output().unwrap();
+        let err = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!((ended.status.code(), new_records), (Some(1), 0), "{topic}: {err}");
+        assert!(err.contains("deleted and created again"), "{topic}: {err}");
+    }
+    let unread = output(&broker, "consume member --group g --exit-at-end", "");
+    assert_eq!(unread.lines().count(), 60, "no offset of the old topic is committed");
 }
 
 #[test]

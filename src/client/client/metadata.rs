@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::fetch_request::FetchTopic;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 use uuid::Uuid;
@@ -99,6 +100,23 @@ impl Client {
         self.known(name, create).cloned()
     }
 
+    /// Binds a name to one topic. Offsets mean nothing in a later topic of that name, so its metadata is an error, and
+    /// a Fetch sends this id. Kafka before 2.8 has only the nil id, which binds nothing.
+    pub fn pin_topic(&mut self, name: &str, id: Uuid) {
+        if self.topics.get(name).is_some_and(|topic| topic.id != id) {
+            self.forget_topic(name);
+        }
+        if !id.is_nil() {
+            self.pinned.insert(name.to_owned(), id);
+        }
+    }
+
+    /// A topic for a Fetch, with its id if it is pinned. [`caps::fetch`] selects the version that sends the id.
+    pub(crate) fn fetch_topic(&self, name: &str) -> FetchTopic {
+        let id = self.pinned.get(name).copied().unwrap_or_default();
+        FetchTopic::default().with_topic(topic_name(name)).with_topic_id(id)
+    }
+
     fn known(&mut self, name: &str, create: bool) -> Result<&TopicInfo> {
         if !self.topics.contains_key(name) {
             self.refresh(Some(&[name]), create)?;
@@ -185,9 +203,19 @@ impl Client {
         self.controller = response.controller_id.0;
         for topic in response.topics {
             let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-            if topic.error_code != 0 {
-                first_error
-                    .get_or_insert_with(|| ClientError::kafka(topic.error_code, format!("topic `{name}`")));
+            let (code, message) = match self.pinned.get(&name) {
+                Some(id) if topic.error_code == 0 && topic.topic_id != *id => (
+                    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    Some("it was deleted and created again".to_owned()),
+                ),
+                _ => (ErrorCode(topic.error_code), None),
+            };
+            if code.0 != 0 {
+                first_error.get_or_insert_with(|| ClientError::Kafka {
+                    code,
+                    what: format!("topic `{name}`"),
+                    message,
+                });
                 self.topics.remove(&name);
                 continue;
             }

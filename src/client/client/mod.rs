@@ -59,6 +59,11 @@ pub mod caps {
     pub const OFFSET_COMMIT: i16 = 9;
     /// DeleteTopics 6 can name topics by id.
     pub const DELETE_TOPICS: i16 = 5;
+
+    /// Fetch 13 if the request has the ids of all its topics.
+    pub fn fetch(request: &kafka_protocol::messages::FetchRequest) -> i16 {
+        if request.topics.iter().any(|topic| topic.topic_id.is_nil()) { FETCH } else { FETCH + 1 }
+    }
 }
 
 /// First and longest wait between two tries.
@@ -86,6 +91,8 @@ pub struct Client {
     controller: i32,
     coordinators: HashMap<String, String>,
     topics: BTreeMap<String, TopicInfo>,
+    /// See [`Client::pin_topic`].
+    pinned: BTreeMap<String, Uuid>,
 }
 
 impl Client {
@@ -103,6 +110,7 @@ impl Client {
             controller: -1,
             coordinators: HashMap::new(),
             topics: BTreeMap::new(),
+            pinned: BTreeMap::new(),
         };
         client.refresh(Some(&[]), false).map_err(|error| client.check_login(error))?;
         Ok(client)
@@ -395,7 +403,12 @@ pub fn check(code: i16, what: impl FnOnce() -> String, message: Option<&StrBytes
 /// The same for what a leader says of a partition. One that does not know it has not heard of it yet, or it is gone: Metadata
 /// say which, when they are asked again.
 pub fn check_led(code: i16, what: impl FnOnce() -> String, message: Option<&StrBytes>) -> Result<()> {
-    let is_unknown = code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+    let unknown = [
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::UNKNOWN_TOPIC_ID,
+        ErrorCode::INCONSISTENT_TOPIC_ID,
+    ];
+    let is_unknown = unknown.contains(&ErrorCode(code));
     check(if is_unknown { ErrorCode::NOT_LEADER_OR_FOLLOWER.0 } else { code }, what, message)
 }
 

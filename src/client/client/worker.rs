@@ -67,6 +67,7 @@ impl Client {
             brokers: self.brokers.clone(),
             coordinators: HashMap::new(),
             topics: BTreeMap::new(),
+            pinned: self.pinned.clone(),
             ..*self
         }
     }
@@ -74,6 +75,7 @@ impl Client {
     /// Prepares a pooled client for its next use: drops cached metadata, and connections that a broker has closed.
     pub fn reset(&mut self) {
         self.read_committed = false;
+        self.pinned.clear();
         self.connections.retain(|_, connection| connection.is_idle());
         self.forget_routes();
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 
 use crate::client::error::{ClientError, Result};
 use crate::client::offsets::Offsets;
 use crate::client::records::{Batches, Record};
-use crate::client::{Client, TopicPartition, caps, check_led, topic_name};
+use crate::client::{Client, TopicPartition, caps, check_led};
 use crate::failure::Failure;
 use ringlog_machine::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
@@ -113,21 +113,21 @@ fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition,
     let mut sent = Vec::new();
     for (leader, partitions) in leaders {
         let peer = client.peer_of(leader)?;
-        let request = request(&partitions, next, wait_ms).with_isolation_level(client.read_committed.into());
-        let version = client.connection(&peer).and_then(|c| c.send(&request, caps::FETCH, silence_ms));
-        match version {
-            Ok(version) => sent.push((peer, version)),
+        let request = request(client, &partitions, next, wait_ms);
+        let cap = caps::fetch(&request);
+        match client.connection(&peer).and_then(|c| c.send(&request, cap, silence_ms)) {
+            Ok(version) => sent.push((peer, version, request.topics)),
             Err(error) => {
                 // Answers are on their way to the others, and nobody is going to read them.
                 client.drop_if_broken(&peer, &error);
-                sent.iter().for_each(|(peer, _)| client.drop_connection(peer));
+                sent.iter().for_each(|(peer, ..)| client.drop_connection(peer));
                 return Err(error);
             }
         }
     }
     let mut fetched = BTreeMap::new();
     let mut failed = None;
-    for (peer, version) in sent {
+    for (peer, version, requested) in sent {
         // Every answer is taken off its connection, also when one before it was an error.
         let timeout_ms = client.timeout_ms();
         let connection = client.connection(&peer)?;
@@ -140,8 +140,12 @@ fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition,
             Ok(response) => {
                 connection.throttle(response.throttle_time_ms);
                 for topic in response.responses {
+                    // Depending on the version, a topic has either an id or a name.
+                    let by_id =
+                        requested.iter().find(|it| topic.topic.is_empty() && it.topic_id == topic.topic_id);
+                    let name = by_id.map_or(&topic.topic, |it| &it.topic);
                     for data in topic.partitions {
-                        let at = TopicPartition::new(&topic.topic, data.partition_index);
+                        let at = TopicPartition::new(name, data.partition_index);
                         let Some(offset) = next.get(&at) else { continue };
                         match unpack(&peer, &at, &data, *offset) {
                             Ok(one) => drop(fetched.insert(at, one)),
@@ -159,7 +163,7 @@ fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition,
     }
 }
 
-fn request(partitions: &[TopicPartition], next: &Offsets, wait_ms: i32) -> FetchRequest {
+fn request(client: &Client, partitions: &[TopicPartition], next: &Offsets, wait_ms: i32) -> FetchRequest {
     let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
     for at in partitions {
         let partition = FetchPartition::default()
@@ -170,14 +174,13 @@ fn request(partitions: &[TopicPartition], next: &Offsets, wait_ms: i32) -> Fetch
             .with_partition_max_bytes(PARTITION_BYTES);
         topics.entry(&at.topic).or_default().push(partition);
     }
-    let topics = topics
-        .into_iter()
-        .map(|(name, list)| FetchTopic::default().with_topic(topic_name(name)).with_partitions(list));
+    let topics = topics.into_iter().map(|(name, list)| client.fetch_topic(name).with_partitions(list));
     // Session id 0 and epoch -1: a full request without a session (KIP-227).
     FetchRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_max_wait_ms(wait_ms)
         .with_min_bytes(1)
+        .with_isolation_level(client.read_committed.into())
         .with_max_bytes(ANSWER_BYTES)
         .with_session_id(0)
         .with_session_epoch(-1)

@@ -120,7 +120,8 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     };
     let mut client = client.with_short_tries();
     for topic in args.topics() {
-        client.retry(|client| client.topic(topic, false))?;
+        let id = client.retry(|client| client.topic(topic, false))?.id;
+        client.pin_topic(topic, id);
     }
     client.read_committed |= args.export;
     let mut printer = Printer::new(&args.output, args.connect.json || args.export, args.count, decoder);

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_request::FetchPartition;
 
 use super::calls::{offsets_at, refusal};
 use super::driver::Query;
 use crate::client::error::{ClientError, Result};
 use crate::client::offsets::EARLIEST;
 use crate::client::records::{Batches, Record};
-use crate::client::{Client, TopicPartition, caps, check_led, topic_name};
+use crate::client::{Client, TopicPartition, caps, check_led};
 use ringlog_api::search_records::SearchRecordsRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::search::{Binary, Content, GapCause, Outcome, Request};
@@ -61,12 +61,10 @@ impl Collector<'_> {
 }
 
 pub(super) fn run(client: &mut Client, query: &Query, scan: &Scan) -> Result<Scanned<Record>> {
-    let mut collector = Collector {
-        topic: &query.targets[scan.partition].at.topic,
-        query,
-        scanned: Scanned::empty(scan.offsets.start),
-        bytes: 0,
-    };
+    let target = &query.targets[scan.partition];
+    client.pin_topic(&target.at.topic, target.topic_id);
+    let mut collector =
+        Collector { topic: &target.at.topic, query, scanned: Scanned::empty(scan.offsets.start), bytes: 0 };
     let read = if query.uses_fetch { browse } else { search };
     read(client, scan, &mut collector)?;
     Ok(collector.scanned)
@@ -192,11 +190,9 @@ fn fetch(
     let request = FetchRequest::default()
         .with_max_bytes(max_bytes)
         .with_isolation_level(client.read_committed.into())
-        .with_topics(vec![
-            FetchTopic::default().with_topic(topic_name(&at.topic)).with_partitions(vec![partition]),
-        ]);
+        .with_topics(vec![client.fetch_topic(&at.topic).with_partitions(vec![partition])]);
     let peer = client.peer_of(node)?;
-    let response = client.call_peer(&peer, &request, caps::FETCH)?;
+    let response = client.call_peer(&peer, &request, caps::fetch(&request))?;
     client.connection(&peer)?.throttle(response.throttle_time_ms);
     let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let data = data.ok_or_else(|| refusal(node, ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;

@@ -27,8 +27,6 @@ use ringlog_transfer::transfer::kafka::{
 };
 
 const CONSUMER: BrokerId = BrokerId(-1);
-/// The first version that names topics by id.
-const FETCH_BY_ID: i16 = caps::FETCH + 1;
 /// Brokers without this version of Metadata can report stale leader epochs.
 const RELIABLE_EPOCHS: i16 = 9;
 
@@ -85,7 +83,7 @@ pub(super) fn fetch(client: &mut Client, node: i32, fetch: &Fetch) -> Result<Rep
         .with_isolation_level(fetch.read_committed.into())
         .with_max_bytes(fetch.max_bytes)
         .with_topics(topics.collect());
-    let cap = if fetch.partitions.iter().any(|it| it.topic_id.is_nil()) { caps::FETCH } else { FETCH_BY_ID };
+    let cap = caps::fetch(&request);
     let timeout_ms = client.silence_ms() + u64::try_from(fetch.max_wait_ms).unwrap_or(0);
     let peer = client.peer_of(node)?;
     let response = client.connection(&peer)?.call(&request, cap, timeout_ms);

@@ -53,6 +53,22 @@ impl Disturbed {
 }
 
 #[test]
+fn a_recreated_topic_is_a_gap() {
+    let dir = folder();
+    let broker = Start::new(dir.path()).ready();
+    let create = || {
+        done(command(&broker, "topic create t --partitions 1"));
+        fill(&broker);
+    };
+    create();
+    let searched = disturbed(&broker.address, "--timeout 2s", |_| {
+        done(command(&broker, "topic delete t"));
+        create();
+    });
+    searched.assert_gap(RECORDS, "the topic was deleted");
+}
+
+#[test]
 fn a_search_continues_at_the_new_leader_and_keeps_its_end() {
     let mut cluster = Cluster::start(3);
     done(command(cluster.broker(1), "topic create t --partitions 1 --replication-factor 3"));
