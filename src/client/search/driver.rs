@@ -28,12 +28,14 @@ const GAP_DELAY_MS: u64 = 5_000;
 /// A partition to search.
 pub struct Target {
     pub at: TopicPartition,
-    pub(super) topic_id: Uuid,
+    pub topic_id: Uuid,
     leader: Option<i32>,
     /// Replaces [`Query::from`].
     pub start: Option<i64>,
     /// Replaces the partition's end offset.
     pub end: Option<i64>,
+    /// From the [`Coverage`] of the search that this one continues.
+    pub counted_to: Option<i64>,
 }
 
 impl Target {
@@ -41,7 +43,14 @@ impl Target {
     pub fn list(client: &mut Client, topic: &str, only: &[i32]) -> Result<Vec<Target>, Failure> {
         let partitions = partitions_of(client, topic, only)?;
         let topic_id = client.topic(topic, false)?.id;
-        let target = |at| Target { leader: client.leader(&at).ok(), at, topic_id, start: None, end: None };
+        let target = |at| Target {
+            leader: client.leader(&at).ok(),
+            at,
+            topic_id,
+            start: None,
+            end: None,
+            counted_to: None,
+        };
         Ok(partitions.into_iter().map(target).collect())
     }
 }
@@ -88,6 +97,8 @@ pub struct Coverage {
     pub partition: i32,
     pub bounds: Option<Range<i64>>,
     pub remaining: Option<Range<i64>>,
+    /// See [`Search::counted_to`].
+    pub counted_to: Option<i64>,
 }
 
 /// Searches with the credentials of `client`. It fails if the observer does, or if the brokers refuse every scan.
@@ -97,7 +108,10 @@ pub fn search(
     query: Query,
     observer: &mut dyn Observer,
 ) -> Result<Summary, Failure> {
-    let machine = Search::new(query.plan, query.targets.iter().map(|it| it.leader).collect());
+    let mut machine = Search::new(query.plan, query.targets.iter().map(|it| it.leader).collect());
+    for (index, target) in query.targets.iter().enumerate() {
+        machine.set_counted_to(index, target.counted_to);
+    }
     let context = Arc::new(Context {
         query,
         template: client.fork().into(),
@@ -117,6 +131,7 @@ pub fn search(
         partition: target.at.partition,
         bounds: machine.bounds(index),
         remaining: machine.remaining(index),
+        counted_to: machine.counted_to(index),
     });
     Ok(Summary { end: end?, totals: machine.totals(), partitions: partitions.collect() })
 }

@@ -28,6 +28,11 @@ impl Warnings {
         }
     }
 
+    /// For a search that continues one with matches.
+    pub fn after_match(self) -> Warnings {
+        Warnings { without_match: Vec::new(), ..self }
+    }
+
     /// May fetch one record of each topic.
     pub fn list(self, client: &Client, topics: &[String], summary: &Summary) -> Vec<String> {
         let mut all = if summary.totals.matches == 0 { self.without_match } else { Vec::new() };

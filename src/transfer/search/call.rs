@@ -142,8 +142,10 @@ pub struct Totals {
     pub offsets: u64,
     /// Those that are examined, or lie in gaps.
     pub done: u64,
+    /// The offsets that this search has examined, and no search that it continues.
+    pub examined: u64,
     pub matches: u64,
     pub bytes_read: u64,
-    /// The values that a condition on a field could not parse.
+    /// The values among `examined` that a condition on a field could not parse.
     pub not_json: u64,
 }

@@ -76,6 +76,9 @@ pub(super) struct Cursor<R> {
     epoch: (i64, i32),
     /// No unscanned record is newer.
     ceiling_ms: i64,
+    /// The offsets up to here are counted already. No window crosses it, because brokers count `not_json` per response.
+    pub counted_to: Option<i64>,
+    examined: u64,
     not_json: u64,
     has_given_up: bool,
 }
@@ -101,6 +104,8 @@ impl<R> Cursor<R> {
             ready: Vec::new(),
             epoch: (0, -1),
             ceiling_ms: i64::MAX,
+            counted_to: None,
+            examined: 0,
             not_json: 0,
             has_given_up: false,
         }
@@ -110,6 +115,13 @@ impl<R> Cursor<R> {
         let end = bounds.end.max(0);
         self.unscanned = bounds.start.clamp(0, end)..end;
         self.bounds = Some(self.unscanned.clone());
+        self.counted_to = self.counted_to.map(|offset| offset.clamp(self.unscanned.start, end));
+    }
+
+    /// How many of the next unscanned offsets are counted already.
+    fn counted_ahead(&self) -> i64 {
+        let Range { start, end } = self.unscanned;
+        self.counted_to.map_or(0, |offset| if self.is_backward { end - offset } else { offset - start })
     }
 
     pub fn bounds(&self) -> Option<Range<i64>> {
@@ -175,7 +187,8 @@ impl<R> Cursor<R> {
     /// The offsets and the leader epoch of the next scan.
     pub fn next_range(&mut self) -> (Range<i64>, i32) {
         let Range { start, end } = self.unscanned;
-        let span = self.span.min(end - start);
+        let counted = self.counted_ahead();
+        let span = self.span.min(if counted > 0 { counted } else { end - start });
         let offsets = if self.is_backward { end - span..end } else { start..start + span };
         let window = self.window.get_or_insert_with(|| Window::new(offsets));
         let leader_epoch = if self.epoch.0 == window.next_offset { self.epoch.1 } else { -1 };
@@ -222,11 +235,15 @@ impl<R> Cursor<R> {
             }
             None => {}
         }
+        if self.counted_ahead() == 0 {
+            self.counted_to = Some(if self.is_backward { window.offsets.start } else { window.offsets.end });
+            self.examined += (window.offsets.end - window.offsets.start) as u64;
+            self.not_json = self.not_json.saturating_add(window.not_json);
+        }
         match self.is_backward {
             true => self.unscanned.end = window.offsets.start,
             false => self.unscanned.start = window.offsets.end,
         }
-        self.not_json = self.not_json.saturating_add(window.not_json);
         self.ready = window.items;
     }
 
@@ -262,6 +279,7 @@ impl<R> Cursor<R> {
         let (all, unscanned) = (bounds.end - bounds.start, self.unscanned.end - self.unscanned.start);
         totals.offsets = totals.offsets.saturating_add(all as u64);
         totals.done = totals.done.saturating_add((all - unscanned + in_window) as u64);
+        totals.examined = totals.examined.saturating_add(self.examined);
         totals.not_json = totals.not_json.saturating_add(self.not_json);
     }
 }

@@ -169,6 +169,19 @@ impl<R> Search<R> {
         self.cursors[partition].remaining()
     }
 
+    /// Where the offsets in [`Totals::examined`] end, in the order of the search. A search reads ahead of its last match,
+    /// so this can lie within [`Self::remaining`].
+    #[must_use]
+    pub fn counted_to(&self, partition: usize) -> Option<i64> {
+        self.cursors[partition].counted_to
+    }
+
+    /// Takes over [`Self::counted_to`] from the search that this one continues, so that their totals add up.
+    pub fn set_counted_to(&mut self, partition: usize, offset: Option<i64>) {
+        assert!(self.bounds(partition).is_none(), "the search has not started");
+        self.cursors[partition].counted_to = offset;
+    }
+
     /// The progress. This visits all partitions.
     #[must_use]
     pub fn totals(&self) -> Totals {

@@ -16,6 +16,10 @@ struct World {
     leaders: Vec<i32>,
     /// The bounds of the next search.
     remaining: Vec<Range<i64>>,
+    counted_to: Vec<Option<i64>>,
+    /// The sums over all searches.
+    examined: u64,
+    not_json: u64,
     has_faults: bool,
     random: Calls,
     matches: Vec<(usize, i64)>,
@@ -36,6 +40,9 @@ impl World {
         World {
             leaders: vec![0; logs.len()],
             remaining: logs.iter().map(|log| 0..log.len() as i64).collect(),
+            counted_to: vec![None; logs.len()],
+            examined: 0,
+            not_json: 0,
             logs,
             has_faults: false,
             random: Calls::new(0, 0),
@@ -110,6 +117,9 @@ impl World {
     /// Searches what the previous search has left.
     fn run(&mut self, plan: Plan) -> Search<i64> {
         let (mut search, mut calls, mut ms) = (Search::new(plan, vec![None; self.logs.len()]), Vec::new(), 0);
+        for (partition, offset) in self.counted_to.iter().enumerate() {
+            search.set_counted_to(partition, *offset);
+        }
         loop {
             while let Some(event) = search.poll_event() {
                 match event {
@@ -123,7 +133,10 @@ impl World {
             if search.is_done() {
                 for (partition, range) in self.remaining.iter_mut().enumerate() {
                     *range = search.remaining(partition).unwrap_or(range.clone());
+                    self.counted_to[partition] = search.counted_to(partition);
                 }
+                self.examined += search.totals().examined;
+                self.not_json += search.totals().not_json;
                 return search;
             }
             calls.extend(std::iter::from_fn(|| search.poll_call(at(ms))));
@@ -176,6 +189,8 @@ fn pages_deliver_every_match_and_gap_once_and_in_order() {
         world.gaps.sort_unstable();
         assert_eq!(world.matches, world.expected(order), "seed {seed}");
         assert_eq!(world.gaps, world.offsets(|slot| slot == Slot::Corrupt), "seed {seed}");
+        assert_eq!(world.examined as usize, world.offsets(|_| true).len(), "seed {seed}");
+        assert_eq!(world.not_json as usize, world.offsets(|slot| slot == Slot::Miss).len(), "seed {seed}");
     }
 }
 
