@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 
-import { attempt, expectRow, submit } from './actions.mjs';
+import { attempt, expectRow, follow, run, submit, typed } from './actions.mjs';
 import { MARKUP, cluster, eventually, press, see, test, testWithDeadBroker } from './harness.mjs';
 
 async function createTopic(name, records, ...flags) {
@@ -25,6 +25,13 @@ function seeKeys(page, keys) {
 async function downloaded(page, scope) {
   const [file] = await Promise.all([page.waitForEvent('download'), press(scope, 'Download')]);
   return readFileSync(await file.path(), 'utf8');
+}
+
+/** Exports the listed records, and returns the file's name and lines. */
+async function exported(page, format) {
+  await page.getByLabel('Format').selectOption(format);
+  const [file, text] = await Promise.all([page.waitForEvent('download'), downloaded(page, page)]);
+  return { name: file.suggestedFilename(), lines: text.trim().split(/\r?\n/) };
 }
 
 /** The records without what differs between copies. */
@@ -191,6 +198,122 @@ test('produced records appear in the tail, which is bounded and reports what it 
   await see(page, 'skipped to keep up');
   await see(page, 'older rows removed');
   assert.equal(await page.locator('tbody tr').count(), 1000);
+});
+
+test('deleted records leave the list, whoever deletes them', async ({ open }) => {
+  const fill = () => cluster.produce('records-deleted', numbered(4, (n) => ({ key: `k${n}`, value: 'v' })));
+  const path = await createTopic('records-deleted', [], '--partitions', 1);
+  await fill();
+  const page = await open(path);
+  await seeKeys(page, ['k3', 'k2', 'k1', 'k0']);
+  await run('topic trim records-deleted --before 1');
+  await seeKeys(page, ['k3', 'k2', 'k1']);
+  await see(page, '3 records');
+  await press(page, 'Delete records');
+  await page.getByLabel('Range').selectOption('latest');
+  await attempt(page, 'Preview');
+  await submit(page, 'Delete 3 records', typed('records-deleted'));
+  await see(page, 'This topic has no records');
+  await fill();
+  await press(page, 'Search');
+  await see(page, '4 records');
+  await run('topic delete records-deleted');
+  await see(page, 'Not found');
+});
+
+test('a tail follows a recreated topic from its start, and exports what it lists', async ({ open }) => {
+  const named = (word, count) => numbered(count, (n) => ({ key: `${word}${n}`, value: word }));
+  const page = await open(`${await createTopic('records-recreated', [], '--partitions', 1)}?tail=true`);
+  await see(page, 'Waiting for records');
+  await cluster.produce('records-recreated', named('old', 20));
+  await see(page, '20 records');
+  await press(page, 'Pause');
+  await press(page, 'Export');
+  await run('topic delete records-recreated');
+  await createTopic('records-recreated', named('new', 25), '--partitions', 1);
+  await press(page, 'Download');
+  await see(page.getByRole('dialog'), 'deleted and created again');
+  await press(page, 'Cancel');
+  await press(page, 'Resume');
+  const keys = named('new', 25).map(({ key }) => key).reverse();
+  await seeKeys(page, keys);
+  await see(page, 'The topic was deleted and created again');
+  await press(page, 'Export');
+  assert.deepEqual((await exported(page, 'JSON Lines')).lines.map((line) => JSON.parse(line).key), keys);
+});
+
+test('a CSV export has the chosen columns, keeps text as text, and says when it is partial', async ({ open }) => {
+  const value = `{"filler":"${'x'.repeat(5000)}","id":9007199254740993,"price":-1.50,"note":"=1+1","zip":"00501"}`;
+  const path = await createTopic('records-csv', [{ key: '12e3', value }, ...numbered(59, () => ({ value: 'plain' }))], '--partitions', 1);
+  const page = await open(`${path}?${new URLSearchParams({ order: 'oldest', columns: '/id\n/price\n/note\n/zip\n=A1' })}`);
+  await see(page, 'More available');
+  await press(page, 'Export');
+  await see(page, 'This export is partial');
+  const { name, lines } = await exported(page, 'CSV');
+  assert.deepEqual([name, lines.length], ['records-csv.partial.csv', 51]);
+  assert.equal(lines[0], `topic,partition,offset,timestamp_ms,key,"/id","/price","/note","/zip","'=A1",value,headers,key_base64,value_base64`);
+  assert.deepEqual(lines[1].split(',').slice(4, 10), [`"'12e3"`, `"'9007199254740993"`, '-1.50', `"'=1+1"`, `"'00501"`, '']);
+  assert.match(lines[2], /\d,,,,,,,"plain",,,$/);
+  await press(page, 'Load more');
+  await see(page, /^Complete$/);
+  await press(page, 'Export');
+  const whole = await exported(page, 'CSV');
+  assert.deepEqual([whole.name, whole.lines.length], ['records-csv.csv', 61]);
+});
+
+test('the summary of a search counts each offset of all pages once', async ({ open }) => {
+  const records = numbered(360, (n) => ({ partition: n % 2, value: n % 3 ? 'plain' : { n } }));
+  const page = await open(`${await createTopic('records-summary', records, '--partitions', 2)}?fields=/n>=0`);
+  for (const count of [50, 100]) {
+    await see(page, `${count} records`);
+    await press(page, 'Load more');
+  }
+  await see(page, '120 records');
+  await see(page, /^360 offsets in .* · 240 values are not JSON$/);
+});
+
+test('Back closes a record, and then returns to the previous search', async ({ open }) => {
+  await createTopic('records-back', numbered(60, (n) => ({ key: `k${n}`, value: `v${n}` })), '--partitions', 1);
+  const page = await open('/topics?filter=records-back');
+  const search = async (text) => {
+    await type(page, 'Text in key, value or headers', text);
+    await press(page, 'Search');
+  };
+  const seeDrawers = (count) => eventually(async () => assert.equal(await page.getByRole('dialog').count(), count));
+  await follow(page, 'records-back');
+  await search('v42');
+  await seeKeys(page, ['k42']);
+  await search('v');
+  await press(page, 'Load more');
+  await press(page, '3');
+  await page.goBack();
+  await seeDrawers(0);
+  assert.equal(await page.locator('tbody tr').count(), 60, 'the loaded pages stay');
+  await page.goForward();
+  await see(page.getByRole('dialog'), 'v3');
+  await press(page, 'Close');
+  await press(page, '4');
+  await page.keyboard.press('Escape');
+  await seeDrawers(0);
+  await page.goBack();
+  await seeKeys(page, ['k42']);
+  assert.equal(await page.getByRole('searchbox').inputValue(), 'v42');
+  await page.goBack();
+  await see(page, '50 records');
+});
+
+test('Since and Until take a time from the table, in the local zone', async ({ open }) => {
+  const start = Date.now() - 100_000;
+  const path = await createTopic('records-times', numbered(4, (n) => ({ timestamp_ms: start + n, key: `k${n}`, value: 'v' })));
+  const page = await open(`${path}?order=oldest`, { timezoneId: 'America/St_Johns' });
+  await see(page, '4 records');
+  const times = await page.locator('td.record-time').allTextContents();
+  await press(page, 'Filters');
+  await type(page, 'Since', `${times[1]}\t`);
+  await type(page, 'Until', times[3]);
+  await press(page, 'Search');
+  await seeKeys(page, ['k1', 'k2']);
+  await seeKeys(await open(new URL(page.url()).hash.slice(1), { timezoneId: 'Asia/Tokyo' }), ['k1', 'k2']);
 });
 
 test('a reader cannot produce, and can stop and continue a throttled search', async ({ open, after }) => {

@@ -61,6 +61,34 @@ fn pages_and_the_tail_work_while_search_is_disabled() {
 }
 
 #[test]
+fn a_cursor_and_a_row_do_not_apply_to_a_recreated_topic() {
+    let dir = folder();
+    let broker = Start::new(dir.path()).ready();
+    let console = Console::start(&broker.address, &[]);
+    let create = |records: &str| {
+        broker.client().create_topic("t", 1, &[]);
+        let _ = broker.cli_fed(&["produce", "t"], records).done();
+    };
+    create("a\nb\n");
+    let page = search(&console, json!({"topic": "t", "count": 1}));
+    let tail = console.call("records/tail", json!({"topic": "t"})).ok();
+    let _ = broker.cli(&["topic", "delete", "t"]).done();
+    create("x\ny\nz\n");
+
+    let tail = console.call("records/tail", json!({"topic": "t", "cursor": tail["cursor"]})).ok();
+    assert_eq!(values(&tail), ["z", "y", "x"]);
+    let mut row = page["records"][0].clone();
+    row["topic"] = "t".into();
+    for (route, params) in [
+        ("records/search", json!({"topic": "t", "cursor": page["cursor"]})),
+        ("records/export", json!({"topic": "t", "records": [row]})),
+        ("records/get", row),
+    ] {
+        assert_eq!(console.call(route, params).status, 404, "{route}");
+    }
+}
+
+#[test]
 fn a_produced_record_is_found_loaded_and_exported_whole() {
     let dir = folder();
     let broker = Start::new(dir.path()).ready();

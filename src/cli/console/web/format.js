@@ -69,6 +69,17 @@ export const time = formatter((ms) => {
 });
 
 /**
+ * Adds the local zone to a date or time that has none, such as one from `time`. Other text is returned as it is.
+ * @param {string} text
+ */
+export function zoned(text) {
+  const [, day, minute = '00:00', second = ':00'] = /^\s*(\d{4}-\d\d-\d\d)(?:[\sT]+(\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?\s*$/.exec(text) ?? [];
+  const west = new Date(`${day}T${minute}${second}`).getTimezoneOffset();
+  if (!day || Number.isNaN(west)) return text;
+  return `${day} ${minute}${second}${west > 0 ? '-' : '+'}${padded(Math.floor(Math.abs(west) / 60))}:${padded(Math.abs(west) % 60)}`;
+}
+
+/**
  * Capitalizes a message of the server, and ends it with a full stop.
  * @param {string} text
  */

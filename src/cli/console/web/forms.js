@@ -90,12 +90,12 @@ export const formValues = (form) => /** @type {Values} */ (Object.fromEntries(ne
  */
 export function dialog({ title, kind }, ...children) {
   const element = h('dialog', { class: kind, 'aria-label': title });
-  const close = button('Close', () => element.close(), { kind: 'quiet', icon: 'close', iconOnly: true });
+  const close = button('Close', () => element.requestClose(), { kind: 'quiet', icon: 'close', iconOnly: true });
   fill(element, h('div', { class: 'stack' }, h('header', null, h('h2', { class: 'grow' }, title), close), children));
   element.addEventListener('close', () => element.remove());
   if (kind === 'drawer') {
     element.append(h('div', { class: 'toasts' }));
-    element.addEventListener('mousedown', (event) => event.target === element && event.offsetX < 0 && element.close());
+    element.addEventListener('mousedown', (event) => event.target === element && event.offsetX < 0 && element.requestClose());
   }
   element.querySelector('input:not([readonly]), select, textarea')?.setAttribute('autofocus', '');
   document.body.append(element);

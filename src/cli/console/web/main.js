@@ -21,6 +21,8 @@ const ROUTES = Object.entries({
 });
 
 let visit = new AbortController();
+/** @type {{ path: string, view: View } | null} */
+let shown = null;
 /** @type {ReturnType<typeof showFrame> | null} */
 let frame = null;
 /** Why single sign-on has just failed. */
@@ -42,12 +44,14 @@ function match(pattern, path) {
 
 /**
  * @param {string} path
- * @param {string} search
+ * @param {View['query']} query
  */
-function draw(path, search) {
+function draw(path, query) {
   for (const [pattern, drawPage] of ROUTES) {
     const params = match(pattern, path);
-    if (params) return drawPage(new View(params, Object.fromEntries(new URLSearchParams(search)), visit.signal));
+    if (!params) continue;
+    shown = { path, view: new View(params, query, visit.signal) };
+    return drawPage(shown.view);
   }
   return page({ title: 'Not found' }, card({}, empty('There is no such page', link('Go to the cluster', []), { icon: 'search' })));
 }
@@ -55,15 +59,21 @@ function draw(path, search) {
 function leave() {
   visit.abort();
   visit = new AbortController();
+  shown = null;
   for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+}
+
+function destination() {
+  const [path, search] = (location.hash.slice(1) || '/').split(/\?(.*)/);
+  return { path, query: Object.fromEntries(new URLSearchParams(search)) };
 }
 
 function route() {
   if (!frame) return;
   leave();
-  const [path, search] = (location.hash.slice(1) || '/').split(/\?(.*)/);
+  const { path, query } = destination();
   frame.mark(path.split('/')[1]);
-  redraw(frame.main, () => draw(path, search));
+  redraw(frame.main, () => draw(path, query));
 }
 
 const linkedToken = () => /^#token=([!-~]*)/.exec(location.hash)?.[1];
@@ -93,6 +103,8 @@ async function start() {
 
 addEventListener('hashchange', () => {
   if (linkedToken() !== undefined) return location.reload();
+  const { path, query } = destination();
+  if (shown?.path === path && shown.view.onquery?.(query)) return;
   route();
   scrollTo(0, 0);
   if (!frame?.main.contains(document.activeElement)) frame?.main.focus({ preventScroll: true });

@@ -43,6 +43,12 @@ function isInUse(element) {
 
 export class View {
   /**
+   * Offered the new query when only that part of the URL has changed, as by Back. If it returns true, the page stays.
+   * @type {((query: View['query']) => boolean) | undefined}
+   */
+  onquery;
+
+  /**
    * @param {Record<string, string>} params The values of the route's `:name` segments.
    * @param {Record<string, string | undefined>} query
    * @param {AbortSignal} signal Aborted when the user leaves.
@@ -70,7 +76,18 @@ export class View {
     if (this.signal.aborted) return;
     const text = queryString({ ...this.query, ...changes });
     this.query = Object.fromEntries(new URLSearchParams(text));
-    history.replaceState(null, '', (location.hash.split('?')[0] || '#/') + text);
+    history.replaceState(history.state, '', (location.hash.split('?')[0] || '#/') + text);
+  }
+
+  /**
+   * The same as a step in the history, which Back undoes.
+   * @param {Query} changes
+   * @param {object} [state] Becomes `history.state`.
+   */
+  pushQuery(changes, state) {
+    if (this.signal.aborted || queryString({ ...this.query, ...changes }) === queryString(this.query)) return;
+    history.pushState(state, '');
+    this.setQuery(changes);
   }
 
   /**

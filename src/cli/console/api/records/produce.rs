@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `value` | text, which is encoded if `source` or the topic has a schema |
 //! | `value_plain`, `value_base64` | text and bytes that are never encoded |
-//! | `source` | the `partition`, `offset` and `timestamp_ms` of a record in this topic |
+//! | `source` | the `topic_id`, `partition`, `offset` and `timestamp_ms` of a record in this topic |
 //! | `keep_value`, `keep_headers` | copy that part of `source`, whose bytes a browser's form would not preserve |
 //! | `headers` | each has `name` and `value`, or `keep`: the index of a header of `source` |
 //!
@@ -76,8 +76,8 @@ fn source(session: &Session, topic: &str, position: &Params) -> Result<Option<Re
     if position.0.is_null() {
         return Ok(None);
     }
-    let record = existing(session, topic, position)?;
-    // The topic may have been created again.
+    let (_, record) = existing(&mut session.client(), topic, position)?;
+    // After an unclean election, the offset can belong to another record.
     if record.timestamp_ms != position.number::<i64>("timestamp_ms")? {
         return Err(ApiError::not_found("this offset now holds another record; reload the page"));
     }

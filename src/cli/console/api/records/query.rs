@@ -1,9 +1,7 @@
-//! The parameters of a search, and its cursor. The browser keeps the cursor, so paging needs no state in the console.
-
-use std::collections::BTreeMap;
-use std::ops::Range;
+//! The parameters of a search.
 
 use serde_json::Value;
+use uuid::Uuid;
 
 use super::{ApiError, Params, Result, Session};
 use ringlog_client::search::{ConditionArgs, Filter, Query, Target};
@@ -18,7 +16,8 @@ const CALLS_PER_BROKER: usize = 4;
 /// Long enough for a failover, and short enough that an offline partition does not block the page.
 const RETRY_MS: u64 = 4_000;
 
-pub(super) fn parse(session: &Session, params: &Params) -> Result<Query> {
+/// The topic's id, and the search without its cursor.
+pub(super) fn parse(session: &Session, params: &Params) -> Result<(Uuid, Query)> {
     let filter = Filter::new(&conditions(params)?, session.decoder.as_ref(), wall_ms())?;
     let from = text(params, "from")?;
     let from = units::position(from.as_deref().map_or("beginning", str::trim)).map_err(ApiError::invalid)?;
@@ -33,17 +32,18 @@ pub(super) fn parse(session: &Session, params: &Params) -> Result<Query> {
         calls_per_broker: CALLS_PER_BROKER,
         retry_timeout_ms: RETRY_MS,
     };
-    let only = list(params, "partitions")?.iter().map(|it| i32::try_from(it.as_i64()?).ok());
-    let only: Vec<i32> =
-        only.collect::<Option<_>>().ok_or_else(|| ApiError::invalid("a partition must be a number"))?;
-    let mut targets = Target::list(&mut session.client(), params.text("topic")?, &only)?;
-    let cursor = parse_cursor(params.optional_text("cursor")?.unwrap_or_default());
-    let cursor = cursor.ok_or_else(|| ApiError::invalid("the cursor is invalid; start at the first page"))?;
-    for target in &mut targets {
-        (target.start, target.end) = cursor.get(&target.at.partition).map(|it| (it.start, it.end)).unzip();
-    }
+    let targets = Target::list(&mut session.client(), params.text("topic")?, &partitions(params)?)?;
+    let topic_id = targets.first().map(|it| it.topic_id).unwrap_or_default();
     let (read_committed, uses_fetch) = (params.flag("read_committed"), !filter.needs_broker());
-    Ok(Query { targets, from, filter, read_committed, remote: params.flag("remote"), uses_fetch, plan })
+    Ok((
+        topic_id,
+        Query { targets, from, filter, read_committed, remote: params.flag("remote"), uses_fetch, plan },
+    ))
+}
+
+pub(super) fn partitions(params: &Params) -> Result<Vec<i32>> {
+    let all = list(params, "partitions")?.iter().map(|it| i32::try_from(it.as_i64()?).ok());
+    all.collect::<Option<_>>().ok_or_else(|| ApiError::invalid("a partition must be a number"))
 }
 
 pub(super) fn conditions(params: &Params) -> Result<ConditionArgs> {
@@ -75,33 +75,5 @@ pub(super) fn list<'a>(params: &'a Params, name: &str) -> Result<&'a [Value]> {
         Value::Null => Ok(&[]),
         Value::Array(items) => Ok(items),
         _ => Err(ApiError::invalid(format!("`{name}` must be a list"))),
-    }
-}
-
-/// Encodes the offsets that remain in each partition.
-pub(super) fn cursor(ranges: impl Iterator<Item = (i32, Range<i64>)>) -> String {
-    let entries: Vec<String> = ranges.map(|(index, it)| format!("{index}.{}.{}", it.start, it.end)).collect();
-    entries.join("_")
-}
-
-fn parse_cursor(text: &str) -> Option<BTreeMap<i32, Range<i64>>> {
-    let entry = |entry: &str| {
-        let (partition, range) = entry.split_once('.')?;
-        let (start, end) = range.split_once('.')?;
-        Some((partition.parse().ok()?, start.parse().ok()?..end.parse().ok()?))
-    };
-    text.split_terminator('_').map(entry).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cursor_keeps_64_bit_offsets_and_refuses_other_text() {
-        let ranges = [(0, 0..7), (12, i64::MAX - 1..i64::MAX)];
-        assert_eq!(parse_cursor(&cursor(ranges.iter().cloned())), Some(ranges.into()));
-        assert_eq!(parse_cursor(""), Some(BTreeMap::new()));
-        assert!(["0.1", "0.1.2.3", "_", "a.b.c"].iter().all(|text| parse_cursor(text).is_none()));
     }
 }

@@ -4,8 +4,10 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use uuid::Uuid;
 
-use super::{query, row};
+use super::cursor::Cursor;
+use super::row;
 use crate::console::lock;
 use ringlog_client::client::TopicPartition;
 use ringlog_client::client::records::Record;
@@ -21,6 +23,7 @@ const GAPS_MAX: usize = 100;
 const WAIT: Duration = Duration::from_millis(300);
 
 pub(super) struct Results {
+    topic_id: Uuid,
     decoder: Option<Arc<Decoder>>,
     start_ms: u64,
     state: Mutex<State>,
@@ -42,10 +45,10 @@ struct State {
 }
 
 impl Results {
-    pub fn new(decoder: Option<Arc<Decoder>>, lifetime_ms: u64) -> Results {
+    pub fn new(topic_id: Uuid, decoder: Option<Arc<Decoder>>, lifetime_ms: u64) -> Results {
         let start_ms = monotonic_ms();
         let state = Mutex::new(State { deadline_ms: Some(start_ms + lifetime_ms), ..State::default() });
-        Results { decoder, start_ms, state, ended: Condvar::new() }
+        Results { topic_id, decoder, start_ms, state, ended: Condvar::new() }
     }
 
     pub fn renew(&self, lifetime_ms: u64) {
@@ -68,9 +71,12 @@ impl Results {
         state.end = Some(result.as_ref().map(|it| it.end).map_err(ToString::to_string));
         state.elapsed_ms = monotonic_ms() - self.start_ms;
         if let Ok(summary) = result {
-            let remaining =
-                summary.partitions.iter().filter_map(|it| Some((it.partition, it.remaining.clone()?)));
-            state.cursor = (summary.end != End::Exhausted).then(|| query::cursor(remaining));
+            let remaining = summary
+                .partitions
+                .iter()
+                .filter_map(|it| Some((it.partition, (it.remaining.clone()?, it.counted_to))));
+            let cursor = Cursor { topic_id: self.topic_id, partitions: remaining.collect() };
+            state.cursor = (summary.end != End::Exhausted).then(|| cursor.to_string());
             state.totals = summary.totals;
         }
         self.ended.notify_all();
@@ -88,11 +94,13 @@ impl Results {
             Some(Err(error)) => ("failed", Some(error)),
         };
         json!({
+            "topic_id": self.topic_id.to_string(),
             "status": status,
             "error": error,
             "records": state.rows.get(have..).unwrap_or_default(),
             "done": state.totals.done.to_string(),
             "total": state.totals.offsets.to_string(),
+            "examined": state.totals.examined.to_string(),
             "bytes_read": state.totals.bytes_read.to_string(),
             "not_json": state.totals.not_json.to_string(),
             "elapsed_ms": state.elapsed_ms.to_string(),
@@ -106,7 +114,7 @@ impl Results {
 
 impl Observer for &Results {
     fn record(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
-        let row = row::build(&at.topic, at.partition, record, self.decoder.as_deref(), row::PREVIEW);
+        let row = row::build(at, self.topic_id, record, self.decoder.as_deref(), row::PREVIEW);
         lock(&self.state).rows.push(row);
         Ok(())
     }

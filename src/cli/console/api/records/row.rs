@@ -3,7 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
+use ringlog_client::client::TopicPartition;
 use ringlog_client::client::records::Record;
 use ringlog_client::schema::{DecodeError, Decoded, Decoder, Part};
 
@@ -19,12 +21,13 @@ pub(super) const PREVIEW: Limits = Limits { bytes: 2 << 10, headers: 16 };
 pub(super) const WHOLE: Limits = Limits { bytes: 16 << 20, headers: 10_000 };
 
 pub(super) fn build(
-    topic: &str,
-    partition: i32,
+    at: &TopicPartition,
+    topic_id: Uuid,
     record: &Record,
     decoder: Option<&Decoder>,
     limits: Limits,
 ) -> Value {
+    let topic = &at.topic;
     let [key, value] = Part::BOTH.map(|part| {
         let decoded = decoder.and_then(|decoder| decoder.decode(topic, record, part).transpose());
         let mut data = data(part.of(record)?, decoded, limits.bytes);
@@ -43,7 +46,8 @@ pub(super) fn build(
         room = rest.saturating_sub(size);
     }
     json!({
-        "partition": partition,
+        "topic_id": topic_id.to_string(),
+        "partition": at.partition,
         "offset": record.offset.to_string(),
         "timestamp_ms": record.timestamp_ms.to_string(),
         "key": key,
@@ -86,7 +90,8 @@ mod tests {
             headers: vec![("name".into(), Some(vec![b'x'; 1_000].into())); 100],
             ..Record::default()
         };
-        let (preview, whole) = (build("t", 0, &record, None, PREVIEW), build("t", 0, &record, None, WHOLE));
+        let [preview, whole] = [PREVIEW, WHOLE]
+            .map(|limits| build(&TopicPartition::new("t", 0), Uuid::nil(), &record, None, limits));
         assert_eq!(preview["value"]["text"], "€".repeat(682));
         assert_eq!(preview["key"]["base64"], "/w==");
         assert_eq!(preview["offset"], "9223372036854775807");

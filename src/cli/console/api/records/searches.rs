@@ -7,6 +7,7 @@ use std::thread;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::cursor::Cursor;
 use super::results::Results;
 use super::{ApiError, Params, Result, Session, query};
 use crate::console::lock;
@@ -51,11 +52,18 @@ impl Drop for Searches {
 }
 
 pub(super) fn start(session: &Session, params: &Params) -> Result<Value> {
-    let query = query::parse(session, params)?;
-    let results = Arc::new(Results::new(session.decoder.clone(), UNPOLLED_MS));
+    let (topic_id, mut query) = query::parse(session, params)?;
+    if let Some(cursor) = Cursor::of(params)? {
+        if cursor.topic_id != topic_id {
+            return Err(ApiError::not_found("the topic was deleted and created again; search again"));
+        }
+        cursor.apply(&mut query.targets);
+    }
+    let results = Arc::new(Results::new(topic_id, session.decoder.clone(), UNPOLLED_MS));
     let id = session.state::<Searches>().insert(Arc::clone(&results));
     let (client, connections) = (session.new_client(), session.state::<Connections>());
     let warnings = Warnings::new(&query::conditions(params)?, session.decoder.is_some());
+    let warnings = if params.flag("has_matches") { warnings.after_match() } else { warnings };
     let topics = [params.text("topic")?.to_owned()];
     let work = move || {
         let summary = search(&client, &connections, query, &mut &*results);
@@ -95,17 +103,22 @@ pub(super) fn cancel(session: &Session, params: &Params) -> Result<Value> {
 
 /// Returns the newest records since the cursor, and counts the offsets that it skips.
 pub(super) fn tail(session: &Session, params: &Params) -> Result<Value> {
-    let mut query = query::parse(session, params)?;
+    let (topic_id, mut query) = query::parse(session, params)?;
     query.plan =
         Plan { order: Order::Newest, count: TAIL_ROWS, retry_timeout_ms: TAIL_RETRY_MS, ..query.plan };
     query.from = Position::Earliest;
-    let is_first = query::text(params, "cursor")?.is_none();
+    let cursor = Cursor::of(params)?;
     for target in &mut query.targets {
-        // A start beyond the end becomes the end. A partition that a cursor lacks is new, and is read whole.
-        (target.start, target.end) = (if is_first { Some(i64::MAX) } else { target.start }, None);
+        target.start = match &cursor {
+            // A start beyond the end becomes the end.
+            None => Some(i64::MAX),
+            // A new partition is read whole, and so is a topic that was created again.
+            Some(cursor) if cursor.topic_id != topic_id => None,
+            Some(cursor) => cursor.partitions.get(&target.at.partition).map(|(next, _)| next.start),
+        };
     }
     let starts: Vec<_> = query.targets.iter().map(|it| it.start).collect();
-    let results = Results::new(session.decoder.clone(), TAIL_MS);
+    let results = Results::new(topic_id, session.decoder.clone(), TAIL_MS);
     let summary = search(&session.new_client(), &session.state(), query, &mut &results);
     results.finish(&summary, Vec::new());
     let partitions = summary?.partitions;
@@ -113,11 +126,11 @@ pub(super) fn tail(session: &Session, params: &Params) -> Result<Value> {
     let skipped = remaining.fold(0i64, |sum, it| sum.saturating_add(it.end - it.start));
     let next = partitions.iter().zip(starts).filter_map(|(it, start)| {
         let offset = it.bounds.as_ref().map(|bounds| bounds.end).or(start)?;
-        Some((it.partition, offset..offset))
+        Some((it.partition, (offset..offset, None)))
     });
     let mut document = results.document(0);
     document["skipped"] = skipped.to_string().into();
-    document["cursor"] = query::cursor(next).into();
+    document["cursor"] = Cursor { topic_id, partitions: next.collect() }.to_string().into();
     Ok(document)
 }
 
@@ -128,7 +141,8 @@ mod tests {
     #[test]
     fn a_search_is_cancelled_when_it_is_replaced_or_its_session_ends() {
         let searches = Searches::default();
-        let all: Vec<_> = (0..=SEARCHES_MAX).map(|ms| Arc::new(Results::new(None, ms as u64))).collect();
+        let all: Vec<_> =
+            (0..=SEARCHES_MAX).map(|ms| Arc::new(Results::new(Uuid::nil(), None, ms as u64))).collect();
         let ids: Vec<_> = all.iter().map(|it| searches.insert(Arc::clone(it))).collect();
         all[0].renew(UNPOLLED_MS);
         assert!(searches.get(&ids[0]).is_none() && all[0].deadline_ms().is_none());

@@ -13,7 +13,7 @@ const OFFERED_MAX = 200;
 const LOADED_BYTES_MAX = 1 << 20;
 
 /** @param {View} view */
-const chosenFields = ({ query }) => query.columns?.split('\n').filter(Boolean).slice(0, COLUMNS_MAX) ?? [];
+export const chosenFields = ({ query }) => query.columns?.split('\n').filter(Boolean).slice(0, COLUMNS_MAX) ?? [];
 
 /** @param {Data | null} data */
 const fieldsOf = (data) => fields(data?.text ?? '', Boolean(data?.truncated));
@@ -33,7 +33,7 @@ function shown(json) {
  * @param {string[]} pointers
  */
 function cells(view, row, pointers) {
-  const { partition, offset, value } = row;
+  const { topic_id, partition, offset, value } = row;
   const found = fieldsOf(value);
   const isPartial = value?.truncated && /^\s*[[{]/.test(value.text ?? '');
   const unknown = () => h('span', { class: 'muted', title: 'Open the record to see this field' }, '…');
@@ -43,7 +43,7 @@ function cells(view, row, pointers) {
     if (!entries.some((entry) => entry.isIntersecting)) return;
     observer.disconnect();
     // After a failure the cells stay unknown, and opening the record shows the error.
-    const record = await view.get('records/get', { topic: view.params.topic, partition, offset }).catch(() => null);
+    const record = await view.get('records/get', { topic: view.params.topic, topic_id, partition, offset }).catch(() => null);
     const whole = record && fieldsOf(record.value);
     if (whole) all.forEach((cell, index) => fill(cell, shown(whole.get(pointers[index]))));
   });

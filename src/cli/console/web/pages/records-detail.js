@@ -117,17 +117,49 @@ const HEADER_COLUMNS = [
   { title: 'Value', cell: ({ value }) => preview(value, {}, TEXT_CHARACTERS_MAX) },
 ];
 
+/** @typedef {{ partition: number, offset: string, topic_id?: string, truncated?: boolean }} Row */
+
 /**
- * Opens a record, and loads it unless the row has all of it.
+ * Opens a record as a step in the history, so that Back closes it.
  * @param {import('../ui.js').View} view
- * @param {{ partition: number, offset: string, truncated?: boolean }} row
+ * @param {Row} row
  */
 export function openRecord(view, row) {
+  view.pushQuery({ record: `${row.partition}-${row.offset}` }, { isAboveList: true });
+  showRecord(view, row);
+}
+
+/**
+ * Opens the record that the URL names, and follows Back and Forward without repeating the search.
+ * @param {import('../ui.js').View} view
+ */
+export function followRecord(view) {
+  const show = () => {
+    const [partition, offset] = view.query.record?.split('-') ?? [];
+    if (offset) showRecord(view, { partition: Number(partition), offset });
+  };
+  show();
+  view.onquery = (query) => {
+    const changed = Object.keys({ ...query, ...view.query }).filter((name) => query[name] !== view.query[name]);
+    if (String(changed) !== 'record') return false;
+    view.query = query;
+    /** @type {HTMLDialogElement | null} */ (document.querySelector('dialog.drawer'))?.close();
+    show();
+    return true;
+  };
+}
+
+/**
+ * Loads the record unless the row has all of it.
+ * @param {import('../ui.js').View} view
+ * @param {Row} row
+ */
+function showRecord(view, row) {
   const { topic } = view.params;
-  const { partition, offset } = row;
+  const { topic_id, partition, offset } = row;
   const name = `${partition}-${offset}`;
   /** @type {(record: any) => Promise<void>} */
-  const again = (record) => produceDialog(view, record).then(() => drawer.close());
+  const again = (record) => produceDialog(view, record).then(() => drawer.requestClose());
   /** @param {any} record */
   const draw = (record) => [
     facts({ Partition: partition, Offset: offset, 'Local time': format.time(record.timestamp_ms) }),
@@ -137,12 +169,17 @@ export function openRecord(view, row) {
     record.headers.length > 0 && h('div', { class: 'stack record-data' },
       h('h3', null, 'Headers'), table({ label: 'Headers', columns: HEADER_COLUMNS }, record.headers)),
   ];
-  view.setQuery({ record: name });
   const closed = new AbortController();
   const scope = view.until(closed.signal);
-  const load = () => scope.get('records/get', { topic, partition, offset });
+  const load = () => scope.get('records/get', { topic, topic_id, partition, offset });
   const content = row.truncated === false ? draw(row) : scope.live(load, draw, 0);
   const drawer = dialog({ title: `Record in ${topic}`, kind: 'drawer' }, content);
+  // Closing undoes the step in the history. The drawer covers the page until the browser has done that.
+  drawer.addEventListener('cancel', (event) => {
+    if (!history.state?.isAboveList || !event.cancelable) return;
+    event.preventDefault();
+    history.back();
+  }, { once: true });
   drawer.addEventListener('close', () => {
     closed.abort();
     if (view.query.record === name) view.setQuery({ record: null });

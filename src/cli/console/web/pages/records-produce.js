@@ -105,7 +105,6 @@ function headersEditor(source) {
 }
 
 /**
- * The window receives a `produced` event after the record is written.
  * @param {import('../ui.js').View} view
  * @param {any} [source] The record to produce again.
  */
@@ -123,12 +122,11 @@ export async function produceDialog(view, source) {
     const written = await change('records/produce', {
       topic,
       partition: partition.value ? Number(partition.value) : null,
-      source: source && { partition: source.partition, offset: source.offset, timestamp_ms: source.timestamp_ms },
+      source: source && { topic_id: source.topic_id, partition: source.partition, offset: source.offset, timestamp_ms: source.timestamp_ms },
       ...key.parameters(),
       ...value.parameters(),
       ...headers.parameters(),
     });
-    if (!view.signal.aborted) dispatchEvent(new Event('produced'));
     return `Produced to partition ${written.partition} at offset ${written.offset}`;
   };
   formDialog({ title: `Produce to ${topic}`, submit: 'Produce', wide: true, onsubmit },

@@ -1,7 +1,7 @@
 // The rows of one search or live tail, with its progress and gaps.
 
 import {
-  ApiError, badge, button, empty, failure, fill, format, get, h, loading, meter, notice, table, tableRow,
+  ApiError, badge, button, describe, empty, failure, fill, format, get, h, loading, meter, notice, table, tableRow,
 } from '../ui.js';
 import { fieldColumns } from './records-columns.js';
 import { openRecord, preview } from './records-detail.js';
@@ -56,6 +56,15 @@ export class Results {
   #shownNotices = '';
   /** @type {string | null} */
   #cursor = null;
+  /** The sums of all pages so far. */
+  #totals = { examined: 0, not_json: 0, elapsed_ms: 0 };
+  /** The rows that were removed because their records were deleted. */
+  #deleted = 0;
+  #isRecreated = false;
+  /** Draws the status again after rows were removed. */
+  #summarize = () => {};
+  /** Why the rows are not the whole result. Empty if they are. */
+  omission = '';
 
   /**
    * @param {View} view
@@ -85,9 +94,12 @@ export class Results {
   /** Loads the next page. */
   async search() {
     const { signal } = this.scope;
-    const before = this.records.length;
+    /** @type {Set<object>} The rows of this page. */
+    const page = new Set();
+    this.omission = 'The search is still running.';
+    this.#summarize = () => {};
     // Never aborted: cancelling the search needs the id in its response.
-    const started = get('records/search', { ...this.parameters, cursor: this.#cursor });
+    const started = get('records/search', { ...this.parameters, cursor: this.#cursor, has_matches: this.records.length > 0 });
     // If this fails, the server ends the search once it is no longer polled.
     const cancel = () => started.then(({ id }) => get('records/cancel', { id })).catch(() => {});
     signal.addEventListener('abort', cancel);
@@ -96,19 +108,21 @@ export class Results {
     try {
       let state = await started;
       while (!signal.aborted) {
+        for (const row of state.records) page.add(row);
         this.#add(state.records, 'append');
         this.#report(state);
         if (state.status !== 'running') return this.#finish(state);
         fill(progress, meter(state.done / state.total, 'Progress'),
           `${format.compact(state.done)} of ${format.compact(state.total)} offsets · ${format.bytes(state.bytes_read)} read`);
-        state = await this.scope.get('records/poll', { id: state.id, have: this.records.length - before });
+        state = await this.scope.get('records/poll', { id: state.id, have: page.size });
       }
     } catch (error) {
       if (signal.aborted) return;
       cancel();
       // A retry repeats the whole page.
-      this.#truncate(before);
-      if (!before) fill(this.list);
+      this.#remove((row) => page.has(row));
+      if (!this.records.length) fill(this.list);
+      this.omission = 'The search has failed.';
       fill(this.status, badge('Failed', 'bad'));
       fill(this.footer, failure(error, error instanceof ApiError && error.isTransient ? () => this.search() : undefined));
     } finally {
@@ -120,15 +134,22 @@ export class Results {
   #finish(state) {
     this.#cursor = state.cursor;
     const isComplete = state.status === 'complete' && !this.#gaps.size;
-    let outcome = badge('More available');
     const isDoubtful = state.warnings.length > 0;
-    if (isComplete) outcome = isDoubtful ? badge('May be incomplete', 'warn') : badge('Complete', 'ok');
-    else if (state.status === 'cancelled') outcome = badge('Stopped', 'warn');
-    else if (this.#gaps.size) outcome = badge('Incomplete', 'warn');
-    const effort = [`${format.count(state.done, 'offset')} in ${format.duration(state.elapsed_ms)}`];
-    if (state.not_json > 0) effort.push(`${format.count(state.not_json, 'value is', 'values are')} not JSON`);
-    fill(this.status, h('strong', { role: 'status' }, format.count(this.records.length, 'record')), outcome,
-      this.isFiltered && h('span', { class: 'muted small' }, effort.join(' · ')));
+    let outcome;
+    if (isComplete && !isDoubtful) [outcome, this.omission] = [badge('Complete', 'ok'), ''];
+    else if (isComplete) [outcome, this.omission] = [badge('May be incomplete', 'warn'), 'The search may have missed records.'];
+    else if (state.status === 'cancelled') [outcome, this.omission] = [badge('Stopped', 'warn'), 'The search was stopped.'];
+    else if (this.#gaps.size) [outcome, this.omission] = [badge('Incomplete', 'warn'), 'Some offsets were not examined.'];
+    else [outcome, this.omission] = [badge('More available'), 'More records are available. Load them first to include them.'];
+    const totals = this.#totals;
+    totals.examined += Number(state.examined);
+    totals.not_json += Number(state.not_json);
+    totals.elapsed_ms += Number(state.elapsed_ms);
+    const effort = [`${format.count(totals.examined, 'offset')} in ${format.duration(totals.elapsed_ms)}`];
+    if (totals.not_json > 0) effort.push(`${format.count(totals.not_json, 'value is', 'values are')} not JSON`);
+    this.#summarize = () => fill(this.status, h('strong', { role: 'status' }, format.count(this.records.length, 'record')), outcome,
+      this.isFiltered && h('span', { class: 'muted small' }, effort.join(' · ')), this.#deletedNote());
+    this.#summarize();
     fill(this.footer, state.cursor && button(state.status === 'count' ? 'Load more' : 'Continue', () => this.search()));
     if (this.records.length) return;
     if (!isComplete) fill(this.list, empty('Nothing found so far', 'Part of the topic was not searched.', { icon: 'search' }));
@@ -142,33 +163,82 @@ export class Results {
     let skipped = 0;
     let dropped = 0;
     let isPaused = false;
+    let isInterrupted = false;
+    /** @type {string | undefined} */
+    let topicId;
+    this.omission = 'A live tail lists only the newest records.';
     const summary = h('span', { class: 'row' });
     const control = button('Pause', () => {
       isPaused = !isPaused;
       fill(control, isPaused ? 'Resume' : 'Pause');
-      summarize();
+      this.#summarize();
     });
-    const summarize = () => fill(summary,
-      h('strong', null, format.count(this.records.length, 'record')),
-      isPaused ? badge('Paused') : badge('Live', 'ok'),
-      skipped > 0 && badge(`${format.count(skipped, 'offset')} skipped to keep up`, 'warn'),
-      dropped > 0 && h('span', { class: 'muted small' }, `${format.count(dropped, 'older row')} removed`));
+    this.#summarize = () => {
+      if (isInterrupted) return fill(summary, badge('Interrupted', 'bad'));
+      if (!this.records.length) fill(this.list, empty('Waiting for records', 'New records appear here as they arrive.'));
+      fill(summary,
+        h('strong', null, format.count(this.records.length, 'record')),
+        isPaused ? badge('Paused') : badge('Live', 'ok'),
+        skipped > 0 && badge(`${format.count(skipped, 'offset')} skipped to keep up`, 'warn'),
+        dropped > 0 && h('span', { class: 'muted small' }, `${format.count(dropped, 'older row')} removed`),
+        this.#deletedNote());
+    };
     fill(this.status, control, summary);
     const load = async () => !isPaused && this.scope.get('records/tail', { ...this.parameters, cursor: this.#cursor });
     this.scope.poll(load, (state) => {
+      isInterrupted = false;
       if (!state || isPaused) return;
+      if (topicId && topicId !== state.topic_id) {
+        this.#remove(() => true);
+        this.#gaps.clear();
+        [skipped, dropped, this.#deleted, this.#hasMoreGaps, this.#isRecreated] = [0, 0, 0, false, true];
+      }
+      topicId = state.topic_id;
       this.#cursor = state.cursor;
       this.#add(state.records, 'prepend');
       this.#report(state);
       skipped += Number(state.skipped);
-      dropped += this.#truncate(TAIL_ROWS_MAX);
-      if (!this.records.length) fill(this.list, empty('Waiting for records', 'New records appear here as they arrive.'));
-      summarize();
+      dropped += this.#remove((_, index) => index >= TAIL_ROWS_MAX);
+      this.#summarize();
     }, (error) => {
-      fill(summary, badge('Interrupted', 'bad'));
-      if (this.records.length) this.#report({ gaps: [], gap_count: 0 }, /** @type {Error} */ (error).message);
-      else fill(this.list, failure(error));
+      isInterrupted = true;
+      this.#summarize();
+      this.#report({ gaps: [], gap_count: 0 }, this.records.length ? /** @type {Error} */ (error).message : undefined);
+      if (!this.records.length) fill(this.list, failure(error));
     }, TAIL_POLL_MS);
+  }
+
+  /**
+   * Removes the rows whose records are deleted, by a user, by retention or with their topic.
+   * @param {() => void} onempty Called when that leaves no rows.
+   */
+  watchDeletions(onempty) {
+    const load = async () => {
+      // A response is older than the rows that arrive during its request.
+      const rows = this.records;
+      if (!rows.length) return [];
+      const partitions = [...new Set(rows.map((row) => row.partition))];
+      try {
+        const { topic_id, starts } = await this.scope.get('records/starts', { topic: this.view.params.topic, partitions });
+        return rows.filter((row) => row.topic_id !== topic_id || BigInt(row.offset) < BigInt(starts[row.partition] ?? 0));
+      } catch (error) {
+        if (error instanceof ApiError && error.status === 404) return rows;
+        throw error;
+      }
+    };
+    this.scope.poll(load, (rows) => {
+      const deleted = new Set(rows);
+      const count = this.#remove((row) => deleted.has(row));
+      if (!count) return;
+      this.#deleted += count;
+      this.#summarize();
+      if (!this.records.length) onempty();
+    // During an outage the rows stay.
+    }, describe);
+  }
+
+  #deletedNote() {
+    return this.#deleted > 0 && h('span', { class: 'muted small' }, `${format.count(this.#deleted, 'deleted record')} removed`);
   }
 
   /**
@@ -186,11 +256,14 @@ export class Results {
 
   /**
    * Returns the number of rows removed.
-   * @param {number} length
+   * @param {(row: any, index: number) => boolean} isRemoved
    */
-  #truncate(length) {
-    for (const row of [...this.list.querySelectorAll('tbody tr')].slice(length)) row.remove();
-    return this.records.splice(length).length;
+  #remove(isRemoved) {
+    const elements = this.list.querySelectorAll('tbody tr');
+    const removed = this.records.map(isRemoved);
+    elements.forEach((element, index) => removed[index] && element.remove());
+    this.records = this.records.filter((_, index) => !removed[index]);
+    return removed.length - this.records.length;
   }
 
   /**
@@ -203,12 +276,13 @@ export class Results {
       this.#hasMoreGaps ||= !this.#gaps.has(gap) || Number(total) > gaps.length;
     }
     const lines = [...this.#gaps, ...(this.#hasMoreGaps ? ['More ranges are not listed.'] : [])];
-    const shown = `${lines.length} ${error} ${warnings}`;
+    const shown = `${lines.length} ${error} ${warnings} ${this.#isRecreated}`;
     if (shown === this.#shownNotices) return;
     this.#shownNotices = shown;
     const items = h('ul', { class: 'scroll' }, lines.map((line) => h('li', null, line)));
     fill(this.notices,
       error && notice('bad', format.sentence(error)),
+      this.#isRecreated && notice('info', 'The topic was deleted and created again', 'The tail follows the new topic from its first record.'),
       warnings.map((warning) => notice('warn', 'This search may have missed records', format.sentence(warning))),
       lines.length > 0 && notice('warn', 'Some offsets were not examined', items));
   }

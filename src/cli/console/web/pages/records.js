@@ -1,10 +1,10 @@
 // The records of a topic: the search form, whose values are the URL's query.
 
 import {
-  button, card, changeButton, checkbox, field, fill, formValues, h, input, link, notice, searchBox, select, session, textarea,
+  button, card, changeButton, checkbox, field, fill, format, formValues, h, input, link, notice, searchBox, select, session, textarea,
 } from '../ui.js';
-import { columnsDialog } from './records-columns.js';
-import { openRecord } from './records-detail.js';
+import { chosenFields, columnsDialog } from './records-columns.js';
+import { followRecord } from './records-detail.js';
 import { exportDialog } from './records-dialogs.js';
 import { produceDialog } from './records-produce.js';
 import { Results } from './records-results.js';
@@ -56,8 +56,8 @@ function filterPanel(query, clear) {
     h('div', { class: 'fields' },
       field('Partitions', text('partitions', 'All, or 0, 3', '[0-9, ]*')),
       field('From offset', text('from', '1200 or -100')),
-      field('Since', text('since', '2h, or a date in UTC')),
-      field('Until', text('until', '2026-01-31T13:00:00Z'))),
+      field('Since', text('since', '2h, or a local time')),
+      field('Until', text('until', '2026-01-31 13:00'))),
     h('div', { class: 'fields' },
       field('Regular expression', text('regex', 'refund(ed)?')),
       field('JSON fields', list('fields', '/items/*/price >= 90'), 'One per line, with = != < <= > >='),
@@ -78,7 +78,7 @@ function searchForm(view, search) {
   const draw = () => {
     const { query } = view;
     const panel = filterPanel(query, () => {
-      view.setQuery(BLANK);
+      view.pushQuery(BLANK);
       draw();
       search();
     });
@@ -100,7 +100,10 @@ function searchForm(view, search) {
   };
   form.addEventListener('submit', (event) => {
     event.preventDefault();
-    view.setQuery({ ...BLANK, ...formValues(form) });
+    const values = formValues(form);
+    // With its zone, a time means the same to everyone who opens the URL.
+    for (const name of ['from', 'since', 'until']) values[name] = format.zoned(values[name]);
+    view.pushQuery({ ...BLANK, ...values });
     search();
   });
   draw();
@@ -122,14 +125,14 @@ function recordsPage(view) {
   /** @type {Results | undefined} */
   let results;
   const toggleTail = () => {
-    view.setQuery({ tail: !view.query.tail });
+    view.pushQuery({ tail: !view.query.tail });
     start();
   };
   const tail = button('Live tail', toggleTail, { icon: 'play' });
   const actions = h('div', { class: 'row' },
     tail,
     button('Columns', () => columnsDialog(view, results?.records ?? [], () => results?.updateColumns()), { icon: 'columns' }),
-    button('Export', () => exportDialog(view, results?.records ?? []), { icon: 'download' }),
+    button('Export', () => exportDialog(view, results?.records ?? [], chosenFields(view), results?.omission), { icon: 'download' }),
     changeButton('Produce', () => produceDialog(view), { icon: 'plus' }));
   const status = h('div', { class: 'row record-status' });
   const start = () => {
@@ -140,11 +143,12 @@ function recordsPage(view) {
     tail.setAttribute('aria-pressed', String(Boolean(view.query.tail)));
     if (view.query.tail) results.tail();
     else results.search();
+    // A tail goes on by itself. A search whose rows are all gone has to find out what is there now.
+    results.watchDeletions(() => view.query.tail || start());
   };
   start();
-  addEventListener('produced', () => view.query.tail || start(), { signal: view.signal });
-  const [partition, offset] = view.query.record?.split('-') ?? [];
-  if (offset) openRecord(view, { partition: Number(partition), offset });
+  addEventListener('refresh', () => view.query.tail || start(), { signal: view.signal });
+  followRecord(view);
   return topicPage(view, 'Records', searchForm(view, start), card({}, h('div', { class: 'toolbar' }, status, actions), region));
 }
 
