@@ -6,7 +6,6 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::brokers::brokers;
 use super::health::describe_broker;
 use super::moves::{adding, moves};
 use super::voters::quorum;
@@ -97,7 +96,7 @@ pub(super) fn can_stop(connect: &ConnectArgs, args: &CanStopArgs) -> Result<(), 
 fn survey(client: &mut Client) -> ClientResult<Vec<Broker>> {
     // The quorum comes first: it may wait for an election, which would outdate the other responses.
     let voters: Vec<i32> = client.retry(quorum)?.current_voters.iter().map(|it| it.replica_id.0).collect();
-    let (registered, out_of_sync) = (client.retry(brokers)?.brokers, out_of_sync(client)?);
+    let (registered, out_of_sync) = (client.retry(Client::registered_brokers)?.brokers, out_of_sync(client)?);
     let unstable = |node: i32, reason: &str| {
         let is_needed = voters.contains(&node) && voters.len() - 1 <= voters.len() / 2;
         let needed_for = is_needed

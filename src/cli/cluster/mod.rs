@@ -19,7 +19,6 @@ use clap::{Args, Subcommand};
 use uuid::Uuid;
 
 pub(super) use balance::is_vacated;
-pub(super) use brokers::brokers;
 pub(super) use features::features_document;
 pub(super) use health::{HARMLESS_LAG_MAX, lagging_groups};
 pub(super) use status::{Status, brokers_document, fallback_document, status_document};

@@ -9,7 +9,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::brokers::brokers;
 use super::health::{NO_CONTROLLER, Survey, drives};
 use super::moves::{self, Moves, moves};
 use super::tiers::Tiers;
@@ -257,7 +256,7 @@ impl Status {
     pub fn fetch(client: &mut Client) -> ClientResult<Status> {
         // The quorum first: it may wait for an election, which would outdate the other responses.
         let quorum = client.retry(quorum)?;
-        let brokers = client.retry(brokers)?;
+        let brokers = client.retry(Client::registered_brokers)?;
         let moving = client.retry(moves)?;
         let mut members = members(&quorum, &brokers);
         let (mut warnings, balance) = match client.balance_status() {
@@ -320,7 +319,7 @@ pub fn status_document(client: &mut Client) -> ClientResult<Value> {
 
 /// The part of that document which needs neither a controller nor Describe on the cluster.
 pub fn brokers_document(client: &mut Client, catalog: &Catalog) -> ClientResult<Value> {
-    let brokers = brokers(client)?;
+    let brokers = client.registered_brokers()?;
     Ok(common_document(&brokers.cluster_id, &members(&Quorum::default(), &brokers), catalog, &Moves::new()))
 }
 
@@ -330,7 +329,7 @@ pub fn fallback_document(
     catalog: &Catalog,
     quorum_error: Option<&str>,
 ) -> ClientResult<Value> {
-    let brokers = brokers(client)?;
+    let brokers = client.registered_brokers()?;
     let members = members(&Quorum::default(), &brokers);
     let mut survey = survey_metadata(&members, catalog, &Moves::new());
     match quorum_error {

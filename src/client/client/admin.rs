@@ -1,4 +1,4 @@
-//! Ringlog's own admin APIs: the balancer, roles, and planned changes of roles and ACLs.
+//! Admin APIs: the brokers, the balancer, roles, and planned changes of roles and ACLs.
 //!
 //! A role is named without its prefix, and a member with it: `User:alice` or `Group:eng`. Every change to a role may be
 //! repeated. Where the cluster has no roles, the error [is unsupported](ClientError::is_unsupported).
@@ -6,7 +6,9 @@
 use super::error::{ClientError, Result};
 use super::{Client, acls, caps, check, topic_name, wire_text};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest,
+};
 use kafka_protocol::protocol::Request;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use ringlog_api::roles::{AlterAccessRequest, AlterRolesRequest, DescribeRolesRequest, DescribedRoles};
@@ -19,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most members in one request.
 const BATCH_MEMBERS: usize = 1_000;
+/// The first version of DescribeCluster that can list fenced brokers (KIP-1073).
+const WITH_FENCED: i16 = 2;
 
 impl Client {
     /// The cluster's metadata level, or 0 for Kafka, in one attempt.
@@ -30,6 +34,15 @@ impl Client {
         check(response.error_code, || "describing features".to_owned(), None)?;
         let level = response.finalized_features.iter().find(|it| it.name.as_str() == METADATA_LEVEL);
         Ok(level.map_or(0, |it| it.max_version_level))
+    }
+
+    /// All brokers, in one attempt. Kafka before 4.0 leaves out the fenced ones.
+    pub fn registered_brokers(&mut self) -> Result<DescribeClusterResponse> {
+        let highest = self.highest::<DescribeClusterRequest>()?;
+        let request = DescribeClusterRequest::default().with_include_fenced_brokers(highest >= WITH_FENCED);
+        let response = self.call_any(&request, caps::ANY)?;
+        check(response.error_code, || "describing the cluster".to_owned(), response.error_message.as_ref())?;
+        Ok(response)
     }
 
     /// The balancer's state, in one attempt.

@@ -61,6 +61,7 @@ fn execute(client: &mut Client, request: Request) -> Result<Reply> {
         }
         Request::Export { node, request } => export(client, node, &request),
         Request::Metadata { topics } => partitions::metadata(client, topics.as_deref()).map(Reply::Metadata),
+        Request::CountBrokers => client.registered_brokers().map(|it| Reply::Brokers(it.brokers.len())),
         Request::Fetch { node, request } => partitions::fetch(client, node, &request),
         Request::ListOffsets { node, request } => partitions::list_offsets(client, node, &request),
         Request::EpochEnds { node, partitions } => partitions::epoch_ends(client, node, &partitions),

@@ -191,6 +191,7 @@ impl Mirror {
             let mirrors = Stage::Mirrors { with_checkpoints: self.needs_checkpoints };
             vec![Stage::Topics(Cluster::Source), Stage::Topics(Cluster::Destination), mirrors]
         };
+        stages.push(Stage::Brokers);
         stages.extend([Cluster::Source, Cluster::Destination].map(Stage::Settings));
         if self.options.acls {
             stages.extend(access_stages(false));

@@ -27,6 +27,8 @@ pub(super) enum Stage {
     Mirrors {
         with_checkpoints: bool,
     },
+    /// Counts those of the destination.
+    Brokers,
     Settings(Cluster),
     /// The destination comes first, so that it is ahead only after a truncation.
     Offsets(Cluster),
@@ -138,6 +140,7 @@ impl Survey {
         let (cluster, what) = match self.stages[self.current] {
             Stage::Topics(cluster) => (cluster, "topics"),
             Stage::Mirrors { .. } => (Cluster::Destination, "imports"),
+            Stage::Brokers => (Cluster::Destination, "brokers"),
             Stage::Settings(cluster) => (cluster, "topic settings"),
             Stage::Offsets(cluster) => (cluster, "offsets"),
             Stage::Groups | Stage::Members | Stage::StableOffsets => (Cluster::Source, "groups"),
@@ -194,6 +197,7 @@ impl Survey {
                 let request = DescribeImports { with_checkpoints, marks_of, ..DescribeImports::default() };
                 fanout.push(Tag::Stage, Call::destination(Request::DescribeImports(request)));
             }
+            Stage::Brokers => fanout.push(Tag::Stage, Call::destination(Request::CountBrokers)),
             Stage::Settings(cluster) => {
                 let topics = view.topics.iter().filter(|(_, topic)| match cluster {
                     Cluster::Source => topic.source.is_some(),
@@ -297,6 +301,7 @@ impl Survey {
             (Stage::Mirrors { with_checkpoints }, _, Reply::Imports(page)) => {
                 self.on_mirrors(page, with_checkpoints)
             }
+            (_, _, Reply::Brokers(count)) => view.destination.brokers = count,
             (stage, Tag::Names(names), Reply::Configs(results)) => {
                 for (name, result) in names.iter().zip(results) {
                     match result {
@@ -370,11 +375,8 @@ impl Survey {
             let side = if cluster == Cluster::Source { &mut topic.source } else { &mut topic.destination };
             *side = Some(found);
         }
-        match cluster {
-            Cluster::Source => {
-                (view.cluster_id, view.source_brokers) = (Some(metadata.cluster_id), metadata.brokers)
-            }
-            Cluster::Destination => view.destination.brokers = metadata.brokers.len(),
+        if cluster == Cluster::Source {
+            (view.cluster_id, view.source_brokers) = (Some(metadata.cluster_id), metadata.brokers);
         }
         Ok(())
     }

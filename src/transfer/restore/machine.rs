@@ -83,7 +83,7 @@ impl Restore {
             }
             Step::Point(load, source) => {
                 if let Some((point, _)) = load.reply(id, result, calls).transpose()? {
-                    (self.point, self.step) = (point, list_brokers(source.clone(), calls));
+                    (self.point, self.step) = (point, count_brokers(source.clone(), calls));
                 }
             }
             Step::Salvage(search) => {
@@ -91,14 +91,14 @@ impl Restore {
                     (self.point.topics, self.plan.archives) = (found.topics, found.archives);
                     self.plan.objects = found.objects;
                     (self.report.time_ms, self.step) =
-                        (found.time_ms, list_brokers(salvage::source(), calls));
+                        (found.time_ms, count_brokers(salvage::source(), calls));
                 }
             }
             Step::Brokers(call, source) if *call == id => {
-                let Ok(Reply::Metadata(cluster)) = result else {
-                    return Err(unexpected("list the brokers", result));
+                let Ok(Reply::Brokers(brokers)) = result else {
+                    return Err(unexpected("count the brokers", result));
                 };
-                let destination = Destination { brokers: cluster.brokers.len(), can_tier: self.can_tier };
+                let destination = Destination { brokers, can_tier: self.can_tier };
                 let plan =
                     Plan::new(take(&mut self.point.topics), source, destination, &self.options, calls)?;
                 self.plan = Plan {
@@ -233,9 +233,8 @@ impl Restore {
     }
 }
 
-fn list_brokers(source: Source, calls: &mut Calls) -> Step {
-    let request = Request::Metadata { topics: Some(Vec::new()) };
-    Step::Brokers(calls.send_retrying(Call::destination(request)), source)
+fn count_brokers(source: Source, calls: &mut Calls) -> Step {
+    Step::Brokers(calls.send_retrying(Call::destination(Request::CountBrokers)), source)
 }
 
 fn record_begun(plan: &mut Plan, results: Vec<Result<Begun, ApiError>>) -> Result<(), Failure> {

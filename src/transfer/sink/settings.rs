@@ -27,7 +27,7 @@ const BROKER_SPECIFIC: [&str; 2] =
 /// What the destination can honour.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Destination {
-    /// The number of running brokers.
+    /// The number of registered brokers. One that is down gets its replicas when it returns.
     pub brokers: usize,
     /// Whether it accepts tiered topics.
     pub can_tier: bool,
@@ -89,7 +89,7 @@ impl SourceTopic<'_> {
         if replication_factor < wanted {
             warnings.push(format!(
                 "topic {topic}: the replication factor is {replication_factor} instead of {wanted}, because no more \
-                 brokers are running"
+                 brokers are registered"
             ));
         }
         let (name, partitions) = (topic.to_owned(), self.partitions);

@@ -61,6 +61,8 @@ pub enum Request {
     Export { node: Option<i32>, request: export::Request },
     /// Returns [`Reply::Metadata`] for these topics, or for all. It never creates a topic.
     Metadata { topics: Option<Vec<String>> },
+    /// Returns [`Reply::Brokers`]: how many are registered, including those that are down.
+    CountBrokers,
     /// Returns [`Reply::Fetch`].
     Fetch { node: i32, request: Fetch },
     /// Returns [`Reply::Offsets`].
@@ -104,6 +106,7 @@ pub enum Reply {
     Imports(import::Described),
     Export(export::Response),
     Metadata(Metadata),
+    Brokers(usize),
     Fetch(PerPartition<Fetched>),
     Offsets(PerPartition<i64>),
     EpochEnds(PerPartition<EpochEnd>),

@@ -102,6 +102,31 @@ fn everything_moves_into_a_larger_cluster_and_a_topic_back_into_a_smaller_one() 
 }
 
 #[test]
+fn a_broker_that_is_down_gets_its_replicas_of_a_restore_and_a_migration() {
+    let (store, source) = (folder(), Cluster::start_with(3, &["offsets.topic.num.partitions=1"]));
+    let url = format!("file://{}", store.path().display());
+    output(source.broker(1), "topic create t --partitions 1 --replication-factor 3");
+    assert_eq!(source.broker(1).cli_fed(&["produce", "t"], "a\n").status, Some(0));
+    output(source.broker(1), &format!("backup create {url}"));
+
+    let mut cluster = Cluster::start_with(3, &["offsets.topic.num.partitions=1"]);
+    cluster.take(3).stop();
+    eventually("the broker is fenced", || {
+        [1, 2].iter().all(|id| cluster.metadata(*id, None).brokers.len() == 2)
+    });
+    output(cluster.broker(1), &format!("restore {url} --topic t --as restored"));
+    let mirror = cluster.broker(1).cli_started(&["migrate", "--from", &source.broker(1).address]);
+    mirror.wait_err("mirroring topic t");
+    cluster.start_again(&[3]);
+    for topic in ["restored", "t"] {
+        let partition = || cluster.metadata(1, Some(topic)).topics.remove(0).partitions.pop();
+        eventually("the topic is known", || partition().is_some());
+        assert_eq!(partition().unwrap().replica_nodes.len(), 3, "{topic}");
+        eventually("all replicas are in sync", || partition().unwrap().isr_nodes.len() == 3);
+    }
+}
+
+#[test]
 fn each_obstacle_is_named_and_the_restore_resumes_behind_it() {
     let (data, store) = (folder(), folder());
     let url = format!("file://{}", store.path().display());

@@ -170,6 +170,7 @@ impl World {
                     ..Metadata::default()
                 })
             }
+            Request::CountBrokers => Reply::Brokers(1),
             Request::DescribeImports(_) => {
                 Reply::Imports(Described { topics: imported.collect(), ..Described::default() })
             }

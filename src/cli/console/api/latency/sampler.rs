@@ -14,7 +14,6 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::latency::Query;
 
 use super::{ApiError, Result, Session};
-use crate::cluster::brokers;
 use crate::console::lock;
 use crate::latency::describe;
 use ringlog_client::client::Client;
@@ -90,7 +89,7 @@ impl Sampler {
     ) -> Result<T> {
         let now_ms = monotonic_ms();
         let is_due = now_ms >= lock(&self.0).list_brokers_at_ms;
-        let listed = is_due.then(|| brokers(&mut session.client()));
+        let listed = is_due.then(|| session.client().registered_brokers());
         let mut state = lock(&self.0);
         match listed {
             Some(Ok(cluster)) => state.brokers = cluster.brokers.iter().map(|it| it.broker_id.0).collect(),

@@ -87,6 +87,7 @@ impl World {
         let manager = self.shard(id).manager();
         let reply = match request {
             Request::Metadata { topics } => Reply::Metadata(metadata(manager.image(), topics.clone())),
+            Request::CountBrokers => Reply::Brokers(manager.image().brokers().count()),
             Request::Fetch { request, .. } => Reply::Fetch(vec![self.fetch_part(id, part, request)]),
             Request::ListOffsets { request, .. } => Reply::Offsets(vec![self.list_offset(id, part, request)]),
             Request::EpochEnds { partitions, .. } => {
