@@ -2,7 +2,7 @@
 //! its plain uploads, conditions or listings. It verifies neither tokens nor checksums.
 
 use crate::broker::folder;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -22,6 +22,8 @@ struct Bucket {
     is_strict: bool,
     /// The path of the previous request, if that was a write.
     last_written: Option<String>,
+    /// The paths that were throttled. `None` throttles none.
+    throttled: Option<BTreeSet<String>>,
 }
 
 /// A server with one empty bucket. It stops when the value is dropped.
@@ -58,6 +60,14 @@ impl Gcs {
     pub fn strict() -> Gcs {
         let server = Gcs::start();
         server.bucket.lock().expect("no request has panicked").is_strict = true;
+        server
+    }
+
+    /// Starts a server that refuses the first request for each path as S3 does when KMS throttles it.
+    #[must_use]
+    pub fn throttling() -> Gcs {
+        let server = Gcs::start();
+        server.bucket.lock().expect("no request has panicked").throttled = Some(BTreeSet::new());
         server
     }
 
@@ -140,6 +150,9 @@ fn error(status: u16, code: &str) -> Response {
 
 impl Bucket {
     fn respond(&mut self, request: Request) -> Response {
+        if self.throttled.as_mut().is_some_and(|paths| paths.insert(request.path.clone())) {
+            return error(400, "ThrottlingException");
+        }
         let previous = self.last_written.take();
         if !self.is_strict || request.method == "GET" {
             return respond(request, &mut self.objects);

@@ -7,7 +7,7 @@ use ringlog_platform::objects::{Access, BucketOptions, Location, Store};
 use ringlog_server::config::source::{Entries, Entry, Origin};
 use ringlog_server::config::{environment, file, settings, templates};
 use ringlog_server::remote::settings::{for_broker, parse};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const CHECK: &str = "object store";
 
@@ -60,7 +60,9 @@ pub(super) fn read_settings(args: &ConfigArgs, is_wanted: fn(&str) -> bool) -> R
 
 fn check(location: &Location, options: &BucketOptions) -> Finding {
     let (access, success) = match location {
-        Location::Directory(path) if matches!(path.try_exists(), Ok(false)) => {
+        Location::Directory(path)
+            if matches!(path.try_exists(), Ok(false)) && path.parent().is_some_and(Path::exists) =>
+        {
             let fix = "mount it, unless the store is new: a broker creates only a new store's directory";
             return Finding::new(CHECK, Level::Warn, format!("{location} does not exist"), fix);
         }

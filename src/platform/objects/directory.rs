@@ -32,20 +32,14 @@ pub(super) struct Directory {
 
 impl Directory {
     pub(super) fn open(root: &Path, access: Access) -> Result<Directory, StoreError> {
-        if access == Access::Create && !root.exists() {
+        // A missing parent is probably on a volume that is not mounted.
+        if access == Access::Create
+            && let Some(parent) = root.parent()
+        {
+            stat_directory(parent)?;
             create_directories(root, None).map_err(|error| explain("create", root, &error))?;
         }
-        let opened = match fs::metadata(root) {
-            Ok(metadata) if metadata.is_dir() => metadata,
-            Ok(_) => return Err(invalid(format!("{} is not a directory (check the URL)", root.display()))),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(invalid(format!(
-                    "{} does not exist (check the URL and the mounts)",
-                    root.display()
-                )));
-            }
-            Err(error) => return Err(explain("open", root, &error)),
-        };
+        let opened = stat_directory(root)?;
         let handle = File::open(root).map_err(|error| explain("open", root, &error))?;
         let directory =
             Directory { root: root.to_owned(), opened, creating: Mutex::new(()), _handle: handle };
@@ -215,6 +209,14 @@ impl Backend for Directory {
                 .try_for_each(fs::remove_dir);
         }
         Ok(())
+    }
+}
+
+fn stat_directory(path: &Path) -> Result<Metadata, StoreError> {
+    match if_present(fs::metadata(path)).map_err(|error| explain("open", path, &error))? {
+        Some(metadata) if metadata.is_dir() => Ok(metadata),
+        Some(_) => Err(invalid(format!("{} is not a directory (check the URL)", path.display()))),
+        None => Err(invalid(format!("{} does not exist (check the URL and the mounts)", path.display()))),
     }
 }
 

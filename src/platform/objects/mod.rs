@@ -50,7 +50,7 @@ pub enum Access {
     Prune,
     /// The same, and opening tests a write.
     Write,
-    /// The same, and a missing directory is created.
+    /// The same, and a missing directory is created if its parent exists.
     Create,
 }
 

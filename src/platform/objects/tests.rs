@@ -123,7 +123,7 @@ fn the_simulated_store_keeps_the_contract() {
 #[test]
 fn a_directory_keeps_the_contract_and_is_private() {
     let parent = tempfile::tempdir().unwrap();
-    let root = parent.path().join("a/b");
+    let root = parent.path().join("a");
     assert!(
         open_directory(&root, Access::Write).is_err_and(|error| error.message.contains("does not exist"))
     );

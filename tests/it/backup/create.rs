@@ -95,13 +95,74 @@ fn mistakes_give_clear_errors_and_change_nothing() {
     backup.create(&broker);
     let before = contents(backup.directory.path());
     assert!(backup.start(&other, &["--every", "1s"]).end().failed().contains("belongs to cluster"));
-    assert!(backup.start(&broker, &["--topic", "odrers"]).end().failed().contains("no topic matches"));
+    assert!(Backup::new().start(&broker, &["--topic", "odrers"]).end().failed().contains("no topic matches"));
     assert!(backup.start(&broker, &["--every", "0"]).end().misused().contains("--every"));
     assert!(backup.start(&broker, &["--keep", "30"]).end().misused().contains("add a unit"));
     assert!(broker.cli(&["backup", "create", "bucket"]).misused().contains("file:///"));
     unchanged(backup.directory.path(), &before);
     broker.stop();
     other.stop();
+}
+
+#[test]
+fn a_narrower_selection_than_the_newest_points_is_refused() {
+    let (data, backup) = (folder(), Backup::new());
+    let broker = start(data.path());
+    broker.client().create_topic("clicks", 1, &[]);
+    let create = |flags: &str| backup.start(&broker, &flags.split(' ').collect::<Vec<_>>()).end();
+    for same_or_wider in ["--topic clicks", "--topic c.*", "--topic clicks --topic orders"] {
+        let _ = create(same_or_wider).done();
+    }
+    let before = contents(backup.directory.path());
+    for flags in ["--keep 1ms", "--full", "--allow-partial", "--every 1s"] {
+        assert!(create(&format!("--topic clicks {flags}")).failed().contains("leaves out orders"));
+    }
+    unchanged(backup.directory.path(), &before);
+
+    std::fs::remove_dir_all(backup.directory.path().join("data")).unwrap();
+    assert!(create("--topic clicks --topic orders").failed().contains("--full"));
+    assert_eq!(create("--topic clicks --topic orders --full").done().json()["topics"], 2);
+    broker.stop();
+}
+
+#[test]
+fn only_the_last_directory_of_a_store_is_created() {
+    let (data, mount) = (folder(), folder());
+    let parent = mount.path().join("volume");
+    let (url, missing) =
+        (format!("file://{}", parent.display()), format!("{} does not exist", parent.display()));
+    let broker = Start::new(data.path()).set("offsets.topic.num.partitions", 1);
+    let broker = broker
+        .set("remote.log.storage.system.enable", true)
+        .set("ringlog.remote.url", format!("{url}/archive"))
+        .ready();
+    broker.client().create_topic("orders", 1, &[]);
+    let create = || broker.cli(&["backup", "create", &format!("{url}/backup")]);
+    assert!(create().failed().contains(&missing));
+    eventually("the broker reports its store", || {
+        broker.cli(&["cluster", "status", "--json"]).out.contains(&missing)
+    });
+    assert!(!parent.exists());
+
+    std::fs::create_dir(&parent).unwrap();
+    let _ = create().done();
+    eventually("the broker creates its store", || parent.join("archive").exists());
+    broker.stop();
+}
+
+#[test]
+fn throttling_with_status_400_is_retried() {
+    let (data, server) = (folder(), Gcs::throttling());
+    let broker = start(data.path());
+    append(&broker, 1, 10);
+    let (url, endpoint) = (server.url("backup"), server.endpoint());
+    let credentials = format!("file:{}", server.key_file().display());
+    let store = [url.as_str(), "--endpoint", &endpoint, "--credentials", &credentials];
+    for command in [&["backup", "create"][..], &["restore", "--topic", "orders", "--as", "copy"]] {
+        let _ = broker.cli(&[command, &store].concat()).done();
+    }
+    assert_eq!(read(&broker, "copy"), read(&broker, "orders"));
+    broker.stop();
 }
 
 #[test]

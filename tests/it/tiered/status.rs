@@ -55,6 +55,7 @@ fn doctor_checks_the_store_of_a_configuration_file_and_writes_nothing() {
     let cases = [
         ("num.partitions=2", Some("ok")),
         (&format!("ringlog.remote.url={}/missing", remote.url()), Some("warn")),
+        (&format!("ringlog.remote.url={}/missing/too", remote.url()), Some("fail")),
         ("ringlog.remote.url=bucket", Some("fail")),
         ("ringlog.remote.checksum=sha", Some("fail")),
         ("remote.log.storage.system.enable=false", None),

@@ -24,6 +24,16 @@ const PROTECTIONS: [&str; 7] = [
 ];
 const PROTECTED: &str = "a retention policy or a hold protects the object: try again after it has ended";
 
+/// Parts of the codes that AWS's SDKs retry as throttling, whatever their status. KMS throttles a bucket with a 400.
+const THROTTLING: [&str; 6] = [
+    "Throttl",
+    "SlowDown",
+    "TooManyRequests",
+    "RequestLimitExceeded",
+    "BandwidthLimitExceeded",
+    "PriorRequestNotComplete",
+];
+
 fn names_protection(text: &str) -> bool {
     PROTECTIONS.iter().any(|it| text.contains(it))
 }
@@ -57,9 +67,14 @@ impl Refusal {
         causes(error).find_map(|cause| cause.downcast_ref())
     }
 
+    pub(super) fn is_throttling(&self) -> bool {
+        THROTTLING.iter().any(|it| self.code.contains(it))
+    }
+
     fn classify(&self) -> (StoreErrorKind, String) {
         let (kind, fix) = match (self.status, self.code.as_str()) {
             _ if self.is_protected => (Denied, PROTECTED),
+            _ if self.is_throttling() => (Unavailable, "try again later"),
             // Any other 404 is about the bucket, or comes from a proxy.
             (404, "NoSuchKey" | "BlobNotFound") => (NotFound, "the object does not exist"),
             (_, "NoSuchBucket") => (Invalid, "the bucket does not exist: create it, or check the URL"),

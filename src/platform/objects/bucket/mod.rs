@@ -167,9 +167,15 @@ impl Bucket {
         };
         options.extensions.insert(OtherBody(Bytes::from_static(b"0")));
         let path = self.path(&ObjectName::new(CORRUPT_PROBE).expect("the name is valid"));
-        self.wait(&self.action("write", CORRUPT_PROBE), 0, async {
-            let result = self.client.put_opts(&path, Bytes::from_static(b"1").into(), options).await;
-            Ok(result.is_err_and(|error| Refusal::of(&error).is_some_and(|it| it.status == 400)))
+        retrying(retry, || {
+            self.wait(&self.action("write", CORRUPT_PROBE), 0, async {
+                match self.client.put_opts(&path, Bytes::from_static(b"1").into(), options.clone()).await {
+                    Err(error) if Refusal::of(&error).is_some_and(Refusal::is_throttling) => Err(error),
+                    result => {
+                        Ok(result.is_err_and(|error| Refusal::of(&error).is_some_and(|it| it.status == 400)))
+                    }
+                }
+            })
         })
     }
 

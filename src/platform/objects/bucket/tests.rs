@@ -127,6 +127,14 @@ fn uploads_carry_the_checksum_that_the_server_verifies() {
 }
 
 #[test]
+fn a_throttled_probe_says_nothing_about_checksums() {
+    let throttled = (400, "ThrottlingException");
+    for probes in [&[throttled][..], &[OK, throttled]] {
+        assert!(open(Access::Write, probes).store.is_err_and(|error| error.message.contains(throttled.1)));
+    }
+}
+
+#[test]
 fn only_no_such_key_means_absence_and_no_error_quotes_the_response() {
     let cases = [
         ((404, "NoSuchKey"), NotFound, "s3://b/p/a"),
@@ -138,6 +146,9 @@ fn only_no_such_key_means_absence_and_no_error_quotes_the_response() {
         ((403, "QuotaExceeded"), Full, "full"),
         ((409, "ConditionalRequestConflict"), Unavailable, "409"),
         ((503, "SlowDown"), Unavailable, "SlowDown"),
+        ((400, "ThrottlingException"), Unavailable, "later"),
+        ((400, "KMS.ThrottlingException"), Unavailable, "later"),
+        ((403, "RequestLimitExceeded"), Unavailable, "later"),
         (EXISTS, AlreadyExists, "exists"),
         ((403, "RetentionPolicyNotMet"), Denied, "retention policy"),
         ((409, "BlobImmutableDueToLegalHold"), Denied, "a hold"),

@@ -1,9 +1,9 @@
 //! The way from the newest commit to one new restore point.
 //!
 //! ```text
-//! catalog -> progress -> metadata -> survey -> cut -> confirm -> copy up to the cut -> commit
-//!                         ^    ^        |
-//!     after any problem --+    +- copy -+ while far behind
+//! catalog -> newest point -> progress -> metadata -> survey -> cut -> confirm -> copy up to the cut -> commit
+//!                                         ^    ^        |
+//!                     after any problem --+    +- copy -+ while far behind
 //! ```
 
 use super::copies::{Copies, failure};
@@ -12,7 +12,7 @@ use super::leases::Leases;
 use super::pass::Pass;
 use super::save::{Base, Save, abort_for};
 use super::{Created, Options};
-use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint};
+use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
 use crate::transfer::{
     Call, CallId, CallResult, Calls, Failure, Progress, Reply, Request, RetryTimer, Time, Unit,
 };
@@ -42,6 +42,8 @@ impl From<Failure> for Abort {
 #[derive(Debug)]
 enum Step {
     Catalog(LoadCatalog),
+    /// Only with `--topic`. The progress cannot stand in for it, because an interrupted run may have had other topics.
+    Newest(LoadPoint),
     Progress(LoadPoint),
     /// The next attempt starts at this time.
     Wait(u64),
@@ -119,7 +121,7 @@ impl Round {
 
     pub fn progress(&self) -> Progress {
         let (phase, done) = match &self.step {
-            Step::Catalog(_) | Step::Progress(_) => ("reading the backup", 0),
+            Step::Catalog(_) | Step::Newest(_) | Step::Progress(_) => ("reading the backup", 0),
             Step::Copy(pass) => ("copying", self.copied_bytes + pass.copied_bytes),
             Step::Commit => ("committing", self.copied_bytes),
             _ => ("reading offsets", self.copied_bytes),
@@ -148,9 +150,24 @@ impl Round {
             (_, Step::Catalog(load)) => {
                 if let Some(catalog) = load.reply(id, result, calls) {
                     self.base.catalog = catalog?;
-                    let progress = self.base.catalog.progress.filter(|_| !self.options.is_full);
-                    self.step =
-                        progress.map_or(Step::Wait(0), |root| Step::Progress(LoadPoint::new(root, calls)));
+                    self.step = match self.base.catalog.points.last() {
+                        Some(newest) if !self.options.selection.is_all() => {
+                            Step::Newest(LoadPoint::new(newest.root, calls))
+                        }
+                        _ => self.load_progress(calls),
+                    };
+                }
+            }
+            (_, Step::Newest(load)) => {
+                let abort = abort_for(&result);
+                if let Some(loaded) = load.reply(id, result, calls) {
+                    match loaded.map_err(abort) {
+                        Ok((point, _)) => self.check_selection(&point)?,
+                        // `--full` is the way to continue a damaged backup.
+                        Err(Abort::Unreadable(_)) if self.options.is_full => {}
+                        Err(abort) => return Err(abort),
+                    }
+                    self.step = self.load_progress(calls);
                 }
             }
             (_, Step::Progress(load)) => {
@@ -192,6 +209,23 @@ impl Round {
             let is_contiguous = copy.objects.is_sorted_by(|one, next| one.offsets.end == next.offsets.start);
             assert!(is_contiguous, "the objects of {} are not contiguous", self.copies.name(copy));
         }
+    }
+
+    /// Pruning keeps the newest point, so a narrower one would let the last copy of the other topics expire.
+    fn check_selection(&self, newest: &Point) -> Result<(), Failure> {
+        let mut names = newest.topics.iter().map(|topic| &topic.name);
+        names.find(|name| !is_internal(name) && !self.options.selection.matches(name)).map_or(
+            Ok(()),
+            |name| {
+                let cause = format!("--topic leaves out {name}, which the newest restore point has");
+                Err(Failure::new(cause, "select it too, or give this selection its own URL"))
+            },
+        )
+    }
+
+    fn load_progress(&self, calls: &mut Calls) -> Step {
+        let progress = self.base.catalog.progress.filter(|_| !self.options.is_full);
+        progress.map_or(Step::Wait(0), |root| Step::Progress(LoadPoint::new(root, calls)))
     }
 
     fn advance(&mut self, now: Time, calls: &mut Calls) -> Result<Option<Created>, Abort> {
