@@ -24,6 +24,7 @@ mod move_progress;
 #[cfg(test)]
 mod options_doc;
 mod panic;
+mod permissions;
 mod quota;
 mod recover_quorum;
 mod registry;

@@ -300,7 +300,7 @@ fn the_documented_permissions_suffice_and_acls_and_quotas_follow() {
     admin(from, "group reset g --topic t --to 0");
     admin(from, "acl add --user alice --producer --topic t");
     admin(from, "quota set --user alice producer_byte_rate=1MB");
-    let migrate = format!("migrate --refresh 100ms --from-config {from}/mover -F {to}/mover");
+    let migrate = format!("migrate --refresh 100ms --topic t --from-config {from}/mover -F {to}/mover");
     let mirror = Running::start(&words(&format!("{migrate} --acls")));
     let has_alice = || ["acl list", "quota list"].map(|line| admin(to, line).contains("alice"));
     eventually("the entries are copied", || has_alice() == [true; 2]);
@@ -310,6 +310,47 @@ fn the_documented_permissions_suffice_and_acls_and_quotas_follow() {
     assert_eq!(run(&words(&format!("{migrate} {CUTOVER} --json"))).done().json()["groups"], json!(["g"]));
     let errors = mirror.end().done().err;
     assert!(!errors.contains("AUTHORIZATION"), "{errors}");
+}
+
+#[test]
+fn every_command_fails_while_the_source_may_hide_a_selected_topic() {
+    let (from, to) = (folder(), folder());
+    let (_source, destination) = (secured(from.path(), "first"), start(to.path()).ready());
+    let from = from.path().to_str().unwrap();
+    let try_admin = |line: &str| run(&words(&format!("{line} -F {from}/admin")));
+    let admin = |line: &str| try_admin(line).done().out;
+    let spawn = |line: &str| {
+        destination.cli_started(&words(&format!("migrate --refresh 100ms --from-config {from}/mover {line}")))
+    };
+    let migrate = |line: &str| spawn(line).end();
+    eventually("the users exist", || try_admin("user list").out.contains("mover"));
+    for topic in ["app-1", "app-2", "other"] {
+        admin(&format!("topic create {topic}"));
+    }
+    admin("acl add --user mover --operation read,describe-configs --topic app- --prefixed");
+    assert_fails(&migrate("status --topic app-.*"), "may not describe the cluster");
+    admin("acl add --user mover --operation describe,describe-configs --cluster");
+    let _ = migrate("status --topic app-.*").done();
+    assert_fails(&migrate("status"), "may not describe `*`");
+    assert_fails(&migrate("status --topic app-1|other"), "may not describe `other`");
+
+    admin("acl add --user mover --operation read,describe-configs --topic *");
+    admin("acl add --user mover --deny --operation all --topic app-2");
+    let mirror = spawn("--allow-hidden");
+    mirror.wait_err("mirroring topic other");
+    for command in ["status", "verify", CUTOVER, ""] {
+        assert_fails(&migrate(command), "may not describe `app-2`");
+    }
+    admin("acl add --user mover --deny --operation all --topic oth-private --prefixed");
+    assert_fails(&migrate("status --topic oth.*"), "may not describe `oth-private*`");
+    let opened = migrate(&format!("{CUTOVER} --topic app-1 --topic other --json")).done().json();
+    assert_eq!(opened["topics"], json!(["app-1", "other"]));
+    let _ = migrate("verify --topic app-[13] --topic other.*").done();
+    let _ = mirror.end().done();
+
+    admin("acl add --user mover --operation alter --cluster");
+    let backup = run(&words(&format!("backup create file://{from}/backup --allow-partial -F {from}/mover")));
+    assert_fails(&backup, "cannot read app-2-0");
 }
 
 /// The ACLs and the roles.

@@ -14,9 +14,10 @@ use super::change::Change;
 use super::model::{Declared, Key, Kind, ROLE, Scope};
 use super::plan::{Phase, Plan, plan};
 use super::read::Reader;
-use super::survey::{self, Visibility};
+use super::survey;
 use super::yaml::Remark;
 use super::{files, requests};
+use crate::permissions::{Visibility, is_denied};
 use ringlog_client::client::Client;
 use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
@@ -210,7 +211,7 @@ impl Run<'_> {
         plan.errors.extend(errors);
         plan.warnings.extend(plan.stray_grants.iter().cloned());
         if self.prune.has(Kind::Topics)
-            && let Visibility::Hidden(name) = survey::visibility(client, &self.prune, &actual)?
+            && let Visibility::Hidden(name) = survey::visibility(client, &self.prune)?
         {
             plan.warnings.push(Remark::general(format!("`{name}` is not pruned: you may not describe it")));
         }
@@ -233,7 +234,7 @@ impl Run<'_> {
         let advance = |count: usize| bar.inc(count as u64);
         for (remark, error) in requests::validate(&mut self.client, &self.declared, plan, &advance)? {
             // A check for drift does not need the permission to change anything.
-            match self.args.check && survey::is_denied(&error) {
+            match self.args.check && is_denied(&error) {
                 true => plan
                     .warnings
                     .push(Remark::general("you may not make every change, so some are not validated")),

@@ -4,8 +4,8 @@ use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 
 use super::model::{Kind, Scope};
-use super::survey::{self, Visibility};
-use super::write;
+use super::{survey, write};
+use crate::permissions::{Visibility, is_denied};
 use ringlog_client::ConnectArgs;
 use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
@@ -43,7 +43,7 @@ pub(crate) fn export(args: &ExportArgs) -> Result<(), Failure> {
         |name: &str| scope.covers(Kind::Topics, name) && !is_internal(name) && name != DEFAULT_TOPIC;
     let mut actual = survey::fetch(client, &sections, &is_wanted).map_err(incomplete)?;
     if scope.has(Kind::Topics) {
-        match survey::visibility(client, &scope, &actual)? {
+        match survey::visibility(client, &scope)? {
             Visibility::Complete => {}
             Visibility::Unknown => {
                 warn("an ACL may hide topics: checking that needs Describe on the cluster")
@@ -83,7 +83,7 @@ pub(crate) fn export(args: &ExportArgs) -> Result<(), Failure> {
 }
 
 fn incomplete(error: ClientError) -> Failure {
-    match survey::is_denied(&error) {
+    match is_denied(&error) {
         true => Failure::failed(format!("{error}; to export a part, use --only and --prefix")),
         false => error.into(),
     }

@@ -12,8 +12,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::change::{Change, Edit};
 use super::model::Declared;
 use super::plan::Plan;
-use super::survey;
 use super::yaml::Remark;
+use crate::permissions;
 use crate::{quota, topic};
 use ringlog_client::client::error::{ClientError, Result};
 use ringlog_client::client::{Client, caps, check, topic_name};
@@ -108,11 +108,11 @@ pub(super) fn validate(
             deny(ErrorCode::POLICY_VIOLATION, format!("deleting topic `{name}` ({why}; {fix})"));
         }
     }
-    for name in survey::denied_topics(client, &deleted, Operation::Delete)? {
+    for name in permissions::denied_topics(client, &deleted, Operation::Delete)? {
         deny(ErrorCode::TOPIC_AUTHORIZATION_FAILED, format!("deleting topic `{name}`"));
     }
     let changes_access = plan.phases.iter().any(|phase| !phase.steps.is_empty());
-    if changes_access && !survey::may_on_cluster(client, Operation::Alter)? {
+    if changes_access && !permissions::may_on_cluster(client, Operation::Alter)? {
         deny(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, "changing ACLs and roles".to_owned());
     }
     Ok(errors)

@@ -1,18 +1,17 @@
-//! Reads the state of a cluster, and what the caller may do in it.
+//! Reads the state of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{DescribeClusterRequest, ListPartitionReassignmentsRequest, MetadataRequest};
+use kafka_protocol::messages::ListPartitionReassignmentsRequest;
 
 use super::model::{Actual, Kind, Roles, Scope, Topic};
+use crate::permissions::{self, Visibility, may_on_cluster};
 use crate::{acl, quota, topic};
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::{Client, caps, check, topic_name};
+use ringlog_client::client::error::Result;
+use ringlog_client::client::{Client, caps, check};
 use ringlog_client::settings::{self, Resource};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::{Operation, PatternType, ResourceType};
-use ringlog_registry::acl::{Operations, RESOURCE_PREFIX};
+use ringlog_machine::security::acl::Operation;
 
 /// The most topics that one request describes.
 const BATCH_TOPICS: usize = 200;
@@ -110,74 +109,9 @@ fn moving_factors(client: &mut Client) -> Result<BTreeMap<String, usize>> {
     })
 }
 
-pub(super) fn is_denied(error: &ClientError) -> bool {
-    matches!(
-        error.code(),
-        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-    )
-}
-
-/// True also if the broker is too old to tell.
-pub(super) fn may_on_cluster(client: &mut Client, operation: Operation) -> Result<bool> {
-    let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-    match client.retry(|client| client.call_any(&request, caps::ANY)) {
-        Err(ClientError::Unsupported { .. }) => Ok(true),
-        response => Ok(Operations(response?.cluster_authorized_operations).contains(operation)),
-    }
-}
-
-/// The names that the caller may not describe, or that are topics on which it lacks `operation`.
-pub(super) fn denied_topics(
-    client: &mut Client,
-    names: &[String],
-    operation: Operation,
-) -> Result<Vec<String>> {
-    let mut denied = Vec::new();
-    for batch in names.chunks(BATCH_TOPICS) {
-        let topics =
-            batch.iter().map(|name| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
-        let request = MetadataRequest::default()
-            .with_topics(Some(topics.collect()))
-            .with_allow_auto_topic_creation(false)
-            .with_include_topic_authorized_operations(true);
-        for topic in client.retry(|client| client.call_any(&request, caps::ANY))?.topics {
-            let lacks =
-                topic.error_code == 0 && !Operations(topic.topic_authorized_operations).contains(operation);
-            if lacks || topic.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED.0 {
-                denied.extend(topic.name.map(|name| name.to_string()));
-            }
-        }
-    }
-    denied.sort();
-    Ok(denied)
-}
-
-/// Whether the list of topics is complete.
-pub(super) enum Visibility {
-    Complete,
-    /// The caller may not describe this name or pattern.
-    Hidden(String),
-    /// The caller may not list the ACLs, one of which may hide a topic.
-    Unknown,
-}
-
-/// Brokers leave out the topics that the caller may not describe. The ACLs divide all names into classes, so this
-/// requests one name of each class: a literal name, or a prefix and a `*`, which no topic can have.
-pub(super) fn visibility(client: &mut Client, scope: &Scope, actual: &Actual) -> Result<Visibility> {
-    let mut names: BTreeSet<String> = scope.prefixes.iter().map(|prefix| format!("{prefix}*")).collect();
-    names.extend(scope.prefixes.is_empty().then(|| "*".to_owned()));
-    let may_list = may_on_cluster(client, Operation::Describe)?;
-    let acls = if may_list { enabled_acls(client)?.unwrap_or_default() } else { BTreeSet::new() };
-    for acl::Entry { resource_type, name, pattern_type, .. } in acls {
-        let name = if pattern_type == PatternType::Prefixed { format!("{name}*") } else { name };
-        let is_topic = resource_type == ResourceType::Topic && !name.starts_with(RESOURCE_PREFIX);
-        if is_topic && scope.covers(Kind::Topics, &name) && !actual.state.topics.contains_key(&name) {
-            names.insert(name);
-        }
-    }
-    Ok(match denied_topics(client, &Vec::from_iter(names), Operation::Describe)?.into_iter().next() {
-        Some(name) => Visibility::Hidden(name),
-        None if may_list => Visibility::Complete,
-        None => Visibility::Unknown,
-    })
+/// Whether the caller sees every topic of the scope.
+pub(super) fn visibility(client: &mut Client, scope: &Scope) -> Result<Visibility> {
+    let mut wildcards: Vec<String> = scope.prefixes.iter().map(|prefix| format!("{prefix}*")).collect();
+    wildcards.extend(scope.prefixes.is_empty().then(|| "*".to_owned()));
+    permissions::visibility(client, &wildcards, &|name| scope.covers(Kind::Topics, name))
 }

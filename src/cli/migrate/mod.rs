@@ -6,12 +6,14 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::permissions::{Visibility, visibility};
 use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
 use ringlog_client::security::SecurityArgs;
 use ringlog_client::transfer::{self, Endpoints, TopicArgs};
 use ringlog_client::{ConnectArgs, units};
 use ringlog_transfer::migrate::{Cutover, Mirror, Options, Status, Verify};
+use ringlog_transfer::transfer::Selection;
 
 const EXAMPLES: &str = "\
 Without a subcommand, it mirrors until the cutover. --bootstrap and the security options apply to the destination.
@@ -38,6 +40,9 @@ pub(super) struct MigrateArgs {
     from_config: Option<PathBuf>,
     #[command(flatten)]
     topics: TopicArgs,
+    /// Continue although ACLs may hide selected topics or groups from the source's user
+    #[arg(long, global = true)]
+    allow_hidden: bool,
     /// Also copy all ACLs, roles and quotas
     #[arg(long)]
     acls: bool,
@@ -90,7 +95,10 @@ pub(super) fn run(args: &MigrateArgs) -> Result<(), Failure> {
         options.skip_active_groups = skip_active_groups;
         (options.force, options.quiet_ms, options.wait_ms) = (force, quiet_period, wait);
     }
-    let source = (!options.force).then(|| args.source()).transpose()?;
+    let mut source = (!options.force).then(|| args.source()).transpose()?;
+    if let Some(source) = source.as_mut().filter(|_| !args.allow_hidden) {
+        check_visibility(source, &options.selection)?;
+    }
     let endpoints = Endpoints { source, destination: Some(args.connect.client()?), store: None };
     match args.command {
         None => report::mirror(transfer::run(&mut Mirror::new(options), endpoints)?, json),
@@ -100,6 +108,22 @@ pub(super) fn run(args: &MigrateArgs) -> Result<(), Failure> {
             report::cutover(&transfer::run(&mut Cutover::new(options), endpoints)?, json)
         }
     }
+}
+
+/// A source omits what its user may not describe, so every command would take a part for the whole.
+fn check_visibility(source: &mut Client, selection: &Selection) -> Result<(), Failure> {
+    let problem = match visibility(source, &selection.wildcards(), &|name| selection.matches(name)) {
+        Ok(Visibility::Complete) => return Ok(()),
+        Ok(Visibility::Hidden(name)) => format!(
+            "topics may be missing, because the source's user may not describe `{name}`; allow that, select other \
+             topics with --topic"
+        ),
+        Ok(Visibility::Unknown) => {
+            "topics and groups may be missing, because the source's user may not describe the cluster; allow that".to_owned()
+        }
+        Err(error) => format!("cannot check whether the source hides topics: {}; correct that", error.problem()),
+    };
+    Err(Failure::failed(format!("{problem}, or use --allow-hidden")))
 }
 
 impl MigrateArgs {
