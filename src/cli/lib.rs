@@ -45,8 +45,10 @@ mod user;
 #[doc(hidden)]
 pub use declared::parse_declared;
 
+use std::borrow::Cow;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Parser, Subcommand};
 use ringlog_client::failure::Failure;
 use ringlog_client::{consume, output, produce, search};
@@ -150,7 +152,13 @@ pub fn run() -> ExitCode {
         Err(error) => {
             // Help and version go to stdout with status 0, wrong usage to stderr with status 2. A closed
             // pipe is no reason for noise.
-            let _ = error.print();
+            let text = error.to_string();
+            let quotes_input = error.get(ContextKind::InvalidValue).is_some()
+                || matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
+            match stderr::shortened(&text) {
+                Cow::Owned(short) if quotes_input => short.lines().for_each(stderr::say),
+                _ => drop(error.print()),
+            }
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };

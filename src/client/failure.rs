@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use ringlog_platform::{escape, owner};
+use ringlog_platform::{escape, owner, stderr};
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl fmt::Display for Failure {
         match self {
             // Messages can quote a broker or another client: keep them on one line and free of control characters.
             Failure::Usage(text) | Failure::Failed(text) | Failure::Differs(text) => {
-                f.write_str(&escape::terminal(text))
+                f.write_str(&escape::terminal(&stderr::shortened(text)))
             }
             Failure::StdoutClosed => f.write_str("standard output was closed"),
         }

@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 use super::client::TopicPartition;
 use super::client::records::Record;
 use super::schema::{Decoder, Part, SchemaId};
+use ringlog_platform::text::LINE_BYTES_MAX;
 
 /// A record as a JSON document.
 pub fn to_json(at: &TopicPartition, record: &Record) -> Value {
@@ -61,9 +62,9 @@ fn to_object(at: &TopicPartition, record: &Record) -> Map<String, Value> {
     let header = |(name, value): &(String, Option<Bytes>)| {
         let value = match value {
             None => Value::Null,
-            Some(bytes) => match std::str::from_utf8(bytes) {
-                Ok(text) => json!(text),
-                Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
+            Some(bytes) => match as_string(bytes) {
+                Some(text) => json!(text),
+                None => json!({ "base64": STANDARD.encode(bytes) }),
             },
         };
         json!([name, value])
@@ -75,11 +76,19 @@ fn to_object(at: &TopicPartition, record: &Record) -> Map<String, Value> {
 }
 
 fn put(object: &mut Map<String, Value>, name: &str, bytes: Option<&Bytes>) {
-    match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
+    match bytes.map(|bytes| as_string(bytes).ok_or(bytes)) {
         None => object.insert(name.into(), Value::Null),
         Some(Ok(text)) => object.insert(name.into(), json!(text)),
         Some(Err(bytes)) => object.insert(format!("{name}_base64"), json!(STANDARD.encode(bytes))),
     };
+}
+
+/// `None` for bytes that need base64. In a JSON string, a control character takes six bytes, so tens of MiB of them
+/// would make a line that `produce` refuses.
+fn as_string(bytes: &[u8]) -> Option<&str> {
+    let controls = || bytes.iter().filter(|byte| **byte < b' ' && !byte.is_ascii_whitespace()).count();
+    let fits = bytes.len() <= LINE_BYTES_MAX / 16 || controls() <= bytes.len() / 8;
+    str::from_utf8(bytes).ok().filter(|_| fits)
 }
 
 /// A record to write, with what the line says about where it goes.
@@ -231,6 +240,12 @@ pub fn header(pair: &RawValue) -> Result<(String, Option<Bytes>), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_huge_value_of_control_characters_is_not_a_string() {
+        assert!(as_string(&vec![0; 1 << 20]).is_some());
+        assert!(as_string(&vec![0; LINE_BYTES_MAX / 16 + 1]).is_none());
+    }
     use proptest::prelude::*;
 
     fn bytes() -> impl Strategy<Value = Option<Bytes>> {

@@ -8,10 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use ringlog_machine::security::Secret;
-use ringlog_platform::text;
-
-/// The longest file with a secret.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+use ringlog_platform::{input, text};
 
 /// The text of a small file, in any encoding that [`text::decode`] knows.
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
@@ -41,12 +38,9 @@ pub fn random_text() -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-fn text_of(input: impl Read, name: &str) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read = input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-    if read.map_err(|error| format!("cannot read {name}: {error}"))? as u64 > FILE_BYTES_MAX {
-        return Err(format!("{name} is larger than {} MiB; check the path", FILE_BYTES_MAX >> 20));
-    }
+fn text_of(source: impl Read, name: &str) -> Result<String, String> {
+    let bytes =
+        input::read(source, input::SMALL_FILE_MIB).map_err(|error| format!("cannot read {name}: {error}"))?;
     text::decode(&bytes).map_err(|error| format!("{name}: {error}"))
 }
 

@@ -10,6 +10,8 @@
 pub mod address;
 pub mod clock;
 #[doc(hidden)]
+pub mod input;
+#[doc(hidden)]
 pub mod kerberos;
 #[doc(hidden)]
 pub mod logging;

@@ -1,24 +1,12 @@
 //! What the configuration files of brokers and clients share: their encodings, and the spelling of keys.
 
-use crate::text;
+use crate::{input, text};
 use encoding_rs::{Encoding, WINDOWS_1252};
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
-
-/// The largest configuration file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The text of a small file, in any encoding that properties files have.
 pub fn read_text(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|e| e.to_string())?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err("it is larger than 1 MiB, so it is not a configuration file".to_owned());
-    }
-    decode(&bytes)
+    decode(&input::read_file(path, input::SMALL_FILE_MIB).map_err(|error| error.to_string())?)
 }
 
 /// The text, with `\n` as its only line end.

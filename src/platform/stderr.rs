@@ -5,6 +5,7 @@
 //! counted. Commands without a log write their lines at once.
 
 use crate::{escape, logging};
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,10 @@ use std::time::Duration;
 const WAITING_BYTES_MAX: usize = 1 << 20;
 /// How long a process that ends waits until its last lines are written.
 const FLUSH: Duration = Duration::from_secs(1);
+/// A longer message is [`shortened`].
+const MESSAGE_BYTES_MAX: usize = 4096;
+/// What remains of each end of such a message.
+const KEPT_BYTES: usize = 400;
 
 /// Where the log's lines wait; none where there is no log.
 static QUEUE: OnceLock<Queue> = OnceLock::new();
@@ -123,10 +128,21 @@ impl Write for Log {
     }
 }
 
+/// Omits the middle of a message that quotes long input. The place and the cause precede the quote, and the fix follows it.
+pub fn shortened(message: &str) -> Cow<'_, str> {
+    if message.len() <= MESSAGE_BYTES_MAX {
+        return Cow::Borrowed(message);
+    }
+    let start = message.floor_char_boundary(KEPT_BYTES);
+    let end = message.ceil_char_boundary(message.len() - KEPT_BYTES);
+    Cow::Owned(format!("{}[{} bytes omitted]{}", &message[..start], end - start, &message[end..]))
+}
+
 /// Writes an escaped line for people, in a command without a log.
 pub fn say(line: impl Display) {
+    let line = line.to_string();
     // Whoever cannot be told is served all the same.
-    let _ = io::stderr().write_all(format!("{}\n", escape::terminal(&line.to_string())).as_bytes());
+    let _ = io::stderr().write_all(format!("{}\n", escape::terminal(&shortened(&line))).as_bytes());
 }
 
 /// Says why the process ends, as its last line; where there is a log, without waiting for it to be written. Of several
@@ -137,7 +153,7 @@ pub fn last(line: &str) {
         thread::park();
     }
     match QUEUE.get() {
-        Some(queue) => queue.close(&escape::terminal(line)),
+        Some(queue) => queue.close(&escape::terminal(&shortened(line))),
         None => say(line),
     }
 }
@@ -170,6 +186,14 @@ mod tests {
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn a_long_message_keeps_both_ends() {
+        let fits = "é".repeat(MESSAGE_BYTES_MAX / 2);
+        assert_eq!(shortened(&fits), fits);
+        let end = "é".repeat(199);
+        assert_eq!(shortened(&format!("<{fits}>")), format!("<{end}[3300 bytes omitted]{end}>"));
     }
 
     #[test]

@@ -8,9 +8,9 @@ use std::io::{self, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// The longest line. It bounds the memory that input without line ends can use. A record of 100 MiB fits as JSON, in
-/// which a control character has six bytes.
-pub const LINE_BYTES_MAX: usize = 640 << 20;
+/// The longest line. It bounds the memory that input without line ends can use. A record of 100 MiB fits as JSON, with
+/// every character escaped or in base64.
+pub const LINE_BYTES_MAX: usize = 256 << 20;
 
 /// Bytes requested by one read.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -154,10 +154,10 @@ impl<R: Read> Lines<R> {
             let length =
                 if cr_ends_line { memchr::memchr2(b'\n', b'\r', rest) } else { memchr::memchr(b'\n', rest) };
             let (part, end) = rest.split_at(length.unwrap_or(rest.len()));
-            line.extend_from_slice(part);
-            if line.len() > LINE_BYTES_MAX {
+            if line.len() + part.len() > LINE_BYTES_MAX {
                 return Err(Cause::TooLong);
             }
+            line.extend_from_slice(part);
             self.at += part.len();
             match end.first() {
                 None => {}

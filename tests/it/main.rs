@@ -45,6 +45,7 @@
 //! | `health` | what the broker says of itself and of its disk |
 //! | `hosts` | limits of the host: memory, locked memory, tasks, blocked system calls |
 //! | `http_names` | with enforced ACLs, the HTTP port shows names to other hosts only with a token |
+//! | `input_limits` | oversized files and lines are refused by name, and errors stay short |
 //! | `kill` | kill -9 under load: what was acknowledged is there |
 //! | `large_groups` | groups with large subscriptions, and their limits |
 //! | `latency`, `latency_background` | where the time of requests goes: told, recorded and drawn |
@@ -137,6 +138,7 @@ mod health;
 mod hosts;
 mod http_names;
 mod import;
+mod input_limits;
 mod kill;
 mod large_groups;
 mod last_copy;

@@ -25,6 +25,7 @@ use ringlog_client::output::{confirm, counted, print_json, print_line, progress,
 use ringlog_client::stop::Stop;
 use ringlog_client::{ConnectArgs, settings};
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::stderr::shortened;
 
 /// More errors than this are only counted.
 const SHOWN_ERRORS_MAX: usize = 50;
@@ -109,7 +110,7 @@ impl Report {
     fn document(&self) -> Value {
         let remark = |it: &Remark| {
             let (file, line) = it.place.as_ref().map(|place| (&*place.file, place.line)).unzip();
-            json!({ "file": file, "line": line, "message": it.text })
+            json!({ "file": file, "line": line, "message": shortened(&it.text) })
         };
         json!({
             "changes": Value::from_iter(self.changes.iter().map(Change::document)),

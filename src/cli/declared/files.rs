@@ -1,14 +1,14 @@
 //! Finds and reads the files that the arguments name.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::read::Reader;
 use super::yaml::Remark;
-use ringlog_platform::text;
+use ringlog_platform::{input, text};
 
-const FILE_BYTES_MAX: u64 = 64 << 20;
+const FILE_MIB_MAX: u64 = 64;
 /// It also ends a loop of symbolic links.
 const DEPTH_MAX: usize = 16;
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
@@ -38,12 +38,9 @@ fn visit(path: &Path, depth: usize, reader: &mut Reader) -> Result<(), String> {
         reader.warnings.push(Remark::general(format!("{name} is ignored: it is not .yaml, .yml or .json")));
         return Ok(());
     }
-    let input: Box<dyn Read> =
-        if is_stdin { Box::new(io::stdin()) } else { Box::new(File::open(path).map_err(unreadable)?) };
-    let mut bytes = Vec::new();
-    if input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)? as u64 > FILE_BYTES_MAX {
-        return Err(format!("{name} is larger than {} MiB; split it", FILE_BYTES_MAX >> 20));
-    }
+    let bytes =
+        if is_stdin { input::read(io::stdin(), FILE_MIB_MAX) } else { input::read_file(path, FILE_MIB_MAX) };
+    let bytes = bytes.map_err(unreadable)?;
     reader.file(&name, &text::decode(&bytes).map_err(|error| format!("{name}: {error}"))?);
     Ok(())
 }

@@ -21,6 +21,9 @@ use ringlog_registry::acl::RESOURCE_PREFIX;
 pub(super) const QUOTA_PARTS: [(&str, &str, &str); 3] =
     [(USER, "user", "default_user"), (CLIENT_ID, "client_id", "default_client_id"), (IP, "ip", "default_ip")];
 
+/// Input with more errors is not read further.
+const ERRORS_MAX: usize = 1_000;
+
 #[derive(Default)]
 pub(super) struct Reader {
     pub declared: Declared,
@@ -68,6 +71,9 @@ impl Reader {
     /// Reads every item, so that one run reports many errors.
     pub fn each(&mut self, items: &[Node], mut read: impl FnMut(&mut Reader, &Node) -> Result<()>) {
         for item in items {
+            if self.errors.len() >= ERRORS_MAX {
+                return;
+            }
             if let Err(error) = read(self, item) {
                 self.errors.push(error);
             }

@@ -11,6 +11,9 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 const DEPTH_MAX: usize = 32;
 /// The most that the aliases of one file may expand to.
 const ALIASED_BYTES_MAX: usize = 32 << 20;
+/// The most words and punctuation marks of one file. The parser holds all those of a JSON document at once, at hundreds of
+/// bytes each. The 100,000 ACLs that a cluster can have are up to 2.6 million in YAML, and 3.4 million in JSON.
+const TOKENS_MAX: usize = 4_000_000;
 /// What a node counts for, in addition to its text.
 const NODE_BYTES: usize = 32;
 /// Word processors and web pages insert these, and YAML takes them for letters.
@@ -150,6 +153,12 @@ impl Node {
 /// The documents of a file, without the empty ones.
 pub(super) fn documents(file: &str, text: &str) -> Result<Vec<Node>> {
     let file: Rc<str> = file.into();
+    if has_too_many_tokens(text) {
+        let limit = TOKENS_MAX / 1_000_000;
+        let text =
+            format!("{file} exceeds the limit of {limit} million words and punctuation marks; split it");
+        return Err(Remark::general(text));
+    }
     // The parser takes a NUL for the end of the file.
     if let Some(at) = text.find(|c: char| c < ' ' && !matches!(c, '\t' | '\n' | '\r')) {
         let place = Place { file, line: 1 + text[..at].matches('\n').count() };
@@ -165,6 +174,22 @@ pub(super) fn documents(file: &str, text: &str) -> Result<Vec<Node>> {
             (event, span) => documents.extend(Some(loader.node(event, span, 0)?).filter(|it| !it.is_null())),
         }
     }
+}
+
+fn has_too_many_tokens(text: &str) -> bool {
+    let (mut count, mut is_in_word) = (0, false);
+    for byte in text.as_bytes() {
+        match byte {
+            b' ' | b'\t' | b'\n' | b'\r' => is_in_word = false,
+            b',' | b':' | b'[' | b']' | b'{' | b'}' => (count, is_in_word) = (count + 1, false),
+            _ if is_in_word => {}
+            _ => (count, is_in_word) = (count + 1, true),
+        }
+        if count > TOKENS_MAX {
+            return true;
+        }
+    }
+    false
 }
 
 struct Loader<'a> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use ringlog_machine::escape::CommandLine;
+use ringlog_platform::input;
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::survey::{Surveyed, survey};
 use ringlog_storage::{PartitionKey, layout};
@@ -135,7 +136,7 @@ fn decide(args: &RecoverQuorumArgs, version: &VersionFile, stored: &Stored) -> R
 }
 
 fn read_export(path: &Path) -> Result<Snapshot, Failure> {
-    let bytes = std::fs::read(path).map_err(|e| unreadable_export(path, &e))?;
+    let bytes = input::read_file(path, input::DATA_FILE_MIB).map_err(|e| unreadable_export(path, &e))?;
     raft_log::snapshot_of(&bytes).ok_or_else(|| {
         let path = path.display();
         Failure::failed(format!(

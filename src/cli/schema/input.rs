@@ -1,8 +1,7 @@
 //! Schema files, versions, references and levels, as users write them.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -10,10 +9,10 @@ use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::Value;
 
-use ringlog_platform::text;
+use ringlog_platform::{input, text};
 
 /// Stops a wrong path early. The registry applies its own limit.
-const FILE_BYTES_MAX: u64 = 8 << 20;
+const FILE_MIB_MAX: u64 = 8;
 const LEVELS: [&str; 7] =
     ["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"];
 
@@ -108,15 +107,11 @@ pub(crate) fn level(text: &str) -> Result<&'static str, String> {
 
 /// The text of a file, or of standard input for `-`.
 pub(super) fn read(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let mut fill = |input: &mut dyn Read| input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-    let (name, result) = match path == Path::new("-") {
-        true => ("standard input".to_owned(), fill(&mut io::stdin())),
-        false => (path.display().to_string(), File::open(path).and_then(|mut file| fill(&mut file))),
+    let (name, bytes) = match path == Path::new("-") {
+        true => ("standard input".to_owned(), input::read(io::stdin(), FILE_MIB_MAX)),
+        false => (path.display().to_string(), input::read_file(path, FILE_MIB_MAX)),
     };
-    if result.map_err(|error| format!("cannot read {name}: {error}"))? as u64 > FILE_BYTES_MAX {
-        return Err(format!("{name} is larger than {} MiB; check the path", FILE_BYTES_MAX >> 20));
-    }
+    let bytes = bytes.map_err(|error| format!("cannot read {name}: {error}"))?;
     if bytes.starts_with(b"Obj\x01") {
         return Err(format!("{name} holds Avro records; give the file with their schema"));
     }

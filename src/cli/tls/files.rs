@@ -1,6 +1,7 @@
 //! The output directory of `ringlog tls init`.
 
 use ringlog_client::failure::Failure;
+use ringlog_platform::input;
 use std::cell::RefCell;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -41,7 +42,7 @@ impl Files {
         make: impl FnOnce() -> Result<String, Failure>,
     ) -> Result<String, Failure> {
         let path = self.path(name);
-        match fs::read_to_string(&path) {
+        match read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             read => return read.map_err(|error| Failure::unreadable(&path, &error)),
         }
@@ -56,6 +57,11 @@ impl Files {
     pub fn copy(&self, name: &str, mode: u32, text: &str) -> Result<(), Failure> {
         self.keep_or_create(name, mode, || Ok(text.to_owned())).map(drop)
     }
+}
+
+/// The text of a file that an earlier run wrote.
+pub(super) fn read(path: &Path) -> io::Result<String> {
+    String::from_utf8(input::read_file(path, input::CERTIFICATES_MIB)?).map_err(io::Error::other)
 }
 
 fn create(path: &Path, mode: u32, text: &str) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! Finds what a run cannot complete: existing files that disagree with the options, and missing files that no option names.
 
 use super::Node;
-use super::files::Files;
+use super::files::{Files, read};
 use super::properties::parse_voters;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
@@ -47,7 +47,7 @@ pub(super) fn check_names(files: &Files, node: &Node) -> Result<(), String> {
 pub(super) fn stale_addresses(files: &Files, node: &Node, voters: &str) -> Vec<String> {
     let (Node { id, host, port, .. }, mut found) = (node, Vec::new());
     let path = files.path(&format!("node-{id}/server.properties"));
-    if fs::read_to_string(&path).is_ok_and(|text| !text.contains(&format!("://{host}:{port}"))) {
+    if read(&path).is_ok_and(|text| !text.contains(&format!("://{host}:{port}"))) {
         let path = path.display();
         found.push(format!(
             "{path} does not advertise {host}:{port}; edit it, or delete it and run this again"

@@ -4,6 +4,7 @@
 //! gather, so batches grow with the load and a single typed line leaves at once.
 
 mod input;
+mod limit;
 mod lines;
 mod plain;
 mod schemas;

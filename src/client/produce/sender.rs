@@ -8,6 +8,7 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId};
 
 use super::ProduceArgs;
+use super::limit::RequestLimit;
 use crate::client::codec::Codec;
 use crate::client::error::{ClientError, Result};
 use crate::client::records::{self, ProducerTag, Record};
@@ -58,6 +59,7 @@ pub struct Sender {
     acks: i16,
     codec: Codec,
     batch_bytes: usize,
+    limit: RequestLimit,
     /// Producer id and epoch, when batches carry sequence numbers.
     producer: Option<(i64, i16)>,
     /// So long a leader may leave batches unanswered. Without sequence numbers all the time there is: it may write them yet,
@@ -116,6 +118,7 @@ impl Sender {
             acks: -1,
             codec: Codec::None,
             batch_bytes: 0,
+            limit: RequestLimit::default(),
             producer,
             patience_ms,
             sequences: BTreeMap::new(),
@@ -145,11 +148,13 @@ impl Sender {
     /// Buffers the record of input line `number`, and sends when a batch is full.
     pub fn add(&mut self, number: u64, line: Line) -> std::result::Result<(), Failure> {
         let size = line.record.size();
-        if self.buffered_bytes > 0 && self.buffered_bytes + size > self.batch_bytes {
+        let batch_bytes = self.limit.cap(&mut self.client, self.batch_bytes);
+        if self.buffered_bytes > 0 && self.buffered_bytes + size > batch_bytes {
             self.flush()?;
         }
-        let partition =
-            self.partition_for(&line).map_err(|cause| Failure::failed(format!("line {number}: {cause}")))?;
+        let at_line = |cause: String| Failure::failed(format!("line {number}: {cause}"));
+        self.limit.check(&mut self.client, &line.record, self.codec).map_err(at_line)?;
+        let partition = self.partition_for(&line).map_err(at_line)?;
         self.buffered_bytes += size;
         self.buffers.entry(partition).or_default().push(line.record);
         self.first_lines.entry(partition).or_insert(number);

@@ -13,8 +13,8 @@ use std::io::{self, BufWriter, Stdout, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use ringlog_platform::escape;
-use ringlog_storage::disk::{Disk, RealDisk, read_file};
+use ringlog_platform::{escape, input};
+use ringlog_storage::disk::{Disk, RealDisk};
 use serde_json::Value;
 
 use ringlog_client::failure::Failure;
@@ -93,6 +93,7 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
 /// The file to be dumped, through the storage's seam.
 struct Source {
     disk: RealDisk,
+    path: PathBuf,
     name: String,
     /// As the user gave it, for messages.
     shown: String,
@@ -116,7 +117,7 @@ impl Source {
             .ok_or_else(|| Failure::failed(format!("{shown}: the file name is not valid UTF-8")))?
             .to_owned();
         let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        Ok(Source { disk: RealDisk::new(folder), name, shown })
+        Ok(Source { disk: RealDisk::new(folder), path: path.to_owned(), name, shown })
     }
 
     fn disk(&self) -> &dyn Disk {
@@ -125,7 +126,7 @@ impl Source {
 
     /// The whole file: not for segments.
     fn read(&self) -> Result<Vec<u8>, Failure> {
-        read_file(&self.disk, &self.name).map_err(|e| self.failure(&e))
+        input::read_file(&self.path, input::DATA_FILE_MIB).map_err(|e| self.failure(&e))
     }
 
     fn failure(&self, error: &io::Error) -> Failure {

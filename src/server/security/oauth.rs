@@ -17,6 +17,7 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use ringlog_machine::config::security::OAuthConfig;
 use ringlog_machine::security::Groups;
 use ringlog_machine::security::sasl::Token;
+use ringlog_platform::input;
 use serde_json::Value;
 use std::io::Read;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -24,7 +25,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 const SETTING: &str = "sasl.oauthbearer.jwks.endpoint.url";
-const DOCUMENT_BYTES_MAX: u64 = 1 << 20;
 /// The most keys tried for one token. Several fit only if the token or the keys have no id.
 const KEYS_TRIED_MAX: usize = 8;
 /// The least time between two reloads, since any client can name an unknown key.
@@ -146,8 +146,7 @@ impl Source {
                 Box::new(response.into_body().into_reader())
             }
         };
-        let mut text = Vec::new();
-        reader.take(DOCUMENT_BYTES_MAX).read_to_end(&mut text).map_err(|e| e.to_string())?;
+        let text = input::read(reader, input::SMALL_FILE_MIB).map_err(|e| e.to_string())?;
         let document: Value = serde_json::from_slice(&text).map_err(|e| format!("it is not JSON: {e}"))?;
         let keys: Vec<Key> =
             document["keys"].as_array().into_iter().flatten().filter_map(Key::parse).collect();

@@ -16,17 +16,14 @@ use ringlog_machine::security::acl::AclMode;
 use ringlog_machine::security::credential::{Credential, ITERATIONS_MIN, LoginSecret, ScramHash};
 use ringlog_machine::security::request::{CredentialChange, NAME_BYTES_MAX, Request};
 use ringlog_machine::security::{Secret, scram};
-use ringlog_platform::text;
+use ringlog_platform::{input, text};
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// The most users in the file. Every start hashes their passwords.
 const USERS_MAX: usize = 100;
-/// The largest file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 /// How often the bootstrap is retried while clients wait for it.
 const RETRY_BLOCKING: Duration = Duration::from_millis(20);
 /// How often it is retried after the broker has begun to serve.
@@ -77,15 +74,9 @@ fn credential(user: &str, password: &Secret, hash: ScramHash) -> CredentialChang
 
 /// The users of a bootstrap user file, with their passwords.
 pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, Secret>, String> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| {
-            format!("{error}; correct the path, or remove the setting if the cluster has its users")
-        })?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("larger than {FILE_BYTES_MAX} bytes; it must hold NAME=PASSWORD lines"));
-    }
+    let bytes = input::read_file(path, input::SMALL_FILE_MIB).map_err(|error| {
+        format!("{error}; correct the path, or remove the setting if the cluster has its users")
+    })?;
     parse(&text::decode(&bytes).map_err(|error| error.to_string())?)
 }
 

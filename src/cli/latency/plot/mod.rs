@@ -16,7 +16,7 @@ use clap::Args;
 use read::Run;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::print_line;
-use ringlog_platform::escape;
+use ringlog_platform::{escape, input};
 
 /// Options of `ringlog latency plot`.
 #[derive(Args, Debug)]
@@ -59,7 +59,7 @@ pub fn run(args: &PlotArgs) -> Result<(), Failure> {
 fn read_run(args: &PlotArgs, file: &Path) -> Result<Run, Failure> {
     let failed =
         |cause: &str| Failure::failed(escape::terminal(&format!("cannot plot {}: {cause}", file.display())));
-    let log = fs::read(file).map_err(|error| failed(&error.to_string()))?;
+    let log = input::read_file(file, input::DATA_FILE_MIB).map_err(|error| failed(&error.to_string()))?;
     // Files of the same name are told apart by their paths.
     let is_unique = args.files.iter().filter(|other| other.file_stem() == file.file_stem()).count() == 1;
     let name = file.file_stem().filter(|_| is_unique).unwrap_or(file.as_os_str());

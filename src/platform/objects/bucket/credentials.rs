@@ -4,8 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,9 +11,7 @@ use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
-use crate::text;
-
-const FILE_BYTES_MAX: u64 = 1 << 20;
+use crate::{input, text};
 
 /// The variables of each way to assume a role without the instance metadata service.
 const ROLE_SOURCES: [&[(&str, Key)]; 3] = [
@@ -129,10 +125,7 @@ pub(super) fn region_in(path: &Path, profile: Option<&str>) -> Option<String> {
 }
 
 pub(super) fn read_text(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(|it| it.to_string())?;
+    let bytes = input::read_file(path, input::SMALL_FILE_MIB).map_err(|error| error.to_string())?;
     text::decode(&bytes).map_err(|error| error.to_string())
 }
 

@@ -8,15 +8,11 @@ mod jks;
 mod pem;
 mod pkcs12;
 
+use crate::input;
 use ringlog_machine::config::security::{Passwords, PemSource};
 use ringlog_machine::security::Secret;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fmt::Display;
-use std::fs::File;
-use std::io::Read;
-
-/// The largest file that is read. A bundle of all public CAs has about 220 KB.
-const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// What is needed from a store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,13 +88,12 @@ pub fn read_trusted(source: &PemSource) -> Result<Vec<CertificateDer<'static>>, 
 /// Returns at least one entry of the wanted kind.
 pub(super) fn read(source: &PemSource, wanted: Wanted) -> Result<Entries, String> {
     let (PemSource::File { passwords, .. } | PemSource::Inline { passwords, .. }) = source;
-    let (request, mut bytes) = (Request { wanted, passwords, file_name: file_name(source) }, Vec::new());
+    let request = Request { wanted, passwords, file_name: file_name(source) };
     let entries = match source {
         PemSource::Inline { text, .. } => pem::read(text.expose(), &request),
-        PemSource::File { path, .. } => File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        PemSource::File { path, .. } => input::read_file(path, input::CERTIFICATES_MIB)
             .map_err(|error| format!("cannot read the file: {error}; check the path and its permissions"))
-            .and_then(|_| decode(&bytes, &request)),
+            .and_then(|bytes| decode(&bytes, &request)),
     };
     let entries = entries.map_err(|text| problem(source, text))?;
     let missing = match wanted {
