@@ -5,6 +5,9 @@ use std::fs;
 
 use crate::cli::done;
 use crate::security_commands::{ALICE, Secured, await_level};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::{AlterClientQuotasRequest, CreateAclsRequest};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use ringlog_tests::cluster::Cluster;
@@ -88,7 +91,7 @@ topics:
   - name: good
   - name: bad
     settings:
-      retention.ms: 1e3
+      retention.ms: 1.5
   - {name: old, partitions: 1}
   - {name: wide, replication_factor: 3}
 settings:
@@ -157,6 +160,100 @@ quotas: []
         &[":1: ", "schema registry"],
     );
     assert!(export(&broker).starts_with("settings:\n  ringlog.acl.mode: log\ntopics: []\n"));
+}
+
+#[test]
+fn resources_apply_as_helm_renders_them_and_strimzi_takes_them() {
+    let (dir, broker) = start();
+    let rendered = "
+# Source: shop/templates/all.yaml
+apiVersion: kafka.strimzi.io/v1beta2
+kind: KafkaTopic
+metadata:
+  name: logs
+  annotations:
+  labels: {app: shop, app: shop}
+spec:
+  partitions: 2.0
+  replicas:
+  config: {retention.ms: 8.64e+07, segment.bytes: '1.073741824e+09', min.cleanable.dirty.ratio: 0.5}
+---
+apiVersion: kafka.strimzi.io/v1beta2
+kind: KafkaTopic
+metadata: {name: plain}
+spec:
+  config:
+---
+apiVersion: kafka.strimzi.io/v1beta2
+kind: KafkaUser
+metadata: {name: u}
+spec:
+  template:
+  quotas: {producerByteRate: 1.048576e+06, consumerByteRate: }
+  authorization:
+    type: simple
+    acls:
+      - resource: {type: cluster, name: my-cluster, patternType: prefix}
+        operations: [Describe]
+        host:
+---
+settings: {ringlog.acl.mode: log, log.retention.ms: 6.048e+08}
+";
+    let input = dir.path().join("in");
+    fs::create_dir(&input).unwrap();
+    fs::write(input.join("all.yaml"), rendered).unwrap();
+    fs::write(input.join("kustomization.yaml"), "resources:\n- all.yaml\n").unwrap();
+    let run = |flag: &str| broker.cli(&["apply", flag, input.to_str().unwrap()]).done();
+    assert!(run("--yes").err.contains("kustomization.yaml is ignored"));
+    assert_eq!(run("--check").out, "no changes\n");
+    let exported = export(&broker);
+    for part in [
+        "log.retention.ms: 604800000\n",
+        "partitions: 2\n",
+        "retention.ms: 86400000\n      segment.bytes: 1073741824\n",
+        "name: plain\n",
+        "resource: cluster\nquotas:\n  - user: u\n    producer_byte_rate: 1048576\n",
+    ] {
+        assert!(exported.contains(part), "{part}: {exported}");
+    }
+}
+
+#[test]
+fn what_other_clients_stored_is_exported_and_applies_to_another_cluster() {
+    let (_dir, source) = start();
+    done(apply(&source, "--yes", "settings: {ringlog.acl.mode: log}"));
+    let (topic, literal, prefixed, read, allow) = (2, 3, 4, 3, 3);
+    let acls = [
+        ("foo*", literal, "User:a", "*"),
+        ("*", prefixed, "User:a", "*"),
+        ("t ", literal, "User: a\t", "*"),
+        ("t", literal, "User:a", "db.example"),
+    ];
+    let acls =
+        acls.map(|(name, pattern, principal, host): (&'static str, i8, &'static str, &'static str)| {
+            AclCreation::default()
+                .with_resource_type(topic)
+                .with_resource_name(name.into())
+                .with_resource_pattern_type(pattern)
+                .with_principal(principal.into())
+                .with_host(host.into())
+                .with_operation(read)
+                .with_permission_type(allow)
+        });
+    let mut client = source.client();
+    let created = client.call(&CreateAclsRequest::default().with_creations(acls.into()), 3);
+    assert!(created.results.iter().all(|it| it.error_code == 0), "{created:?}");
+    let user = EntityData::default().with_entity_type("user".into()).with_entity_name(Some("*".into()));
+    let rate = OpData::default().with_key("producer_byte_rate".into()).with_value(i64::MAX as f64);
+    let quota = EntryData::default().with_entity(vec![user]).with_ops(vec![rate]);
+    let altered = client.call(&AlterClientQuotasRequest::default().with_entries(vec![quota]), 1);
+    assert_eq!(altered.entries[0].error_code, 0);
+
+    let ((_dir, target), exported) = (start(), export(&source));
+    let ran = apply(&target, "--yes", &exported).done();
+    assert_eq!(ran.err.matches("warning: ").count(), 5, "{ran:?}");
+    assert_eq!(export(&target), exported);
+    done(apply(&target, "--check", &source.cli(&["export", "--json"]).done().out));
 }
 
 #[test]

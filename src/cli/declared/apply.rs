@@ -189,15 +189,19 @@ impl Run<'_> {
         ];
         let used = is_empty.into_iter().filter(|(kind, is_empty)| !is_empty || self.prune.has(*kind));
         let mut kinds: Vec<Kind> = used.map(|(kind, _)| kind).collect();
-        let role_acl =
-            state.acls.iter().find(|it| [ROLE, "Group:"].iter().any(|kind| it.principal.starts_with(kind)));
-        let role_use = state.roles.keys().next().cloned().map(Key::Role).or(role_acl.cloned().map(Key::Acl));
+        let role_acls = || {
+            state.acls.iter().filter(|it| [ROLE, "Group:"].iter().any(|kind| it.principal.starts_with(kind)))
+        };
         // The order of changes to roles depends on their ACLs.
-        let has_roles = role_use.is_some() || self.prune.has(Kind::Roles);
+        let has_roles =
+            !state.roles.is_empty() || role_acls().next().is_some() || self.prune.has(Kind::Roles);
         kinds.extend(has_roles.then_some(Kind::Acls));
         let mut actual = survey::fetch(client, &kinds, &|name| state.topics.contains_key(name))?;
         let mut errors = Vec::new();
         if has_roles {
+            // Kafka stores such ACLs too, and its export has them.
+            let new_acl = role_acls().find(|it| !actual.state.acls.contains(it)).cloned();
+            let role_use = state.roles.keys().next().cloned().map(Key::Role).or(new_acl.map(Key::Acl));
             match survey::roles(client)? {
                 Some(roles) => actual.state.roles = roles,
                 None => errors.extend(role_use.map(|key| {

@@ -12,6 +12,8 @@ const FILE_MIB_MAX: u64 = 64;
 /// It also ends a loop of symbolic links.
 const DEPTH_MAX: usize = 16;
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+/// Kustomize finds its file by the name, so the file needs no `kind`.
+const KUSTOMIZATIONS: [&str; 2] = ["kustomization.yaml", "kustomization.yml"];
 
 /// Passes each file to `reader`. Stops at the first that cannot be read.
 pub(super) fn load(paths: &[PathBuf], reader: &mut Reader) -> Result<(), String> {
@@ -36,6 +38,11 @@ fn visit(path: &Path, depth: usize, reader: &mut Reader) -> Result<(), String> {
     let extension = path.extension().unwrap_or_default();
     if depth > 0 && !EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known)) {
         reader.warnings.push(Remark::general(format!("{name} is ignored: it is not .yaml, .yml or .json")));
+        return Ok(());
+    }
+    if KUSTOMIZATIONS.iter().any(|known| path.ends_with(known)) {
+        let text = format!("{name} is ignored: for its patches, apply the output of `kubectl kustomize`");
+        reader.warnings.push(Remark::general(text));
         return Ok(());
     }
     let bytes =

@@ -7,6 +7,7 @@
 //! | `files` | finds and reads the input |
 //! | `yaml` | parses documents, with the line of every node |
 //! | `read`, `strimzi` | turn documents into resources |
+//! | `numbers` | whole numbers as Helm writes them |
 //! | `write` | turns resources into a document |
 //! | `plan` | orders the changes, without I/O |
 //! | `change` | one change of a plan |
@@ -19,6 +20,7 @@ mod change;
 mod export;
 mod files;
 mod model;
+mod numbers;
 mod plan;
 mod read;
 mod requests;
@@ -32,18 +34,16 @@ mod yaml;
 pub(super) use apply::{ApplyArgs, apply};
 pub(super) use export::{ExportArgs, export};
 
-/// Reads one file of `ringlog apply`, for fuzzing, and returns whether it is valid. Panics if its export reads back as
-/// another state.
+/// Reads one file of `ringlog apply`, for fuzzing, and returns whether it is valid. Panics unless its export reads back
+/// as the same state.
 pub fn parse_declared(text: &str) -> bool {
     let read = |text: &str| {
         let mut reader = read::Reader::default();
         reader.file("file", text);
         reader.finish(&[]);
-        reader.errors.is_empty().then_some(reader.declared.state)
+        if reader.errors.is_empty() { Ok(reader.declared.state) } else { Err(reader.errors) }
     };
-    let Some(state) = read(text) else { return false };
-    if let Some(again) = read(&write::yaml(&state, &model::Kind::SECTIONS)) {
-        assert_eq!(again, state);
-    }
+    let Ok(state) = read(text) else { return false };
+    assert_eq!(read(&write::yaml(&state, &model::Kind::SECTIONS)), Ok(state));
     true
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use super::model::{Declared, Key, Kind, Topic, Values};
+use super::numbers;
 use super::strimzi::{self, Strimzi};
 use super::yaml::{self, Node, Remark, Result};
 use crate::user::user_name;
 use crate::{acl, quota};
 use ringlog_machine::config::security::is_sensitive;
+use ringlog_machine::config::{broker_setting, topic_option};
 use ringlog_machine::metadata::{check_topic_name, is_internal};
 use ringlog_machine::security::acl::{
     CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
@@ -116,7 +118,8 @@ impl Reader {
                 let text = format!("{name} is ignored: set secrets with `ringlog cluster config set`");
                 self.warnings.push(key.remark(text));
             } else {
-                self.declared.state.settings.insert(name.to_owned(), setting_value(value)?);
+                let value = numbers::of_setting(broker_setting(name), setting_value(value)?);
+                self.declared.state.settings.insert(name.to_owned(), value);
             }
         }
         Ok(())
@@ -142,7 +145,8 @@ impl Reader {
             for (key, value) in spec.get(keys[1]).map(Node::entries).transpose()?.unwrap_or_default() {
                 let setting = key.text()?;
                 self.declare(Key::TopicSetting(name.clone(), setting.to_owned()), setting, key)?;
-                topic.settings.insert(setting.to_owned(), setting_value(value)?);
+                let value = numbers::of_setting(topic_option(setting), setting_value(value)?);
+                topic.settings.insert(setting.to_owned(), value);
             }
         }
         self.declared.state.topics.insert(name, topic);
@@ -221,7 +225,6 @@ impl Reader {
         if entity.is_empty() {
             return Err(item.remark("add user, client_id or ip, or one of them as default_user: true"));
         }
-        quota::check_user(&entity).map_err(|why| item.remark(why))?;
         self.add_quotas(item, entity, names.map(|name| (name, name)).as_slice())
     }
 
@@ -229,8 +232,11 @@ impl Reader {
     pub fn add_quotas(&mut self, item: &Node, entity: quota::Entity, keys: &[(&str, &str)]) -> Result<()> {
         let mut values = Values::new();
         for (key, name) in keys {
-            let value = item.optional(key, |text| quota::key_value(&format!("{name}={text}")))?;
-            values.extend(value.map(|(name, number)| (name.to_owned(), number.to_string())));
+            let value = item.optional(key, |text| match numbers::whole(text).parse::<f64>() {
+                Ok(number) if number > 0.0 && number.is_finite() => Ok(number),
+                _ => quota::key_value(&format!("{name}={text}")).map(|(_, number)| number),
+            })?;
+            values.extend(value.map(|number| ((*name).to_owned(), number.to_string())));
         }
         self.declare(Key::Quota(entity.clone()), &format!("the quota of {}", quota::shown(&entity)), item)?;
         self.declared.state.quotas.insert(entity, values);
@@ -247,7 +253,11 @@ fn setting_value(value: &Node) -> Result<String> {
 }
 
 fn positive<T: FromStr + Default + PartialOrd>(text: &str) -> std::result::Result<T, String> {
-    one_of(text.parse().ok().filter(|number| *number > T::default()), text, "a whole number above 0")
+    one_of(
+        numbers::whole(text).parse().ok().filter(|number| *number > T::default()),
+        text,
+        "a whole number above 0",
+    )
 }
 
 pub(super) fn one_of<T>(found: Option<T>, text: &str, expected: &str) -> std::result::Result<T, String> {

@@ -7,7 +7,9 @@ use super::model::Kind;
 use super::read::{Reader, one_of, permission, resource_name, resource_type};
 use super::yaml::{Node, Place, Remark, Result};
 use crate::{acl, quota};
-use ringlog_machine::security::acl::{Operation, PatternType, Permission, WILDCARD};
+use ringlog_machine::security::acl::{
+    CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
+};
 use ringlog_machine::security::quota::USER;
 
 const GROUP: &str = "kafka.strimzi.io/";
@@ -63,9 +65,8 @@ impl Strimzi {
                 return Err(node.remark(text));
             }
         }
-        let Some(label) = metadata.get("labels").and_then(|it| it.get("strimzi.io/cluster")) else {
-            return Ok(());
-        };
+        let label = metadata.get("labels").and_then(|it| it.get("strimzi.io/cluster"));
+        let Some(label) = label.filter(|it| !it.is_null()) else { return Ok(()) };
         let name = label.text()?;
         match self.cluster.get_or_insert_with(|| (name.to_owned(), label.place.clone())) {
             (first, _) if first == name => Ok(()),
@@ -83,7 +84,8 @@ pub(super) fn resource(reader: &mut Reader, document: &Node) -> Result<()> {
     let read = match kind {
         "List" | "KafkaTopicList" | "KafkaUserList" => {
             document.check_keys(&["apiVersion", "kind", "metadata", "items"])?;
-            reader.each(document.require("items")?.list()?, resource);
+            let items = document.require("items")?;
+            reader.each(if items.is_null() { &[] } else { items.list()? }, resource);
             return Ok(());
         }
         "KafkaTopic" | "KafkaUser" if !is_strimzi => {
@@ -99,7 +101,7 @@ pub(super) fn resource(reader: &mut Reader, document: &Node) -> Result<()> {
             return Ok(());
         }
     };
-    document.check_keys(&["apiVersion", "kind", "metadata", "spec", "status"])?;
+    let document = document.fields(&["apiVersion", "kind", "metadata", "spec", "status"])?;
     let metadata = document.require("metadata")?;
     reader.strimzi.check_metadata(metadata)?;
     // A key that was indented by mistake would otherwise vanish among the metadata.
@@ -114,7 +116,8 @@ pub(super) fn resource(reader: &mut Reader, document: &Node) -> Result<()> {
 
 fn topic(reader: &mut Reader, name: &Node, spec: Option<&Node>) -> Result<()> {
     reader.declared.sections.insert(Kind::Topics);
-    spec.map_or(Ok(()), |spec| spec.check_keys(&["topicName", "partitions", "replicas", "config"]))?;
+    let spec = spec.map(|it| it.fields(&["topicName", "partitions", "replicas", "config"])).transpose()?;
+    let spec = spec.as_ref();
     reader.add_topic(spec.and_then(|it| it.get("topicName")).unwrap_or(name), spec, ["replicas", "config"])
 }
 
@@ -124,7 +127,7 @@ fn user(reader: &mut Reader, name: &Node, spec: Option<&Node>) -> Result<()> {
     // As in Strimzi, a user that changes its authentication loses the ACLs of its former principal.
     reader.declared.users.extend([format!("User:{name}"), format!("User:CN={name}")]);
     let Some(spec) = spec else { return Ok(()) };
-    spec.check_keys(&["authentication", "authorization", "quotas", "template"])?;
+    let spec = spec.fields(&["authentication", "authorization", "quotas", "template"])?;
     if let Some(authentication) = spec.get("authentication") {
         let is_tls = authentication.require("type")?.parsed(|text| match text {
             "tls" | "tls-external" => Ok(true),
@@ -149,24 +152,28 @@ fn user(reader: &mut Reader, name: &Node, spec: Option<&Node>) -> Result<()> {
         reader.each(authorization.require("acls")?.list()?, |reader, item| rule(reader, &name, item));
     }
     let Some(quotas) = spec.get("quotas") else { return Ok(()) };
-    quotas.check_keys(&QUOTAS.map(|(key, _)| key))?;
-    reader.add_quotas(quotas, quota::Entity::from([(USER.to_owned(), Some(name))]), &QUOTAS)
+    let quotas = quotas.fields(&QUOTAS.map(|(key, _)| key))?;
+    reader.add_quotas(&quotas, quota::Entity::from([(USER.to_owned(), Some(name))]), &QUOTAS)
 }
 
 fn rule(reader: &mut Reader, user: &str, item: &Node) -> Result<()> {
-    item.check_keys(&["resource", "type", "operation", "operations", "host"])?;
-    let resource = item.require("resource")?;
-    resource.check_keys(&["type", "name", "patternType"])?;
+    let item = &item.fields(&["resource", "type", "operation", "operations", "host"])?;
+    let resource = &item.require("resource")?.fields(&["type", "name", "patternType"])?;
     let resource_type = resource.require("type")?.parsed(resource_type)?;
     let pattern_type = resource.optional("patternType", |text| match text {
         "literal" => Ok(PatternType::Literal),
         "prefix" => Ok(PatternType::Prefixed),
         _ => one_of(None, text, "literal or prefix"),
     })?;
+    // Strimzi ignores the name and the pattern of the cluster.
+    let (name, pattern_type) = match resource_type {
+        ResourceType::Cluster => (CLUSTER_NAME.to_owned(), None),
+        _ => (resource_name(resource, resource_type)?, pattern_type),
+    };
     let entry = acl::Entry {
         principal: format!("User:{user}"),
         resource_type,
-        name: resource_name(resource, resource_type)?,
+        name,
         pattern_type: pattern_type.unwrap_or(PatternType::Literal),
         operation: Operation::All,
         permission: item.optional("type", permission)?.unwrap_or(Permission::Allow),

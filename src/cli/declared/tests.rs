@@ -35,8 +35,11 @@ quotas:
   - {default_user: true, client_id: <default>, request_percentage: 12.5}
   - {user: "User:User:a", consumer_byte_rate: 1}
   - {ip: "::1", connection_creation_rate: 3}
+  - {user: "*", producer_byte_rate: 1e30, request_percentage: 0.30000000000000004, controller_mutation_rate: 1e-9}
 "#;
-    for text in [manual_example(), odd, "topics: []"] {
+    let long_key = format!("topics: [{{name: t, settings: {{{}: 1}}}}]", "k".repeat(1024));
+    for text in [manual_example(), odd, "topics: []", &long_key] {
+        assert!(super::parse_declared(text));
         let state = declared(text).state;
         let (yaml, json) = (write::yaml(&state, &Kind::SECTIONS), write::json(&state, &Kind::SECTIONS));
         for written in [
@@ -76,7 +79,7 @@ fn an_error_names_its_file_and_line() {
     for (text, expected) in [
         ("topics:\n- name: a\n  name: b", "a:3: the key `name` appears twice"),
         ("topics:\n- name: a\n  partition: 1", "a:3: unknown key `partition`"),
-        ("topics:\n- name: a\n  partitions: 1e3", "a:3: expected a whole number"),
+        ("topics:\n- name: a\n  partitions: 1.5", "a:3: expected a whole number"),
         ("topics:\n- name: a\n  partitions:\n\n- name: b", "a:3: the value is missing"),
         ("topics:\n- name: a b", "a:2: "),
         ("topics:\n\t- name: a", "a:2: invalid YAML"),
@@ -95,6 +98,8 @@ fn an_error_names_its_file_and_line() {
         (&format!("{acl}  operations: [read]"), "a:2: the key `name` is missing"),
         (&format!("{strimzi}spec:\n  replica: 1"), "a:6: unknown key `replica`"),
         (&format!("{strimzi}  annotations: {{strimzi.io/managed: 'false'}}"), "a:5: strimzi.io/managed"),
+        (&format!("{strimzi}spec:\n  config:\n    retention.ms:"), "a:7: the value is missing"),
+        (&format!("{strimzi}apiVersion: v1\nkind: Secret"), "a:5: the key `apiVersion` appears twice"),
         (&strimzi.replace("KafkaTopic", "KafkaTopics"), "a:2: unknown kind"),
         (&aliases, "a:8: the aliases expand"),
         (&"[".repeat(100), "a:1: "),

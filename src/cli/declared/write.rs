@@ -13,6 +13,9 @@ use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Resou
 use ringlog_machine::security::quota::USER;
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
+/// In YAML, a longer key needs a `?` before it.
+const IMPLICIT_KEY_BYTES_MAX: usize = 1024;
+
 /// The keys of a list item, in the order in which they are written.
 type Item<'a> = Vec<(&'a str, Value)>;
 
@@ -69,12 +72,18 @@ fn items(state: &State, kind: Kind) -> Vec<Item<'_>> {
                         Some(name) => (named, json!(name)),
                     })
                 });
-                let values = values.iter().map(|(name, it)| (name.as_str(), it.parse().unwrap_or(json!(it))));
+                let values = values.iter().map(|(name, it)| (name.as_str(), number(it)));
                 parts.chain(values).collect()
             });
             quotas.collect()
         }
     }
+}
+
+/// JSON's own parser could change the last digit of a fraction.
+fn number(text: &str) -> Value {
+    let number = text.parse::<u64>().map(Value::from).or_else(|_| text.parse::<f64>().map(Value::from));
+    number.expect("quotas are stored as printed numbers")
 }
 
 fn topic(name: &str, topic: &Topic) -> Item<'static> {
@@ -108,7 +117,10 @@ fn rule(entry: &acl::Entry, operations: &[String]) -> Item<'static> {
 }
 
 fn pair(text: &mut String, indent: &str, key: &str, value: &Value) {
-    let _ = write!(text, "{indent}{}:", quoted(key));
+    let _ = match quoted(key) {
+        key if key.len() < IMPLICIT_KEY_BYTES_MAX => write!(text, "{indent}{key}:"),
+        key => write!(text, "{indent}? {key}\n{indent}:"),
+    };
     let inner = " ".repeat(indent.len() + 2);
     match value {
         Value::Object(entries) if !entries.is_empty() => {

@@ -74,7 +74,9 @@ enum Value {
     /// A scalar that is probably not what its author meant, and why. It is an error only if it is used.
     Doubtful(&'static str),
     List(Rc<[Node]>),
-    Map(Rc<[(Node, Node)]>),
+    /// The entries, and the index of one that repeats a key. That too is an error only if the entries are used: charts
+    /// often repeat a label.
+    Map(Rc<[(Node, Node)]>, Option<u32>),
 }
 
 impl Node {
@@ -91,7 +93,7 @@ impl Node {
             Value::Text(text) => Ok(text),
             Value::Doubtful(why) => Err(self.remark(*why)),
             Value::Null => Err(self.remark("the value is missing; add one, or remove the line")),
-            Value::List(_) | Value::Map(_) => {
+            Value::List(_) | Value::Map(..) => {
                 Err(self.remark("expected a single value; check the indentation, or put the value in quotes"))
             }
         }
@@ -111,7 +113,11 @@ impl Node {
 
     pub fn entries(&self) -> Result<&[(Node, Node)]> {
         match &self.value {
-            Value::Map(entries) => Ok(entries),
+            Value::Map(entries, None) => Ok(entries),
+            Value::Map(entries, Some(repeated)) => {
+                let (key, _) = &entries[*repeated as usize];
+                Err(key.remark(format!("the key `{}` appears twice; remove one", key.text()?)))
+            }
             _ => {
                 Err(self.remark("expected `key: value` pairs, with a space after the colon, or {} for none"))
             }
@@ -126,9 +132,17 @@ impl Node {
         })
     }
 
+    /// Checks the keys, and drops those without a value, as Kubernetes does. Templates leave many of them.
+    pub fn fields(&self, known: &[&str]) -> Result<Node> {
+        self.check_keys(known)?;
+        let entries = self.entries()?.iter().filter(|(_, value)| !value.is_null());
+        Ok(Node { value: Value::Map(entries.cloned().collect(), None), ..self.clone() })
+    }
+
+    /// The last value of a key.
     pub fn get(&self, key: &str) -> Option<&Node> {
-        let Value::Map(entries) = &self.value else { return None };
-        entries.iter().find(|(name, _)| name.is(key)).map(|(_, value)| value)
+        let Value::Map(entries, _) = &self.value else { return None };
+        entries.iter().rfind(|(name, _)| name.is(key)).map(|(_, value)| value)
     }
 
     pub fn require(&self, key: &str) -> Result<&Node> {
@@ -285,16 +299,18 @@ fn scalar(text: &str, style: ScalarStyle, span: Span, has_tag: bool) -> Value {
 /// Pairs keys with values, and resolves the merge key `<<`.
 fn mapping(items: &[Node]) -> Result<Value> {
     let (mut entries, mut merged, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut repeated = None;
     for pair in items.as_chunks::<2>().0 {
         let (key, mut value) = (&pair[0], pair[1].clone());
-        if !seen.insert(key.text()?) {
-            return Err(key.remark(format!("the key `{}` appears twice; remove one", key.text()?)));
+        let is_repeated = !seen.insert(key.text()?);
+        if is_repeated {
+            repeated = repeated.or(Some(entries.len() as u32));
         }
         if value.is_null() {
             // The parser places a missing value at the next token.
             value.place = key.place.clone();
         }
-        match key.is("<<") {
+        match key.is("<<") && !is_repeated {
             true => merged.extend(pair[1].list().unwrap_or(&pair[1..])),
             false => entries.push((key.clone(), value)),
         }
@@ -306,5 +322,5 @@ fn mapping(items: &[Node]) -> Result<Value> {
             }
         }
     }
-    Ok(Value::Map(entries.into()))
+    Ok(Value::Map(entries.into(), repeated))
 }

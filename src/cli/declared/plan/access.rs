@@ -109,7 +109,8 @@ fn role(entry: &Entry) -> Option<&str> {
     entry.principal.strip_prefix(ROLE)
 }
 
-/// CreateAcls cannot only validate, so this runs the broker's checks and those of `acl add`.
+/// CreateAcls cannot only validate, so this runs the broker's checks. What only `acl add` refuses is a warning: other
+/// clients store such ACLs, so an export can have them.
 fn check(planner: &mut Planner<'_>, added: &[&Entry]) {
     let results = create_acls::plan(&acls::create_request(added.iter().map(|it| it.acl())), LEVEL_MAX);
     for (entry, result) in added.iter().zip(results) {
@@ -118,20 +119,19 @@ fn check(planner: &mut Planner<'_>, added: &[&Entry]) {
         let exists = |role: &str| {
             planner.declared.state.roles.contains_key(role) || planner.actual.state.roles.contains_key(role)
         };
-        if let Err(problem) = result.map_err(|error| error.message).and_then(|_| acl::host(host)) {
-            planner.refuse(&key, problem);
-        } else if [name, &entry.principal].iter().any(|it| it.contains(char::is_control) || it.trim() != *it)
-        {
-            planner.refuse(
-                &key,
-                "the name or principal has a control character, or a space at an end; remove it",
-            );
-        } else if name.ends_with('*') && (*pattern_type == PatternType::Prefixed || name != WILDCARD) {
-            let text =
-                format!("`{name}` would match only that exact text; use a prefix pattern without the *");
-            planner.refuse(&key, text);
+        if let Err(error) = result {
+            planner.refuse(&key, error.message);
         } else if let Some(role) = role(entry).filter(|role| !exists(role)) {
             planner.refuse(&key, format!("role `{role}` does not exist; declare it under `roles`"));
+        } else if let Err(problem) = acl::host(host) {
+            planner.warn(&key, problem);
+        } else if [name, &entry.principal].iter().any(|it| it.contains(char::is_control) || it.trim() != *it)
+        {
+            planner.warn(&key, "the name or principal has a control character, or a space at an end");
+        } else if name.ends_with('*') && (*pattern_type == PatternType::Prefixed || name != WILDCARD) {
+            let text =
+                format!("the * of `{name}` is no wildcard; for a prefix, use that pattern without the *");
+            planner.warn(&key, text);
         }
     }
 }

@@ -107,6 +107,10 @@ impl Planner<'_> {
         self.plan.errors.push(self.declared.remark(key, text));
     }
 
+    fn warn(&mut self, key: &Key, text: impl Into<String>) {
+        self.plan.warnings.push(self.declared.remark(key, text));
+    }
+
     fn keep(&mut self, kind: Kind, key: &Key, what: String) {
         self.kept.entry(kind).or_insert_with(|| (self.declared.remark(key, what), 0)).1 += 1;
     }
@@ -120,7 +124,7 @@ impl Planner<'_> {
         edits.retain(|edit| edit.to.is_some() || may_remove(&edit.name));
         for Edit { name, .. } in edits.extract_if(.., |edit| self.actual.secrets.contains(&edit.name)) {
             let text = format!("{name} is left unchanged: the brokers withhold its value");
-            self.plan.warnings.push(self.declared.remark(&Key::Setting(name), text));
+            self.warn(&Key::Setting(name), text);
         }
         edits
     }
@@ -214,6 +218,11 @@ impl Planner<'_> {
                         self.keep(Kind::Quotas, &Key::Quota(entity.clone()), what);
                     }
                 }
+            }
+            if let Err(why) = crate::quota::check_user(entity)
+                && edits.iter().any(|edit| edit.to.is_some())
+            {
+                self.warn(&Key::Quota(entity.clone()), why);
             }
             changes.extend((!edits.is_empty()).then(|| Change::Quotas(entity.clone(), edits)));
         }

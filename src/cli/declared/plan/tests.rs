@@ -79,9 +79,7 @@ fn impossible_changes_are_refused() {
         ("topics: [{name: a-1, partitions: 1}]".to_owned(), "none can be removed"),
         ("topics: [{name: a-1, replication_factor: 3}]".to_owned(), "topic alter a-1 --replication-factor 3"),
         (acl("principal: x, name: t"), "User:x"),
-        (acl("principal: User:x, name: t*"), "only that exact text"),
-        (acl("principal: User:x, name: t, host: db"), "not an IP address"),
-        (acl("principal: User:x, name: 't '"), "a space at an end"),
+        (acl("principal: User:x, name: t, host: 10.0.0.0/33"), "not a valid CIDR range"),
         (acl("principal: Role:none, name: t"), "does not exist"),
         (acl("principal: Role:a-r, name: t"), "would be pruned"),
     ] {
