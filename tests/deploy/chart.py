@@ -44,10 +44,14 @@ def test_lint_and_refused_values() -> None:
         f"{manager},tls.certManager.issuerRef.name=a,tls.certManager.peerIssuerRef.name=a": "another issuer",
         f"{manager},sasl.secret=s,outside.type=NodePort": "tls.certManager.extraHosts",
         "declared.file=a,declared.configMap=b": "either declared.file",
+        "declared.extraArgs={--prune=topics,--all-names}": "deleted_topics",
+        "declared.extraArgs={--prefix=a,--prune,acls\\,topics}": "deleted_topics",
+        "declared.extraArgs={--prune=acls,--prune=topics\\,roles,--all-names}": "deleted_topics",
         "config.num.partitions=6": "escape dots",
     }.items():
         error = run(*HELM, "template", CHART, "--set", values, fails=True)
         assert fix in error, f"{values}: {error}"
+    run(*HELM, "template", CHART, "--set", "declared.extraArgs={--prune=topic-settings,--prefix,topics}")
 
 
 def test_the_values_of_release_0_4_0_suffice() -> None:
@@ -233,11 +237,13 @@ def test_declared_resources_are_applied() -> None:
         found = client.shell(export)
         assert "name: shop-old" in found and "principal: User:a" in found, found
 
-        for name, text in {"good": "topics: [{name: shop-new}]", "bad": "topics:\n  - nmae: a"}.items():
+        good = "topics: [{name: shop-new}]\ndeleted_topics: [shop-old]\nacls: []"
+        for name, text in {"good": good, "bad": "topics:\n  - nmae: a"}.items():
             release.namespace.create("configmaps", name, data={"shop.yaml": text})
-        release.upgrade("declared.file=,declared.configMap=good,declared.extraArgs={--prune=topics,--prefix=shop-}")
+        release.upgrade("declared.file=,declared.configMap=good,declared.extraArgs={--prune=acls,--all-names}")
         found = client.shell(export)
         assert "name: shop-new" in found and "- name: other" in found and "shop-old" not in found, found
+        assert "User:a" not in found, found
         assert release.try_upgrade("declared.configMap=bad")
         assert "shop.yaml:2: unknown key `nmae`" in release.kubelet.jobs.log()
 

@@ -163,6 +163,25 @@ quotas: []
 }
 
 #[test]
+fn a_file_deletes_only_the_topics_that_it_names() {
+    let (_dir, broker) = start();
+    done(apply(&broker, "--yes", "topics: [{name: old}, {name: newer}, {name: _schemas}]"));
+    let file = "deleted_topics: [old, never-created]";
+    assert_fails(&apply(&broker, "--check", file), 3, &["1 change"]);
+    assert_fails(&apply(&broker, "--yes --prune topics --all-names", file), 1, &["needs `topics`"]);
+    assert_fails(
+        &apply(&broker, "--yes", &format!("topics: [{{name: old}}]\n{file}")),
+        1,
+        &[":2: topic `old`"],
+    );
+    assert_fails(&apply(&broker, "--yes", "deleted_topics: [old, _schemas]"), 1, &["is internal"]);
+    assert_eq!(done(apply(&broker, "--yes", file)).out, "delete topic old\napplied 1 change\n");
+    assert_eq!(done(apply(&broker, "--yes", file)).out, "no changes\n");
+    let left = export(&broker);
+    assert!(left.contains("name: newer") && !left.contains("name: old"), "{left}");
+}
+
+#[test]
 fn resources_apply_as_helm_renders_them_and_strimzi_takes_them() {
     let (dir, broker) = start();
     let rendered = "
@@ -315,6 +334,8 @@ acls:
     assert_fails(&both, 1, &["CLUSTER_AUTHORIZATION_FAILED", "nothing was changed"]);
     assert_fails(&as_alice("apply --check DIR/acls.yaml"), 3, &["not validated"]);
     done(as_alice("apply --yes DIR/topics.yaml"));
+    fs::write(secured.dir.path().join("hidden.yaml"), "deleted_topics: [b]").unwrap();
+    assert_fails(&as_alice("apply --yes DIR/hidden.yaml"), 1, &["topic `b` may still exist"]);
     assert_fails(&as_alice("export"), 1, &["--only"]);
     assert_fails(&as_alice("export --only topics"), 1, &["may not describe `*`"]);
     assert!(done(as_alice("export --only topics --prefix a-")).out.contains("a-secret"));

@@ -128,7 +128,7 @@ declared:
   file: ""
   # Or the name of a ConfigMap, whose keys that end in .yaml, .yml or .json are such files.
   configMap: ""
-  # Such as [--prune=acls, --all-names].
+  # Such as [--prune=acls, --all-names]. Topics cannot be pruned: list them under `deleted_topics` in the file.
   extraArgs: []
   # How long the Job waits for all brokers before it tries anyway. Keep it below Helm's --timeout.
   waitSeconds: 180

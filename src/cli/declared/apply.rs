@@ -24,6 +24,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{confirm, counted, print_json, print_line, progress, warn};
 use ringlog_client::stop::Stop;
 use ringlog_client::{ConnectArgs, settings};
+use ringlog_machine::security::acl::Operation;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::stderr::shortened;
 
@@ -183,7 +184,7 @@ impl Run<'_> {
         let (state, client) = (&self.declared.state, &mut self.client);
         let is_empty = [
             (Kind::Settings, state.settings.is_empty()),
-            (Kind::Topics, state.topics.is_empty()),
+            (Kind::Topics, state.topics.is_empty() && self.declared.deleted_topics.is_empty()),
             (Kind::Acls, state.acls.is_empty() && self.declared.users.is_empty()),
             (Kind::Quotas, state.quotas.is_empty()),
         ];
@@ -211,6 +212,12 @@ impl Run<'_> {
                     )
                 })),
             }
+        }
+        // A topic that is hidden from the caller must not pass for deleted.
+        let unseen = self.declared.deleted_topics.iter().filter(|it| !actual.state.topics.contains_key(*it));
+        for name in survey::denied_topics(client, &Vec::from_iter(unseen.cloned()), Operation::Describe)? {
+            let text = format!("topic `{name}` may still exist: you may not describe it");
+            errors.push(self.declared.remark(&Key::Topic(name), text));
         }
         let mut plan = plan(&self.declared, &actual, &self.prune);
         plan.errors.extend(errors);

@@ -88,6 +88,8 @@ pub(super) enum Key {
 #[derive(Debug, Default)]
 pub(super) struct Declared {
     pub state: State,
+    /// The topics that must not exist.
+    pub deleted_topics: BTreeSet<String>,
     /// The sections that occur, even if empty.
     pub sections: BTreeSet<Kind>,
     /// The principals of the `KafkaUser` resources. They have exactly their declared ACLs.

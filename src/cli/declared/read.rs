@@ -23,6 +23,8 @@ use ringlog_registry::acl::RESOURCE_PREFIX;
 pub(super) const QUOTA_PARTS: [(&str, &str, &str); 3] =
     [(USER, "user", "default_user"), (CLIENT_ID, "client_id", "default_client_id"), (IP, "ip", "default_ip")];
 
+/// The key of a document that names topics for deletion.
+const DELETED_TOPICS: &str = "deleted_topics";
 /// Input with more errors is not read further.
 const ERRORS_MAX: usize = 1_000;
 
@@ -33,6 +35,8 @@ pub(super) struct Reader {
     pub warnings: Vec<Remark>,
     pub strimzi: Strimzi,
     empty_files: Vec<String>,
+    /// The key occurs, even if its list is empty. It is no section, so it does not permit `--prune topics`.
+    has_deleted_topics: bool,
 }
 
 impl Reader {
@@ -59,7 +63,7 @@ impl Reader {
             return;
         }
         let sections = &self.declared.sections;
-        if sections.is_empty() {
+        if sections.is_empty() && !self.has_deleted_topics {
             self.errors.push(Remark::general("the input declares nothing; check the paths"));
         } else if let Some(kind) = pruned.iter().find(|kind| !sections.contains(&kind.section())) {
             let (section, none) = (kind.section().name(), if *kind == Kind::Settings { "{}" } else { "[]" });
@@ -86,7 +90,7 @@ impl Reader {
         if document.get("kind").or(document.get("apiVersion")).is_some() {
             return strimzi::resource(self, document);
         }
-        document.check_keys(&Kind::SECTIONS.map(Kind::name))?;
+        document.check_keys(&[&Kind::SECTIONS.map(Kind::name)[..], &[DELETED_TOPICS]].concat())?;
         for kind in Kind::SECTIONS {
             let Some(section) = document.get(kind.name()) else { continue };
             self.declared.sections.insert(kind);
@@ -97,6 +101,10 @@ impl Reader {
                 Kind::Acls => self.each(section.list()?, Reader::acl),
                 Kind::Quotas => self.each(section.list()?, Reader::quota),
             }
+        }
+        if let Some(names) = document.get(DELETED_TOPICS) {
+            self.has_deleted_topics = true;
+            self.each(names.list()?, Reader::deleted_topic);
         }
         Ok(())
     }
@@ -130,9 +138,16 @@ impl Reader {
         self.add_topic(item.require("name")?, Some(item), ["replication_factor", "settings"])
     }
 
+    fn deleted_topic(&mut self, item: &Node) -> Result<()> {
+        let name = item.parsed(topic_name)?;
+        self.declare(Key::Topic(name.clone()), &format!("topic `{name}`"), item)?;
+        self.declared.deleted_topics.insert(name);
+        Ok(())
+    }
+
     /// The formats differ in the keys of the replication factor and of the settings.
     pub fn add_topic(&mut self, name_node: &Node, spec: Option<&Node>, keys: [&str; 2]) -> Result<()> {
-        let name = name_node.parsed(|name| check_topic_name(name).map(|()| name.to_owned()))?;
+        let name = name_node.parsed(topic_name)?;
         if is_internal(&name) {
             self.warnings.push(name_node.remark(format!("topic `{name}` is ignored: it is internal")));
             return Ok(());
@@ -250,6 +265,10 @@ fn setting_value(value: &Node) -> Result<String> {
         Ok(items) => Ok(items.iter().map(Node::text).collect::<Result<Vec<_>>>()?.join(",")),
         Err(_) => value.text().map(str::to_owned),
     }
+}
+
+fn topic_name(text: &str) -> std::result::Result<String, String> {
+    check_topic_name(text).map(|()| text.to_owned())
 }
 
 fn positive<T: FromStr + Default + PartialOrd>(text: &str) -> std::result::Result<T, String> {

@@ -24,6 +24,10 @@
 {{- if and (.declared).file (.declared).configMap }}
   {{- fail "set either declared.file or declared.configMap" }}
 {{- end }}
+{{- /* Argo CD runs the hook for a rollback too, with a file that lacks the newer topics. */}}
+{{- if regexMatch `--prune(=|\s+)(\S*,)?topics(,|\s|$)` (join " " (.declared).extraArgs) }}
+  {{- fail "a rollback would delete the newer topics: remove `topics` from --prune in declared.extraArgs, and list the topics to delete under `deleted_topics` in the file" }}
+{{- end }}
 {{- with .tls.certManager }}{{ if .enabled }}
   {{- if and .peerIssuerRef (deepEqual .peerIssuerRef .issuerRef) }}
     {{- fail "the peers' CA must sign nothing else: set tls.certManager.peerIssuerRef to another issuer, or leave it empty" }}

@@ -64,7 +64,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
   annotations:
     {{- if $applies }}
-    {{- /* Not after a rollback: the older file would prune the newer topics. */}}
+    {{- /* Not after a rollback: an older file fails once a topic has more partitions. */}}
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-weight: "1"
     {{- else }}

@@ -173,10 +173,16 @@ impl Planner<'_> {
             }
             grown.extend(self.numbers(name, wanted, found));
         }
+        for name in declared.deleted_topics.intersection(&actual.internal) {
+            self.refuse(
+                &Key::Topic(name.clone()),
+                format!("topic `{name}` is internal, and stays; remove it here"),
+            );
+        }
         let deleted = actual.state.topics.keys().filter(|name| {
-            self.prune.covers(Kind::Topics, name)
-                && !declared.state.topics.contains_key(*name)
-                && !actual.internal.contains(*name)
+            let is_pruned =
+                self.prune.covers(Kind::Topics, name) && !declared.state.topics.contains_key(*name);
+            (is_pruned || declared.deleted_topics.contains(*name)) && !actual.internal.contains(*name)
         });
         [created, changed, grown, deleted.cloned().map(Change::DeleteTopic).collect(), inheriting]
     }
