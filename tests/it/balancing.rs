@@ -220,7 +220,13 @@ fn a_refused_request_names_its_reason_and_changes_nothing() {
     let refuse = |cluster: &Cluster, cases: &[(&str, &str)]| {
         let snapshot = || {
             let status = document(cluster, "cluster moves --wait");
-            (of_brokers(&status, "mode"), cluster.agreed().topics, text(cluster, "cluster config get"))
+            let settings = document(cluster, "topic describe t")["topics"][0]["configs"].clone();
+            (
+                of_brokers(&status, "mode"),
+                cluster.agreed().topics,
+                text(cluster, "cluster config get"),
+                settings,
+            )
         };
         let before = snapshot();
         for (command, reason) in cases {
@@ -237,6 +243,17 @@ fn a_refused_request_names_its_reason_and_changes_nothing() {
             ("cluster maintenance 3", "min.insync.replicas is 3"),
             ("topic alter t --replication-factor 4", "between 1 and 3"),
             ("topic alter t --replication-factor 2", "min.insync.replicas=3"),
+            (
+                "topic alter t --partitions 6 --config segment.ms=9000000 --replication-factor 4",
+                "between 1 and 3",
+            ),
+            ("topic alter t --config min.insync.replicas=1 --replication-factor 4", "between 1 and 3"),
+            ("topic alter t --config min.insync.replicas=2 --replication-factor 1", "min.insync.replicas=2"),
+            ("topic alter t --config min.insync.replicas=1 --partitions 1", "INVALID_PARTITIONS"),
+            (
+                "topic alter t --config min.insync.replicas=1 --config segment.ms=x --replication-factor 1",
+                "INVALID_CONFIG",
+            ),
             ("cluster move t 0 --to 1,2", "min.insync.replicas=3"),
             ("cluster move t 0 --to 1,2,9", "INVALID_REPLICA_ASSIGNMENT"),
             ("cluster move t 1 --to 1,2,3", "No such partition"),
@@ -252,6 +269,8 @@ fn a_refused_request_names_its_reason_and_changes_nothing() {
     );
     text(&cluster, "cluster decommission 3 --force");
     assert!(!replicas(&cluster, "t")[0].contains(&3));
+    text(&cluster, "topic alter t --config min.insync.replicas=1 --replication-factor 2 --partitions 3");
+    eventually("all changes are made", || replicas(&cluster, "t").iter().map(Vec::len).eq([2; 3]));
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
     IncrementalAlterConfigsRequest,
@@ -22,15 +21,14 @@ use ringlog_client::client::offsets::Offsets;
 use ringlog_client::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
+use ringlog_client::settings::Resource;
 use ringlog_client::units::Position;
 use ringlog_client::{partition, settings};
 use ringlog_machine::balance::Change;
 use ringlog_machine::config::{PROTECTED_TOPICS, protection};
 use ringlog_machine::error::ErrorCode;
 
-/// IncrementalAlterConfigs' operations.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+const MIN_ISR: &str = "min.insync.replicas";
 
 /// How one topic of several came out.
 struct Outcome {
@@ -235,29 +233,53 @@ pub fn alter(connect: &ConnectArgs, args: &AlterArgs) -> std::result::Result<(),
     report(connect, "changed", outcomes)
 }
 
-/// Changes one topic. It does not wait for a new replication factor.
+/// Changes one topic. If a broker refuses one of the changes, none is made. It does not wait for a new replication factor.
 pub fn alter_topic(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
-    if !args.force {
-        check_alter(client, topic, args)?;
-    }
-    if retry_change(client, ErrorCode::INVALID_PARTITIONS, |client| alter_one(client, topic, args))?.is_none()
-    {
-        has_partitions(client, topic, args)?;
-    }
-    // After the settings, which may lower min.insync.replicas for it.
-    let Some(factor) = args.replication_factor else { return Ok(()) };
-    let change = Change::SetReplicationFactor { topic: topic.to_owned(), factor: factor as usize };
-    client.change_balance(change, &format!("topic `{topic}`"))
-}
-
-fn check_alter(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
-    // A registry cannot use a topic with several partitions, and they cannot be removed again.
-    if args.partitions.is_some() {
-        return guard::check(client, topic, "alter");
-    }
     let set = args.configs.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
     let unset = args.delete_configs.iter().map(|name| (name.as_str(), None));
-    guard::check_settings(client, topic, &set.chain(unset).collect::<Vec<_>>())
+    let changes: Vec<settings::Change<'_>> = set.chain(unset).collect();
+    match args.partitions {
+        _ if args.force => {}
+        // A registry cannot use a topic with several partitions, and they cannot be removed again.
+        Some(_) => guard::check(client, topic, "alter")?,
+        None => guard::check_settings(client, topic, &changes)?,
+    }
+    if args.replication_factor.is_some() || (args.partitions.is_some() && !changes.is_empty()) {
+        client.retry(|client| alter_one(client, topic, &changes, args.partitions, true))?;
+    }
+    // The balancer cannot only validate, so its change is the first.
+    if let Some(factor) = args.replication_factor {
+        set_factor(client, topic, factor, &changes)?;
+    }
+    let alter = |client: &mut Client| alter_one(client, topic, &changes, args.partitions, false);
+    match retry_change(client, ErrorCode::INVALID_PARTITIONS, alter)? {
+        Some(()) => Ok(()),
+        None => has_partitions(client, topic, args),
+    }
+}
+
+/// The balancer checks a factor against min.insync.replicas. So if that is among the `changes`, it is set first, and
+/// restored after a refusal.
+fn set_factor(client: &mut Client, topic: &str, factor: i16, changes: &[settings::Change<'_>]) -> Result<()> {
+    let request = |client: &mut Client| {
+        let change = Change::SetReplicationFactor { topic: topic.to_owned(), factor: factor as usize };
+        client.change_balance(change, &format!("topic `{topic}`"))
+    };
+    let Some(&min_isr) = changes.iter().find(|(name, _)| *name == MIN_ISR) else { return request(client) };
+    let resource = Resource::Topic(topic);
+    let current = client.retry(|client| resource.describe(client))?;
+    let own = current.iter().find(|it| it.name == MIN_ISR && it.source == "topic");
+    resource.alter(client, &[min_isr])?;
+    let Err(refusal) = request(client) else { return Ok(()) };
+    let restored = resource.alter(client, &[(MIN_ISR, own.and_then(|it| it.value.as_deref()))]);
+    Err(match restored {
+        Ok(()) => refusal,
+        Err(error) => ClientError::Kafka {
+            code: error.code().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR),
+            what: format!("{MIN_ISR} has changed, because restoring it failed"),
+            message: Some(format!("the replication factor was refused: {}", refusal.problem())),
+        },
+    })
 }
 
 /// Waits until the topics have this replication factor.
@@ -274,33 +296,30 @@ fn await_factor(client: &mut Client, topics: &[&String], factor: usize) -> std::
     Ok(())
 }
 
-fn alter_one(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
-    let set = args.configs.iter().map(|(name, value)| {
-        let config = AlterableConfig::default().with_name(text(name)).with_config_operation(SET);
-        config.with_value(Some(text(value)))
-    });
-    let unset = args.delete_configs.iter().map(|name| {
-        AlterableConfig::default().with_name(text(name)).with_config_operation(DELETE).with_value(None)
-    });
-    let configs: Vec<AlterableConfig> = set.chain(unset).collect();
-    if !configs.is_empty() {
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(settings::TOPIC)
-            .with_resource_name(text(topic))
-            .with_configs(configs);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+fn alter_one(
+    client: &mut Client,
+    topic: &str,
+    changes: &[settings::Change<'_>],
+    partitions: Option<i32>,
+    validate_only: bool,
+) -> Result<()> {
+    if !changes.is_empty() {
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![Resource::Topic(topic).alteration(changes)])
+            .with_validate_only(validate_only);
         let response = client.call_controller(&request, caps::ANY)?;
         let result = response.responses.first().ok_or_else(|| no_answer(topic))?;
         check(result.error_code, || format!("topic `{topic}`"), result.error_message.as_ref())?;
     }
     // Settings first: they can be tried again, while a second CreatePartitions is refused.
-    if let Some(count) = args.partitions {
+    if let Some(count) = partitions {
         let wanted = CreatePartitionsTopic::default()
             .with_name(topic_name(topic))
             .with_count(count)
             .with_assignments(None);
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![wanted])
+            .with_validate_only(validate_only)
             .with_timeout_ms(client.timeout_i32());
         let response = client.call_controller(&request, caps::ANY)?;
         let result = response.results.first().ok_or_else(|| no_answer(topic))?;
@@ -343,7 +362,8 @@ pub fn trim(connect: &ConnectArgs, args: &TrimArgs) -> std::result::Result<(), F
     table.print()
 }
 
-/// The offsets of a position in some partitions of a topic, or in all.
+/// The offsets of a position in some partitions of a topic, or in all. An offset beyond the end of one partition is refused
+/// here, because the brokers would still trim the others.
 pub fn trim_offsets(
     client: &mut Client,
     topic: &str,
@@ -351,6 +371,16 @@ pub fn trim_offsets(
     before: Position,
 ) -> Result<Offsets> {
     let partitions = partitions_of(client, topic, &partition::indexes(only, topic))?;
+    if let Position::Offset(offset) = before {
+        let ends = client.retry(|client| client.latest(&partitions))?;
+        if let Some((at, end)) = ends.iter().find(|(_, end)| offset > **end) {
+            return Err(ClientError::Kafka {
+                code: ErrorCode::OFFSET_OUT_OF_RANGE,
+                what: format!("topic `{topic}`"),
+                message: Some(format!("offset {offset} is beyond the end of {at}, which is {end}")),
+            });
+        }
+    }
     client.retry(|client| client.resolve(&partitions, before))
 }
 

@@ -38,7 +38,7 @@ enum TopicCommand {
     Describe(DescribeArgs),
     /// Delete topics and all their data
     Delete(DeleteArgs),
-    /// Add partitions, or change settings or the replication factor
+    /// Add partitions, or change settings or the replication factor; each topic gets all changes or none
     Alter(AlterArgs),
     /// Delete the oldest records of partitions
     Trim(TrimArgs),
