@@ -100,6 +100,16 @@ fn delete_subject(state: &State, subject: &str, is_permanent: bool) -> Result<De
     Ok(Decision { changes, reply: versions.iter().map(|version| version.number).collect() })
 }
 
+/// Fails if a reference forbids the permanent deletion of a version, or without a `number` of a whole subject.
+pub(crate) fn check_permanent(state: &State, subject: &str, number: Option<i32>) -> Result<()> {
+    let Some(number) = number else {
+        let others = |version| state.referrers(version).filter(|it| it.subject != subject);
+        return state.versions(subject, true).try_for_each(|it| check_unreferenced(others(it), it, true));
+    };
+    let version = state.version(subject, number, number != LATEST)?;
+    check_unreferenced(state.referrers(version), version, true)
+}
+
 /// A soft deletion happens once, and before the permanent one.
 fn check_order(name: &str, is_deleted: bool, is_permanent: bool, [repeated, early]: [Code; 2]) -> Result<()> {
     match (is_deleted, is_permanent) {

@@ -214,7 +214,7 @@ impl<'a> Subject<'a> {
                 .map(|it| vec![it]),
             None => registry.request(Method::DELETE, &format!("{path}{query}"), None),
         };
-        match send("") {
+        match send(if is_permanent { "?checkPermanent=true" } else { "" }) {
             Err(error) if !is_gone(&error) => Err(error),
             _ if is_permanent => send("?permanent=true"),
             soft => soft,

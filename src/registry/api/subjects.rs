@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::access::{denied, without_details};
 use super::request::version_number;
 use super::{Handler, no_route, no_schema};
-use crate::command::Command;
+use crate::command::{Command, check_permanent};
 use crate::error::{Code, Result};
 use crate::record::{Version, integer};
 use crate::register::Candidate;
@@ -33,8 +33,13 @@ fn run(handler: &Handler<'_>, name: &str, subject: String, path: &[&str]) -> Res
         handler.write(Command::Resolved { name, subject, command: Box::new(command) })
     };
     // `blind` is the response to a caller that may not read the subject.
-    let delete = |command, blind: Value| {
-        let result = write(command);
+    let delete = |command, number: Option<i32>, blind: Value| {
+        // With this parameter of Ringlog's, the soft deletion is refused if the permanent one after it would be.
+        let checked = match request.flag("checkPermanent") {
+            true => handler.read(&|state| check_permanent(state, &subject, number)),
+            false => Ok(()),
+        };
+        let result = checked.and_then(|()| write(command));
         if handler.may_show(&[&subject]) { result } else { result.map(|_| blind).map_err(without_details) }
     };
     match (handler.method, path) {
@@ -44,11 +49,11 @@ fn run(handler: &Handler<'_>, name: &str, subject: String, path: &[&str]) -> Res
             "Editing tags is not supported; register a version with the tags in its schema or metadata",
         )),
         ("DELETE", []) => {
-            delete(Command::DeleteSubject { subject: subject.clone(), is_permanent }, json!([]))
+            delete(Command::DeleteSubject { subject: subject.clone(), is_permanent }, None, json!([]))
         }
         ("DELETE", ["versions", number]) => {
             let (subject, number) = (subject.clone(), version_number(number)?);
-            delete(Command::DeleteVersion { subject, number, is_permanent }, number.into())
+            delete(Command::DeleteVersion { subject, number, is_permanent }, Some(number), number.into())
         }
         ("GET", ["versions"]) => handler.read(&|state| {
             state.version(&subject, LATEST, handler.lists(true))?;
