@@ -232,7 +232,7 @@ fn groups_are_shown_reset_and_deleted() {
         done(broker.cli(&args)).json()
     };
     let shown = reset("earliest", &["--dry-run"]);
-    let moved = json!([{ "topic": "t", "partition": 0, "before": 3, "after": 0 }]);
+    let moved = json!([{ "topic": "t", "partition": 0, "before": 3, "after": 0, "skipped": 0 }]);
     assert_eq!(shown, json!({ "group": "g", "dry_run": true, "partitions": moved }));
     assert_eq!(lag(), [3, 5, 2], "a dry run changes nothing");
     for (to, after) in [("earliest", 0), ("latest", 5), ("4", 4), ("-3", 2), ("@-1h", 0), ("1", 1)] {

@@ -121,7 +121,10 @@ fn only_an_empty_group_is_reset_or_deleted() {
         let plan = cli(&broker, &format!("group reset {group} --all-topics --to latest --dry-run --json"))
             .done()
             .json();
-        assert_eq!(plan["partitions"], json!([{ "topic": "t", "partition": 0, "before": 1, "after": 5 }]));
+        assert_eq!(
+            plan["partitions"],
+            json!([{ "topic": "t", "partition": 0, "before": 1, "after": 5, "skipped": 4 }])
+        );
         assert_eq!(describe(&broker, group)["lag"], 4);
         run(&broker, &format!("group delete {group} --topic t"));
         assert_eq!(describe(&broker, group)["partitions"], json!([]));

@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::ResetArgs;
+use crate::permissions::denied_topics;
 use ringlog_client::ConnectArgs;
+use ringlog_client::client::error::ClientError;
 use ringlog_client::client::groups::{Group, GroupType};
 use ringlog_client::client::metadata::partitions_of;
 use ringlog_client::client::offsets::{Committer, Offsets};
@@ -12,6 +14,8 @@ use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json};
 use ringlog_client::partition;
 use ringlog_client::units::Position;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::Operation;
 use ringlog_platform::stderr::say;
 
 /// The offsets of a group before and after a reset.
@@ -19,6 +23,9 @@ pub struct Plan {
     is_share: bool,
     before: Offsets,
     after: Offsets,
+    /// The number of records between the commit and the new offset. Without a commit they count from the log start, as
+    /// lag does.
+    skipped: Offsets,
     /// One for each offset that was outside its log.
     notices: Vec<String>,
 }
@@ -59,7 +66,15 @@ pub fn plan(client: &mut Client, args: &ResetArgs) -> Result<Plan, Failure> {
         Position::Offset(_) => clamp(client, &partitions, &mut after)?,
         _ => Vec::new(),
     };
-    Ok(Plan { is_share, before, after, notices })
+    let skipped = skipped(client, &before, &after)?;
+    Ok(Plan { is_share, before, after, skipped, notices })
+}
+
+fn skipped(client: &mut Client, before: &Offsets, after: &Offsets) -> Result<Offsets, Failure> {
+    let uncommitted = Vec::from_iter(after.keys().filter(|at| !before.contains_key(at)).cloned());
+    let starts = client.retry(|client| client.earliest(&uncommitted))?;
+    let position = |at: &TopicPartition| before.get(at).copied().unwrap_or_else(|| starts[at]);
+    Ok(after.iter().map(|(at, offset)| (at.clone(), (offset - position(at)).max(0))).collect())
 }
 
 /// Commits the offsets of an earlier plan, if the group still has no members.
@@ -69,7 +84,7 @@ pub fn apply(client: &mut Client, group: &str, offsets: &Offsets) -> Result<(), 
 }
 
 /// The document of `group reset`.
-pub fn document(args: &ResetArgs, Plan { before, after, .. }: &Plan) -> Value {
+pub fn document(args: &ResetArgs, Plan { before, after, skipped, .. }: &Plan) -> Value {
     let list: Vec<Value> = after
         .iter()
         .map(|(at, offset)| {
@@ -78,6 +93,7 @@ pub fn document(args: &ResetArgs, Plan { before, after, .. }: &Plan) -> Value {
                 "partition": at.partition,
                 "before": before.get(at),
                 "after": offset,
+                "skipped": skipped[at],
             })
         })
         .collect();
@@ -85,6 +101,15 @@ pub fn document(args: &ResetArgs, Plan { before, after, .. }: &Plan) -> Value {
 }
 
 fn store(client: &mut Client, group: &str, is_share: bool, offsets: &Offsets) -> Result<(), Failure> {
+    // A coordinator would refuse one topic, and commit the offsets of the others.
+    let mut topics = Vec::from_iter(offsets.keys().map(|at| at.topic.clone()));
+    topics.dedup();
+    if topics.len() > 1
+        && let Some(topic) = denied_topics(client, &topics, Operation::Read)?.first()
+    {
+        let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+        return Err(ClientError::kafka(code.0, format!("offsets in topic `{topic}`")).into());
+    }
     match is_share {
         true => Ok(share_offsets::alter(client, group, offsets)?),
         false => Ok(client.commit(group, &Committer::tool(), offsets)?),
@@ -154,10 +179,11 @@ fn report(connect: &ConnectArgs, args: &ResetArgs, plan: &Plan) -> Result<(), Fa
     if connect.json {
         return print_json(&document(args, plan));
     }
-    let mut table = Table::new(&["TOPIC", "PARTITION", "BEFORE", "AFTER"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "BEFORE", "AFTER", "SKIPPED"]);
     for (at, offset) in &plan.after {
         let old = plan.before.get(at).map_or("-".to_owned(), i64::to_string);
-        table.row(vec![at.topic.clone(), at.partition.to_string(), old, offset.to_string()]);
+        let skipped = plan.skipped[at].to_string();
+        table.row(vec![at.topic.clone(), at.partition.to_string(), old, offset.to_string(), skipped]);
     }
     table.print()?;
     if args.dry_run {
