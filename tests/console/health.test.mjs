@@ -25,6 +25,7 @@ test('a lag is steady only if it is constant or swings within one range', async 
     [commits(-2), 'falling'],
     [commits(50), 'rising'],
     [[900, 0, 0, 900], 'varying'],
+    [[900, 900, 900, 100], 'varying'],
     [[7, 7, 7], null],
     [[7, 7, 7, 7, null], null],
   ]) assert.equal(direction(lags), expected, String(lags));
@@ -60,9 +61,11 @@ test('a large and old lag is a problem, named only to those who may see it, and 
   while (!(await isNamed())) await sleep(2000);
   const page = await open('/');
   await see(page, `Group ${group}: 21200 records in topic backlog`);
-  const status = await cluster.cli(['cluster', 'status'], { user: 'watcher' });
-  assert.match(status, /group \(hidden\): 21200 records/);
-  assert.doesNotMatch(status, /backlog/);
+  await eventually(async () => {
+    const status = await cluster.cli(['cluster', 'status'], { user: 'watcher' });
+    assert.match(status, /group \(hidden\): 21200 records/);
+    assert.doesNotMatch(status, /backlog/);
+  });
   await follow(page, 'Show groups');
   await expectRow(page, group, / Behind\|.*\|21,200\|/);
   for (const lag of ['22,208', '23,216', '24,224']) {
@@ -71,6 +74,20 @@ test('a large and old lag is a problem, named only to those who may see it, and 
     await expectRow(page, group, new RegExp(`\\|${lag}\\|`));
   }
   await expectRow(page, group, /rising$/);
+});
+
+test('a group is behind at once at a coordinator that has not watched its lag', async ({ open, after }) => {
+  await Promise.all(['stale', 'fresh'].map((topic) => run(`topic create inherited-${topic} --partitions 1`)));
+  after(() => run('topic delete inherited-stale inherited-fresh'));
+  // Records from the future stay young, however long this test takes.
+  for (const [name, shiftMs] of [['inherited-stale', -600_000], ['inherited-fresh', 600_000]]) {
+    await cluster.produce(name, Array(10_500).fill({ value: 'x', timestamp_ms: Date.now() + shiftMs }));
+    await run(`group reset ${name} --topic ${name} --to earliest`);
+  }
+  const { problems } = (await run('cluster status')).health;
+  assert.match(JSON.stringify(problems), /group inherited-stale: 10500/);
+  assert.doesNotMatch(JSON.stringify(problems), /inherited-fresh/);
+  await expectRow(await open('/groups?filter=inherited'), 'inherited-stale', / Behind\|/);
 });
 
 test('the badge and cluster status agree when the object store is lost', async ({ open, after }) => {

@@ -186,7 +186,8 @@ fn a_broker_with_a_stuck_shard_gives_way_until_it_runs_again() {
 fn a_group_is_behind_only_once_its_large_lag_is_old() {
     const STEP: i64 = 10_710;
     let data = folder();
-    let broker = Start::new(data.path()).set("offsets.topic.num.partitions", 1).ready();
+    let start = || Start::new(data.path()).set("offsets.topic.num.partitions", 1).ready();
+    let broker = start();
     let mut client = broker.client();
     client.create_topic("t", 1, &[]);
     client.create_topic("idle", 1, &[]);
@@ -211,5 +212,13 @@ fn a_group_is_behind_only_once_its_large_lag_is_old() {
     assert!(behind.len() == 1 && behind[0].as_str().unwrap().starts_with("group stopped: "), "{behind:?}");
     let ages = metrics::series(&broker, "ringlog_consumer_lag_seconds");
     assert!(ages[r#"group="small",topic="idle""#] > 60.0, "an old lag can be small: {ages:?}");
+    broker.stop();
+
+    let broker = start();
+    eventually("the groups are loaded", || {
+        metrics::series(&broker, "ringlog_consumer_lag_records").len() == 3
+    });
+    let status = broker.cli(&["cluster", "status"]).done().out;
+    assert!(status.contains("group stopped: ") && !status.contains("group keeps-up: "), "{status}");
     broker.stop();
 }

@@ -301,7 +301,7 @@ impl Status {
         document["policy_violation_count"] = json!(count);
         let survey = self.survey(client, catalog);
         document["drives"] = json!(survey.drives());
-        document["health"] = json!(survey.report());
+        add_health(&mut document, survey);
         document
     }
 }
@@ -337,11 +337,21 @@ pub fn fallback_document(
             survey.observe(NO_CONTROLLER, [error.to_owned()]);
             survey_brokers(&mut survey, client, &members);
         }
-        None => survey.unchecked.push("the health checks need Describe on the cluster".to_owned()),
+        None => {
+            survey.unchecked.push("the health checks need Describe on the cluster".to_owned());
+            let serving = members.iter().filter(|member| member.state == "serving");
+            survey.probe_brokers(client, &Vec::from_iter(serving.map(|member| member.node)));
+        }
     }
     let mut document = common_document(&brokers.cluster_id, &members, catalog, &Moves::new());
-    document["health"] = json!(survey.report());
+    add_health(&mut document, survey);
     Ok(document)
+}
+
+/// Without a controller nothing is fenced, so only `down_brokers` shows that a broker has stopped.
+fn add_health(document: &mut Value, survey: Survey) {
+    document["down_brokers"] = json!(survey.down);
+    document["health"] = json!(survey.report());
 }
 
 /// The problems that the metadata show by name.

@@ -8,6 +8,7 @@ use ringlog_client::client::groups::{Group, GroupType};
 use ringlog_client::client::offsets::Offsets;
 use ringlog_client::client::{Client, TopicInfo, TopicPartition, share_offsets};
 use ringlog_client::output::{counted, warn};
+use ringlog_client::units::Position;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::check_topic_name;
 
@@ -148,6 +149,19 @@ impl GroupLag {
         }
         text
     }
+}
+
+/// Whether a group has yet to commit records of a topic that are older than a time. As in the brokers' metrics, only
+/// partitions with a commit count, and a lag of one offset does not, because it may be a transaction marker.
+pub fn lags_before(client: &mut Client, name: &str, topic: &str, time_ms: i64) -> Result<bool> {
+    let Some(group) = Group::find(client, name)? else { return Ok(false) };
+    let GroupLag(mut partitions) = GroupLag::fetch_commits(client, name, &group)?;
+    partitions.retain(|at, partition| at.topic == topic && partition.committed.is_some());
+    let (led, _) = client.led(&Vec::from_iter(partitions.keys().cloned()))?;
+    let newer = client.resolve(&led, Position::Time(time_ms))?;
+    Ok(newer
+        .iter()
+        .any(|(at, first)| partitions[at].committed.is_some_and(|committed| committed < first - 1)))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod show;
 
 use clap::{Args, Subcommand};
 
+pub(super) use lag::lags_before;
 pub(super) use listing::list_document;
 pub(super) use show::describe_document;
 

@@ -135,7 +135,7 @@ impl Client {
     }
 
     /// Sets the time for an operation, and for a broker's response.
-    pub(crate) fn with_timeout(self, timeout_ms: u64) -> Client {
+    pub fn with_timeout(self, timeout_ms: u64) -> Client {
         Client { timeout_ms, silence_ms: timeout_ms, ..self }
     }
 

@@ -4,11 +4,15 @@
 //! producers' timestamps. This module does no I/O and reads no clock.
 
 use super::consumer_lag::{Commits, ConsumedTopic};
+use super::readings::STEP_MS;
 use std::collections::HashMap;
 use uuid::Uuid;
 
 /// The most marks of one partition. Beyond it, they are thinned out.
 const MARKS_MAX: usize = 32;
+/// How long marks outlive the last group that used them, whose coordinator may move back. After a longer absence, the
+/// periodic readings show that the lag is new to this broker.
+const UNUSED_MS_MAX: u64 = 3 * STEP_MS;
 
 /// When a high watermark was first seen.
 #[derive(Clone, Copy, Debug)]
@@ -21,8 +25,8 @@ struct Mark {
 #[derive(Debug, Default)]
 pub(crate) struct LagAges {
     now_ms: u64,
-    /// By topic and partition, in ascending order.
-    marks: HashMap<(Uuid, i32), Vec<Mark>>,
+    /// By topic and partition: when a group last used them, and the marks in ascending order.
+    marks: HashMap<(Uuid, i32), (u64, Vec<Mark>)>,
 }
 
 /// The committed offsets, each plus one. A transaction marker can follow the last commit for ever, and is no backlog.
@@ -46,22 +50,23 @@ impl LagAges {
         let mut before = std::mem::take(&mut self.marks);
         self.now_ms = now_ms;
         for (key, position) in slowest {
-            let mut marks = before.remove(&key).unwrap_or_default();
+            let (_, mut marks) = before.remove(&key).unwrap_or_default();
             if let Some(range) = topics.get(&key.0).and_then(|topic| topic.range(key.1)) {
                 add(&mut marks, Mark { seen_ms: now_ms, high_watermark: range.high_watermark });
             }
             marks.retain(|mark| mark.high_watermark > position);
             if !marks.is_empty() {
-                self.marks.insert(key, marks);
+                self.marks.insert(key, (now_ms, marks));
             }
         }
+        self.marks.extend(before.into_iter().filter(|(_, (used_ms, _))| now_ms - used_ms < UNUSED_MS_MAX));
     }
 
     /// The age of the oldest record after the commits, at the last update. Partitions without a commit do not count: a
     /// consumer that starts at the end may never commit in an idle one.
     pub(crate) fn age_ms(&self, commits: &Commits) -> u64 {
         let first_seen = positions(commits).filter_map(|(key, position)| {
-            Some(self.marks.get(&key)?.iter().find(|mark| mark.high_watermark > position)?.seen_ms)
+            Some(self.marks.get(&key)?.1.iter().find(|mark| mark.high_watermark > position)?.seen_ms)
         });
         first_seen.min().map_or(0, |seen_ms| self.now_ms - seen_ms)
     }
@@ -116,7 +121,7 @@ mod tests {
                 assert!(found[0] < 5, "a consumer that commits every 5 s: {found:?} at {second}");
                 assert!(found[1] <= 600 && (found[1] >= 300 || second < 600), "{found:?} at {second}");
                 assert_eq!(found[2] as i64, (second - step).max(0), "a stopped consumer");
-                assert!(ages.marks.values().all(|marks| marks.len() <= MARKS_MAX));
+                assert!(ages.marks.values().all(|(_, marks)| marks.len() <= MARKS_MAX));
             }
         }
     }
@@ -127,6 +132,16 @@ mod tests {
         let groups: [&[i64]; 4] = [&[100, 50], &[100, 99], &[100, -1], &[100]];
         assert_eq!(scrape(&mut ages, 10, &ends, &groups), [0; 4]);
         assert_eq!(scrape(&mut ages, 100, &ends, &groups), [90, 0, 0, 0]);
+    }
+
+    #[test]
+    fn an_age_continues_if_the_group_returns_soon() {
+        let (mut ages, ends) = (LagAges::default(), [Some(100)]);
+        scrape(&mut ages, 0, &ends, &[&[0]]);
+        scrape(&mut ages, 100, &ends, &[]);
+        assert_eq!(scrape(&mut ages, 110, &ends, &[&[0]]), [110]);
+        scrape(&mut ages, 300, &ends, &[]);
+        assert!(ages.marks.is_empty());
     }
 
     #[test]

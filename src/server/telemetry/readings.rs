@@ -10,8 +10,8 @@ pub const STEP_MS: u64 = 60_000;
 const PAST_MAX: usize = 61;
 /// Consumer lag can have very many series, and its rule needs only five minutes.
 const LAG_PAST_MAX: usize = 6;
-const CONSUMER_LAG: &str = "ringlog_consumer_lag_records";
-const CONSUMER_LAG_AGE: &str = "ringlog_consumer_lag_seconds";
+pub const CONSUMER_LAG: &str = "ringlog_consumer_lag_records";
+pub const CONSUMER_LAG_AGE: &str = "ringlog_consumer_lag_seconds";
 const REQUEST_BUCKETS: &str = "ringlog_request_seconds_bucket";
 
 /// The metrics of which the rules need only the current value.

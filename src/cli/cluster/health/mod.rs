@@ -2,12 +2,13 @@
 
 mod checks;
 pub(super) mod drives;
+mod new_lags;
 mod query;
 mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use indicatif::HumanDuration;
@@ -66,6 +67,8 @@ pub(super) struct Survey {
     observed: BTreeMap<&'static str, Vec<String>>,
     /// Whether a controller has responded. It may be a broker that reports no metrics.
     pub has_controller: bool,
+    /// The brokers that are fenced or do not respond.
+    pub down: BTreeSet<i32>,
     pub unchecked: Vec<String>,
 }
 

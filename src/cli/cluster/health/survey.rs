@@ -1,5 +1,6 @@
 //! Requests the metrics of the health checks from a broker.
 
+use kafka_protocol::messages::ApiVersionsRequest;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -36,9 +37,26 @@ impl Survey {
                 Err(error) => self.unchecked.push(error.problem()),
             }
         }
+        self.date_new_lags(client);
+    }
+
+    /// Only finds the brokers that are down, which needs no permission.
+    pub fn probe_brokers(&mut self, client: &mut Client, nodes: &[i32]) {
+        let connect = |client: &mut Client, node| -> Result<()> {
+            let peer = client.peer_of(node)?;
+            let request = ApiVersionsRequest::default();
+            let response = client.open(&peer, WAIT_MS)?.call(&request, 0, WAIT_MS);
+            response.map(drop).inspect_err(|error| client.drop_if_broken(&peer, error))
+        };
+        for (node, result) in client.on_each(nodes, connect) {
+            if let Some(error) = result.err().filter(ClientError::is_retriable) {
+                self.add_down_broker(node, &error.problem());
+            }
+        }
     }
 
     pub fn add_down_broker(&mut self, node: i32, cause: &str) {
+        self.down.insert(node);
         self.observe("RinglogBrokerDown", [format!("broker {node}: {cause}")]);
         self.unchecked.push(format!("broker {node} has not reported its metrics"));
     }

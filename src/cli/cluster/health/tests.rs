@@ -1,7 +1,5 @@
 //! Ties the checks to the alert rules, and to the results that Prometheus gives for the rules' own tests.
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
 use super::*;

@@ -4,7 +4,7 @@ import {
   card, change, changeButton, checkbox, confirmByName, empty, facts, format, formDialog, h, href, link, meter, notice, page, sparkline, stat,
   stats, table, tabs,
 } from '../ui.js';
-import { DISK_COLUMNS, DRIVE_COLUMNS, MOVE_COLUMNS, isServing, rate } from './cluster.js';
+import { DISK_COLUMNS, DRIVE_COLUMNS, MOVE_COLUMNS, brokerState, isUp, rate } from './cluster.js';
 import { messages, settingsCard, tag } from './common.js';
 
 /** @typedef {import('../ui.js').View} View */
@@ -95,15 +95,16 @@ function maintenanceCards(state, most) {
 
 /**
  * Kafka has no balancer, and a user without Describe on the cluster sees only the state.
+ * @param {any} status
  * @param {any} member A member of the cluster's status.
  * @param {any} broker The same in the balancer's status.
  */
-function figures(member, broker) {
-  const { state, role, mode } = member;
-  const isUp = isServing(member);
+function figures(status, member, broker) {
+  const { role, mode } = member;
+  const [state, tone] = brokerState(status, member);
   return stats(
-    stat('State', (isUp && 'Serving') || (state === 'serving' ? 'Unreachable' : 'Fenced'),
-      { detail: mode && tag(mode, mode === 'active' ? 'neutral' : 'warn'), tone: isUp ? undefined : 'bad' }),
+    stat('State', state[0].toUpperCase() + state.slice(1),
+      { detail: mode && tag(mode, mode === 'active' ? 'neutral' : 'warn'), tone: tone === 'ok' ? undefined : tone }),
     role !== 'none' && stat('Quorum role', role === 'learner' ? 'Learner' : 'Voter', { detail: role === 'leader' && tag('controller', 'info') }),
     broker && [stat('Leaders', format.number(broker.leaders)), stat('Replicas', format.number(broker.replicas))]);
 }
@@ -134,7 +135,7 @@ function overviewPage(view) {
     const status = await view.get('cluster/status');
     const state = status.balance && await view.get('brokers/describe', view.params);
     const [member] = own(status.members);
-    samples = [...samples.slice(1 - TRAFFIC_SAMPLES), member && isServing(member) ? member : null];
+    samples = [...samples.slice(1 - TRAFFIC_SAMPLES), member && isUp(status, member) ? member : null];
     return { status, state, member, samples };
   };
   return brokerPage(view, 'Overview', view.live(load, ({ status, state, member, samples: recent }) => {
@@ -142,9 +143,9 @@ function overviewPage(view) {
     const broker = state?.broker;
     if (broker) most = { replicas: Math.max(most.replicas, broker.replicas), leaders: Math.max(most.leaders, broker.leaders) };
     return [
-      status.quorum_error && notice('warn', 'This is the last known state', messages([status.quorum_error])),
+      status.quorum_error && notice('warn', 'The cluster has no controller', messages([status.quorum_error])),
       card({}, facts({ Address: h('span', { class: 'mono' }, member.endpoint), Rack: member.rack, Version: member.version, 'I/O': member.io })),
-      figures(member, broker),
+      figures(status, member, broker),
       'sent_bytes_per_s' in member && traffic(recent),
       status.is_denied && notice('info', 'Traffic, disks and maintenance require Describe on the cluster'),
       diskCard('Disks', DISK_COLUMNS, own(status.directories)),

@@ -15,8 +15,23 @@ export const rate = (bytes) => (bytes === undefined ? format.MISSING : `${format
 /** @param {any} directory */
 const usedShare = ({ free_bytes: free, total_bytes: total }) => (total ? 1 - free / total : 0);
 
-/** @param {any} member */
-export const isServing = (member) => member.state === 'serving' && member.link?.is_up !== false;
+/**
+ * The metadata call a broker serving until the controller fences it, and for as long as there is no controller.
+ * @param {any} status
+ * @param {any} member
+ * @returns {[state: string, tone: import('../ui.js').Tone]}
+ */
+export function brokerState({ down_brokers: down, quorum_error: quorumError }, { node, state, link: connection }) {
+  if (state !== 'serving') return [state, 'bad'];
+  if (down.includes(node) || connection?.is_up === false) return ['unreachable', 'bad'];
+  return quorumError ? ['no controller', 'warn'] : ['serving', 'ok'];
+}
+
+/**
+ * @param {any} status
+ * @param {any} member
+ */
+export const isUp = (status, member) => brokerState(status, member)[1] !== 'bad';
 
 /** @param {{ state: string, problems: unknown[] }} health The server decides it, as for `ringlog cluster status`. */
 function healthBadge({ state, problems }) {
@@ -48,13 +63,13 @@ function healthNotices({ health: { problems, unchecked }, warnings = [], balance
 /** @param {any} status */
 function totals(status) {
   /** @type {any[]} */
-  const serving = status.members.filter(isServing);
+  const serving = status.members.filter((/** @type {any} */ member) => isUp(status, member));
   /** @param {string} key */
   const sum = (key) => rate(serving.some((it) => key in it) ? serving.reduce((all, it) => all + (it[key] ?? 0), 0) : undefined);
   const unhealthy = status.partitions_without_leader + status.under_replicated_partitions;
   const tone = serving.length < status.members.length ? 'bad' : undefined;
   return stats(
-    stat('Brokers', `${serving.length} of ${status.members.length}`, { detail: status.quorum_error ? 'last known' : 'serving', tone }),
+    stat('Brokers', `${serving.length} of ${status.members.length}`, { detail: status.quorum_error ? 'responding' : 'serving', tone }),
     stat('Topics', format.number(status.topics - status.internal_topics), { detail: `and ${status.internal_topics} internal` }),
     stat('Partitions', format.number(status.partitions), { detail: `${format.number(unhealthy)} unhealthy` }),
     stat('Received', sum('received_bytes_per_s'), { detail: 'from producers' }),
@@ -70,8 +85,8 @@ function brokers(status) {
     { title: 'Broker', class: 'nowrap', cell: (row) => [link(row.node, ['brokers', row.node]), ' ', row.role === 'leader' && tag('controller', 'info')] },
     {
       title: 'State',
-      cell: (row) => status.quorum_error ? tag('unknown') : [
-        isServing(row) ? tag('serving', 'ok') : tag(row.state === 'serving' ? 'unreachable' : row.state, 'bad'),
+      cell: (row) => [
+        tag(...brokerState(status, row)),
         row.mode && row.mode !== 'active' && tag(row.mode, 'warn'),
         row.degraded.length > 0 && tag('degraded', 'warn'),
       ],
@@ -82,8 +97,8 @@ function brokers(status) {
     columns.push(
       { title: 'Leaders', numeric: true, optional: true, cell: (row) => format.number(share(row)?.leaders) },
       { title: 'Replicas', numeric: true, optional: true, cell: (row) => format.number(share(row)?.replicas) },
-      { title: 'Received', numeric: true, optional: true, cell: (row) => (isServing(row) ? rate(row.received_bytes_per_s) : null) },
-      { title: 'Sent', numeric: true, optional: true, cell: (row) => (isServing(row) ? rate(row.sent_bytes_per_s) : null) },
+      { title: 'Received', numeric: true, optional: true, cell: (row) => (isUp(status, row) ? rate(row.received_bytes_per_s) : null) },
+      { title: 'Sent', numeric: true, optional: true, cell: (row) => (isUp(status, row) ? rate(row.sent_bytes_per_s) : null) },
       { title: 'Version', optional: true, cell: (row) => row.version });
   }
   const subtitle = status.is_denied

@@ -15,7 +15,7 @@ const TREND_SAMPLES = 40;
 /** A group that has not been visible for this long starts a new trend. */
 const TREND_GAP_MS = 20_000;
 
-/** @type {Map<string, { time: number, lags: (number | null)[], times: number[] }>} */
+/** @type {Map<string, { time: number, samples: { time: number, lag: number | null, hasMembers: boolean }[] }>} */
 const trends = new Map();
 
 /**
@@ -28,10 +28,12 @@ function withTrend(group, topic) {
   for (const [other, trend] of trends) if (time - trend.time > TREND_GAP_MS) trends.delete(other);
   // The sum of only some partitions would look like progress.
   const isKnown = (group.lag ?? null) !== null && !group.partitions_without_lag;
-  const lags = [...(trends.get(key)?.lags ?? []), isKnown ? Number(group.lag) : null].slice(-TREND_SAMPLES);
-  const times = [...(trends.get(key)?.times ?? []), time].slice(-TREND_SAMPLES);
-  trends.set(key, { time, lags, times });
-  return { ...group, trend: lags, catch_up_ms: catchUpMs(lags, times) };
+  const sample = { time, lag: isKnown ? Number(group.lag) : null, hasMembers: group.members > 0 };
+  const samples = [...(trends.get(key)?.samples ?? []), sample].slice(-TREND_SAMPLES);
+  trends.set(key, { time, samples });
+  // Offsets are reset only without members, and a reset is no rate of consumption.
+  const consumed = samples.map(({ lag, hasMembers }) => (hasMembers ? lag : null));
+  return { ...group, trend: samples.map(({ lag }) => lag), catch_up_ms: catchUpMs(consumed, samples.map((it) => it.time)) };
 }
 
 /**
@@ -104,11 +106,11 @@ function listPage(view) {
 }
 
 /** @param {any} row */
-function effect({ before, after }) {
+function effect({ before, after, skipped }) {
+  if (BigInt(skipped) > 0) return tag(`skips ${format.number(skipped)}`, 'warn');
   if (before === null) return 'first commit';
-  const distance = BigInt(after) - BigInt(before);
-  if (!distance) return 'unchanged';
-  return distance > 0 ? tag(`skips ${format.number(distance)}`, 'warn') : tag(`rereads ${format.number(-distance)}`, 'info');
+  const reread = BigInt(before) - BigInt(after);
+  return reread ? tag(`rereads ${format.number(reread)}`, 'info') : 'unchanged';
 }
 
 /** @type {Column[]} */

@@ -18,6 +18,12 @@ const rise = (lags) => Math.max(...lags.map((lag, index) => lag - Math.min(...la
 const isRising = (lags) => lags.length >= SAMPLES_MIN && lags[lags.length - 1] - lags[0] > 2 * rise(lags.toReversed());
 
 /**
+ * One drop is no trend: an offset reset causes it too.
+ * @param {number[]} lags
+ */
+const isFalling = (lags) => isRising(lags.toReversed()) && lags.filter((lag, index) => lag < lags[index - 1]).length > 1;
+
+/**
  * Whether the lag just after the commits grows from each third of the samples to the next.
  * @param {number[]} lags
  */
@@ -37,9 +43,9 @@ export function direction(samples) {
   const half = Math.ceil(lags.length / 2);
   const [early, late] = [lags.slice(0, half), lags.slice(-half)];
   if (isRising(late)) return 'rising';
-  if (isRising(late.toReversed())) return 'falling';
+  if (isFalling(late)) return 'falling';
   if (isRising(lags) || lowsRise(lags)) return 'rising';
-  if (isRising(lags.toReversed()) || lowsRise(lags.toReversed())) return 'falling';
+  if (isFalling(lags) || lowsRise(lags.toReversed())) return 'falling';
   const height = Math.max(...lags) - Math.min(...lags);
   const swings = [early, late].every((part) => Math.min(rise(part), rise(part.toReversed())) >= height / 2);
   const stays = [Math.min, Math.max].every((edge) => Math.abs(edge(...late) - edge(...early)) <= DRIFT_SHARE * height);
