@@ -2,6 +2,7 @@
 
 mod limits;
 pub mod members;
+mod pipes;
 mod queue;
 mod streams;
 

@@ -189,7 +189,7 @@ pub fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => "see `ringlog transaction list`",
         ErrorCode::GROUP_ID_NOT_FOUND => "see `ringlog group list`",
         ErrorCode::INVALID_RECORD_STATE => {
-            "read the output faster, or raise the group's share.record.lock.duration.ms"
+            "raise the group's share.record.lock.duration.ms, or allow renewals with share.renew.acknowledge.enable"
         }
         ErrorCode::NOT_ENOUGH_REPLICAS => {
             "the ISR is smaller than min.insync.replicas; see `ringlog topic describe`"

@@ -3,8 +3,10 @@
 mod export;
 mod fetch;
 mod format;
+mod group;
 mod printer;
 mod share;
+mod stdout;
 mod terminal;
 
 use std::collections::BTreeMap;
@@ -14,7 +16,6 @@ use clap::Args;
 
 use super::ConnectArgs;
 use super::client::error::ClientError;
-use super::client::membership::Member;
 use super::client::metadata::partitions_of;
 use super::client::offsets::Offsets;
 use super::client::records::Record;
@@ -62,10 +63,10 @@ pub struct ConsumeArgs {
     /// The same as --from beginning, which is the default
     #[arg(long, conflicts_with = "from")]
     from_beginning: bool,
-    /// Join this consumer group, and commit the offsets of the printed records
+    /// Join this consumer group, and commit the offsets of the delivered records
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     group: Option<String>,
-    /// Join this share group, and accept the printed records. A new group starts at the end, unless
+    /// Join this share group, and accept the delivered records. A new group starts at the end, unless
     /// `ringlog group config` has set its share.auto.offset.reset
     #[arg(long, value_name = "GROUP",
         conflicts_with_all = ["group", "partitions", "from", "from_beginning", "isolation", "export"])]
@@ -103,8 +104,8 @@ impl ConsumeArgs {
     }
 }
 
-/// Offsets of a group are committed so often while it reads.
-const COMMIT_MS: u64 = 5_000;
+/// How long the reader of a pipe gets to empty it, after Ctrl-C and before a rebalance.
+const DRAIN_MS: u16 = 1_000;
 /// Between two looks for partitions that are new, or have got or lost a leader.
 const LOOK_MS: u64 = 1_000;
 
@@ -134,11 +135,7 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
                 other => other,
             })?
         }
-        (Some(group), _) => {
-            let mut member = Member::join(&mut client, group, args.topics())?;
-            let read = read_as_member(&mut client, args, &stop, &mut printer, group, &mut member);
-            leave(&mut client, &mut member, read)?;
-        }
+        (Some(group), _) => group::run(&mut client, args, group, &stop, &mut printer)?,
     }
     if io::stderr().is_terminal() && !io::stdout().is_terminal() {
         say(format_args!("{} records read", printer.count));
@@ -286,7 +283,7 @@ impl Progress {
     /// Fails if `--exit-at-end` was interrupted, or missed a partition that never had a leader.
     fn outcome(&self, printer: &Printer) -> Result<(), Failure> {
         if self.ends.is_some() && !self.at_end() && !printer.full() {
-            return Err(incomplete(&format!("interrupted after {}", counted(printer.count, "record"))));
+            return Err(interrupted(printer));
         }
         match self.waiting.first().filter(|_| self.at_end()) {
             Some(at) => Err(ClientError::kafka(ErrorCode::LEADER_NOT_AVAILABLE.0, at.to_string()).into()),
@@ -321,91 +318,35 @@ fn read_alone(
     let mut progress = Progress::start(client, args, partitions)?;
     let mut idle = Idle::new(args);
     while !stop.asked() && !printer.full() && !progress.at_end() {
-        read_round(client, &mut progress, printer)?;
+        read_round(client, &mut progress, printer, |_, _, _| {})?;
         if idle.has_expired(printer) {
             break;
         }
         progress.look_when_due(client, args)?;
     }
-    progress.outcome(printer)
+    progress.outcome(printer)?;
+    while args.export && !printer.stdout().drain(DRAIN_MS) {
+        if stop.asked() {
+            return Err(interrupted(printer));
+        }
+        if reader_is_gone() {
+            return Err(Failure::StdoutClosed);
+        }
+    }
+    Ok(())
 }
 
-fn read_as_member(
+fn interrupted(printer: &Printer) -> Failure {
+    incomplete(&format!("interrupted after {}", counted(printer.count, "record")))
+}
+
+/// Fetches once from all leaders and prints what came. `on_print` gets each record's offset, even if the write fails.
+fn read_round(
     client: &mut Client,
-    args: &ConsumeArgs,
-    stop: &Stop,
+    progress: &mut Progress,
     printer: &mut Printer,
-    group: &str,
-    member: &mut Member,
+    mut on_print: impl FnMut(&TopicPartition, i64, &Printer),
 ) -> Result<(), Failure> {
-    let mut progress = start_assigned(client, args, member)?;
-    let mut committed = progress.next.clone();
-    let mut commit_due = monotonic_ms() + COMMIT_MS;
-    let mut idle = Idle::new(args);
-    loop {
-        let has_looked = progress.look_when_due(client, args)?;
-        let done = stop.asked() || printer.full() || progress.at_end() || idle.has_expired(printer);
-        let mut rejoin = !done && (member.must_rejoin() || (has_looked && member.must_deal_again(client)));
-        if done || rejoin || monotonic_ms() >= commit_due {
-            let fresh = progress.next.iter().filter(|(at, next)| committed.get(at) != Some(next));
-            let fresh: Offsets = fresh.map(|(at, next)| (at.clone(), *next)).collect();
-            match client.commit(group, &member.committer(), &fresh) {
-                // Out of the group already: whoever took over reads these records again.
-                Err(error) if !done && (is_out(&error) || (rejoin && error.code().is_some())) => {
-                    say(format_args!("ringlog: rejoining the group: {}", Failure::from(error)));
-                    rejoin = true;
-                }
-                result => result?,
-            }
-            committed.extend(fresh);
-            commit_due = monotonic_ms() + COMMIT_MS;
-        }
-        if done {
-            return progress.outcome(printer);
-        }
-        if rejoin {
-            member.rejoin(client)?;
-            progress = start_assigned(client, args, member)?;
-            committed = progress.next.clone();
-            idle.since_ms = monotonic_ms();
-        }
-        read_round(client, &mut progress, printer)?;
-    }
-}
-
-/// Takes the member out of its group, also after a failure: the others need not wait for its session to end.
-fn leave(client: &mut Client, member: &mut Member, read: Result<(), Failure>) -> Result<(), Failure> {
-    if read.is_err() {
-        // Once: it may have failed because nobody answers.
-        let _ = member.leave(client);
-        return read;
-    }
-    client.retry(|client| member.leave(client)).map_err(Failure::from)
-}
-
-/// Whether the group has gone on without this member, which heard nothing of it.
-fn is_out(error: &ClientError) -> bool {
-    let out = [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::ILLEGAL_GENERATION, ErrorCode::REBALANCE_IN_PROGRESS];
-    error.code().is_some_and(|code| out.contains(&code))
-}
-
-/// Starts at the committed offsets, where there are some.
-fn start_assigned(client: &mut Client, args: &ConsumeArgs, member: &Member) -> Result<Progress, Failure> {
-    // The group's leader may have dealt out partitions that were added since this member asked.
-    args.topics().iter().for_each(|topic| client.forget_topic(topic));
-    let assigned = member.assignment();
-    if io::stderr().is_terminal() {
-        let list: Vec<String> = assigned.iter().map(ToString::to_string).collect();
-        say(format_args!(
-            "assigned partitions: {}",
-            if list.is_empty() { "none".to_owned() } else { list.join(" ") }
-        ));
-    }
-    Progress::start(client, args, assigned.to_vec())
-}
-
-/// Fetches once from all leaders and prints what came.
-fn read_round(client: &mut Client, progress: &mut Progress, printer: &mut Printer) -> Result<(), Failure> {
     let unread = progress.unread();
     let fetched: BTreeMap<TopicPartition, Fetched> =
         fetch::round(client, &unread, &mut progress.failing, progress.ends.is_none())?;
@@ -416,8 +357,11 @@ fn read_round(client: &mut Client, progress: &mut Progress, printer: &mut Printe
     for (at, fetched) in fetched {
         let end = progress.ends.as_ref().map(|ends| ends[&at]);
         let (records, room) = (fetched.records(&at), printer.room());
-        let next =
-            print_portion(records, fetched.next_offset, end, room, |record| printer.print(&at, record))?;
+        let next = print_portion(records, fetched.next_offset, end, room, |record| {
+            let printed = printer.print(&at, record);
+            on_print(&at, record.offset, printer);
+            printed
+        })?;
         progress.next.insert(at, next);
     }
     printer.flush()?;
@@ -447,24 +391,6 @@ fn print_portion(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::fake;
-    use kafka_protocol::messages::{ApiKey, LeaveGroupResponse};
-
-    #[test]
-    fn a_group_is_left_at_the_coordinator_that_has_taken_over() {
-        // The second one has heard already that the member is gone.
-        let mut codes = [ErrorCode::NOT_COORDINATOR, ErrorCode::UNKNOWN_MEMBER_ID].into_iter();
-        let address = fake::broker(move |key, _| match key {
-            ApiKey::JoinGroup => fake::joined(0),
-            _ => {
-                let code = codes.next().expect("it leaves twice").0;
-                fake::body(key, &LeaveGroupResponse::default().with_error_code(code))
-            }
-        });
-        let mut client = Client::connect(&[address], 60_000).unwrap();
-        let mut member = Member::join(&mut client, "g", &["t".to_owned()]).unwrap();
-        leave(&mut client, &mut member, Ok(())).unwrap();
-    }
 
     #[test]
     fn the_end_is_reached_where_the_offsets_before_it_have_no_records() {

@@ -8,6 +8,7 @@ use clap::Args;
 
 use super::export::incomplete;
 use super::format::{self, Format, Style};
+use super::stdout::Stdout;
 use crate::client::TopicPartition;
 use crate::client::records::Record;
 use crate::failure::Failure;
@@ -43,11 +44,13 @@ type Separator = Vec<u8>;
 
 /// Writes records to standard output and counts them.
 pub(crate) struct Printer {
-    out: BufWriter<io::StdoutLock<'static>>,
+    out: BufWriter<Stdout>,
     style: Style,
     is_terminal: bool,
     pub(crate) count: u64,
     count_max: u64,
+    /// The size of all records so far. A record is delivered once this many bytes of the output are.
+    pub(super) bytes: u64,
     line: Vec<u8>,
     pub(super) is_export: bool,
     decoder: Option<Arc<Decoder>>,
@@ -68,13 +71,14 @@ impl Printer {
             (None, Some(separator)) => Style::Format(Format::key_and_value(separator)),
             (None, None) => Style::Format(Format::value()),
         };
-        let out = BufWriter::with_capacity(256 << 10, io::stdout().lock());
+        let out = BufWriter::with_capacity(256 << 10, Stdout::new());
         Printer {
             out,
             style,
             is_terminal: io::stdout().is_terminal(),
             count: 0,
             count_max: count.unwrap_or(u64::MAX),
+            bytes: 0,
             line: Vec::new(),
             is_export: false,
             decoder,
@@ -91,7 +95,23 @@ impl Printer {
         self.room() == 0
     }
 
+    pub(super) fn stdout(&self) -> &Stdout {
+        self.out.get_ref()
+    }
+
     pub(crate) fn print(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
+        self.render(at, record)?;
+        self.out.write_all(&self.line).map_err(|error| Failure::of_stdout(&error))
+    }
+
+    /// Writes bytes from [`Self::render`] at once.
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        self.flush()?;
+        self.out.get_mut().write_all(bytes).map_err(|error| Failure::of_stdout(&error))
+    }
+
+    /// Counts a record, and returns the bytes that the caller must write.
+    pub(super) fn render(&mut self, at: &TopicPartition, record: &Record) -> Result<&[u8], Failure> {
         self.line.clear();
         match (&self.style, &self.decoder) {
             (Style::Json, None) => {
@@ -123,7 +143,8 @@ impl Printer {
             )));
         }
         self.count += 1;
-        self.out.write_all(&self.line).map_err(|error| Failure::of_stdout(&error))
+        self.bytes += self.line.len() as u64;
+        Ok(&self.line)
     }
 
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {

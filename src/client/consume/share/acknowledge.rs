@@ -1,44 +1,75 @@
-//! Which records of a ShareFetch response are printed, and how each acquired offset is acknowledged.
+//! How each offset that a member has acquired in one partition is acknowledged.
+
+use std::collections::VecDeque;
 
 use kafka_protocol::messages::share_acknowledge_request::AcknowledgementBatch;
 use kafka_protocol::messages::share_fetch_response::AcquiredRecords;
 
-use crate::client::error::Result as ClientResult;
-use crate::client::records::Record;
-use crate::failure::Failure;
-
 /// Kafka's acknowledgement types.
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const RENEW: i8 = 4;
 
-/// Prints and accepts at most `room` acquired records, and releases the rest. Batches arrive whole, so `records` can include
-/// some that other members hold.
-pub(super) fn print_acquired(
-    mut records: impl Iterator<Item = ClientResult<Record>>,
-    acquired: &[AcquiredRecords],
-    mut room: u64,
-    mut print: impl FnMut(&Record) -> Result<(), Failure>,
-) -> Result<Vec<AcknowledgementBatch>, Failure> {
-    let mut batches = Vec::new();
-    let mut next_record = records.next().transpose()?;
-    for range in acquired {
-        let mut next_offset = range.first_offset;
-        while let Some(record) = next_record.take_if(|record| record.offset <= range.last_offset) {
-            if record.offset >= next_offset {
-                add(&mut batches, next_offset, record.offset.saturating_sub(1), GAP);
-                add(&mut batches, record.offset, record.offset, if room > 0 { ACCEPT } else { RELEASE });
-                if room > 0 {
-                    print(&record)?;
-                    room -= 1;
-                }
-                next_offset = record.offset.saturating_add(1);
-            }
-            next_record = records.next().transpose()?;
-        }
-        add(&mut batches, next_offset, range.last_offset, GAP);
+/// The locks from one ShareFetch response.
+pub(super) struct Locks {
+    /// The first and last offset of each range that is not acknowledged yet, ascending.
+    held: VecDeque<(i64, i64)>,
+    /// The printed records that are not accepted yet: where each ends in the output, and its offset.
+    printed: VecDeque<(u64, i64)>,
+    /// Every held record below this offset is printed.
+    printed_below: i64,
+}
+
+impl Locks {
+    pub fn new(acquired: &[AcquiredRecords]) -> Locks {
+        let held = acquired.iter().map(|range| (range.first_offset, range.last_offset)).collect();
+        Locks { held, printed: VecDeque::new(), printed_below: 0 }
     }
-    Ok(batches)
+
+    /// Whether a record is to be printed. Batches arrive whole, so they can include records that other members hold.
+    pub fn holds(&self, offset: i64) -> bool {
+        let range = self.held.get(self.held.partition_point(|(_, last)| *last < offset));
+        offset >= self.printed_below && range.is_some_and(|(first, _)| *first <= offset)
+    }
+
+    /// Adds the next record, which ends at the byte `end` of the output.
+    pub fn add_printed(&mut self, offset: i64, end: u64) {
+        self.printed.push_back((end, offset));
+        self.printed_below = offset.saturating_add(1);
+    }
+
+    /// There is no further record, so the remaining offsets are gaps.
+    pub fn end_records(&mut self) {
+        self.printed_below = i64::MAX;
+    }
+
+    /// Accepts the records within the first `delivered` bytes of the output, and gives up their locks.
+    pub fn accept(&mut self, delivered: u64) -> Vec<AcknowledgementBatch> {
+        let undelivered = self.printed.iter().find(|(end, _)| *end > delivered);
+        let below = undelivered.map_or(self.printed_below, |(_, offset)| *offset);
+        let mut batches = Vec::new();
+        while let Some((mut next, last)) = self.held.pop_front_if(|(first, _)| *first < below) {
+            if last >= below {
+                self.held.push_front((below, last));
+            }
+            let last = last.min(below - 1);
+            while let Some((_, offset)) = self.printed.pop_front_if(|(_, offset)| *offset <= last) {
+                add(&mut batches, next, offset - 1, GAP);
+                add(&mut batches, offset, offset, ACCEPT);
+                next = offset + 1;
+            }
+            add(&mut batches, next, last, GAP);
+        }
+        batches
+    }
+
+    /// The offsets that are still held, with this acknowledgement type.
+    pub fn rest(&self, kind: i8) -> Vec<AcknowledgementBatch> {
+        let mut batches = Vec::new();
+        self.held.iter().for_each(|(first, last)| add(&mut batches, *first, *last, kind));
+        batches
+    }
 }
 
 fn add(batches: &mut Vec<AcknowledgementBatch>, first: i64, last: i64, kind: i8) {
@@ -62,38 +93,44 @@ fn add(batches: &mut Vec<AcknowledgementBatch>, first: i64, last: i64, kind: i8)
 mod tests {
     use super::*;
 
-    fn run(offsets: &[i64], acquired: &[(i64, i64)], room: u64) -> (Vec<i64>, Vec<(i64, i64, i8)>) {
-        let records = offsets.iter().map(|&offset| Ok(Record { offset, ..Record::default() }));
+    /// Prints the held ones of `offsets`, with 10 bytes each.
+    fn printed(offsets: &[i64], acquired: &[(i64, i64)]) -> Locks {
         let range = |&(first, last): &(i64, i64)| {
             AcquiredRecords::default().with_first_offset(first).with_last_offset(last)
         };
-        let mut printed = Vec::new();
-        let print = |record: &Record| {
-            printed.push(record.offset);
-            Ok(())
-        };
-        let batches =
-            print_acquired(records, &acquired.iter().map(range).collect::<Vec<_>>(), room, print).unwrap();
-        (
-            printed,
-            batches.iter().map(|it| (it.first_offset, it.last_offset, it.acknowledge_types[0])).collect(),
-        )
+        let (mut locks, mut end) = (Locks::new(&acquired.iter().map(range).collect::<Vec<_>>()), 0);
+        for &offset in offsets {
+            if locks.holds(offset) {
+                end += 10;
+                locks.add_printed(offset, end);
+            }
+        }
+        locks
+    }
+
+    fn runs(batches: &[AcknowledgementBatch]) -> Vec<(i64, i64, i8)> {
+        batches.iter().map(|it| (it.first_offset, it.last_offset, it.acknowledge_types[0])).collect()
     }
 
     #[test]
     fn records_of_other_members_are_skipped() {
-        let expected = (vec![1, 2, 4], vec![(1, 2, ACCEPT), (4, 4, ACCEPT)]);
-        assert_eq!(run(&[0, 1, 2, 3, 4, 5], &[(1, 2), (4, 4)], 9), expected);
+        let mut locks = printed(&[0, 1, 2, 3, 4, 5], &[(1, 2), (4, 4)]);
+        assert_eq!(runs(&locks.accept(30)), [(1, 2, ACCEPT), (4, 4, ACCEPT)]);
     }
 
     #[test]
     fn offsets_without_a_record_are_gaps() {
-        let expected = vec![(0, 1, GAP), (2, 2, ACCEPT), (3, 1 << 31, GAP)];
-        assert_eq!(run(&[2], &[(0, 4), (5, 1 << 31)], 9), (vec![2], expected));
+        let mut locks = printed(&[2], &[(0, 4), (5, 1 << 31)]);
+        locks.end_records();
+        assert_eq!(runs(&locks.accept(10)), [(0, 1, GAP), (2, 2, ACCEPT), (3, 1 << 31, GAP)]);
     }
 
     #[test]
-    fn records_beyond_the_count_are_released() {
-        assert_eq!(run(&[0, 1, 2], &[(0, 2)], 1), (vec![0], vec![(0, 0, ACCEPT), (1, 2, RELEASE)]));
+    fn records_that_are_read_in_part_or_not_printed_stay_locked() {
+        let mut locks = printed(&[0, 1, 2], &[(0, 4)]);
+        assert_eq!(runs(&locks.accept(19)), [(0, 0, ACCEPT)]);
+        assert_eq!(runs(&locks.rest(RENEW)), [(1, 4, RENEW)]);
+        assert_eq!(runs(&locks.accept(30)), [(1, 2, ACCEPT)]);
+        assert_eq!(runs(&locks.rest(RELEASE)), [(3, 4, RELEASE)]);
     }
 }

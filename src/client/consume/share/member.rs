@@ -1,7 +1,4 @@
 //! Membership in a share group.
-//!
-//! Heartbeats are sent between fetches. A process that is blocked on its output therefore loses its membership, as it loses
-//! its record locks, and other members take over its partitions.
 
 use std::collections::BTreeMap;
 

@@ -1,30 +1,26 @@
-//! `ringlog consume --share-group`: fetch, print, flush, and only then accept.
+//! `ringlog consume --share-group`: fetch, print, and accept what was delivered.
 //!
 //! Leaders are polled one at a time, so the member holds no records between polls and `--count` is exact.
 
 mod acknowledge;
+mod delivery;
 mod member;
 mod session;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use kafka_protocol::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
-use kafka_protocol::messages::share_fetch_response::PartitionData;
 use uuid::Uuid;
 
-use super::export::incomplete;
-use super::fetch::malformed;
 use super::printer::Printer;
-use super::{ConsumeArgs, LOOK_MS};
+use super::{ConsumeArgs, LOOK_MS, interrupted};
 use crate::client::error::{ClientError, Result as ClientResult};
 use crate::client::metadata::partitions_of;
 use crate::client::offsets::Offsets;
-use crate::client::records::Batches;
 use crate::client::{Client, TopicPartition, check_led, share_offsets};
 use crate::failure::Failure;
-use crate::output::{counted, reader_is_gone, warn};
+use crate::output::reader_is_gone;
 use crate::stop::Stop;
 use member::Member;
 use ringlog_machine::error::ErrorCode;
@@ -48,13 +44,14 @@ pub(super) fn run(
     let mut consumer = Consumer {
         client,
         printer,
+        stop,
         topics: args.topics(),
         member: Member::new(group),
         names: BTreeMap::new(),
         sessions: BTreeMap::new(),
         refresh_due_ms: 0,
     };
-    let result = consumer.consume(stop, ends.as_ref());
+    let result = consumer.consume(ends.as_ref());
     let member = consumer.member;
     if result.is_err() {
         // No retries: the cluster may be unreachable.
@@ -84,6 +81,7 @@ fn end_offsets(client: &mut Client, topics: &[String]) -> Result<Offsets, Failur
 struct Consumer<'a> {
     client: &'a mut Client,
     printer: &'a mut Printer,
+    stop: &'a Stop,
     topics: &'a [String],
     member: Member,
     /// The names of the topics, by id.
@@ -94,15 +92,14 @@ struct Consumer<'a> {
 }
 
 impl Consumer<'_> {
-    fn consume(&mut self, stop: &Stop, ends: Option<&Offsets>) -> Result<(), Failure> {
+    fn consume(&mut self, ends: Option<&Offsets>) -> Result<(), Failure> {
         let (mut is_idle, mut failing_since_ms) = (false, None);
         while !self.printer.full() {
             let count = self.printer.count;
-            if stop.asked() {
-                let cause = format!("interrupted after {}", counted(count, "record"));
-                return if ends.is_some() { Err(incomplete(&cause)) } else { Ok(()) };
+            if self.stop.asked() {
+                return if ends.is_some() { Err(interrupted(self.printer)) } else { Ok(()) };
             }
-            self.client.retry(|client| self.member.heartbeat_if_due(client, self.topics))?;
+            self.heartbeat_if_due()?;
             let error = self.round(if is_idle { WAIT_MS } else { 0 }, ends.is_some())?;
             is_idle = self.printer.count == count;
             match error {
@@ -126,6 +123,10 @@ impl Consumer<'_> {
             }
         }
         Ok(())
+    }
+
+    fn heartbeat_if_due(&mut self) -> Result<(), Failure> {
+        Ok(self.client.retry(|client| self.member.heartbeat_if_due(client, self.topics))?)
     }
 
     /// Whether the group, including its other members, has finished the records below `ends`.
@@ -152,15 +153,16 @@ impl Consumer<'_> {
         }
         let wait_ms = wait_ms.div_ceil(leaders.len() as u64);
         for (peer, partitions) in leaders {
+            // Records that are acquired for nobody lose a delivery attempt.
+            if self.printer.full() || self.stop.asked() || reader_is_gone() {
+                break;
+            }
             let current = self.sessions.remove(&peer).filter(|session| session.partitions == partitions);
             let mut session = current.unwrap_or_else(|| Session::new(peer.clone(), partitions));
             if let Some(error) = self.poll(&mut session, wait_ms)? {
                 last_error = transient(error)?;
             }
             self.sessions.insert(peer, session);
-            if self.printer.full() {
-                break;
-            }
         }
         Ok(last_error)
     }
@@ -194,52 +196,20 @@ impl Consumer<'_> {
             Ok(topics) => topics,
             Err(error) => return Ok(Some(error)),
         };
-        let (mut acknowledged, mut last_error) = (Vec::new(), None);
+        let (mut acquired, mut last_error) = (Vec::new(), None);
         for topic in topics {
             let Some(name) = self.names.get(&topic.topic_id) else { continue };
-            let mut partitions = Vec::new();
             for data in topic.partitions {
                 let at = TopicPartition::new(name, data.partition_index);
                 match check_led(data.error_code, || at.to_string(), data.error_message.as_ref()) {
                     Ok(()) if data.acquired_records.is_empty() => {}
-                    Ok(()) => partitions.push(print(self.printer, &session.peer, &at, data)?),
+                    Ok(()) => acquired.push((topic.topic_id, at, data)),
                     Err(error) => last_error = Some(error),
                 }
             }
-            if !partitions.is_empty() {
-                acknowledged.push(
-                    AcknowledgeTopic::default().with_topic_id(topic.topic_id).with_partitions(partitions),
-                );
-            }
         }
-        self.printer.flush()?;
-        if !acknowledged.is_empty()
-            && let Err(error) = session.acknowledge(self.client, &self.member, acknowledged)
-        {
-            warn(format_args!("printed records may be delivered again: {error}"));
-            last_error = Some(error);
-        }
-        Ok(last_error)
+        Ok(delivery::run(self, session, &acquired)?.or(last_error))
     }
-}
-
-fn print(
-    printer: &mut Printer,
-    peer: &str,
-    at: &TopicPartition,
-    data: PartitionData,
-) -> Result<AcknowledgePartition, Failure> {
-    let invalid = |what: String| malformed(peer, at, &what);
-    // The leader does not acquire aborted records for a group with `read_committed`.
-    let batches = Batches::parse(&data.records.unwrap_or_default(), BTreeSet::new()).map_err(invalid)?;
-    let records = batches.records(0).map(|record| record.map_err(invalid));
-    let room = printer.room();
-    let acknowledged = acknowledge::print_acquired(records, &data.acquired_records, room, |record| {
-        printer.print(at, record)
-    })?;
-    Ok(AcknowledgePartition::default()
-        .with_partition_index(at.partition)
-        .with_acknowledgement_batches(acknowledged))
 }
 
 /// Returns the error if new metadata or a new session may cure it, and fails otherwise.

@@ -79,17 +79,27 @@ impl Session {
         Ok(response.responses)
     }
 
+    /// Whether its locks can be renewed. Version 1 cannot do that.
+    pub fn can_renew(&self, client: &mut Client) -> bool {
+        self.epoch != 0
+            && client
+                .connection(&self.peer)
+                .and_then(|connection| connection.version::<ShareAcknowledgeRequest>(caps::ANY))
+                .is_ok_and(|version| version >= 2)
+    }
+
     pub fn acknowledge(
         &mut self,
         client: &mut Client,
         member: &Member,
         topics: Vec<AcknowledgeTopic>,
+        is_renew_ack: bool,
     ) -> Result<()> {
         let request = ShareAcknowledgeRequest {
             group_id: Some(member.group.clone().into()),
             member_id: Some(member.id.clone()),
             share_session_epoch: std::mem::take(&mut self.epoch),
-            is_renew_ack: false,
+            is_renew_ack,
             topics,
         };
         let response = client.call_peer(&self.peer, &request, caps::ANY)?;
