@@ -256,7 +256,7 @@ def round_trip(t, address):
 
 @test(fixture=broker)
 def typed_json(t, address):
-    """produce encodes with the topic's subjects, and plain text gets a refusal or a warning."""
+    """produce encodes with the topic's subjects, and plain text is refused."""
     topic = write(t, address, [])
     with mock_registry() as registry:
         flags = ("-K", "=", "--schema-registry", registry.url)
@@ -269,7 +269,8 @@ def typed_json(t, address):
         same(produce(t, topic, 'd=\nc={"id": 2}\n', "-Z", "--key-schema=name", *flags).stderr, "")
         assert "only their bytes" in t.run(BINARY, "search", topic, "-b", address, "--key=a").err
         result = produce(t, topic, "text\n")
-        assert result.returncode == 0 and "plain text may break" in result.stderr, result
+        assert result.returncode == 1 and "plain text would break" in result.stderr, result
+        same(produce(t, topic, "text\n", "--raw").stderr, "")
         same(produce(t, topic, "e=text\n", "--value-schema=none", *flags).stderr, "")
         same(
             [tuple(part and part.encode() for part in record.values()) for record in stored(t, topic)[1:]],

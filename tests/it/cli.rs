@@ -154,7 +154,7 @@ fn what_is_produced_is_consumed() {
     assert_eq!(copied, lines.replace("\"topic\":\"t\"", "\"topic\":\"copy\""));
     // Bytes that are no text, a timestamp, and where to begin.
     let line = r#"{"key_base64":"/w==","value":"old","timestamp_ms":1700000000000,"partition":1}"#;
-    done(broker.cli_fed(&["produce", "t", "--format", "json"], &format!("{line}\n")));
+    done(broker.cli_fed(&["produce", "t", "--format", "json", "--allow-expiry"], &format!("{line}\n")));
     let last = ["consume", "t", "--partition", "1", "--from", "-1", "--count", "1"];
     let record = done(broker.cli(&[&last[..], &["--json"]].concat())).json();
     assert_eq!(
@@ -165,7 +165,7 @@ fn what_is_produced_is_consumed() {
         done(broker.cli(&[&last[..], &["--format", "%T %K %S %h\\n"]].concat())).out,
         "1700000000000 1 3 \n"
     );
-    done(broker.cli(&["topic", "create", "times"]));
+    done(broker.cli(&["topic", "create", "times", "--config", "retention.ms=-1"]));
     let lines = "{\"value\":\"old\",\"timestamp_ms\":1700000000000}\n{\"value\":\"new\"}\n";
     done(broker.cli_fed(&["produce", "times", "--format", "json", "--key", "k"], lines));
     for (from, expected) in [
@@ -306,7 +306,7 @@ fn control_c_and_a_closed_pipe_are_clean_ends() {
     assert_eq!(done(reader.wait_end()).out, "typed\n");
     let long = broker.cli_started(&["bench", "produce", "--duration", "60s", "--warmup", "0s", "--json"]);
     // More records than can be in flight: some of them were answered.
-    let read = ["consume", "ringlog-bench", "--count", "5000", "--format", ""];
+    let read = ["consume", "ringlog-bench", "--count", "5000", "--format", "%o"];
     eventually("the benchmark is under way", || broker.cli(&read).status == Some(0));
     long.interrupt();
     assert!(done(long.wait_end()).json()["records"].as_u64().unwrap() > 0, "what was measured is told");

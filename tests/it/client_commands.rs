@@ -194,7 +194,11 @@ fn the_flags_of_kafkas_tools_and_kcat_work() {
         "a:1\n",
     );
     output(&broker, "produce -t t -p 0 -K = -H h=v -z lz4 -Z", "b=\n");
-    output(&broker, "produce noon --format json", r#"{"key":"c","value":"3","timestamp_ms":1704110400000}"#);
+    output(
+        &broker,
+        "produce noon --format json --allow-expiry",
+        r#"{"key":"c","value":"3","timestamp_ms":1704110400000}"#,
+    );
     for (line, expected) in [
         ("consume --topic t --from-beginning --max-messages 1 --property print.key=true", "a\t1\n"),
         ("consume -t t -p 0 -o 1 -c 1 -f %k|%S|%h", "b|-1|h=v"),

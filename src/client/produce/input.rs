@@ -15,7 +15,6 @@ use crate::failure::Failure;
 use crate::property;
 use crate::record_json::{self, Form, Line};
 use crate::schema::Part;
-use ringlog_platform::clock::wall_ms;
 use ringlog_platform::stderr;
 use ringlog_platform::text;
 
@@ -137,9 +136,6 @@ impl Input {
             }
         };
         let record = &mut parsed.record;
-        if record.timestamp_ms < 0 {
-            record.timestamp_ms = wall_ms();
-        }
         if let Some(key) = &self.key {
             (record.key, parsed.forms[Part::Key as usize]) = (Some(key.clone()), Form::Text);
         }
@@ -226,7 +222,6 @@ mod tests {
         assert_eq!(line.record.key.as_deref(), Some(&b"k"[..]));
         assert_eq!(line.record.value.as_deref(), Some(&b"v::w"[..]));
         assert_eq!((line.partition, line.record.headers.len()), (Some(3), 1));
-        assert!(line.record.timestamp_ms > 0);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A thread reads lines; the main thread sends what is there. While one request is under way the next lines
 //! gather, so batches grow with the load and a single typed line leaves at once.
 
+mod expiry;
 mod input;
 mod limit;
 mod lines;
@@ -27,9 +28,11 @@ use super::property::{self, Property};
 use super::record_json::Line;
 use super::stop::Stop;
 use super::{ConnectArgs, units};
+use expiry::Expiry;
 use input::{Ahead, Input, Item};
 use plain::Plain;
-pub use plain::encoded_parts;
+pub use plain::{encoded_parts, recent_record};
+use ringlog_platform::clock::wall_ms;
 use ringlog_platform::stderr::say;
 use schemas::{SchemaArgs, Schemas};
 use sender::Sender;
@@ -42,6 +45,7 @@ Examples:
   echo hello | ringlog produce orders
   ringlog produce orders --key-separator : < orders.txt
   ringlog produce orders --schema-registry http://localhost:8081 < orders.jsonl
+  ringlog topic create copy --config retention.ms=-1
   ringlog consume orders --export | ringlog produce copy --format json";
 
 /// Options of `ringlog produce`.
@@ -62,7 +66,7 @@ pub struct ProduceArgs {
     /// Format of an input line
     #[arg(long, value_name = "FORMAT", default_value = "lines")]
     format: InputFormat,
-    /// Send the exact bytes of each line: split at LF only, and do not decode the input
+    /// Send the exact bytes of each line: split at LF only, do not decode the input, and ignore the topic's schema
     #[arg(long, conflicts_with = "schema_registry")]
     raw: bool,
     /// Split each line into key and value at the first occurrence of TEXT; accepts escapes like \t and \x1f
@@ -100,6 +104,9 @@ pub struct ProduceArgs {
     /// Disable idempotence: a retry can then write a record twice
     #[arg(long)]
     no_idempotence: bool,
+    /// Write records with their own timestamps even if the topic's retention will then delete them
+    #[arg(long)]
+    allow_expiry: bool,
     #[command(flatten)]
     schemas: SchemaArgs,
 }
@@ -160,10 +167,17 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
     let mut schemas = Schemas::open(&args.schemas, args.topic())?;
     let input = Input::new(args, schemas.is_some());
     let client = args.connect.client()?.with_short_tries();
-    let mut plain = Plain { topic: args.topic(), client: (!args.raw).then(|| client.fork()) };
-    let mut prepare = |line: &mut Line| match &mut schemas {
-        Some(schemas) => schemas.encode(&mut line.record, &line.forms),
-        None => plain.check(line),
+    let mut plain = Plain::new(args.topic(), (!args.raw).then(|| client.fork()));
+    let mut expiry = Expiry::new(args.topic(), (!args.allow_expiry).then(|| client.fork()));
+    let mut prepare = |line: &mut Line, partition_bytes: u64| {
+        match line.record.timestamp_ms {
+            ..0 => line.record.timestamp_ms = wall_ms(),
+            ms => expiry.check(wall_ms().saturating_sub(ms), partition_bytes)?,
+        }
+        match &mut schemas {
+            Some(schemas) => schemas.encode(&mut line.record, &line.forms),
+            None => plain.check(line),
+        }
     };
     let mut sender = Sender::open(client, args)?;
     let (lines, received) = mpsc::sync_channel(LINES_AHEAD_MAX);
@@ -206,7 +220,7 @@ fn with_progress(failure: &Failure, args: &ProduceArgs, sender: &Sender) -> Fail
 
 fn pump(
     sender: &mut Sender,
-    prepare: &mut impl FnMut(&mut Line) -> Result<(), String>,
+    prepare: &mut impl FnMut(&mut Line, u64) -> Result<(), String>,
     received: &mpsc::Receiver<Item>,
     ahead: &Ahead,
     stop: &Stop,
@@ -226,7 +240,8 @@ fn pump(
             Ok(item) => {
                 let (number, mut line) = item?;
                 ahead.remove(&line.record);
-                prepare(&mut line).map_err(|cause| Failure::failed(format!("line {number}: {cause}")))?;
+                prepare(&mut line, sender.largest_partition_bytes())
+                    .map_err(|cause| Failure::failed(format!("line {number}: {cause}")))?;
                 sender.add(number, line)?;
             }
             Err(RecvTimeoutError::Timeout) => {}

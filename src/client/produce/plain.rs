@@ -16,50 +16,69 @@ use crate::search::fetch_record;
 use crate::transfer::partitions::offsets_at;
 use ringlog_transfer::transfer::kafka;
 
-/// The check is only advice, so it gives up at the first slow broker.
+/// A slow broker must not hold up the producer. The schema is then unknown.
 const TIMEOUT_MS: u64 = 1_000;
 /// The bit of Read in a topic's authorized operations.
 const READ: i32 = 1 << 3;
 
 pub(super) struct Plain<'a> {
-    pub topic: &'a str,
-    /// `None` once the topic was checked, or if it is not to be.
-    pub client: Option<Client>,
+    topic: &'a str,
+    /// `None` once the topic was read, or with `--raw`.
+    client: Option<Client>,
+    /// Whether the key and the value must have a schema.
+    is_required: [bool; 2],
+    /// Whether the values may have a schema, until the warning is printed.
+    warns: bool,
 }
 
 impl Plain<'_> {
-    /// Warns at the first plain value for a topic with a schema.
+    pub fn new(topic: &str, client: Option<Client>) -> Plain<'_> {
+        Plain { topic, client, is_required: [false; 2], warns: false }
+    }
+
+    /// Refuses plain text for a topic with a schema, and warns once if the schema is in doubt.
     pub fn check(&mut self, Line { record, forms, .. }: &Line) -> std::result::Result<(), String> {
         if forms.iter().any(|form| matches!(form, Form::Decoded { .. })) {
             return Err("a decoded record cannot be produced without --schema-registry".to_owned());
         }
-        let is_text = || {
-            forms[Part::Value as usize] != Form::Bytes
-                && record.value.is_some()
-                && !Part::Value.has_prefix(record)
+        // Before the first write, so that the input is not compared with itself.
+        if let Some(recent) = self.client.take().and_then(|client| recent_record(&client, self.topic)) {
+            self.is_required = Part::BOTH.map(|part| part.has_certain_schema_id(&recent));
+            self.warns = Part::Value.has_schema_id(&recent);
+        }
+        let is_plain = |part: Part| {
+            let form = &forms[part as usize];
+            let is_exported = *form == Form::String && part.has_schema_id(record);
+            *form != Form::Bytes && part.of(record).is_some() && !part.has_prefix(record) && !is_exported
         };
-        let is_exported = || forms[Part::Value as usize] == Form::String && Part::Value.has_schema_id(record);
-        if let Some(client) = self.client.take_if(|_| is_text() && !is_exported())
-            && encoded_parts(&client, self.topic).contains(&Part::Value)
+        let advice = "add --schema-registry URL to encode the input, or --raw to send it unchanged";
+        if let Some(part) =
+            Part::BOTH.into_iter().find(|part| self.is_required[*part as usize] && is_plain(*part))
         {
-            warn(format_args!(
-                "warning: a recent record of {} has a schema id, so plain text may break its consumers. \
-                 Add --schema-registry URL to encode the input, or --raw to send it without this check",
+            return Err(format!(
+                "the {}s of topic `{}` have a schema, so plain text would break its consumers; {advice}",
+                part.name(),
                 self.topic
             ));
+        }
+        if self.warns && is_plain(Part::Value) {
+            self.warns = false;
+            warn(format_args!("warning: the values of topic `{}` may have a schema; {advice}", self.topic));
         }
         Ok(())
     }
 }
 
-/// The parts that have a schema id in the last record of one partition. Empty if that cannot be read.
+/// The parts that have a schema id in the [`recent_record`].
 pub fn encoded_parts(client: &Client, topic: &str) -> Vec<Part> {
+    let recent = recent_record(client, topic);
+    Part::BOTH.into_iter().filter(|part| recent.as_ref().is_some_and(|it| part.has_schema_id(it))).collect()
+}
+
+/// The last record of one partition, if it can be read.
+pub fn recent_record(client: &Client, topic: &str) -> Option<Record> {
     // On a connection of its own, a consumer quota does not delay the producer.
-    let last = last_record(&mut client.for_worker().with_timeout(TIMEOUT_MS), topic);
-    Part::BOTH
-        .into_iter()
-        .filter(|part| matches!(&last, Ok(Some(record)) if part.has_schema_id(record)))
-        .collect()
+    last_record(&mut client.for_worker().with_timeout(TIMEOUT_MS), topic).ok()?
 }
 
 fn last_record(client: &mut Client, topic: &str) -> Result<Option<Record>> {

@@ -45,8 +45,12 @@ impl Schemas {
         let Some(registry) = args.registry.registry()? else { return Ok(None) };
         let load = |part: Part, name: &String| match name.parse() {
             Ok(id) => Encoder::by_id(&registry, SchemaId::Number(id), &part.subject(topic)),
-            Err(_) => Encoder::latest(&registry, name)?
-                .ok_or_else(|| format!("the registry has no subject {name}; see `ringlog schema list`")),
+            Err(_) => {
+                let encoder = Encoder::latest(&registry, name)?.ok_or_else(|| {
+                    format!("the registry has no subject {name}; see `ringlog schema list`")
+                })?;
+                encoder.check_id(&registry, name, &part.subject(topic)).map(|()| encoder)
+            }
         };
         let of_flag = |part: Part, flag: &Option<String>| {
             flag.as_ref()

@@ -73,6 +73,9 @@ pub struct Sender {
     /// Partition of records without key; it changes with every flush.
     turn: i32,
     report: BTreeMap<i32, Written>,
+    /// By partition, the size of all batches so far.
+    sent_bytes: BTreeMap<i32, u64>,
+    largest_partition_bytes: u64,
 }
 
 /// Writes one record to an existing topic. Returns its partition, and its offset if the broker reports it.
@@ -127,6 +130,8 @@ impl Sender {
             first_lines: BTreeMap::new(),
             turn: next_turn(&topic.partitions, partitions, -1),
             report: BTreeMap::new(),
+            sent_bytes: BTreeMap::new(),
+            largest_partition_bytes: 0,
         }
     }
 
@@ -138,6 +143,11 @@ impl Sender {
     /// The same by partition.
     pub fn report(&self) -> &BTreeMap<i32, Written> {
         &self.report
+    }
+
+    /// The most bytes that were sent to one partition.
+    pub fn largest_partition_bytes(&self) -> u64 {
+        self.largest_partition_bytes
     }
 
     /// After a failed flush, the first input line whose record was not acknowledged.
@@ -194,6 +204,9 @@ impl Sender {
         for (partition, records) in std::mem::take(&mut self.buffers) {
             let tag = self.tag(partition, records.len());
             let batch = records::encode(&records, self.codec, tag);
+            let sent_bytes = self.sent_bytes.entry(partition).or_default();
+            *sent_bytes += batch.len() as u64;
+            self.largest_partition_bytes = self.largest_partition_bytes.max(*sent_bytes);
             pending.push(Pending { partition, records: records.len() as u64, batch });
         }
         let (topic, acks, report) = (self.topic.clone(), self.acks, &mut self.report);

@@ -35,6 +35,28 @@ impl Encoder {
         Ok(Encoder { id, schema: compile(registry, id, &document).map_err(|error| error.to_string())? })
     }
 
+    /// Fails if the id, which came from `subject`, means another schema to a consumer that looks it up under
+    /// `topic_subject`. Each context has its own ids. A registry that refuses the lookups proves nothing.
+    pub(crate) fn check_id(
+        &self,
+        registry: &Registry,
+        subject: &str,
+        topic_subject: &str,
+    ) -> Result<(), String> {
+        let resolve = |subject: &str| {
+            let found = registry.find(self.id.lookup(subject))?;
+            found.map(|it| registry.references(&it).map(|all| (it.schema_type, it.schema, all))).transpose()
+        };
+        match (resolve(subject), resolve(topic_subject)) {
+            (Ok(Some(written)), Ok(read)) if read.as_ref() != Some(&written) => Err(format!(
+                "the id {} of {subject} does not mean that schema to consumers, which look it up under {topic_subject}; \
+                 register the schema as {topic_subject}, and use that subject",
+                self.id
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Such as `avro, schema 3`.
     pub fn label(&self) -> String {
         format!("{}, schema {}", self.schema.format().label(), self.id)

@@ -46,6 +46,13 @@ impl Part {
         !matches!(Frame::read(record, self), Ok(None))
     }
 
+    /// Whether it has a schema id that is unlikely to be a coincidence. Registries count from small numbers, so a huge
+    /// one is more likely binary data that starts with a zero.
+    pub fn has_certain_schema_id(self, record: &Record) -> bool {
+        let Ok(Some(frame)) = Frame::read(record, self) else { return false };
+        !frame.is_doubtful && !matches!(frame.id, SchemaId::Number(0x0100_0000..))
+    }
+
     pub(crate) fn has_prefix(self, record: &Record) -> bool {
         self.of(record).is_some_and(|bytes| SchemaId::split(bytes).is_some())
     }

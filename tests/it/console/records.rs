@@ -117,3 +117,17 @@ fn a_produced_record_is_found_loaded_and_exported_whole() {
         assert_eq!(console.call("records/search", json!({"topic": "t", name: value})).status, 400);
     }
 }
+
+#[test]
+fn text_is_refused_in_a_topic_with_a_schema() {
+    let dir = folder();
+    let broker = Start::new(dir.path()).ready();
+    let console = Console::start(&broker.address, &[]);
+    let _ = broker.cli_fed(&["produce", "t"], "\0\0\0\0\x01\x54\n").done();
+    for name in ["value", "value_plain"] {
+        let reply = console.call("records/produce", json!({"topic": "t", name: "text"}));
+        assert!(reply.body.to_string().contains("have a schema"), "{}", reply.body);
+    }
+    let sent = console.call("records/produce", json!({"topic": "t", "value_base64": "dGV4dA=="})).ok();
+    assert_eq!(sent["offset"], "1");
+}

@@ -7,6 +7,7 @@ mod faults;
 mod formats;
 mod names;
 mod operations;
+mod produce;
 mod secured;
 mod topic;
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Session, existing, query};
 use ringlog_client::client::records::Record;
-use ringlog_client::produce::{encoded_parts, send_one};
+use ringlog_client::produce::{encoded_parts, recent_record, send_one};
 use ringlog_client::record_json::{self, Line};
 use ringlog_client::schema::{Decoder, Encoder, Part};
 use ringlog_platform::clock::wall_ms;
@@ -52,17 +52,37 @@ pub(super) fn send(session: &Session, params: &Params) -> Result<Value> {
             let invalid = |error| ApiError::invalid(format!("the {name} is not base64: {error}"));
             part.set(&mut record, Some(STANDARD.decode(text.trim()).map_err(invalid)?.into()));
         } else if let Some(plain) = text(params, &format!("{name}_plain"))? {
+            check_plain(session, topic, part)?;
             part.set(&mut record, Some(plain));
         } else if let Some(text) = text(params, name)? {
             part.set(&mut record, Some(text));
-            if let Some(decoder) = &session.decoder {
-                encode(decoder, topic, source, &mut record, part)?;
+            let is_encoded = match &session.decoder {
+                Some(decoder) => encode(decoder, topic, source, &mut record, part)?,
+                None => false,
+            };
+            if !is_encoded {
+                check_plain(session, topic, part)?;
             }
         }
     }
     let line = Line { record, partition: params.optional_number("partition")?, forms: Default::default() };
     let (partition, offset) = send_one(session.new_client(), topic, line)?;
     Ok(json!({"partition": partition, "offset": offset.map(|offset| offset.to_string())}))
+}
+
+/// Refuses text for a topic with a schema, unless the form offered that schema and the user chose text.
+fn check_plain(session: &Session, topic: &str, part: Part) -> Result<()> {
+    let offers =
+        |decoder: &Decoder| !matches!(Encoder::latest(decoder.registry(), &part.subject(topic)), Ok(None));
+    if !session.decoder.as_deref().is_some_and(offers)
+        && recent_record(&session.client(), topic).is_some_and(|recent| part.has_certain_schema_id(&recent))
+    {
+        return Err(ApiError::invalid(format!(
+            "the {}s of this topic have a schema, so plain text would break its consumers; Base64 sends any bytes",
+            part.name()
+        )));
+    }
+    Ok(())
 }
 
 /// The registry may be called with the console's credentials, so a broker must check the user first.
@@ -111,14 +131,15 @@ fn headers(params: &Params, source: Option<&Record>) -> Result<Vec<(String, Opti
     query::list(params, "headers")?.iter().map(header).collect()
 }
 
-/// An edited record keeps its schema, which can be an old version or belong to another subject.
+/// An edited record keeps its schema, which can be an old version or belong to another subject. Returns whether
+/// there is a schema.
 fn encode(
     decoder: &Decoder,
     topic: &str,
     source: Option<&Record>,
     record: &mut Record,
     part: Part,
-) -> Result<()> {
+) -> Result<bool> {
     let (encoder, message) = match source.and_then(|source| decoder.decode(topic, source, part).ok()?) {
         Some(decoded) => (
             Encoder::by_id(decoder.registry(), decoded.schema_id, &part.subject(topic)).map(Some),
@@ -126,6 +147,6 @@ fn encode(
         ),
         None => (Encoder::latest(decoder.registry(), &part.subject(topic)), None),
     };
-    let Some(encoder) = encoder.map_err(ApiError::failed)? else { return Ok(()) };
-    encoder.encode(record, part, message.as_deref()).map_err(ApiError::invalid)
+    let Some(encoder) = encoder.map_err(ApiError::failed)? else { return Ok(false) };
+    encoder.encode(record, part, message.as_deref()).map(|()| true).map_err(ApiError::invalid)
 }
