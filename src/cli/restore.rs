@@ -98,6 +98,7 @@ fn time_ms(text: &str) -> Result<i64, String> {
     match units::position(text) {
         Ok(Position::Time(ms)) => Ok(ms),
         Ok(Position::Ago(ms)) => Ok(wall_ms().saturating_sub(ms)),
+        Err(error) if text.starts_with("@-") => Err(error),
         _ => Err("use a time with its zone like 2026-01-31T12:00:00Z, @MILLISECONDS or @-1h; for an id, use --point".into()),
     }
 }

@@ -84,6 +84,27 @@ pub fn rates(text: &str) -> Result<Rates, String> {
     if (2..=RATES_MAX).contains(&all.len()) { Ok(Rates(all)) } else { Err(wrong()) }
 }
 
+/// The longest month, so that an age in months keeps at least that many.
+const MONTH_DAYS: u64 = 31;
+
+/// An age in milliseconds: `30s`, `5min`, `12h`, `7d` or `6mo`. People write a bare number for days and `m` for months,
+/// so both are refused: as seconds or minutes they would delete nearly everything.
+pub fn age_ms(text: &str) -> Result<u64, String> {
+    let (number, unit) = split_unit(text);
+    let ms = match unit {
+        "min" => duration_ms(&format!("{number}m")),
+        "mo" => duration_ms(&format!("{number}d")).map(|ms| ms.saturating_mul(MONTH_DAYS)),
+        _ => duration_ms(text),
+    };
+    match (ms, unit) {
+        (Err(_), _) => Err(format!("`{text}` is not an age; use a value like 30s, 5min, 12h, 7d or 6mo")),
+        (_, "" | "m") => Err(format!(
+            "the age `{text}` is ambiguous; add a unit: {number}s, {number}min, {number}h, {number}d or {number}mo (months)"
+        )),
+        (ms, _) => ms,
+    }
+}
+
 /// Where in a partition to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
@@ -112,8 +133,7 @@ pub fn position(text: &str) -> Result<Position, String> {
     };
     if let Some(time) = text.strip_prefix('@') {
         if let Some(ago) = time.strip_prefix('-') {
-            let ms = duration_ms(ago).map_err(|_| wrong())?;
-            return i64::try_from(ms).map(Position::Ago).map_err(|_| wrong());
+            return i64::try_from(age_ms(ago)?).map(Position::Ago).map_err(|_| wrong());
         }
         let ms = digits(time).or_else(|| rfc3339_ms(time));
         return ms.map(Position::Time).ok_or_else(wrong);
@@ -121,9 +141,9 @@ pub fn position(text: &str) -> Result<Position, String> {
     match text {
         "beginning" | "earliest" => Ok(Position::Earliest),
         "end" | "latest" => Ok(Position::Latest),
-        _ => match text.parse::<i64>() {
-            Ok(offset) if offset >= 0 => Ok(Position::Offset(offset)),
-            Ok(back) if back > i64::MIN => Ok(Position::BeforeEnd(-back)),
+        _ => match (digits(text), text.strip_prefix('-').and_then(digits)) {
+            (Some(offset), _) => Ok(Position::Offset(offset)),
+            (_, Some(back @ 1..)) => Ok(Position::BeforeEnd(back)),
             _ => rfc3339_ms(text).map(Position::Time).ok_or_else(wrong),
         },
     }
@@ -346,6 +366,11 @@ mod tests {
     }
 
     #[test]
+    fn a_sign_is_never_dropped() {
+        assert!(position("+2").is_err() && position("-0").is_err());
+    }
+
+    #[test]
     fn steps() {
         let bytes = |list: &[f64]| Ok(Rates(list.iter().map(|mb| Rate::Bytes(mb * 1e6)).collect()));
         assert_eq!(rates("50..200MB/sx2"), bytes(&[50.0, 100.0, 200.0]));
@@ -461,10 +486,21 @@ mod tests {
         }
 
         #[test]
+        fn an_age_needs_a_clear_unit(n in 0u64..100_000) {
+            for (unit, ms) in [("ms", 1), ("s", 1_000), ("min", 60_000), ("d", 86_400_000), ("mo", 31 * 86_400_000)] {
+                prop_assert_eq!(age_ms(&format!("{n}{unit}")), Ok(n * ms));
+            }
+            for unit in ["", "m", "M", "mon"] {
+                let age = format!("{n}{unit}");
+                prop_assert!(age_ms(&age).is_err() && position(&["@-", &age].concat()).is_err());
+            }
+        }
+
+        #[test]
         fn no_text_panics(text in ".{0,24}") {
             let _ = (bytes(&text), duration_ms(&text), rate(&text), position(&text), separator(&text));
             let _ = (address(&text), broker_address(&text), voter(&text), core_list(&text), name_value(&text));
-            let _ = position(&format!("@{text}"));
+            let _ = (position(&format!("@{text}")), age_ms(&text));
         }
     }
 }

@@ -39,6 +39,8 @@ def test_records_and_groups() -> None:
     reset = tool("consumer-groups --reset-offsets --group g --topic t --to-earliest")
     assert shell(f"{reset} > /dev/null; {consume} --timeout-ms 300") == ""
     assert shell(f"{reset} --execute > /dev/null; {consume} --max-messages 1") == "1\n"
+    shift = tool("consumer-groups --reset-offsets --group g --topic t --shift-by -1 --execute")
+    assert shell(f"{shift} > /dev/null; {consume} --max-messages 1") == "1\n"
     shell(tool("consumer-groups --delete --group g"))
     assert shell(tool("consumer-groups --list")) == ""
 

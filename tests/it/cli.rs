@@ -172,7 +172,7 @@ fn what_is_produced_is_consumed() {
         ("beginning", "k|old\nk|new\n"),
         ("@1700000000000", "k|old\nk|new\n"),
         ("@1700000000001", "k|new\n"),
-        ("@-10m", "k|new\n"),
+        ("@-10min", "k|new\n"),
         ("1", "k|new\n"),
         ("-1", "k|new\n"),
         ("end", ""),

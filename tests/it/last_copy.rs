@@ -300,7 +300,11 @@ fn an_unclean_election_takes_the_longest_log_and_says_what_is_given_up() {
     cluster.start_again(&[4, 5]);
     eventually("no broker leads", || state(&cluster, 1, "t").0 < 0);
     let status = cluster.broker(1).cli(&["cluster", "status"]).out;
-    let elected = cluster.broker(1).cli(&["cluster", "elect", "--unclean", "--accept-data-loss"]).done().out;
+    let elected = cluster
+        .broker(1)
+        .cli(&["cluster", "elect", "--all-topics", "--unclean", "--accept-data-loss"])
+        .done()
+        .out;
     consume(&cluster, "t", 0..300);
     assert!(status.contains("t-0 has no leader until the replica on broker 3 is back"), "{status}");
     assert!(elected.contains("broker 5 leads from offset 300"), "{elected}");

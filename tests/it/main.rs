@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `acls` | creating, listing and deleting ACLs, and the ACL mode |
 //! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
+//! | `arguments` | ambiguous arguments are refused before anything changes, and so are copies that would expire |
 //! | `console` | the server of the web console: logins, browser checks and record routes |
 //! | `search` | `ringlog search` and the key index |
 //! | `debug_bundle` | `ringlog debug bundle`: planted secrets, frozen and stopped brokers |
@@ -97,6 +98,7 @@
 
 mod acls;
 mod admin_commands;
+mod arguments;
 mod audit;
 mod authorization;
 mod backup;

@@ -129,7 +129,7 @@ fn an_unclean_election_of_a_protected_topic_is_refused() {
     let other = holder % 3 + 1;
     cluster.take(holder).kill();
     eventually("the election is refused", || {
-        let ran = cli(cluster.broker(other), "cluster elect --unclean --accept-data-loss");
+        let ran = cli(cluster.broker(other), "cluster elect --all-topics --unclean --accept-data-loss");
         ran.err.contains("POLICY_VIOLATION") && ran.err.contains(UNPROTECTED)
     });
 }

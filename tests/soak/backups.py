@@ -30,7 +30,7 @@ class Backups:
     def back_up(self) -> None:
         self.progress, self.share_offsets = self.load.progress(), group_offsets(self.cluster, JOBS)
         ids = self.schemas.ids.copy()
-        point = self.cluster.json("backup", "create", self.url, "--keep=1m", *TOPICS)
+        point = self.cluster.json("backup", "create", self.url, "--keep=1min", *TOPICS)
         assert point["atomic"] and not point["stale_partitions"], f"an incomplete restore point: {point}"
         self.schema_ids = {number: ids[number] for number in ids if number in self.schemas.ids}
         self.first = max(0, self.load.writer.ticks - HISTORY)

@@ -5,7 +5,6 @@ use indicatif::HumanBytes;
 use ringlog_transfer::backup::create::{Create, Created, Limits, Options};
 use serde_json::json;
 
-use super::prune::Keep;
 use crate::store::StoreArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, print_json, print_line, warn};
@@ -24,8 +23,8 @@ pub(super) struct CreateArgs {
     #[arg(long, value_name = "DURATION", value_parser = interval_ms)]
     every: Option<u64>,
     /// Then delete the restore points that are older than this, such as 30d or 6mo
-    #[arg(long, value_name = "DURATION", value_parser = Keep::parse)]
-    keep: Option<Keep>,
+    #[arg(long, value_name = "AGE", value_parser = units::age_ms)]
+    keep: Option<u64>,
     /// Accept a restore point that is not atomic, if partitions stay unavailable or are being imported
     #[arg(long)]
     allow_partial: bool,
@@ -42,7 +41,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
     let mut machine = Create::new(Options {
         selection: args.topics.selection()?,
         every_ms: args.every,
-        keep_ms: args.keep.map(Keep::confirmed_ms).transpose()?,
+        keep_ms: args.keep,
         allow_partial: args.allow_partial,
         is_full: args.full,
         limits: Limits::default(),

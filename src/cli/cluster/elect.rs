@@ -13,9 +13,12 @@ use serde_json::json;
 
 #[derive(Args, Debug)]
 pub(super) struct ElectArgs {
-    /// Elect only for this topic [default: all]
+    /// Elect only for this topic; --unclean needs this or --all-topics [default: all]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
+    /// Elect for every topic
+    #[arg(long, alias = "all-topic-partitions", conflicts_with_all = ["topic", "partition"])]
+    all_topics: bool,
     /// Elect only for this partition
     #[arg(long, value_name = "N", requires = "topic", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
@@ -32,6 +35,9 @@ pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failu
         return Err(Failure::failed(
             "an unclean election can lose acknowledged records; start a broker that was in sync, or add --accept-data-loss",
         ));
+    }
+    if args.unclean && args.topic.is_none() && !args.all_topics {
+        return Err(Failure::usage("name the topics that may lose records, with --topic or --all-topics"));
     }
     let mut client = connect.client()?;
     let mut request = ElectLeadersRequest::default()

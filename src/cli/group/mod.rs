@@ -13,10 +13,10 @@ pub(super) use lag::lags_before;
 pub(super) use listing::list_document;
 pub(super) use show::describe_document;
 
+use ringlog_client::ConnectArgs;
 use ringlog_client::client::groups::GroupType;
 use ringlog_client::failure::Failure;
 use ringlog_client::partition::{self, Partition};
-use ringlog_client::{ConnectArgs, units};
 
 /// Options of `ringlog group`.
 #[derive(Args, Debug)]
@@ -82,10 +82,14 @@ pub(super) struct ResetArgs {
     /// Reset only this partition (N, TOPIC-N or TOPIC/N); repeatable
     #[arg(long = "partition", value_name = "PARTITION", value_parser = partition::parse)]
     pub partitions: Vec<Partition>,
-    /// New position: earliest, latest, an offset, -N (N before the end), @MILLISECONDS,
-    /// @2026-01-31T12:00:00Z or @-1h
-    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = units::position)]
-    pub to: units::Position,
+    /// New position: earliest, latest, an offset, +N (N after the committed offset), -N (N before the end),
+    /// @MILLISECONDS, @2026-01-31T12:00:00Z or @-1h
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = reset::target,
+        required_unless_present = "shift_by")]
+    pub to: Option<reset::Target>,
+    /// Move the committed offsets by N; a negative N moves them back
+    #[arg(long, value_name = "N", allow_negative_numbers = true, conflicts_with = "to")]
+    pub shift_by: Option<i64>,
     /// Show the new offsets without committing them
     #[arg(long)]
     pub dry_run: bool,

@@ -13,10 +13,26 @@ use ringlog_client::client::{Client, TopicPartition, share_offsets};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json};
 use ringlog_client::partition;
-use ringlog_client::units::Position;
+use ringlog_client::units::{self, Position};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::acl::Operation;
 use ringlog_platform::stderr::say;
+
+/// Where a reset moves a group.
+#[derive(Debug, Clone, Copy)]
+pub enum Target {
+    Position(Position),
+    /// Relative to the committed offset.
+    Shift(i64),
+}
+
+/// Parses `--to`: a position, or `+N`.
+pub fn target(text: &str) -> Result<Target, String> {
+    match text.parse() {
+        Ok(shift) if text.starts_with('+') => Ok(Target::Shift(shift)),
+        _ => units::position(text).map(Target::Position),
+    }
+}
 
 /// The offsets of a group before and after a reset.
 pub struct Plan {
@@ -61,9 +77,13 @@ pub fn plan(client: &mut Client, args: &ResetArgs) -> Result<Plan, Failure> {
             args.group
         )));
     }
-    let mut after = client.retry(|client| client.resolve(&partitions, args.to))?;
-    let notices = match args.to {
-        Position::Offset(_) => clamp(client, &partitions, &mut after)?,
+    let target = args.to.or(args.shift_by.map(Target::Shift)).expect("clap requires one of them");
+    let mut after = match target {
+        Target::Position(position) => client.retry(|client| client.resolve(&partitions, position))?,
+        Target::Shift(shift) => shifted(&args.group, &partitions, &before, shift)?,
+    };
+    let notices = match target {
+        Target::Position(Position::Offset(_)) | Target::Shift(_) => clamp(client, &partitions, &mut after)?,
         _ => Vec::new(),
     };
     let skipped = skipped(client, &before, &after)?;
@@ -154,6 +174,22 @@ fn partitions_to_reset(
         }
     }
     Ok(partitions)
+}
+
+/// Fails for a partition without a commit, as Kafka's own tool does.
+fn shifted(
+    group: &str,
+    partitions: &[TopicPartition],
+    before: &Offsets,
+    shift: i64,
+) -> Result<Offsets, Failure> {
+    let shift_one = |at: &TopicPartition| match before.get(at) {
+        Some(offset) => Ok((at.clone(), offset.saturating_add(shift))),
+        None => Err(Failure::failed(format!(
+            "group `{group}` has no committed offset to shift in {at}; select only partitions that have one"
+        ))),
+    };
+    partitions.iter().map(shift_one).collect()
 }
 
 /// A fixed offset is moved to where the log begins or ends, as Kafka's own tool does.

@@ -24,7 +24,7 @@ const IN_SYNC: State = ("in_sync", "a survivor has every record that was acknowl
 const OUT_OF_SYNC: State = ("out_of_sync", "the records after the survivor's end offset are lost");
 const NEEDS_ELECTION: State = (
     "needs_election",
-    "all surviving replicas may lack records; elect one with `ringlog cluster elect --unclean`",
+    "all surviving replicas may lack records; elect one with `ringlog cluster elect --unclean --topic TOPIC`",
 );
 const LOST: State = ("lost", "no replica survives, so the partition restarts empty");
 const UNASSIGNED: State = (

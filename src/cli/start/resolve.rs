@@ -47,7 +47,13 @@ pub(super) fn resolve(
     // Problems after which a flag's value is unknown, so that checks of combinations would mislead.
     let mut flag_problems = Vec::new();
     if let Some(path) = command.args.config.as_ref().or(environment.file.as_ref()) {
+        let known = problems.len();
         match file::read(path, &mut problems) {
+            // A failed copy or template leaves such a file, and the defaults would form a new cluster.
+            Ok(read) if read.is_empty() && problems.len() == known => flag_problems.push(
+                Origin::File { path: path.display().to_string(), line: None }
+                    .problem("has no settings; restore its contents, or start without a configuration file"),
+            ),
             Ok(read) => entries.extend(read),
             Err(problem) => flag_problems.push(problem),
         }

@@ -26,7 +26,7 @@ fn run(file: &str, variables: &str, flags: &str) -> Result<Resolved, Refused> {
     std::fs::write(&path, file).unwrap();
     let variables = variables.split_whitespace().filter_map(|pair| pair.split_once('='));
     let variables = variables.map(|(name, value)| (format!("RINGLOG_{name}").into(), value.into()));
-    let variables = variables.chain([("RINGLOG_CONFIG".into(), path.into())]);
+    let variables = variables.chain((!file.is_empty()).then(|| ("RINGLOG_CONFIG".into(), path.into())));
     resolve(command(flags), variables, || Some(HostNames::new("b", "b")))
 }
 

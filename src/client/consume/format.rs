@@ -18,7 +18,13 @@ pub fn style(text: &str) -> Result<Style, String> {
     match text {
         "json" => Ok(Style::Json),
         "lines" => Ok(Style::Format(Format::value())),
-        _ => parse(text).map(Style::Format),
+        _ => match parse(text)? {
+            // Such a template is a mistyped name, and a group would commit records that nobody has seen.
+            Format(tokens) if tokens.iter().all(|token| matches!(token, Token::Literal(_))) => Err(format!(
+                r"`{text}` prints no part of a record; use lines, json (one object per line), or a template like '%k %s\n'"
+            )),
+            format => Ok(Style::Format(format)),
+        },
     }
 }
 

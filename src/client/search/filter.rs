@@ -90,7 +90,8 @@ impl ConditionArgs {
 /// Also accepts the times of `--from`.
 fn time_ms(text: &str, now_ms: i64) -> Result<i64, String> {
     let time = text.trim().trim_start_matches('@');
-    match units::position(&format!("@{time}")).or_else(|_| units::position(&format!("@-{time}"))) {
+    let age = units::duration_ms(time).map_or_else(|_| time.to_owned(), |ms| format!("{ms}ms"));
+    match units::position(&format!("@{time}")).or_else(|_| units::position(&format!("@-{age}"))) {
         Ok(Position::Time(ms)) => Ok(ms),
         Ok(Position::Ago(ms)) => Ok(now_ms.saturating_sub(ms).max(0)),
         _ => Err(format!(

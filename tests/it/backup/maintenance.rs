@@ -49,15 +49,6 @@ fn pruning_keeps_the_newest_point_and_other_commands_write_nothing() {
 }
 
 #[test]
-fn keeping_minutes_warns_and_keeping_months_does_not() {
-    let backup = format_1();
-    for (keep, warns) in [("1m", true), ("1mo", false)] {
-        let ran = command("prune", &backup, &["--keep", keep, "--dry-run"]).done();
-        assert_eq!(ran.err.contains("`m` means minutes"), warns, "{ran:?}");
-    }
-}
-
-#[test]
 fn verification_names_a_damaged_or_missing_object() {
     let backup = format_1();
     let files = contents(backup.directory.path());

@@ -10,7 +10,6 @@ use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::group::listing::{self, Listed};
 use crate::group::{self, ResetArgs, delete, reset};
 use ringlog_client::output::counted;
-use ringlog_client::units;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("groups/list", list),
@@ -84,7 +83,8 @@ fn preview_reset(session: &Session, params: &Params) -> Result<Value> {
         topics: topic.into_iter().map(str::to_owned).collect(),
         all_topics: topic.is_none(),
         partitions: selected_partitions(params)?,
-        to: units::position(params.text("to")?).map_err(ApiError::invalid)?,
+        to: Some(reset::target(params.text("to")?).map_err(ApiError::invalid)?),
+        shift_by: None,
         dry_run: true,
         share: false,
     };
