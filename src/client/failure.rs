@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::client::error::ClientError;
 use ringlog_platform::{escape, owner, stderr};
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.
@@ -14,6 +15,8 @@ pub enum Failure {
     Usage(String),
     /// It was tried and failed: exit status 1.
     Failed(String),
+    /// A request failed: exit status 1. The console shows it without the advice for the command line.
+    Client(ClientError),
     /// A comparison ran, and found differences: exit status 3.
     Differs(String),
     /// Whoever read our standard output went away (`ringlog consume t | head`): a quiet, clean end, unless something else
@@ -49,7 +52,7 @@ impl Failure {
     pub fn exit_code(&self) -> ExitCode {
         match self {
             Failure::Usage(_) => ExitCode::from(2),
-            Failure::Failed(_) => ExitCode::from(1),
+            Failure::Failed(_) | Failure::Client(_) => ExitCode::from(1),
             Failure::Differs(_) => ExitCode::from(3),
             Failure::StdoutClosed => ExitCode::SUCCESS,
         }
@@ -63,6 +66,7 @@ impl fmt::Display for Failure {
             Failure::Usage(text) | Failure::Failed(text) | Failure::Differs(text) => {
                 f.write_str(&escape::terminal(&stderr::shortened(text)))
             }
+            Failure::Client(error) => f.write_str(&escape::terminal(&stderr::shortened(&error.to_string()))),
             Failure::StdoutClosed => f.write_str("standard output was closed"),
         }
     }

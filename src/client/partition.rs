@@ -10,6 +10,12 @@ pub struct Partition {
     pub index: i32,
 }
 
+impl From<i32> for Partition {
+    fn from(index: i32) -> Partition {
+        Partition { topic: None, index }
+    }
+}
+
 /// Splits `TOPIC-N` or `TOPIC/N`. The last separator counts, because topic names can contain hyphens.
 pub fn split(text: &str) -> Option<(&str, i32)> {
     let (topic, index) = text.rsplit_once(['-', '/'])?;

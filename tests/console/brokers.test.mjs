@@ -63,7 +63,7 @@ test('a broker goes through maintenance and a decommission', async ({ open, afte
   const page = await open(`/brokers/${SPARE}`);
   await press(page, 'Start maintenance');
   await attempt(page, 'Start');
-  await see(page, 'would leave drained-0 with 0 in-sync');
+  await see(page, /would leave drained-0 with 0 in-sync.*or check Force/);
   await page.getByLabel('Force').check();
   await submit(page, 'Start');
   await see(page, 'It still leads 1 partition');

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 
-import { attempt, expectRow, follow, records, run, sortBy, submit, typed } from './actions.mjs';
+import { attempt, expectRow, follow, records, refresh, run, sortBy, submit, typed } from './actions.mjs';
 import { CACHE, ROOT, launch } from './cluster.mjs';
 import { MARKUP, PASSWORD, cluster, eventually, press, see, test } from './harness.mjs';
 
@@ -29,11 +29,37 @@ test('a group shows its lag, and a reset commits what was previewed', async ({ o
   await expectRow(page, 'lagged', /^lagged\|0\|10\|11\|1\|/);
   await follow(page, 'Members');
   await see(page, 'No members');
-  await page.getByLabel('Lag is falling').waitFor();
 
   await press(page, 'Delete group');
   await submit(page, 'Delete', typed(group));
   assert(!(await run('group list')).groups.some((it) => it.group === group));
+});
+
+test('a reset shows all that it skips, is whole, and is not taken for progress', async ({ open }) => {
+  await Promise.all([run('topic create public-skipped --partitions 4'), run('topic create unread --partitions 1')]);
+  await Promise.all([0, 1, 2, 3].map((partition) => cluster.cli(['produce', 'public-skipped', '--partition', partition], { input: 'x\n'.repeat(10) })));
+  await run('topic trim public-skipped --partition 2 --before 3');
+  await run('group reset public-skipper --topic public-skipped --partition 0 --to 4');
+  const { partitions } = await run('group reset public-skipper --topic public-skipped --to latest --dry-run');
+  const page = await open('/groups/public-skipper');
+  const lag = page.getByRole('group', { name: 'Lag' });
+  const sample = () => Promise.all([page.waitForResponse('**/groups/describe'), refresh(page)]);
+  await eventually(async () => sample().then(async () => assert.match(await lag.textContent(), /33.*steady/)));
+
+  await press(page, 'Reset offsets');
+  await page.getByLabel('Reset to').selectOption('latest');
+  await attempt(page, 'Preview', { Partitions: '0, 1-2' });
+  await expectRow(page, 'public-skipped-', /^\S+-0\|4\|10\|Skips 6\|\S+-1\|–\|10\|Skips 10\|\S+-2\|–\|10\|Skips 7$/);
+  assert.deepEqual(partitions.map((it) => it.skipped), [6, 10, 7, 10]);
+  await submit(page, 'Reset 3 partitions');
+  await see(lag, /^10$/);
+  assert.doesNotMatch(await page.getByRole('main').textContent(), /Caught up|falling/);
+
+  await run('acl add --user reader --operation describe --topic unread');
+  const reset = cluster.spawn('group reset public-skipper --topic public-skipped --topic unread --to earliest'.split(' '), { user: 'reader' });
+  assert.deepEqual(await reset.closed, [1, null]);
+  assert.match(reset.err, /unread.*TOPIC_AUTHORIZATION_FAILED/);
+  assert.deepEqual(await committed('public-skipper'), [10, 10, 10, null]);
 });
 
 test('groups of all types show their members, and a share group is changed', async ({ open, after }) => {

@@ -50,6 +50,9 @@ test('a subject is registered, checked, compared and deleted', async ({ open }) 
   await see(page.getByRole('alert'), '<img data-injected');
   await attempt(page, 'Register');
   await see(page, 'error 409');
+  await attempt(page, 'Check', { Schema: text('integer', { note: {} }) });
+  await see(page, 'Compatible at');
+  assert.doesNotMatch(await page.getByRole('dialog').textContent(), /error 409/);
   await submit(page, 'Cancel');
 
   await press(page, 'Compatibility');
@@ -101,6 +104,21 @@ test('a topic leads to its schemas and their references', async ({ open }) => {
   await see(page, 'error 42206');
   await page.visit('/topics/typed/schemas');
   await expectRow(page, 'typed', /^typed-value\|Avro\|2\|\d+\|1$/);
+});
+
+test('a refused permanent deletion is not made as a soft one', async ({ open }) => {
+  await register('needed', 'avro', avro('Needed', []));
+  await register('needing', 'avro', avro('Needing', [{ name: 'it', type: 'Needed' }]), '--reference', 'Needed=needed:1');
+  await schema(['delete', 'needing']);
+  const page = await open('/schemas/needed', { flags: (await registry()).flags });
+  for (const button of ['Delete subject', 'Delete version']) {
+    await press(page, button);
+    await page.getByLabel('Delete permanently').check();
+    await attempt(page, 'Delete', typed('needed'));
+    await see(page, 'error 42206');
+    await submit(page, 'Cancel');
+    assert((await schema(['list'])).subjects.some((it) => it.subject === 'needed'));
+  }
 });
 
 test('a record links to its schema, by id or by GUID', async ({ open }) => {

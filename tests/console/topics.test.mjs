@@ -38,6 +38,69 @@ test('a topic is created, resized, configured and deleted', async ({ open }) => 
   assert(!(await run('topic list')).topics.some((it) => it.topic === 'stock'), 'browsing must not create it');
 });
 
+test('a refused resize changes nothing', async ({ open }) => {
+  await run('topic create unresized --partitions 1');
+  const page = await open('/topics/unresized/partitions');
+  await press(page, 'Resize');
+  await attempt(page, 'Save', { Partitions: 6, 'Replication factor': 9 });
+  await see(page, 'must be between 1 and 3');
+  // Brokers refuse this if the topic has more partitions already.
+  await submit(page, 'Save', { Partitions: 2, 'Replication factor': 2 });
+  await eventually(async () => assert.deepEqual((await run('topic describe unresized')).topics[0].partitions.map((it) => it.replicas.length), [2, 2]));
+});
+
+test('a retention takes a unit, and refuses what is ambiguous', async ({ open }) => {
+  const expectValues = (...values) => eventually(async () =>
+    assert.deepEqual((await run('topic describe aged')).topics[0].configs.map((it) => it.value), values));
+  const page = await open('/topics');
+  await press(page, 'Create topic');
+  await attempt(page, 'Create', { Name: 'aged', Settings: 'retention.ms=30' });
+  await see(page, 'needs a unit');
+  await submit(page, 'Create', { Settings: 'retention.ms=3d\nretention.bytes = 1 GiB' });
+  await expectValues('1073741824', '259200000');
+  await page.visit('/topics/aged/settings?filter=retention');
+  await press(page, 'Change retention.ms');
+  assert.equal(await page.getByLabel('retention.ms', { exact: true }).inputValue(), '3d');
+  for (const [value, reason] of [['6m', /min.*mo/], ['7', /needs a unit/]]) {
+    await attempt(page, 'Save', { 'retention.ms': value });
+    await see(page.getByRole('alert'), reason);
+  }
+  await submit(page, 'Save', { 'retention.ms': '90 min' });
+  await expectValues('1073741824', '5400000');
+});
+
+test('a list of partitions is read whole, or refused', async ({ open }) => {
+  await run('topic create listed --partitions 4');
+  await Promise.all([0, 1, 2, 3].map((partition) => cluster.cli(['produce', 'listed', '--partition', partition], { input: 'x\n'.repeat(2 ** partition) })));
+  const trim = cluster.spawn(['topic', 'trim', 'listed', '--before', 2]);
+  assert.deepEqual(await trim.closed, [1, null]);
+  const page = await open('/topics/listed?partitions=0,1-2');
+  await see(page, '7 records');
+  await press(page, 'Delete records');
+  await page.getByLabel('Range').selectOption('latest');
+  for (const [list, reason] of [[',', 'ascending ranges'], ['0, 2-1', 'ascending ranges'], ['0, 3-4', /has 4 partitions\.$/]]) {
+    await attempt(page, 'Preview', { Partitions: list });
+    await see(page.getByRole('alert'), reason);
+  }
+  await attempt(page, 'Preview', { Partitions: '0, 2-3' });
+  await see(page, 'Delete 13 records');
+});
+
+test('a dialog gives advice in its own words', async ({ open, after }) => {
+  await run('topic create advised --partitions 1');
+  await run('role create advised');
+  await run('acl add --principal Role:advised --operation read --topic advised');
+  after(() => run('acl remove --principal Role:advised --all').then(() => run('role delete advised')));
+  const page = await open('/security/roles?filter=advised');
+  await press(page, 'Delete role');
+  await attempt(page, 'Delete', typed('advised'));
+  await see(page, 'Remove them first on the ACLs tab');
+  await page.visit('/brokers/3');
+  await press(page, 'Decommission');
+  await attempt(page, 'Decommission', typed('broker 3'));
+  await see(page, /resize the topic \S+ to a replication factor of 2/);
+});
+
 test('a topic opens on its records, and shows its retention and cleanup policy', async ({ open }) => {
   await run('topic create kept --partitions 1');
   await cluster.produce('kept', records(2));

@@ -66,6 +66,7 @@ impl From<Failure> for ApiError {
     fn from(failure: Failure) -> ApiError {
         match failure {
             Failure::Usage(message) => ApiError::invalid(message),
+            Failure::Client(error) => error.into(),
             other => ApiError::failed(other.to_string()),
         }
     }
@@ -76,10 +77,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kafka_error_keeps_its_status_through_a_command() {
+    fn a_kafka_error_keeps_its_status_and_gets_no_advice_through_a_command() {
         for (code, status) in [(29, 403), (31, 403), (53, 403), (3, 404), (69, 404), (5, 502)] {
             assert_eq!(ApiError::from(ClientError::kafka(code, "x")).status, status);
-            assert_eq!(ApiError::from(Failure::from(ClientError::kafka(code, "x"))).status, status);
+            let through = ApiError::from(Failure::from(ClientError::kafka(code, "x")));
+            assert_eq!(through.status, status);
+            assert_eq!(through.message, ClientError::kafka(code, "x").problem());
         }
     }
 }

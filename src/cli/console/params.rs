@@ -5,6 +5,7 @@ use std::str::FromStr;
 use serde_json::Value;
 
 use super::error::{ApiError, Result};
+use ringlog_machine::limits::PARTITIONS_PER_TOPIC_MAX;
 
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const SAFE_INTEGER_MAX: u128 = (1 << 53) - 1;
@@ -46,6 +47,14 @@ impl Params {
             .map_err(|_| ApiError::invalid(format!("`{name}` is not a number, or is out of range")))
     }
 
+    /// The parameter `partitions`, such as `0, 3-5`, in ascending order. It is empty for all partitions.
+    pub fn partitions(&self) -> Result<Vec<i32>> {
+        let text = self.optional_text("partitions")?.unwrap_or_default().trim();
+        partition_list(text).ok_or_else(|| {
+            ApiError::invalid("the partitions must be numbers and ascending ranges, such as 0, 3-5")
+        })
+    }
+
     /// Whether the parameter is `true`.
     pub fn flag(&self, name: &str) -> bool {
         self.0[name] == true
@@ -58,6 +67,25 @@ impl Params {
         let rest = rows.get(offset..).unwrap_or_default();
         Ok(&rest[..limit.min(rest.len())])
     }
+}
+
+/// Commas or spaces separate the items. Pages show a range with an en dash, so that is accepted too.
+fn partition_list(text: &str) -> Option<Vec<i32>> {
+    let index = |text: &str| text.parse::<i32>().ok().filter(|_| !text.starts_with(['+', '-']));
+    let mut ranges = Vec::new();
+    for item in text.split(|it: char| it == ',' || it.is_whitespace()).filter(|it| !it.is_empty()) {
+        let (first, last) = item.split_once(['-', '–']).unwrap_or((item, item));
+        let (first, last) = (index(first)?, index(last)?);
+        ranges.push((first <= last && last < PARTITIONS_PER_TOPIC_MAX).then_some((first, last))?);
+    }
+    ranges.sort_unstable();
+    let mut indexes: Vec<i32> = Vec::new();
+    for (first, last) in ranges {
+        let next = indexes.last().map_or(0, |previous| previous + 1);
+        indexes.extend(first.max(next)..=last);
+    }
+    // A lone comma must not select all partitions.
+    (indexes.is_empty() == text.is_empty()).then_some(indexes)
 }
 
 fn missing(name: &str) -> ApiError {
@@ -80,6 +108,25 @@ pub(super) fn quote_large_integers(value: &mut Value) {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_partition_list_is_read_whole_or_refused() {
+        assert_eq!(partition_list(""), Some(vec![]));
+        assert_eq!(partition_list("7 0, 1-2,2–3,"), Some(vec![0, 1, 2, 3, 7]));
+        for text in [",", "0, x", "2-1", "-1", "1-", "1 - 2", "1-2-3", "+1", "1.5", "t-1", "0-2000000000"] {
+            assert_eq!(partition_list(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_partition_list_is_the_union_of_its_ranges() {
+        let ranges = || (0..6).flat_map(|first| (first..6).map(move |last| first..=last));
+        for (a, b) in ranges().flat_map(|a| ranges().map(move |b| (a.clone(), b))) {
+            let text = format!("{}-{}, {}-{}", a.start(), a.end(), b.start(), b.end());
+            let union = (0..6).filter(|index| a.contains(index) || b.contains(index));
+            assert_eq!(partition_list(&text), Some(union.collect()), "{text}");
+        }
+    }
 
     #[test]
     fn large_integers_survive_both_directions() {

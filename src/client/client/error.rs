@@ -209,7 +209,7 @@ pub fn advice(code: ErrorCode) -> Option<&'static str> {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
-        Failure::Failed(error.to_string())
+        Failure::Client(error)
     }
 }
 

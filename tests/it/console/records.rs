@@ -53,7 +53,7 @@ fn pages_and_the_tail_work_while_search_is_disabled() {
     assert!(second["skipped"] == "30" && second["records"][0]["offset"] == "229");
 
     assert_eq!(client.delete_records("t", 0, 14), (0, 14));
-    let page = search(&console, json!({"topic": "t", "partitions": [0], "from": "3"}));
+    let page = search(&console, json!({"topic": "t", "partitions": "0", "from": "3"}));
     assert!(
         values(&page) == ["28"] && page["gaps"][0]["first"] == "3" && page["gaps"][0]["last"] == "13",
         "{page}"
@@ -113,7 +113,7 @@ fn a_produced_record_is_found_loaded_and_exported_whole() {
     let records = json!([position, {"partition": 0, "offset": "7"}]);
     let export = console.call("records/export", json!({"topic": "t", "records": records})).ok();
     assert_eq!(export["lines"], json!([broker.cli(&["consume", "t", "-e", "--json"]).done().out.trim()]));
-    for (name, value) in [("regex", json!(["("])), ("cursor", json!("x")), ("partitions", json!(["x"]))] {
+    for (name, value) in [("regex", json!(["("])), ("cursor", json!("x")), ("partitions", json!("x"))] {
         assert_eq!(console.call("records/search", json!({"topic": "t", name: value})).status, 400);
     }
 }

@@ -88,7 +88,16 @@ fn preview_reset(session: &Session, params: &Params) -> Result<Value> {
         dry_run: true,
         share: false,
     };
-    Ok(reset::document(&args, &reset::plan(&mut session.client(), &args)?))
+    let document = reset::document(&args, &reset::plan(&mut session.client(), &args)?);
+    let rows = document["partitions"].as_array().into_iter().flatten();
+    let planned: BTreeSet<i64> = rows.filter_map(|row| row["partition"].as_i64()).collect();
+    match args.partitions.iter().find(|it| !planned.contains(&i64::from(it.index))) {
+        None => Ok(document),
+        Some(missing) => Err(ApiError::invalid(format!(
+            "the group has no commit in a partition {}; select a topic",
+            missing.index
+        ))),
+    }
 }
 
 /// Commits exactly the offsets of a preview, even if the logs have grown since.

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::lists::Order;
-use super::{ApiError, Params, Result, Route, Session, lists};
+use super::{ApiError, Params, Result, Route, Session, lists, settings};
 use crate::topic::{self, AlterArgs, CreateArgs};
 use ringlog_client::client::offsets::Offsets;
 use ringlog_client::client::{TopicPartition, shown_id};
-use ringlog_client::partition::{self, Partition};
+use ringlog_client::partition::Partition;
 use ringlog_client::units;
 
 pub(super) const ROUTES: &[Route] = &[
@@ -73,7 +73,8 @@ fn create(session: &Session, params: &Params) -> Result<Value> {
         params.optional_text("settings")?.unwrap_or_default().lines().filter(|it| !it.trim().is_empty())
     {
         let (name, value) = units::name_value(line).map_err(ApiError::invalid)?;
-        args.configs.push((name.trim().to_owned(), value.trim().to_owned()));
+        let value = settings::without_unit(&name, value.trim()).map_err(ApiError::invalid)?;
+        args.configs.push((name, value));
     }
     topic::create_topic(&mut session.client(), params.text("topic")?, &args)?;
     Ok(lists::changed(session))
@@ -100,7 +101,6 @@ fn delete(session: &Session, params: &Params) -> Result<Value> {
 /// The log start offsets before and after deleting the records before the position `to`.
 fn preview_trim(session: &Session, params: &Params) -> Result<Value> {
     let (mut client, name, only) = (session.client(), params.text("topic")?, selected_partitions(params)?);
-    partition::check_topics(&only, &[name.to_owned()])?;
     let position = units::position(params.text("to")?).map_err(ApiError::invalid)?;
     let id = client.retry(|client| client.topic(name, false))?.id;
     let offsets = topic::trim_offsets(&mut client, name, &only, position)?;
@@ -109,11 +109,6 @@ fn preview_trim(session: &Session, params: &Params) -> Result<Value> {
     let mut rows = Vec::new();
     for (at, offset) in offsets {
         let (start, end) = (starts[&at], ends[&at]);
-        if offset > end {
-            return Err(ApiError::invalid(format!(
-                "offset {offset} is beyond the end of {at}, which is {end}"
-            )));
-        }
         rows.push(json!({ "topic": name, "partition": at.partition, "before": start, "after": offset.max(start), "end": end }));
     }
     Ok(json!({ "id": shown_id(&id), "partitions": rows }))
@@ -135,10 +130,9 @@ fn trim(session: &Session, params: &Params) -> Result<Value> {
     Ok(lists::changed(session))
 }
 
-/// The parameter `partitions` of a preview, which is separated by commas.
+/// The parameter `partitions` of a preview.
 pub(super) fn selected_partitions(params: &Params) -> Result<Vec<Partition>> {
-    let texts = params.optional_text("partitions")?.unwrap_or_default().split([',', ' ']);
-    texts.filter(|it| !it.is_empty()).map(|it| partition::parse(it).map_err(ApiError::invalid)).collect()
+    Ok(params.partitions()?.into_iter().map(Partition::from).collect())
 }
 
 /// The parameter `partitions` of a change, which has the rows of its preview.

@@ -1,5 +1,7 @@
 // Formats numbers and times. The API sends 64-bit integers as strings; a missing value is shown as a dash.
 
+import { forConsole } from './advice.js';
+
 /** @typedef {number | string | bigint | null | undefined} Numeric */
 
 export const MISSING = '–';
@@ -80,7 +82,7 @@ export function zoned(text) {
 }
 
 /**
- * Capitalizes a message of the server, and ends it with a full stop.
+ * Capitalizes a message of the server, words its advice for the console, and ends it with a full stop.
  * @param {string} text
  */
-export const sentence = (text) => text.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/\.?$/, '.');
+export const sentence = (text) => forConsole(text).replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/\.?$/, '.');

@@ -114,7 +114,7 @@ export function dialog({ title, kind }, ...children) {
  */
 
 /**
- * Opens a dialog with a form.
+ * Opens a dialog with a form. `problem` holds its error, and is emptied by every edit and submission.
  * @param {FormOptions} options
  * @param {Child[]} children
  */
@@ -133,8 +133,10 @@ export function formDialog({ title, submit, onsubmit, danger, wide }, ...childre
     event.preventDefault();
     whileBusy(submitButton, send, (message) => (element.open ? fill(problem, notice('bad', message)) : toast(message, 'bad')));
   });
+  // An error is about the values that were submitted.
+  form.addEventListener('input', () => fill(problem));
   const element = dialog({ title, kind: wide ? 'wide' : undefined }, form);
-  return { form, submitButton };
+  return { form, submitButton, problem };
 }
 
 /**

@@ -68,7 +68,7 @@ fn get(session: &Session, params: &Params) -> Result<Value> {
 fn starts(session: &Session, params: &Params) -> Result<Value> {
     let topic = params.text("topic")?;
     let partitions: Vec<_> =
-        query::partitions(params)?.into_iter().map(|it| TopicPartition::new(topic, it)).collect();
+        params.partitions()?.into_iter().map(|it| TopicPartition::new(topic, it)).collect();
     let (topic_id, starts) = session.client().retry(|client| {
         let (topic_id, (led, _)) = (client.topic(topic, false)?.id, client.led(&partitions)?);
         Ok((topic_id, client.earliest(&led)?))

@@ -32,18 +32,13 @@ pub(super) fn parse(session: &Session, params: &Params) -> Result<(Uuid, Query)>
         calls_per_broker: CALLS_PER_BROKER,
         retry_timeout_ms: RETRY_MS,
     };
-    let targets = Target::list(&mut session.client(), params.text("topic")?, &partitions(params)?)?;
+    let targets = Target::list(&mut session.client(), params.text("topic")?, &params.partitions()?)?;
     let topic_id = targets.first().map(|it| it.topic_id).unwrap_or_default();
     let (read_committed, uses_fetch) = (params.flag("read_committed"), !filter.needs_broker());
     Ok((
         topic_id,
         Query { targets, from, filter, read_committed, remote: params.flag("remote"), uses_fetch, plan },
     ))
-}
-
-pub(super) fn partitions(params: &Params) -> Result<Vec<i32>> {
-    let all = list(params, "partitions")?.iter().map(|it| i32::try_from(it.as_i64()?).ok());
-    all.collect::<Option<_>>().ok_or_else(|| ApiError::invalid("a partition must be a number"))
 }
 
 pub(super) fn conditions(params: &Params) -> Result<ConditionArgs> {

@@ -74,6 +74,22 @@ function withUnit({ name, value }) {
   return name.endsWith('.ms') ? format.duration(value) : name.endsWith('.bytes') && format.bytes(value);
 }
 
+/** @type {[string, number][]} */
+const TIME_UNITS = [['d', 86_400_000], ['h', 3_600_000], ['min', 60_000], ['s', 1000], ['ms', 1]];
+/** @type {Record<string, string>} By the last word of a setting's name. */
+const UNIT_HINTS = { ms: 'A time such as 3d, 12h, 30min or 500ms.', bytes: 'A size such as 10GiB, or a number of bytes.' };
+
+/**
+ * A time in the largest unit that divides it. Other values stay as they are.
+ * @param {string} name
+ * @param {string | null} value
+ */
+function editable(name, value) {
+  const ms = name.endsWith('.ms') && /^\d{1,15}$/.test(value ?? '') ? Number(value) : NaN;
+  const unit = TIME_UNITS.find(([, size]) => ms % size === 0);
+  return unit ? `${ms / unit[1]}${unit[0]}` : value;
+}
+
 /**
  * @param {Record<string, string>} owner
  * @param {any} setting
@@ -85,7 +101,8 @@ function editSetting(owner, { name, value, documentation, source, is_sensitive: 
     submit: 'Save',
     onsubmit: (values) => change('settings/change', { ...owner, ...values, name, value: values.value.trim() }).then(() => `Changed ${name}`),
   },
-  field(name, input('value', { value, type: isSecret && 'password' }), documentation),
+  field(name, input('value', { value: editable(name, value), type: isSecret && 'password' }),
+    [documentation, h('div', null, UNIT_HINTS[name.split('.').at(-1)])]),
   owner.broker && field('Apply to', select('broker', scopes, { value: source === 'cluster' ? 'all' : owner.broker })));
 }
 

@@ -5,7 +5,7 @@ import { detail } from './common.js';
 
 const PREVIEW_ROWS = 500;
 
-export const partitionsField = () => field('Partitions', input('partitions', { placeholder: 'All, or 0, 3, …' }));
+export const partitionsField = () => field('Partitions', input('partitions', { placeholder: 'All, or 0, 3-5' }));
 
 /**
  * A position, and the value that it needs.

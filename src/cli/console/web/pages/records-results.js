@@ -1,5 +1,6 @@
 // The rows of one search or live tail, with its progress and gaps.
 
+import { forConsole } from '../advice.js';
 import {
   ApiError, badge, button, describe, empty, failure, fill, format, get, h, loading, meter, notice, table, tableRow,
 } from '../ui.js';
@@ -15,7 +16,7 @@ const GAPS_SHOWN_MAX = 100;
 /** @param {{ partition: number, first: string | null, last: string | null, cause: string }} gap */
 function describeGap({ partition, first, last, cause }) {
   const range = first === last ? `offset ${first}` : `offsets ${first} to ${last ?? 'the end'}`;
-  return `Partition ${partition}${first === null ? '' : `, ${range}`}: ${cause}`;
+  return `Partition ${partition}${first === null ? '' : `, ${range}`}: ${forConsole(cause)}`;
 }
 
 /**

@@ -24,7 +24,7 @@ function parameters({ params, query }) {
   const lines = (text) => text?.split(/\r?\n/).filter(Boolean);
   return {
     topic: params.topic,
-    partitions: query.partitions?.split(/[\s,]+/).filter(Boolean).map(Number),
+    partitions: query.partitions,
     order: query.order,
     from: query.from,
     since: query.since,
@@ -46,15 +46,15 @@ function parameters({ params, query }) {
  * @param {() => void} clear
  */
 function filterPanel(query, clear) {
-  /** @type {(name: string, placeholder: string, pattern?: string) => HTMLElement} */
-  const text = (name, placeholder, pattern) => input(name, { value: query[name], placeholder, pattern });
+  /** @type {(name: string, placeholder: string) => HTMLElement} */
+  const text = (name, placeholder) => input(name, { value: query[name], placeholder });
   /** @type {(name: string, placeholder: string) => HTMLElement} */
   const list = (name, placeholder) => textarea(name, { value: query[name], placeholder, rows: 1 });
   /** @type {(label: string, name: string) => HTMLElement} */
   const option = (label, name) => checkbox(label, name, { checked: Boolean(query[name]) });
   return h('div', { class: 'stack record-filters', hidden: !FILTERS.some((name) => query[name]) },
     h('div', { class: 'fields' },
-      field('Partitions', text('partitions', 'All, or 0, 3', '[0-9, ]*')),
+      field('Partitions', text('partitions', 'All, or 0, 3-5')),
       field('From offset', text('from', '1200 or -100')),
       field('Since', text('since', '2h, or a local time')),
       field('Until', text('until', '2026-01-31 13:00'))),
@@ -64,7 +64,7 @@ function filterPanel(query, clear) {
       field('Headers', list('headers', 'trace=abc'), 'One per line')),
     h('div', { class: 'row' },
       option('Ignore case', 'ignore_case'), option('Committed only', 'read_committed'), option('Key is Base64', 'key_is_base64'),
-      option('Search tiered storage (--remote)', 'remote'),
+      option('Search tiered storage', 'remote'),
       session.schema_registry && option('Match stored bytes (faster)', 'raw'),
       h('span', { class: 'grow' }), button('Clear', clear)));
 }
@@ -89,7 +89,6 @@ function searchForm(view, search) {
     };
     const toggle = button('Filters', () => expand(Boolean(panel.hidden)), { icon: 'filter' });
     expand(!panel.hidden);
-    panel.addEventListener('invalid', () => expand(true), { capture: true });
     const orders = [['', 'Newest first'], ['oldest', 'Oldest first']];
     fill(form, h('div', { class: 'toolbar' },
       searchBox('Text in key, value or headers', { name: 'text', value: query.text }),

@@ -17,9 +17,11 @@ import { topicTransactions } from './transactions.js';
 const POLICY_POLL_MS = 30_000;
 
 /** @param {any} topic */
-function health({ offline, out_of_sync: behind }) {
+function health({ offline, out_of_sync: behind, records }) {
   if (offline) return tag(`${format.number(offline)} offline`, 'bad');
-  return behind ? tag(`${format.number(behind)} out of sync`, 'warn') : tag('in sync', 'ok');
+  if (behind) return tag(`${format.number(behind)} out of sync`, 'warn');
+  // A leader has not responded. Without a controller, the metadata would not show that it is down.
+  return records === null ? tag('unknown') : tag('in sync', 'ok');
 }
 
 /** @param {{ partitions?: number, replication_factor?: number }} topic */
@@ -43,7 +45,7 @@ function createTopic() {
   },
   field('Name', input('topic', { required: true }), 'Letters, digits, dots, hyphens and underscores.'),
   sizeFields({}),
-  field('Settings', textarea('settings', { placeholder: 'retention.ms=86400000\ncleanup.policy=compact' }), 'Optional, one per line.'));
+  field('Settings', textarea('settings', { placeholder: 'retention.ms=3d\ncleanup.policy=compact' }), 'Optional, one per line.'));
 }
 
 /** @param {View} view */

@@ -32,22 +32,20 @@ function checkNotice({ compatible, new_subject: isNew, problems, warnings }) {
  * @param {import('./text.js').Schema} [base] The version to start from.
  */
 export function registerSchema(subject, base) {
-  const outcome = h('div');
   const parameters = () => ({ ...formValues(form), subject: base && subject ? subject : formValues(form).subject.trim() });
   const check = async () => {
     if (!form.reportValidity()) return;
     const slot = h('div');
     // An edit removes the slot, and with it the result for the previous text.
-    fill(outcome, slot);
+    fill(problem, slot);
     fill(slot, await get('schemas/check', parameters()).then(checkNotice, (error) => notice('bad', messages([error.message]))));
   };
-  const { form, submitButton } = formDialog({
+  const { form, submitButton, problem } = formDialog({
     title: base ? 'New version' : 'Register schema',
     submit: 'Register',
     wide: true,
     onsubmit: async () => {
       const values = parameters();
-      fill(outcome);
       const { id, version, unchanged, warnings = [] } = await change('schemas/register', values);
       navigate(['schemas', values.subject], { version });
       return unchanged ? `Version ${version} already has this schema` : [`Registered schema ${id}`, ...warnings.slice(0, 1)].join('. Warning, ');
@@ -58,10 +56,8 @@ export function registerSchema(subject, base) {
     field('Format', select('format', Object.entries(FORMATS), { value: base?.format }))),
   field('Schema', textarea('schema', { required: true, rows: 14, wrap: 'off', value: base && lines(base).join('\n') })),
   field('References', textarea('references', { rows: 2, value: base?.references.map(referenceLine).join('\n') }),
-    'Optional, one NAME=SUBJECT:VERSION per line. The name is an Avro type, a Protobuf import or a $ref.'),
-  outcome);
+    'Optional, one NAME=SUBJECT:VERSION per line. The name is an Avro type, a Protobuf import or a $ref.'));
   submitButton.before(button('Check', check));
-  form.addEventListener('input', () => fill(outcome));
 }
 
 /** @param {string} [subject] Without it, the registry's default. */
