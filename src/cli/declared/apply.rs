@@ -215,7 +215,9 @@ impl Run<'_> {
         }
         // A topic that is hidden from the caller must not pass for deleted.
         let unseen = self.declared.deleted_topics.iter().filter(|it| !actual.state.topics.contains_key(*it));
-        for name in survey::denied_topics(client, &Vec::from_iter(unseen.cloned()), Operation::Describe)? {
+        for name in
+            crate::permissions::denied_topics(client, &Vec::from_iter(unseen.cloned()), Operation::Describe)?
+        {
             let text = format!("topic `{name}` may still exist: you may not describe it");
             errors.push(self.declared.remark(&Key::Topic(name), text));
         }

@@ -220,7 +220,7 @@ export class Results {
       if (!rows.length) return [];
       const partitions = [...new Set(rows.map((row) => row.partition))];
       try {
-        const { topic_id, starts } = await this.scope.get('records/starts', { topic: this.view.params.topic, partitions });
+        const { topic_id, starts } = await this.scope.get('records/starts', { topic: this.view.params.topic, partitions: partitions.join(',') });
         return rows.filter((row) => row.topic_id !== topic_id || BigInt(row.offset) < BigInt(starts[row.partition] ?? 0));
       } catch (error) {
         if (error instanceof ApiError && error.status === 404) return rows;
