@@ -225,6 +225,8 @@ settings: {ringlog.acl.mode: log, log.retention.ms: 6.048e+08}
     let run = |flag: &str| broker.cli(&["apply", flag, input.to_str().unwrap()]).done();
     assert!(run("--yes").err.contains("kustomization.yaml is ignored"));
     assert_eq!(run("--check").out, "no changes\n");
+    let pruned = broker.cli(&["apply", "--yes", "--prune", "topics", "--all-names", input.to_str().unwrap()]);
+    assert!(pruned.status == Some(1) && pruned.err.contains("kubectl kustomize"), "{pruned:?}");
     let exported = export(&broker);
     for part in [
         "log.retention.ms: 604800000\n",
@@ -269,8 +271,9 @@ fn what_other_clients_stored_is_exported_and_applies_to_another_cluster() {
     assert_eq!(altered.entries[0].error_code, 0);
 
     let ((_dir, target), exported) = (start(), export(&source));
-    let ran = apply(&target, "--yes", &exported).done();
-    assert_eq!(ran.err.matches("warning: ").count(), 5, "{ran:?}");
+    let typed = apply(&target, "--yes", &exported.replace("    verbatim: true\n", ""));
+    assert_eq!((typed.status, typed.err.matches("`verbatim: true`").count()), (Some(1), 5), "{typed:?}");
+    done(apply(&target, "--yes", &exported));
     assert_eq!(export(&target), exported);
     done(apply(&target, "--check", &source.cli(&["export", "--json"]).done().out));
 }

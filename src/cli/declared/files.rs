@@ -41,8 +41,7 @@ fn visit(path: &Path, depth: usize, reader: &mut Reader) -> Result<(), String> {
         return Ok(());
     }
     if KUSTOMIZATIONS.iter().any(|known| path.ends_with(known)) {
-        let text = format!("{name} is ignored: for its patches, apply the output of `kubectl kustomize`");
-        reader.warnings.push(Remark::general(text));
+        reader.kustomizations.push(name.to_string());
         return Ok(());
     }
     let bytes =

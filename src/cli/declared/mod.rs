@@ -8,6 +8,7 @@
 //! | `yaml` | parses documents, with the line of every node |
 //! | `read`, `strimzi` | turn documents into resources |
 //! | `numbers` | whole numbers as Helm writes them |
+//! | `verbatim` | likely mistakes, which only an export may have |
 //! | `write` | turns resources into a document |
 //! | `plan` | orders the changes, without I/O |
 //! | `change` | one change of a plan |
@@ -28,6 +29,7 @@ mod strimzi;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod verbatim;
 mod write;
 mod yaml;
 

@@ -88,6 +88,8 @@ pub(super) enum Key {
 #[derive(Debug, Default)]
 pub(super) struct Declared {
     pub state: State,
+    /// The ACLs and quotas that are marked as meant exactly so.
+    pub verbatim: BTreeSet<Key>,
     /// The topics that must not exist.
     pub deleted_topics: BTreeSet<String>,
     /// The sections that occur, even if empty.

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use super::model::{Declared, Key, Kind, Topic, Values};
 use super::numbers;
 use super::strimzi::{self, Strimzi};
+use super::verbatim::VERBATIM;
 use super::yaml::{self, Node, Remark, Result};
 use crate::user::user_name;
 use crate::{acl, quota};
@@ -37,6 +38,8 @@ pub(super) struct Reader {
     empty_files: Vec<String>,
     /// The key occurs, even if its list is empty. It is no section, so it does not permit `--prune topics`.
     has_deleted_topics: bool,
+    /// The files of Kustomize, which may add resources from elsewhere.
+    pub kustomizations: Vec<String>,
 }
 
 impl Reader {
@@ -58,6 +61,13 @@ impl Reader {
                     "{name} is empty, which --prune does not accept; restore or remove the file"
                 ))),
             }
+        }
+        for name in &self.kustomizations {
+            let text = format!(
+                "{name} is ignored: for its bases and patches, apply the output of `kubectl kustomize`"
+            );
+            let remarks = if pruned.is_empty() { &mut self.warnings } else { &mut self.errors };
+            remarks.push(Remark::general(text));
         }
         if !self.errors.is_empty() {
             return;
@@ -180,7 +190,16 @@ impl Reader {
     }
 
     fn acl(&mut self, item: &Node) -> Result<()> {
-        item.check_keys(&["principal", "permission", "operations", "resource", "name", "pattern", "host"])?;
+        item.check_keys(&[
+            "principal",
+            "permission",
+            "operations",
+            "resource",
+            "name",
+            "pattern",
+            "host",
+            VERBATIM,
+        ])?;
         let resource = item.require("resource")?;
         let is_subject = resource.text()?.eq_ignore_ascii_case("subject");
         let resource_type = if is_subject { ResourceType::Topic } else { resource.parsed(resource_type)? };
@@ -214,6 +233,7 @@ impl Reader {
             let operation = operation.parsed(|text| one_of(Operation::from_name(text), text, known))?;
             let entry = acl::Entry { operation, ..entry.clone() };
             self.declared.places.entry(Key::Acl(entry.clone())).or_insert_with(|| item.place.clone());
+            self.mark_if_verbatim(item, Key::Acl(entry.clone()))?;
             self.declared.state.acls.insert(entry);
         }
         Ok(())
@@ -222,7 +242,7 @@ impl Reader {
     fn quota(&mut self, item: &Node) -> Result<()> {
         let names = QuotaKey::ALL.map(QuotaKey::name);
         let parts = QUOTA_PARTS.into_iter().flat_map(|(_, named, default)| [named, default]);
-        item.check_keys(&parts.chain(names).collect::<Vec<_>>())?;
+        item.check_keys(&parts.chain(names).chain([VERBATIM]).collect::<Vec<_>>())?;
         let mut entity = quota::Entity::new();
         for (kind, named, default) in QUOTA_PARTS {
             let name = item.optional(named, |text| match kind {
@@ -230,7 +250,6 @@ impl Reader {
                 IP => quota::address(text),
                 _ => Ok(text.to_owned()),
             })?;
-            let is_true = |text: &str| one_of(text.eq_ignore_ascii_case("true").then_some(()), text, "true");
             match (name, item.optional(default, is_true)?) {
                 (Some(_), Some(())) => return Err(item.remark(format!("give either {named} or {default}"))),
                 (None, None) => {}
@@ -240,7 +259,13 @@ impl Reader {
         if entity.is_empty() {
             return Err(item.remark("add user, client_id or ip, or one of them as default_user: true"));
         }
+        self.mark_if_verbatim(item, Key::Quota(entity.clone()))?;
         self.add_quotas(item, entity, names.map(|name| (name, name)).as_slice())
+    }
+
+    fn mark_if_verbatim(&mut self, item: &Node, key: Key) -> Result<()> {
+        self.declared.verbatim.extend(item.optional(VERBATIM, is_true)?.map(|()| key));
+        Ok(())
     }
 
     /// `keys` has the key in `item` and the name of each quota.
@@ -265,6 +290,10 @@ fn setting_value(value: &Node) -> Result<String> {
         Ok(items) => Ok(items.iter().map(Node::text).collect::<Result<Vec<_>>>()?.join(",")),
         Err(_) => value.text().map(str::to_owned),
     }
+}
+
+fn is_true(text: &str) -> std::result::Result<(), String> {
+    one_of(text.eq_ignore_ascii_case("true").then_some(()), text, "true")
 }
 
 fn topic_name(text: &str) -> std::result::Result<String, String> {

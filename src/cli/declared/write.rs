@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::model::{Kind, State, Topic};
 use super::read::QUOTA_PARTS;
+use super::verbatim::{self, VERBATIM};
 use crate::acl;
 use crate::user::has_principal_type;
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, ResourceType, WILDCARD};
@@ -73,7 +74,8 @@ fn items(state: &State, kind: Kind) -> Vec<Item<'_>> {
                     })
                 });
                 let values = values.iter().map(|(name, it)| (name.as_str(), number(it)));
-                parts.chain(values).collect()
+                let mark = crate::quota::check_user(entity).err().map(|_| (VERBATIM, json!(true)));
+                parts.chain(values).chain(mark).collect()
             });
             quotas.collect()
         }
@@ -113,6 +115,7 @@ fn rule(entry: &acl::Entry, operations: &[String]) -> Item<'static> {
     item.extend(needs_name.then(|| ("name", json!(name))));
     item.extend(is_prefixed.then(|| ("pattern", json!("prefixed"))));
     item.extend((entry.host != WILDCARD).then(|| ("host", json!(entry.host))));
+    item.extend(verbatim::acl_problem(entry).map(|_| (VERBATIM, json!(true))));
     item
 }
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{Phase, Planner};
-use crate::acl::{self, Entry};
+use crate::acl::Entry;
 use crate::declared::change::Change;
 use crate::declared::model::{Key, Kind, ROLE};
+use crate::declared::verbatim;
 use ringlog_api::create_acls;
 use ringlog_client::client::acls;
 use ringlog_machine::metadata::LEVEL_MAX;
-use ringlog_machine::security::acl::{Acl, Acls, PatternType, Permission, ResourceType, WILDCARD};
+use ringlog_machine::security::acl::{Acl, Acls, Permission, ResourceType};
 use ringlog_machine::security::role::RoleChange;
 use ringlog_transfer::access::{self, Rules, Support, role_of};
 
@@ -109,13 +110,11 @@ fn role(entry: &Entry) -> Option<&str> {
     entry.principal.strip_prefix(ROLE)
 }
 
-/// CreateAcls cannot only validate, so this runs the broker's checks. What only `acl add` refuses is a warning: other
-/// clients store such ACLs, so an export can have them.
+/// CreateAcls cannot only validate, so this runs the broker's checks. It also refuses likely mistakes.
 fn check(planner: &mut Planner<'_>, added: &[&Entry]) {
     let results = create_acls::plan(&acls::create_request(added.iter().map(|it| it.acl())), LEVEL_MAX);
     for (entry, result) in added.iter().zip(results) {
         let key = Key::Acl((*entry).clone());
-        let Entry { name, host, pattern_type, .. } = entry;
         let exists = |role: &str| {
             planner.declared.state.roles.contains_key(role) || planner.actual.state.roles.contains_key(role)
         };
@@ -123,15 +122,8 @@ fn check(planner: &mut Planner<'_>, added: &[&Entry]) {
             planner.refuse(&key, error.message);
         } else if let Some(role) = role(entry).filter(|role| !exists(role)) {
             planner.refuse(&key, format!("role `{role}` does not exist; declare it under `roles`"));
-        } else if let Err(problem) = acl::host(host) {
-            planner.warn(&key, problem);
-        } else if [name, &entry.principal].iter().any(|it| it.contains(char::is_control) || it.trim() != *it)
-        {
-            planner.warn(&key, "the name or principal has a control character, or a space at an end");
-        } else if name.ends_with('*') && (*pattern_type == PatternType::Prefixed || name != WILDCARD) {
-            let text =
-                format!("the * of `{name}` is no wildcard; for a prefix, use that pattern without the *");
-            planner.warn(&key, text);
+        } else if let Some(problem) = verbatim::acl_problem(entry) {
+            planner.refuse_unless_verbatim(&key, &problem);
         }
     }
 }

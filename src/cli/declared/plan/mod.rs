@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use super::change::{Change, Edit};
 use super::model::{Actual, Declared, Key, Kind, Scope, Topic, Values};
+use super::verbatim::VERBATIM;
 use super::yaml::Remark;
 use access::Access;
 use ringlog_machine::config::{self, OptionDef, broker_setting, canonical, topic_option};
@@ -105,6 +106,12 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn refuse(&mut self, key: &Key, text: impl Into<String>) {
         self.plan.errors.push(self.declared.remark(key, text));
+    }
+
+    fn refuse_unless_verbatim(&mut self, key: &Key, problem: &str) {
+        if !self.declared.verbatim.contains(key) {
+            self.refuse(key, format!("{problem}, or add `{VERBATIM}: true`"));
+        }
     }
 
     fn warn(&mut self, key: &Key, text: impl Into<String>) {
@@ -228,7 +235,7 @@ impl Planner<'_> {
             if let Err(why) = crate::quota::check_user(entity)
                 && edits.iter().any(|edit| edit.to.is_some())
             {
-                self.warn(&Key::Quota(entity.clone()), why);
+                self.refuse_unless_verbatim(&Key::Quota(entity.clone()), &why);
             }
             changes.extend((!edits.is_empty()).then(|| Change::Quotas(entity.clone(), edits)));
         }
