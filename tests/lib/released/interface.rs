@@ -84,6 +84,9 @@ fn await_metrics(clusters: [&Cluster; 2], expected: &Lines, lines: &mut Lines) {
         if !is_missing || monotonic_ms() >= deadline_ms {
             return;
         }
+        // A drive has a write amplification only while records arrive.
+        let batch = crate::requests::batch(&[&[0; 20_000]], ringlog::clock::wall_ms(), None);
+        Contents(&clusters[0].broker(1).address).produce("segments", 0, &batch);
         std::thread::sleep(Duration::from_millis(250));
     }
 }
