@@ -23,6 +23,7 @@ pub mod owner;
 pub mod properties;
 #[doc(hidden)]
 pub mod providers;
+pub mod socket;
 pub mod stderr;
 #[doc(hidden)]
 pub mod text;

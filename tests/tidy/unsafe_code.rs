@@ -18,6 +18,7 @@ const MAY: &[(&str, &str)] = &[
     ("src/cli/bench/sweep/process.rs", "signals child processes, also when their parent dies"),
     ("src/platform/kerberos/gssapi.rs", "loads and calls the system's GSSAPI library"),
     ("src/platform/owner.rs", "std does not return the process's user id, or set its umask"),
+    ("src/platform/socket.rs", "no library reads the size of a socket's send queue"),
     ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
     ("src/server/host/name.rs", "std's getaddrinfo does not return the canonical name"),
     (

@@ -54,7 +54,11 @@ fn read(
         let done = is_complete || is_stopped || is_closed;
         let mut rejoin = must_rejoin && !done;
         if done || rejoin || monotonic_ms() >= commit_due {
-            let fresh = commits.advance(&progress.next, printer.stdout().delivered());
+            // A reader that has ended may have dropped its buffer, as `head` does.
+            let fresh = match is_closed && !is_complete && !is_stopped {
+                true => commits.committed.clone(),
+                false => commits.advance(&progress.next, printer.stdout().delivered()),
+            };
             match client.commit(group, &member.committer(), &fresh) {
                 // Out of the group already: whoever took over reads these records again.
                 Err(error) if !done && (is_out(&error) || (rejoin && error.code().is_some())) => {

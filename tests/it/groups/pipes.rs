@@ -5,6 +5,8 @@ use super::{describe, fill, run, start};
 use ringlog_tests::broker::{Broker, binary, eventually, folder};
 use std::io::Read;
 use std::ops::Range;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 
 /// A `consume` whose output is read only on request. It ends when its pipe closes.
@@ -68,7 +70,8 @@ fn a_group_commits_only_what_has_left_the_pipe() {
             let mut piped = Piped::start(&broker, &format!("--group {group} {flag}"), padding);
             piped.read(0..10);
             assert_eq!(piped.close(), (Some(0), String::new()));
-            assert_eq!(describe(&broker, &group)["partitions"][0]["committed_offset"], 10, "{group}");
+            let committed = describe(&broker, &group)["partitions"][0]["committed_offset"].as_i64();
+            assert!(matches!(committed, Some(0..=10)), "{group}: {committed:?}");
         }
     }
     let mut piped = Piped::start(&broker, "--group stopped", 0);
@@ -113,6 +116,30 @@ fn a_share_group_accepts_only_what_has_left_the_pipe() {
     let left = std::io::read_to_string(piped.child.stdout.take().unwrap()).unwrap();
     assert_eq!(left, lines(10..10 + left.lines().count(), &piped.padding), "no record is cut off");
     assert_eq!(run(&broker, "consume t --share-group q --exit-at-end"), lines(10..1_000, ""));
+}
+
+#[test]
+fn a_socket_whose_reader_ends_unread_gets_no_job_accepted() {
+    let data = folder();
+    let broker = start(data.path()).ready();
+    fill(&broker, 20);
+    run(&broker, "group reset q --topic t --to earliest --share");
+    let consume = |socket: UnixStream| {
+        let mut command = Command::new(binary());
+        command.args(["consume", "t", "--share-group", "q", "--exit-at-end", "-b", &broker.address]);
+        command.stdout(OwnedFd::from(socket)).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let (reader, writer) = UnixStream::pair().unwrap();
+    let child = consume(writer);
+    eventually("the jobs are in the socket", || rustix::io::ioctl_fionread(&reader).unwrap() == 50);
+    drop(reader);
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.code() == Some(1) && output.stderr.ends_with(b"were released\n"), "{output:?}");
+
+    let (reader, writer) = UnixStream::pair().unwrap();
+    let mut child = consume(writer);
+    assert_eq!(std::io::read_to_string(reader).unwrap(), lines(0..20, ""));
+    assert!(child.wait().unwrap().success());
 }
 
 #[test]

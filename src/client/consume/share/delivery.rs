@@ -48,7 +48,15 @@ pub(super) fn run(
     delivery.accept();
     // The session's end would release them too, but perhaps only after the next member has started.
     let _ = delivery.send(false, |locks| locks.rest(RELEASE));
-    printed.and(drained).map(|()| delivery.error)
+    match printed.and(drained) {
+        // Each release uses up a delivery attempt, so a reader that crashes at its start must not look like success.
+        Err(Failure::StdoutClosed) if delivery.consumer.printer.stdout().delivered() == 0 => {
+            Err(Failure::failed(
+                "the reader of standard output has ended without reading; the records were released",
+            ))
+        }
+        result => result.map(|()| delivery.error),
+    }
 }
 
 struct Delivery<'a, 'b> {
@@ -79,7 +87,10 @@ impl Delivery<'_, '_> {
             }
             let line = self.consumer.printer.render(at, &record)?.to_vec();
             self.locks[index].add_printed(record.offset, self.consumer.printer.bytes);
-            for (number, piece) in line.chunks(ATOMIC_BYTES).enumerate() {
+            // One write keeps a line whole in a file to which several members append.
+            let piece_bytes =
+                if self.consumer.printer.stdout().is_pipe() { ATOMIC_BYTES } else { usize::MAX };
+            for (number, piece) in line.chunks(piece_bytes).enumerate() {
                 // Ctrl-C must not leave half a record in the pipe.
                 if number > 0 {
                     self.await_room(false)?;
