@@ -142,6 +142,22 @@ fn a_configuration_file_without_settings_starts_no_broker() {
 }
 
 #[test]
+fn an_old_record_is_refused_if_its_retention_cannot_be_read() {
+    let data = folder();
+    let broker = Start::new(data.path()).set("ringlog.acl.mode", "log").ready();
+    run(&broker, "topic create t");
+    run(&broker, "acl add --user ANONYMOUS --operation write --topic t");
+    run(&broker, "acl add --user ANONYMOUS --operation all --cluster");
+    run(&broker, "cluster config set ringlog.acl.mode=enforce");
+    let produce = |age_ms: i64| {
+        let line = json!({"value": "x", "timestamp_ms": ringlog::clock::wall_ms() - age_ms});
+        fed(&broker, "produce t --format json", &format!("{line}\n"))
+    };
+    eventually("the ACLs are enforced", || produce(DAY_MS).err.contains("needs DescribeConfigs"));
+    let _ = produce(0).done();
+}
+
+#[test]
 fn a_copy_that_retention_would_delete_is_refused() {
     let data = folder();
     let broker = start(data.path());

@@ -2,16 +2,20 @@
 
 use crate::client::error::Result as ClientResult;
 use crate::client::{Client, check_led};
-use crate::output::warn;
 use crate::settings::{Resource, Setting};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::escape::CommandLine;
+
+/// The oldest record that is sent to a topic whose settings cannot be read.
+const UNCHECKED_AGE_MS_MAX: i64 = 3_600_000;
 
 pub(super) struct Expiry<'a> {
     topic: &'a str,
     /// `None` once the settings were read, or with `--allow-expiry`.
     client: Option<Client>,
     retention: Retention,
+    /// Whether the user may not read the settings.
+    is_unknown: bool,
 }
 
 /// The limits that apply to the records. `None` is unlimited.
@@ -23,7 +27,7 @@ struct Retention {
 
 impl Expiry<'_> {
     pub fn new(topic: &str, client: Option<Client>) -> Expiry<'_> {
-        Expiry { topic, client, retention: Retention::default() }
+        Expiry { topic, client, retention: Retention::default(), is_unknown: false }
     }
 
     /// Checks a record of this age. `partition_bytes` is the most that the command has sent to one partition.
@@ -33,16 +37,19 @@ impl Expiry<'_> {
                 Ok(settings) => self.retention = Retention::of(&settings),
                 // Write permission must be enough to produce.
                 Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                    warn(format_args!(
-                        "warning: without DescribeConfigs on {}, old records are not checked against its retention; \
-                     --allow-expiry skips the check",
-                        self.topic
-                    ))
+                    self.is_unknown = true
                 }
                 Err(error) => {
                     return Err(format!("{error}; --allow-expiry skips the check of the retention"));
                 }
             }
+        }
+        if self.is_unknown && age_ms > UNCHECKED_AGE_MS_MAX {
+            return Err(format!(
+                "the record is over an hour old, and checking the retention of topic `{}` needs DescribeConfigs; \
+                 --allow-expiry skips the check",
+                self.topic
+            ));
         }
         let (subject, setting, limit) = match self.retention {
             Retention { ms: Some(ms), .. } if u64::try_from(age_ms).is_ok_and(|age| age > ms) => {
