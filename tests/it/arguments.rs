@@ -1,6 +1,6 @@
 //! Commands do what was typed, or nothing.
 
-use ringlog_tests::broker::{Broker, Start, folder};
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use serde_json::{Value, json};
 use std::path::Path;

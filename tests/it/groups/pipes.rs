@@ -129,9 +129,9 @@ fn a_socket_whose_reader_ends_unread_gets_no_job_accepted() {
         command.args(["consume", "t", "--share-group", "q", "--exit-at-end", "-b", &broker.address]);
         command.stdout(OwnedFd::from(socket)).stderr(Stdio::piped()).spawn().unwrap()
     };
-    let (reader, writer) = UnixStream::pair().unwrap();
+    let (mut reader, writer) = UnixStream::pair().unwrap();
     let child = consume(writer);
-    eventually("the jobs are in the socket", || rustix::io::ioctl_fionread(&reader).unwrap() == 50);
+    reader.read_exact(&mut [0]).unwrap();
     drop(reader);
     let output = child.wait_with_output().unwrap();
     assert!(output.status.code() == Some(1) && output.stderr.ends_with(b"were released\n"), "{output:?}");
