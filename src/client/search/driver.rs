@@ -34,7 +34,7 @@ pub struct Target {
     pub start: Option<i64>,
     /// Replaces the partition's end offset.
     pub end: Option<i64>,
-    /// From the [`Coverage`] of the search that this one continues.
+    /// From the coverage of the search that this one continues.
     pub counted_to: Option<i64>,
 }
 
