@@ -1,4 +1,4 @@
-//! Reads what shows whether the broker's directories are [copies](ringlog_machine::metadata::copies).
+//! Reads what shows whether the broker's directories are [copies].
 
 use super::Options;
 use crate::logging;
