@@ -1,11 +1,11 @@
-//! The messages whose latest version in Kafka 4.4 `kafka-protocol` lacks.
+//! Ringlog's own declarations of the newest message versions of Kafka 4.4.
 //!
-//! Each type has the name of the library's, implements its traits, and encodes and decodes every version. There are two forms:
+//! Each type has its name in `kafka-protocol`, implements its traits, and encodes and decodes every version. There are two forms:
 //!
 //! - A *wrapper* holds the library's message in `base`, dereferences to it and converts from it.
 //! - A *structure* has the library's field names plus the new ones. Nested types without a new field are the library's.
 //!
-//! The library has no messages of streams groups at all. They are in `streams`.
+//! The messages of streams groups are in `streams`.
 //!
 //! A new field is omitted in the versions that lack it, and decodes to its default there. Like the library, the decoders reserve
 //! arrays by their announced length, so a request must pass the [guard](crate::guard) first.
