@@ -19,7 +19,7 @@ pub fn style(text: &str) -> Result<Style, String> {
         "json" => Ok(Style::Json),
         "lines" => Ok(Style::Format(Format::value())),
         _ => match parse(text)? {
-            // Such a template is a mistyped name, and a group would commit records that nobody has seen.
+            // Such a template is a mistyped name, and a group would commit records that were never printed.
             Format(tokens) if tokens.iter().all(|token| matches!(token, Token::Literal(_))) => Err(format!(
                 r"`{text}` prints no part of a record; use lines, json (one object per line), or a template like '%k %s\n'"
             )),

@@ -153,7 +153,7 @@ impl Consumer<'_> {
         }
         let wait_ms = wait_ms.div_ceil(leaders.len() as u64);
         for (peer, partitions) in leaders {
-            // Records that are acquired for nobody lose a delivery attempt.
+            // Records acquired after the reader has ended lose a delivery attempt.
             if self.printer.full() || self.stop.asked() || reader_is_gone() {
                 break;
             }
