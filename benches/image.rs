@@ -2,8 +2,8 @@
 //! cheapest. `cargo bench --bench image`; under `cargo test --benches` it is small and shows that everything runs.
 
 use ringlog::clock::monotonic_ns;
-use ringlog_machine::config::Settings;
-use ringlog_machine::metadata::{
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, Context, Delta, Endpoint, Image, NewTopic, Registration, Reports, decide,
     supported_features,
 };

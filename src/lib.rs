@@ -8,21 +8,17 @@ mod compat;
 pub use compat::machine;
 #[doc(inline)]
 pub use ringlog_api as api;
-#[doc(hidden)]
-pub use ringlog_machine::files::version_file;
-pub use ringlog_machine::limits;
+pub use ringlog_machine::base::limits;
+pub use ringlog_machine::control_plane::files::version_file;
 #[doc(inline)]
 pub use ringlog_platform::clock;
-#[doc(hidden)]
 pub use ringlog_platform::{objects::parse_s3_text, tls::parse_jks};
 pub use ringlog_server::{broker, config, control, host, node, shard, telemetry};
 
 /// The command line.
 pub mod cli {
-    #[doc(hidden)]
     pub use ringlog_cli::parse_declared;
     pub use ringlog_cli::start_args;
-    #[doc(hidden)]
     pub use ringlog_client::schema::decode_with_schema;
     pub use ringlog_client::units;
 

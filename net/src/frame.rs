@@ -26,11 +26,9 @@ const LIMIT_KNOWN_AT: usize = LENGTH_BYTES + 2;
 const HEADER_TAGS_MAX: u32 = 64;
 
 /// The API key of Ringlog's Import.
-#[doc(hidden)]
 pub const IMPORT: i16 = 20_003;
 
 /// Whether an API's requests have the size limit and the memory budget of Produce.
-#[doc(hidden)]
 #[inline]
 #[must_use]
 pub fn carries_records(api_key: i16) -> bool {
@@ -181,7 +179,6 @@ impl<'a> RequestHead<'a> {
 }
 
 /// The whole client id of `request`, decoded as Kafka decodes it. [`RequestHead::client_id`] has only its valid start.
-#[doc(hidden)]
 #[must_use]
 pub fn client_id(request: &[u8]) -> Option<Cow<'_, str>> {
     let bytes = Reader::new(request.get(HEADER_BYTES_MIN..)?).nullable_string_bytes(false).ok()??;

@@ -9,7 +9,6 @@
 pub mod fetch;
 pub mod frame;
 pub mod guard;
-#[doc(hidden)]
 pub mod messages;
 pub mod outgoing;
 pub mod peer;
@@ -18,7 +17,6 @@ pub mod produce;
 mod request_tests;
 pub mod response;
 
-#[doc(hidden)]
 pub use ringlog_wire as wire;
 #[doc(inline)]
 pub use ringlog_wire::{Cause, GuardError, NodeEndpoint, TopicRef};

@@ -6,15 +6,15 @@
 //!
 //! The rules are those of Kafka's brokers and controllers. A denied topic gets the same error whether or not it exists.
 
-pub use ringlog_machine::security::authorizer::Action;
+pub use ringlog_machine::cluster::security::authorizer::Action;
 
 use crate::Api;
 use crate::wire::text;
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
-use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
-use ringlog_machine::security::authorizer::{self, Authorizer, Match};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
+use ringlog_machine::cluster::security::authorizer::{self, Authorizer, Match};
 use std::collections::HashSet;
 use std::ops::Deref;
 use uuid::Uuid;
@@ -52,13 +52,13 @@ impl Permission {
 macro_rules! permission {
     ($operation:ident on $type:ident) => {
         $crate::access::Permission::new(
-            ringlog_machine::security::acl::Operation::$operation,
-            ringlog_machine::security::acl::ResourceType::$type,
+            ringlog_machine::cluster::security::acl::Operation::$operation,
+            ringlog_machine::cluster::security::acl::ResourceType::$type,
         )
     };
     ($operation:ident on $type:ident or $other:ident) => {
         $crate::access::Permission {
-            or_on_cluster: Some(ringlog_machine::security::acl::Operation::$other),
+            or_on_cluster: Some(ringlog_machine::cluster::security::acl::Operation::$other),
             ..permission!($operation on $type)
         }
     };

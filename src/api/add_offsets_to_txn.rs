@@ -6,10 +6,10 @@ use crate::find_coordinator::{new_offsets_topic, offsets_partition};
 use crate::transactions::error_code;
 use crate::{Api, OFFSETS_TOPIC, View};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Image, NewTopic};
-use ringlog_machine::transaction::{Producer, Request};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::{Image, NewTopic};
+use ringlog_machine::coordinators::transaction::{Producer, Request};
 use ringlog_storage::PartitionKey;
 
 const FENCED_SINCE: i16 = 2;

@@ -10,9 +10,9 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Image, Topic, is_internal};
-use ringlog_machine::transaction::{Producer, Request};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Image, Topic, is_internal};
+use ringlog_machine::coordinators::transaction::{Producer, Request};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,9 +6,9 @@ use crate::audit::Audit;
 use crate::wire::outcome;
 use crate::{Api, quorum};
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
-use ringlog_machine::controller::VoterChange;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::control_plane::controller::VoterChange;
 use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 

@@ -6,9 +6,9 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export::Alter;
-use ringlog_machine::export::wire::{ALTER_BACKUP_KEY, Altered};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::export::Alter;
+use ringlog_machine::data_plane::export::wire::{ALTER_BACKUP_KEY, Altered};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -9,10 +9,14 @@ use crate::wire::{outcome, owned};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_client_quotas_response as response;
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::quota::{CLIENT_ID, Entity, IP, QuotaKey, Selector, USER, canonical_ip};
-use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange, check_quota_level};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::quota::{
+    CLIENT_ID, Entity, IP, QuotaKey, Selector, USER, canonical_ip,
+};
+use ringlog_machine::cluster::security::request::{
+    ItemResult, NAME_BYTES_MAX, QuotaChange, check_quota_level,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -170,7 +174,7 @@ fn audit_items(request: &AlterClientQuotasRequest, visit: &mut dyn FnMut(Value))
 mod tests {
     use super::*;
     use crate::wire::{some_text, text};
-    use ringlog_machine::metadata::features::LEVEL_14;
+    use ringlog_machine::cluster::metadata::features::LEVEL_14;
 
     fn entry(parts: &[(&str, Option<&str>)], ops: &[(&str, f64)]) -> EntryData {
         let part = |(kind, name): &(&str, Option<&str>)| {

@@ -7,14 +7,13 @@ use crate::wire::outcome;
 use crate::{Api, Outcomes, resource};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{AlterOp, Command, ConfigResource, SettingChange};
-use ringlog_machine::security::acl::AclMode;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{AlterOp, Command, ConfigResource, SettingChange};
+use ringlog_machine::cluster::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
 pub use crate::compat::commands::alter_configs as command;
-#[doc(hidden)]
 pub use crate::resource::Changes;
 
 /// The settings that a resource is to have.
@@ -40,7 +39,6 @@ pub fn plan(request: &AlterConfigsRequest) -> Changes<Settings> {
 }
 
 /// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directories.
-#[doc(hidden)]
 pub fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &[&Path])) {
     changes.refuse(|of, settings| {
         settings
@@ -51,7 +49,6 @@ pub fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &[&Path])) 
 
 /// The command; none if everything was refused.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(request: &AlterConfigsRequest, changes: &mut Changes<Settings>) -> Option<Command> {
     let resources = std::mem::take(&mut changes.commands);
     (!resources.is_empty())
@@ -140,8 +137,8 @@ mod tests {
     use super::*;
     use crate::wire::text;
     use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    use ringlog_machine::error::ErrorCode;
-    use ringlog_machine::metadata::ApiError;
+    use ringlog_machine::base::error::ErrorCode;
+    use ringlog_machine::cluster::metadata::ApiError;
 
     #[test]
     fn results_meet_their_resources() {

@@ -10,8 +10,8 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reassign};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command, PartitionResult, Reassign};
 use serde_json::{Value, json};
 
 pub use crate::compat::commands::alter_partition_reassignments as plan;
@@ -20,7 +20,6 @@ pub use crate::compat::commands::alter_partition_reassignments as plan;
 ///
 /// # Errors
 /// It would be too large.
-#[doc(hidden)]
 pub fn to_command(version: i16, request: &AlterPartitionReassignmentsRequest) -> Result<Command, ErrorCode> {
     check_names(request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())))?;
     let partitions = request.topics.iter().flat_map(|topic| {

@@ -11,15 +11,14 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::directories::{DirectoryChange, DirectoryState};
-use ringlog_machine::metadata::features::LEVEL_9;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryState};
+use ringlog_machine::cluster::metadata::features::LEVEL_9;
 use serde_json::{Value, json};
 use std::path::Path;
 use uuid::Uuid;
 
 /// The moves that a broker with a table of directories proposes.
-#[doc(hidden)]
 pub fn plan(request: &AlterReplicaLogDirsRequest, view: View<'_>) -> (Outline, Vec<DirectoryChange>) {
     let (mut outline, mut moves) = (Outline::default(), Vec::new());
     for dir in &request.dirs {
@@ -58,7 +57,6 @@ fn find_target(view: View<'_>, path: &str) -> Result<Uuid, ErrorCode> {
 }
 
 /// The response. `results` are in the order of the planned moves.
-#[doc(hidden)]
 pub fn respond(outline: Outline, results: Vec<Result<(), ErrorCode>>) -> AlterReplicaLogDirsResponse {
     let topics = outline.answered(results).into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|(index, result)| {

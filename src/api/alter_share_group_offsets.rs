@@ -10,9 +10,9 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponseTopic as ResponseTopic,
 };
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::GroupError;
-use ringlog_machine::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::membership::GroupError;
+use ringlog_machine::coordinators::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use serde_json::{Value, json};
 
 pub fn plan(request: &AlterShareGroupOffsetsRequest) -> OffsetsRequest {

@@ -8,10 +8,10 @@ use crate::wire::{outcome, text};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::credential::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
-use ringlog_machine::security::request::{CredentialChange, ItemResult, NAME_BYTES_MAX};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::credential::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
+use ringlog_machine::cluster::security::request::{CredentialChange, ItemResult, NAME_BYTES_MAX};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

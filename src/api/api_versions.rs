@@ -12,9 +12,9 @@ use crate::wire::text;
 use crate::{Api, View};
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::IMPLIED_FEATURES;
-use ringlog_machine::metadata::id_text;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::features::IMPLIED_FEATURES;
+use ringlog_machine::cluster::metadata::id_text;
 use ringlog_net::messages as latest;
 
 /// The first version that may name features whose lowest level is 0 (KIP-1022): earlier clients fail on them.
@@ -22,7 +22,6 @@ const FEATURE_LEVEL_ZERO_SINCE: i16 = 4;
 
 /// The response to an authenticated client. If the client meant to reach another cluster or broker, its metadata is stale and
 /// it must bootstrap again (KIP-1242).
-#[doc(hidden)]
 pub fn respond(
     version: i16,
     request: &latest::ApiVersionsRequest,
@@ -39,7 +38,6 @@ pub fn respond(
 }
 
 /// The response before a SASL login. As in Kafka, it does not reveal whether the cluster and node ids match.
-#[doc(hidden)]
 pub fn respond_before_login(
     version: i16,
     request: &latest::ApiVersionsRequest,
@@ -132,8 +130,8 @@ impl Api for latest::ApiVersionsRequest {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use ringlog_machine::metadata::Record;
-    use ringlog_machine::metadata::features::METADATA_LEVEL;
+    use ringlog_machine::cluster::metadata::Record;
+    use ringlog_machine::cluster::metadata::features::METADATA_LEVEL;
 
     fn request() -> ApiVersionsRequest {
         ApiVersionsRequest::default()

@@ -5,8 +5,8 @@
 use crate::resource::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::groups::group_option;
-use ringlog_machine::config::{Update, broker_setting, topic_option};
+use ringlog_machine::cluster::config::groups::group_option;
+use ringlog_machine::cluster::config::{Update, broker_setting, topic_option};
 use serde_json::{Value, json};
 use std::fmt::Display;
 

@@ -8,9 +8,9 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::balance::{Change, Query, Response};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::control_plane::balance::{Change, Query, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

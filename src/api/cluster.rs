@@ -1,8 +1,8 @@
 //! Brokers and partitions as clients see them: where a broker can be reached, and what a client may know of a
 //! partition's leader and replicas.
 
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
 use ringlog_storage::PartitionKey;
 
 /// What is said of a topic that is not there, whatever kept it from being created. Clients do not ask again after another

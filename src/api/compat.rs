@@ -12,10 +12,10 @@ use crate::{
     describe_topic_partitions, find_coordinator, metadata,
 };
 use kafka_protocol::messages::*;
-use ringlog_machine::config::compat::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::GroupDescription;
-use ringlog_machine::metadata::{Image, NewTopic};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::compat::BrokerConfig;
+use ringlog_machine::cluster::metadata::{Image, NewTopic};
+use ringlog_machine::coordinators::group::GroupDescription;
 use ringlog_storage::producer::ActiveProducer;
 
 const DEFAULT_LISTENER: &str = "PLAINTEXT";

@@ -11,9 +11,9 @@ use kafka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{Description, GroupError, MemberDescription, Partitions};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::membership::{Description, GroupError, MemberDescription, Partitions};
 
 /// Kafka's numbers for a member's protocol (KIP-1099).
 const CLASSIC_MEMBER: i8 = 0;

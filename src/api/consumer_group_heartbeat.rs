@@ -9,9 +9,11 @@ use crate::wire::{owned, some_text, text};
 use crate::{Api, Client};
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, Rights};
-use ringlog_machine::metadata::id_text;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::id_text;
+use ringlog_machine::coordinators::membership::{
+    GroupError, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, Rights,
+};
 use uuid::Uuid;
 
 /// The first version in which the client generates its member id (KIP-1082).

@@ -9,11 +9,13 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::acl::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-use ringlog_machine::security::authorizer::is_valid_range;
-use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, check_principal};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::acl::{
+    Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
+};
+use ringlog_machine::cluster::security::authorizer::is_valid_range;
+use ringlog_machine::cluster::security::request::{ItemResult, NAME_BYTES_MAX, check_principal};
 use serde_json::{Value, json};
 
 /// What Kafka says without an authorizer to who would change ACLs.
@@ -29,7 +31,6 @@ pub fn reply(request: &CreateAclsRequest) -> CreateAclsResponse {
 }
 
 /// Each ACL of the request, or why it is invalid.
-#[doc(hidden)]
 pub fn plan(request: &CreateAclsRequest, metadata_level: i16) -> Vec<Result<Acl, ApiError>> {
     let check = |creation: &AclCreation| {
         let acl = parse(creation).map_err(invalid)?;
@@ -40,7 +41,6 @@ pub fn plan(request: &CreateAclsRequest, metadata_level: i16) -> Vec<Result<Acl,
 }
 
 /// The response with the result of each ACL.
-#[doc(hidden)]
 pub fn respond(results: &[ItemResult]) -> CreateAclsResponse {
     let result =
         |(code, message)| AclCreationResult::default().with_error_code(code).with_error_message(message);

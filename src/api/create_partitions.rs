@@ -9,9 +9,9 @@ use crate::{Api, Outcomes, View};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, MorePartitions};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::{ApiError, Command, MorePartitions};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 
@@ -19,7 +19,6 @@ pub use crate::compat::commands::create_partitions as plan;
 
 /// The command.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(request: &CreatePartitionsRequest) -> Command {
     let topics = request.topics.iter().map(|topic| MorePartitions {
         name: topic.name.to_string(),
@@ -123,8 +122,8 @@ mod tests {
     use kafka_protocol::messages::create_partitions_request::{
         CreatePartitionsAssignment, CreatePartitionsTopic,
     };
-    use ringlog_machine::error::ErrorCode;
-    use ringlog_machine::metadata::ApiError;
+    use ringlog_machine::base::error::ErrorCode;
+    use ringlog_machine::cluster::metadata::ApiError;
 
     #[test]
     fn there_and_back() {

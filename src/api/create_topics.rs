@@ -10,11 +10,11 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::config::describe;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, CreatedTopic, NewTopic};
-use ringlog_machine::security::acl::{Operation, ResourceType};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::config::describe;
+use ringlog_machine::cluster::metadata::{ApiError, Command, CreatedTopic, NewTopic};
+use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use uuid::Uuid;
@@ -23,7 +23,6 @@ pub use crate::compat::commands::create_topics as plan;
 
 /// The command.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(request: &CreateTopicsRequest) -> Command {
     Command::CreateTopics {
         topics: request.topics.iter().map(new_topic).collect(),
@@ -60,7 +59,6 @@ pub fn reply(
 }
 
 /// Removes the settings and the size of each new topic whose settings the client may not describe (KIP-525).
-#[doc(hidden)]
 pub fn hide_settings(response: &mut CreateTopicsResponse, access: Access<'_>) {
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::NONE.0) {
         if !access.permits(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
@@ -191,8 +189,8 @@ mod tests {
     use crate::fixture::Fixture;
     use kafka_protocol::messages::BrokerId;
     use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopicConfig};
-    use ringlog_machine::config::Settings;
-    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::base::error::ErrorCode;
+    use ringlog_machine::cluster::config::Settings;
 
     fn request(names: &[&str]) -> CreateTopicsRequest {
         let topic = |name: &&str| {

@@ -4,11 +4,10 @@ use crate::access::{Permission, Restricted, Scope};
 use crate::audit::Audit;
 use crate::quota::MutationQuota;
 use kafka_protocol::protocol::Request;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 
 /// The access rules, audit items, quotas and error codes of an API. Its request type implements this in the API's file, and
 /// a row of the [table](super::table) does not compile without it.
-#[doc(hidden)]
 pub trait Api: Request {
     /// What a request needs permission for: at most one clause for each type of resource. Empty only for an API that is
     /// open to every client.

@@ -10,10 +10,10 @@ use crate::wire::{outcome, owned, text};
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::acl::{self, Acl, AclFilter, Operation, PatternType, ResourceType};
-use ringlog_machine::security::request::ItemResult;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::acl::{self, Acl, AclFilter, Operation, PatternType, ResourceType};
+use ringlog_machine::cluster::security::request::ItemResult;
 use serde_json::{Value, json};
 
 /// The response while the ACL mode is off.
@@ -26,13 +26,11 @@ pub fn reply(request: &DeleteAclsRequest) -> DeleteAclsResponse {
 }
 
 /// Each filter of the request, or why it is invalid.
-#[doc(hidden)]
 pub fn plan(request: &DeleteAclsRequest) -> Vec<Result<AclFilter, ApiError>> {
     request.filters.iter().map(|filter| parse_filter(filter).map_err(invalid)).collect()
 }
 
 /// The response with the result of each filter.
-#[doc(hidden)]
 pub fn respond(results: &[ItemResult]) -> DeleteAclsResponse {
     let filter_result = |result: &ItemResult| {
         let (code, message) = outcome(result);

@@ -8,7 +8,7 @@ use crate::groups::once;
 use crate::wire::group_id;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 

@@ -12,13 +12,12 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use ringlog_machine::config::CleanupPolicy;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Image, Topic, is_internal};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::CleanupPolicy;
+use ringlog_machine::cluster::metadata::{Image, Topic, is_internal};
 use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
-#[doc(hidden)]
 pub fn plan_with(
     request: &DeleteRecordsRequest,
     view: View<'_>,

@@ -7,9 +7,9 @@ use crate::definition::error_codes;
 use crate::wire::{some_text, topic_name};
 use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as ResponseTopic;
 use kafka_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::GroupError;
-use ringlog_machine::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::membership::GroupError;
+use ringlog_machine::coordinators::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use serde_json::{Value, json};
 
 pub fn plan(request: &DeleteShareGroupOffsetsRequest) -> OffsetsRequest {

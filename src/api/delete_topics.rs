@@ -10,10 +10,10 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, DeletedTopic, TopicRef};
-use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::{ApiError, Command, DeletedTopic, TopicRef};
+use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, Operation, ResourceType};
 use serde_json::{Value, json};
 
 /// For a topic that the request names by its name. Delete implies it, unless an ACL denies Describe.
@@ -37,7 +37,6 @@ pub fn topics(version: i16, request: &DeleteTopicsRequest) -> Vec<TopicRef> {
 
 /// The command.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(version: i16, request: &DeleteTopicsRequest) -> Command {
     Command::DeleteTopics { topics: topics(version, request) }
 }
@@ -197,7 +196,7 @@ fn may_describe(scope: Scope<'_>, topic: &str) -> bool {
 mod tests {
     use super::*;
     use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-    use ringlog_machine::metadata::ApiError;
+    use ringlog_machine::cluster::metadata::ApiError;
     use uuid::Uuid;
 
     #[test]

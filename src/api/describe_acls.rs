@@ -10,8 +10,8 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::{
     ANY_CODE, Acl, AclFilter, Acls, MATCH_CODE, Operation, PatternFilter, PatternType, Permission,
     ResourceType,
 };
@@ -25,7 +25,6 @@ pub fn reply() -> DescribeAclsResponse {
 }
 
 /// The response with the selected ACLs, grouped by pattern.
-#[doc(hidden)]
 pub fn respond(request: &DescribeAclsRequest, acls: &Acls) -> DescribeAclsResponse {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(request.resource_type_filter)

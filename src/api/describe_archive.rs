@@ -7,11 +7,11 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::archive::owner::Claim;
-use ringlog_machine::archive::pointer::Pointer;
-use ringlog_machine::archive::status::{LeaderStatus, Summary};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::tiered::archive::owner::Claim;
+use ringlog_machine::tiered::archive::pointer::Pointer;
+use ringlog_machine::tiered::archive::status::{LeaderStatus, Summary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

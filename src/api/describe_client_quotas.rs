@@ -8,9 +8,11 @@ use crate::wire::{outcome, some_text, text};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::quota::{CLIENT_ID, Entity, IP, QuotaKey, Quotas, USER, canonical_ip};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::quota::{
+    CLIENT_ID, Entity, IP, QuotaKey, Quotas, USER, canonical_ip,
+};
 
 /// The match type that selects one name.
 const EXACT: i8 = 0;
@@ -95,7 +97,7 @@ impl Api for DescribeClientQuotasRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::security::quota::Selector;
+    use ringlog_machine::cluster::security::quota::Selector;
 
     #[test]
     fn filters_select_as_in_kafka() {

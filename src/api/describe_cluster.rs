@@ -9,8 +9,8 @@ use crate::wire::{some_text, text};
 use crate::{Api, ClientView, cluster, operations};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{BrokerState, id_text};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{BrokerState, id_text};
 
 /// Kafka's numbers for the ends that a client may want (KIP-919).
 const BROKERS: i8 = 1;
@@ -20,7 +20,6 @@ const MISMATCHED_ENDPOINT_TYPE: ErrorCode = ErrorCode(114);
 const UNSUPPORTED_ENDPOINT_TYPE: ErrorCode = ErrorCode(115);
 
 /// The response to one client.
-#[doc(hidden)]
 pub fn reply_to(
     version: i16,
     request: &DescribeClusterRequest,

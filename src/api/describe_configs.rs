@@ -11,12 +11,14 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::Durability;
-use ringlog_machine::config::describe::{self, Entry, Source};
-use ringlog_machine::config::security::is_sensitive;
-use ringlog_machine::config::{BrokerConfig, Layers, ListenerEntry, Settings, Update, listener_entries};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, check_topic_name};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::Durability;
+use ringlog_machine::cluster::config::describe::{self, Entry, Source};
+use ringlog_machine::cluster::config::security::is_sensitive;
+use ringlog_machine::cluster::config::{
+    BrokerConfig, Layers, ListenerEntry, Settings, Update, listener_entries,
+};
+use ringlog_machine::cluster::metadata::{ApiError, check_topic_name};
 use std::collections::HashSet;
 
 /// Kafka's number for the source of a level that is the broker's own and can be changed.
@@ -373,7 +375,7 @@ mod tests {
 
     #[test]
     fn a_groups_own_settings_override_the_brokers() {
-        use ringlog_machine::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
+        use ringlog_machine::cluster::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
         let mut fixture = Fixture::new().set("group.share.delivery.count.limit", "4");
         let name = "share.delivery.count.limit";
         fixture.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX });

@@ -10,8 +10,8 @@ use crate::wire::{group_id, some_text, text};
 use crate::{Api, operations};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{DescribeRequest, DescribedMember, GroupDescription};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{DescribeRequest, DescribedMember, GroupDescription};
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]
@@ -26,7 +26,6 @@ pub fn plan(version: i16, groups: Vec<String>) -> DescribeRequest {
 }
 
 /// The response to one client.
-#[doc(hidden)]
 pub fn reply_to(
     version: i16,
     request: &DescribeGroupsRequest,
@@ -91,7 +90,7 @@ impl Api for DescribeGroupsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::base::error::ErrorCode;
 
     #[test]
     fn each_group_once() {

@@ -12,8 +12,8 @@ use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::Topic;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Topic;
 use ringlog_net::messages as latest;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -72,7 +72,6 @@ fn add(plan: &mut Plan<()>, view: View<'_>, topic: &Arc<Topic>, partitions: impl
 
 /// A replica of this broker.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Replica {
     /// `None` on a broker without a table of directories.
     pub directory: Option<Uuid>,
@@ -82,7 +81,6 @@ pub struct Replica {
 }
 
 /// The replicas that a request names, by topic.
-#[doc(hidden)]
 pub struct Replicas(Vec<Answered<Replica>>);
 
 impl Replicas {
@@ -119,7 +117,6 @@ impl Replicas {
 }
 
 /// The entry of an offline directory. Kafka's clients accept no other error there.
-#[doc(hidden)]
 pub fn offline(path: &str) -> DescribeLogDirsResult {
     DescribeLogDirsResult::default()
         .with_log_dir(text(path))
@@ -128,7 +125,6 @@ pub fn offline(path: &str) -> DescribeLogDirsResult {
 
 /// The response with these entries. A directory is cordoned (KIP-1066) if it is online and an operator has closed it to new
 /// replicas: by `cordoned.log.dirs`, or by draining it or its broker.
-#[doc(hidden)]
 pub fn respond(results: Vec<DescribeLogDirsResult>, view: View<'_>) -> latest::DescribeLogDirsResponse {
     let (image, node) = (view.image, view.node_id);
     let is_cordoned = |path: &str| {
@@ -173,8 +169,8 @@ mod tests {
     use super::*;
     use crate::fixture::Fixture;
     use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-    use ringlog_machine::metadata::Record;
-    use ringlog_machine::metadata::directories::{Directory, DirectoryRecord, DirectoryState};
+    use ringlog_machine::cluster::metadata::Record;
+    use ringlog_machine::cluster::metadata::directories::{Directory, DirectoryRecord, DirectoryState};
 
     const DIR: LogDir<'_> =
         LogDir { path: "/var/lib/ringlog", total_bytes: Some(100), usable_bytes: Some(40) };

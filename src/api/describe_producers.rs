@@ -12,7 +12,7 @@ use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::producer::{ActiveProducer, Producers};
 use ringlog_storage::transactions::Transactions;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -36,7 +36,6 @@ pub fn plan(request: &DescribeProducersRequest, view: View<'_>) -> Plan<()> {
 }
 
 /// A partition's producers. One that commits offsets has a transaction but no sequence numbers.
-#[doc(hidden)]
 pub fn states(producers: &Producers, transactions: &Transactions) -> Vec<ProducerState> {
     let describe =
         |it: ActiveProducer| state(&it).with_coordinator_epoch(producers.coordinator_epoch(it.producer_id));
@@ -53,7 +52,6 @@ pub fn states(producers: &Producers, transactions: &Transactions) -> Vec<Produce
 }
 
 /// The response. `answers` are in the order of the plan's questions.
-#[doc(hidden)]
 pub fn respond(
     plan: Plan<()>,
     answers: Vec<Result<Vec<ProducerState>, ErrorCode>>,

@@ -12,26 +12,22 @@ use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
-use ringlog_machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
-use ringlog_machine::peer::plan::LISTENER;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::control_plane::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
+use ringlog_machine::control_plane::peer::plan::LISTENER;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// The partition's tagged field with a JSON object of the brokers' versions, by node id.
-#[doc(hidden)]
 pub const VERSIONS_TAG: i32 = FIGURES_TAG + 1;
 /// The partition's tagged field with [`Health`] as JSON.
-#[doc(hidden)]
 pub const HEALTH_TAG: i32 = FIGURES_TAG + 2;
 /// The partition's tagged field with a JSON object of the brokers' I/O back ends, by node id.
-#[doc(hidden)]
 pub const BACKENDS_TAG: i32 = FIGURES_TAG + 3;
 
 /// The problems that the responding broker's metadata show.
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
@@ -41,7 +37,6 @@ pub struct Health {
 }
 
 /// A degraded broker or data directory.
-#[doc(hidden)]
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Degraded {
@@ -118,7 +113,6 @@ pub fn reply(version: i16, state: Result<QuorumState, ErrorCode>) -> DescribeQuo
 }
 
 /// Adds the version and the I/O back end with which each broker last registered.
-#[doc(hidden)]
 pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
     let versions: BTreeMap<i32, &str> =
         image.brokers().filter_map(|broker| Some((broker.id, broker.version()?))).collect();
@@ -133,7 +127,6 @@ pub fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> Des
 }
 
 /// Adds [`Health`]. It names only the topics that `is_visible` accepts.
-#[doc(hidden)]
 pub fn with_health(
     mut response: DescribeQuorumResponse,
     image: &Image,
@@ -141,7 +134,7 @@ pub fn with_health(
 ) -> DescribeQuorumResponse {
     let mut health =
         Health { warnings: image.health().comparison_warnings(&is_visible), ..Health::default() };
-    health.warnings.extend(ringlog_machine::metadata::leaderless::warnings(image, is_visible));
+    health.warnings.extend(ringlog_machine::cluster::metadata::leaderless::warnings(image, is_visible));
     for (subject, it) in image.health().degraded() {
         health.degraded.entry(subject.node).or_default().push(Degraded {
             path: image.health().subject_path(*subject),
@@ -200,7 +193,7 @@ impl Api for DescribeQuorumRequest {
 mod tests {
     use super::*;
     use kafka_protocol::messages::describe_quorum_request as asked;
-    use ringlog_machine::controller::{BrokerLoad, LogFigures, MemberFigures};
+    use ringlog_machine::control_plane::controller::{BrokerLoad, LogFigures, MemberFigures};
 
     fn request(topic: &str, partitions: &[i32]) -> DescribeQuorumRequest {
         let partition = |index: &i32| asked::PartitionData::default().with_partition_index(*index);

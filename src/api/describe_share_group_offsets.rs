@@ -6,10 +6,10 @@ use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::wire::{group_id, some_text, topic_name};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestTopic;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::GroupError;
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::membership::GroupError;
+use ringlog_machine::coordinators::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use ringlog_net::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsResponseGroup as ResponseGroup,

@@ -14,9 +14,9 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use kafka_protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Partition, Topic, is_internal};
-use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Partition, Topic, is_internal};
+use ringlog_machine::cluster::security::acl::ResourceType;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -24,7 +24,6 @@ use std::collections::BTreeSet;
 const PARTITIONS_MAX: i32 = 2000;
 
 /// The response to one client. Topics are filtered before they are paged, so that the cursor names no hidden topic.
-#[doc(hidden)]
 pub fn reply_to(
     request: &DescribeTopicPartitionsRequest,
     view: ClientView<'_>,

@@ -9,9 +9,9 @@ use kafka_protocol::messages::describe_transactions_response::{TopicData, Transa
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TransactionalId,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::transaction::Transaction;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::transaction::Transaction;
 use std::collections::{BTreeMap, HashSet};
 
 /// Each id once, because its state may be far longer than the id.

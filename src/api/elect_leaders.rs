@@ -9,8 +9,8 @@ use crate::wire::{outcome, text, topic_name};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{
     ApiError, Command, Image, PartitionResult as Elected, election_steps, leaderless,
 };
 use serde_json::{Value, json};
@@ -25,7 +25,6 @@ pub use crate::compat::commands::elect_leaders as plan;
 ///
 /// # Errors
 /// No such kind of election is known, or the answer would be too large.
-#[doc(hidden)]
 pub fn to_commands(
     version: i16,
     request: &ElectLeadersRequest,
@@ -85,7 +84,6 @@ pub fn reply(
 }
 
 /// Adds what each replica gives up to the successful results of an unclean election. Kafka's clients ignore such a message.
-#[doc(hidden)]
 pub fn describe_losses(response: &mut ElectLeadersResponse, before: &Image, after: &Image) {
     for topic in &mut response.replica_election_results {
         for result in topic.partition_result.iter_mut().filter(|result| result.error_code == 0) {
@@ -153,7 +151,7 @@ fn audit_items(request: &ElectLeadersRequest, visit: &mut dyn FnMut(Value)) {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use ringlog_machine::metadata::Reply;
+    use ringlog_machine::cluster::metadata::Reply;
 
     #[test]
     fn there_and_back() {

@@ -5,8 +5,8 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::transactions::error_code;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transaction::{Outcome, Producer, Request};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::transaction::{Outcome, Producer, Request};
 
 const FENCED_SINCE: i16 = 2;
 /// From this version on, every transaction has its own epoch (KIP-890).

@@ -7,9 +7,9 @@ use crate::audit::Audit;
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export::Export;
-use ringlog_machine::export::wire::{EXPORT_KEY, ExportHead};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::export::Export;
+use ringlog_machine::data_plane::export::wire::{EXPORT_KEY, ExportHead};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export::Metadata;
-use ringlog_machine::export::wire::EXPORT_METADATA_KEY;
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::export::Metadata;
+use ringlog_machine::data_plane::export::wire::EXPORT_METADATA_KEY;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

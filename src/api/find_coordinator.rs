@@ -18,12 +18,12 @@ use crate::wire::text;
 use crate::{Api, ClientView, OFFSETS_TOPIC, View, cluster, transactions};
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::partition_for;
-use ringlog_machine::metadata::{ApiError, Image, NewTopic};
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::{ApiError, Image, NewTopic};
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::group::partition_for;
+use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
 
 /// Kafka's numbers for what is coordinated.
 const GROUP: i8 = 0;
@@ -70,7 +70,6 @@ pub fn offsets_partitions(image: &Image) -> Option<i32> {
 }
 
 /// The topic to create before the answer is made.
-#[doc(hidden)]
 pub fn missing_topic(
     request: &FindCoordinatorRequest,
     view: View<'_>,
@@ -87,7 +86,6 @@ pub fn missing_topic(
 }
 
 /// The response to one client.
-#[doc(hidden)]
 pub fn reply_to(
     version: i16,
     request: &FindCoordinatorRequest,

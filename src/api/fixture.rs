@@ -2,8 +2,8 @@
 //! `__consumer_offsets`. Everything in it was decided and applied by the metadata machine.
 
 use crate::View;
-use ringlog_machine::config::Settings;
-use ringlog_machine::metadata::{
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Record, Registration,
     Reports, decide,
 };

@@ -4,9 +4,9 @@
 use crate::access::Access;
 use crate::find_coordinator::offsets_partition;
 use kafka_protocol::messages::{GroupId, TopicName};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{Description, GroupError, GroupType, MemberDescription};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::membership::{Description, GroupError, GroupType, MemberDescription};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use uuid::Uuid;
 
@@ -40,7 +40,6 @@ impl<T> Part<T> {
 }
 
 /// Each name once. There is room for many in a request, and what is said of one group may be long.
-#[doc(hidden)]
 pub fn once(names: &[GroupId]) -> Vec<String> {
     let mut seen = HashSet::new();
     names.iter().filter(|name| seen.insert(name.as_str())).map(|name| name.to_string()).collect()
@@ -77,7 +76,6 @@ pub fn join<R>(parts: impl IntoIterator<Item = (Places, Vec<R>)>) -> Vec<R> {
 }
 
 /// Checks the metadata level for a request about a group of this type.
-#[doc(hidden)]
 pub fn check_level(image: &Image, group_type: GroupType) -> Result<(), GroupError> {
     let result = match group_type {
         GroupType::Consumer | GroupType::Share => image.check_groups_level(),
@@ -98,7 +96,6 @@ pub(super) fn check_subscription(
 
 /// Authorizes the topics in a member's assignments, except those that are `checked` already. One forbidden topic fails the
 /// group's whole description, because a partial assignment would mislead (KAFKA-18813).
-#[doc(hidden)]
 pub fn check_assigned(
     access: Access<'_>,
     image: &Image,
@@ -113,7 +110,6 @@ pub fn check_assigned(
 }
 
 /// Fails the descriptions that do not fit one response, and reports the limit and the group for each.
-#[doc(hidden)]
 pub fn limit_descriptions(
     results: &mut [(String, Result<Description, GroupError>)],
     mut report: impl FnMut(&'static str, &str),
@@ -144,7 +140,7 @@ fn subscription_bytes(description: &Description) -> usize {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use ringlog_machine::group::partition_for;
+    use ringlog_machine::coordinators::group::partition_for;
 
     #[test]
     fn split_and_joined_in_the_order_asked() {

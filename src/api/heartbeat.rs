@@ -5,8 +5,8 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::wire::owned;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::HeartbeatRequest as Asked;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::HeartbeatRequest as Asked;
 
 /// What the coordinator is asked.
 #[must_use]

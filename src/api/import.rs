@@ -9,12 +9,12 @@ use anyhow::Context;
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::codec;
-use ringlog_machine::import::request::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::codec;
+use ringlog_machine::data_plane::import::request::{
     Change, Changed, DescribeImports, Described, ImportRequest, ImportResponse,
 };
-use ringlog_machine::metadata::ApiError;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -9,9 +9,9 @@ use crate::{Api, Outcomes};
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{AlterOp, ApiError, Command, ConfigResource, SettingChange};
-use ringlog_machine::security::acl::AclMode;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{AlterOp, ApiError, Command, ConfigResource, SettingChange};
+use ringlog_machine::cluster::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -70,7 +70,6 @@ fn settings(asked: &AlterConfigsResource) -> Result<Vec<SettingChange>, ApiError
 }
 
 /// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directories.
-#[doc(hidden)]
 pub fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &[&Path])) {
     changes.refuse(|of, changes| {
         let mut added = changes.iter().filter(|change| matches!(change.op, AlterOp::Set | AlterOp::Append));
@@ -82,7 +81,6 @@ pub fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &
 
 /// The command; none if everything was refused.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(
     request: &IncrementalAlterConfigsRequest,
     changes: &mut Changes<Vec<SettingChange>>,
@@ -177,7 +175,7 @@ mod tests {
     use super::*;
     use crate::wire::text;
     use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
-    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::base::error::ErrorCode;
 
     #[test]
     fn operations_and_refusals() {

@@ -5,9 +5,9 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::transactions::error_code;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::transaction::{Producer, Request};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::transaction::{Producer, Request};
 
 const FENCED_SINCE: i16 = 4;
 
@@ -25,7 +25,6 @@ pub fn plan(request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
 }
 
 /// The request to the coordinator of a transactional id.
-#[doc(hidden)]
 pub fn plan_transactional(id: &str, request: &InitProducerIdRequest) -> Result<Request, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
@@ -48,7 +47,6 @@ pub fn reply(producer_id: Result<i64, ErrorCode>) -> InitProducerIdResponse {
     respond(FENCED_SINCE, producer_id.map(|id| Producer { id, epoch: 0 }))
 }
 
-#[doc(hidden)]
 pub fn respond(version: i16, result: Result<Producer, ErrorCode>) -> InitProducerIdResponse {
     let Producer { id, epoch } = result.unwrap_or(Producer { id: -1, epoch: -1 });
     InitProducerIdResponse::default()

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{JoinReply, JoinRequest};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{JoinReply, JoinRequest};
 use uuid::Uuid;
 
 /// What the coordinator is asked. `uuid` is fresh and random: a member id is made of it if one is needed.
@@ -84,8 +84,8 @@ impl Api for JoinGroupRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::error::ErrorCode;
-    use ringlog_machine::group::Request;
+    use ringlog_machine::base::error::ErrorCode;
+    use ringlog_machine::coordinators::group::Request;
 
     #[test]
     fn what_a_version_can_do() {
@@ -105,7 +105,7 @@ mod tests {
     fn a_refusal_has_an_empty_protocol_before_version_7() {
         let client = Client { id: Some("c"), host: "/" };
         let join = plan(4, &JoinGroupRequest::default(), client, Uuid::nil());
-        let ringlog_machine::group::Reply::Join(refused) =
+        let ringlog_machine::coordinators::group::Reply::Join(refused) =
             Request::Join(join).refuse(ErrorCode::NOT_COORDINATOR)
         else {
             panic!()

@@ -2,8 +2,8 @@
 //! that the client need not ask for metadata first (KIP-951).
 
 use crate::cluster;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
 use ringlog_net::{NodeEndpoint, TopicRef};
 
 /// The leaders that a response names.
@@ -16,7 +16,6 @@ pub struct Leaders<'a> {
 
 impl<'a> Leaders<'a> {
     /// An empty set, for a client of this listener.
-    #[doc(hidden)]
     #[inline]
     pub fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
         Leaders { image, listener, named: Vec::new() }

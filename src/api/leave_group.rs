@@ -7,8 +7,8 @@ use crate::definition::error_codes;
 use crate::wire::{owned, some_text, text};
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{LeaveReply, LeaveRequest, LeavingMember};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{LeaveReply, LeaveRequest, LeavingMember};
 
 /// The first version that names several members.
 const MEMBERS_SINCE: i16 = 3;
@@ -71,7 +71,7 @@ impl Api for LeaveGroupRequest {
 mod tests {
     use super::*;
     use kafka_protocol::messages::leave_group_request::MemberIdentity;
-    use ringlog_machine::group::LeftMember;
+    use ringlog_machine::coordinators::group::LeftMember;
 
     #[test]
     fn one_member_until_2_and_several_from_3() {

@@ -14,32 +14,21 @@
 //! - `access`, `audit`, `quota`: what the APIs share for authorization, the audit log and quotas
 //! - `compat`: released functions that the broker no longer uses
 
-#[doc(hidden)]
 pub mod access;
-#[doc(hidden)]
 pub mod add_offsets_to_txn;
-#[doc(hidden)]
 pub mod add_partitions_to_txn;
 pub mod add_raft_voter;
-#[doc(hidden)]
 pub mod alter_backup;
-#[doc(hidden)]
 pub mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
-#[doc(hidden)]
 pub mod alter_share_group_offsets;
-#[doc(hidden)]
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
-#[doc(hidden)]
 pub mod balance;
-#[doc(hidden)]
 pub mod consumer_group_describe;
-#[doc(hidden)]
 pub mod consumer_group_heartbeat;
-#[doc(hidden)]
 pub mod context;
 pub mod create_acls;
 pub mod create_partitions;
@@ -47,44 +36,31 @@ pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
-#[doc(hidden)]
 pub mod delete_share_group_offsets;
 pub mod delete_topics;
 pub mod describe_acls;
-#[doc(hidden)]
 pub mod describe_archive;
-#[doc(hidden)]
 pub mod describe_client_quotas;
 pub mod describe_cluster;
-#[doc(hidden)]
 pub mod describe_compaction;
 pub mod describe_configs;
 pub mod describe_groups;
-#[doc(hidden)]
 pub mod describe_latency;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
-#[doc(hidden)]
 pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
-#[doc(hidden)]
 pub mod describe_transactions;
-#[doc(hidden)]
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
-#[doc(hidden)]
 pub mod end_txn;
-#[doc(hidden)]
 pub mod exchange;
-#[doc(hidden)]
 pub mod export;
-#[doc(hidden)]
 pub mod export_metadata;
 pub mod find_coordinator;
 pub mod groups;
 pub mod heartbeat;
-#[doc(hidden)]
 pub mod import;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
@@ -95,7 +71,6 @@ pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
-#[doc(hidden)]
 pub mod list_transactions;
 pub mod metadata;
 pub mod offset_commit;
@@ -103,43 +78,27 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod partitions;
-#[doc(hidden)]
 pub mod quota;
 pub mod remove_raft_voter;
-#[doc(hidden)]
 pub mod roles;
-#[doc(hidden)]
 pub mod sasl;
-#[doc(hidden)]
 pub mod scrub;
-#[doc(hidden)]
 pub mod search_records;
-#[doc(hidden)]
 pub mod share_acknowledge;
-#[doc(hidden)]
 pub mod share_fetch;
-#[doc(hidden)]
 pub mod share_group_describe;
-#[doc(hidden)]
 pub mod share_group_heartbeat;
-#[doc(hidden)]
 pub mod streams_group_describe;
-#[doc(hidden)]
 pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod table;
-#[doc(hidden)]
 pub mod transactions;
-#[doc(hidden)]
 pub mod txn_offset_commit;
 pub mod unregister_broker;
-#[doc(hidden)]
 pub mod unregister_controller;
 pub mod update_features;
-#[doc(hidden)]
 pub mod write_txn_markers;
 
-#[doc(hidden)]
 pub mod audit;
 mod cluster;
 mod compat;
@@ -154,13 +113,12 @@ mod versions;
 mod wire;
 
 use crate::access::Access;
-use ringlog_machine::config::Settings;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
 
-#[doc(hidden)]
 pub use definition::Api;
-pub use ringlog_machine::metadata::OFFSETS_TOPIC;
+pub use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
 
 /// The metadata as this broker sees it, for answers that are made of nothing else.
 #[derive(Clone, Copy, Debug)]
@@ -177,7 +135,6 @@ pub struct View<'a> {
 
 /// A [`View`] for one client: with the addresses of its listener, and only the resources that it may see.
 #[derive(Clone, Copy)]
-#[doc(hidden)]
 pub struct ClientView<'a> {
     pub view: View<'a>,
     /// The name of the listener that the client is connected to.

@@ -6,7 +6,7 @@ use crate::wire::text;
 use crate::{Api, View, resource};
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use std::collections::BTreeSet;
 
 /// What an empty filter asks for.

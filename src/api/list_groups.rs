@@ -6,9 +6,9 @@ use crate::audit::Audit;
 use crate::wire::{group_id, text};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{ListReply, ListRequest};
-use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::group::{ListReply, ListRequest};
 
 /// What each coordinator is asked.
 #[must_use]
@@ -20,7 +20,6 @@ pub fn plan(request: &ListGroupsRequest) -> ListRequest {
 }
 
 /// Leaves out the groups that the client may not describe.
-#[doc(hidden)]
 pub fn leave_out_hidden(replies: &mut [ListReply], access: Access<'_>) {
     for reply in replies {
         reply.groups.retain(|group| access.shows(ResourceType::Group, &group.group));
@@ -71,7 +70,7 @@ impl Api for ListGroupsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::group::ListedGroup as Listed;
+    use ringlog_machine::coordinators::group::ListedGroup as Listed;
 
     fn list(error: ErrorCode, names: &[&str]) -> ListReply {
         let group = |name: &&str| Listed {

@@ -10,8 +10,8 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
 use ringlog_net::messages as latest;
 use std::collections::{HashMap, HashSet};
 

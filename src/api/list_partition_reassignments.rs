@@ -8,8 +8,8 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::Partition;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Partition;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The response: of the partitions that were asked for, or of all, those that are on their way.

@@ -8,9 +8,9 @@ use crate::wire::text;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId};
 use regex_lite::{Regex, RegexBuilder};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::transaction::{Status, TransactionCoordinator};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::transaction::{Status, TransactionCoordinator};
 use std::collections::HashSet;
 use std::sync::Arc;
 

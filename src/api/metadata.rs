@@ -17,11 +17,13 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::{
+    NewTopic, Partition, Topic, check_topic_name, id_text, is_internal,
+};
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
 use std::collections::HashSet;
 use uuid::Uuid;
@@ -88,7 +90,6 @@ fn refuse(version: i16, request: &MetadataRequest, error: ErrorCode) -> Metadata
 }
 
 /// The topics to create before the answer is made.
-#[doc(hidden)]
 pub fn missing_topics(
     wanted: &Wanted,
     request: &MetadataRequest,
@@ -117,7 +118,6 @@ pub fn missing_topics(
 
 /// Removes the topics that the client may not describe, and those that it may not create although the request would.
 /// Returns their part of the response.
-#[doc(hidden)]
 pub fn restrict(
     wanted: &mut Wanted,
     request: &MetadataRequest,
@@ -150,7 +150,6 @@ pub fn restrict(
 }
 
 /// The response to one client. `wanted` has passed [`restrict`]. It lists `recently_fenced` with the brokers in service.
-#[doc(hidden)]
 pub fn reply_to(
     version: i16,
     wanted: &Wanted,
@@ -204,8 +203,8 @@ pub fn reply_to(
 }
 
 fn brokers(version: i16, view: ClientView<'_>, recently_fenced: &[i32]) -> Vec<MetadataResponseBroker> {
-    let broker = |(broker, endpoint): (&ringlog_machine::metadata::Broker, _)| {
-        let endpoint: &ringlog_machine::metadata::Endpoint = endpoint;
+    let broker = |(broker, endpoint): (&ringlog_machine::cluster::metadata::Broker, _)| {
+        let endpoint: &ringlog_machine::cluster::metadata::Endpoint = endpoint;
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
             .with_host(text(cluster::bare_host(&endpoint.host)))
@@ -291,7 +290,6 @@ impl Api for MetadataRequest {
 }
 
 /// Reports the topics whose auto-creation a policy has refused. As unknown topics, they would be retried without a cause.
-#[doc(hidden)]
 pub fn mark_policy_violations<T>(response: &mut MetadataResponse, created: &Outcomes<String, T>) {
     let refused: HashSet<&str> = (created.iter().flatten())
         .filter(|(_, result)| result.as_ref().is_err_and(|error| error.code == ErrorCode::POLICY_VIOLATION))

@@ -12,9 +12,9 @@ use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{CommitPartition, CommitReply, CommitRequest, CommitTopic};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::group::{CommitPartition, CommitReply, CommitRequest, CommitTopic};
 use ringlog_net::{guard, messages};
 use uuid::Uuid;
 
@@ -85,7 +85,6 @@ pub fn reply(outline: Outline, committed: Option<&CommitReply>) -> OffsetCommitR
 }
 
 /// The response for any version. `ids` are the topic ids of the request, in its order.
-#[doc(hidden)]
 pub fn reply_with_ids(
     outline: Outline,
     ids: &[Uuid],

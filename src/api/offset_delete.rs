@@ -10,9 +10,9 @@ use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{OffsetDeleteReply, OffsetDeleteRequest as Asked};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::group::{OffsetDeleteReply, OffsetDeleteRequest as Asked};
 use serde_json::{Value, json};
 
 /// What the coordinator is asked, none if every partition was refused, and what becomes of each partition.
@@ -112,7 +112,7 @@ mod tests {
     use kafka_protocol::messages::offset_delete_request::{
         OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     };
-    use ringlog_machine::group::TopicErrors;
+    use ringlog_machine::coordinators::group::TopicErrors;
 
     #[test]
     fn unknown_partitions_are_refused_and_the_groups_error_is_for_all() {

@@ -14,13 +14,13 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::group::{
     FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID, Request,
 };
-use ringlog_machine::membership::{FetchingMember, GroupRequest};
-use ringlog_machine::metadata::Image;
-use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::coordinators::membership::{FetchingMember, GroupRequest};
 use ringlog_net::messages;
 use std::collections::{HashMap, HashSet};
 use uuid::Uuid;
@@ -36,7 +36,6 @@ const TOPIC_IDS_SINCE: i16 = 10;
 pub(crate) type GroupAndMember = (FetchGroup, Option<FetchingMember>);
 
 /// Names the topics that a request gives by id, and removes the unknown ones. Returns their errors, for [`Api::merge`].
-#[doc(hidden)]
 pub fn resolve_ids(version: i16, request: &mut OffsetFetchRequest, image: &Image) -> OffsetFetchResponse {
     if version < TOPIC_IDS_SINCE {
         return OffsetFetchResponse::default();
@@ -52,7 +51,6 @@ pub fn resolve_ids(version: i16, request: &mut OffsetFetchRequest, image: &Image
 }
 
 /// Adds the members to the result of [`groups`]. An admin client names no member.
-#[doc(hidden)]
 pub fn with_members(groups: Vec<FetchGroup>, request: &OffsetFetchRequest) -> Vec<GroupAndMember> {
     let mut seen = HashSet::new();
     let mut members =
@@ -66,7 +64,6 @@ pub fn with_members(groups: Vec<FetchGroup>, request: &OffsetFetchRequest) -> Ve
 }
 
 /// The request to one coordinator.
-#[doc(hidden)]
 pub fn to_request(version: i16, request: &OffsetFetchRequest, groups: Vec<GroupAndMember>) -> GroupRequest {
     let (groups, members): (Vec<_>, Vec<_>) = groups.into_iter().unzip();
     let mut fetch = plan(version, request, groups);
@@ -83,7 +80,6 @@ pub fn to_request(version: i16, request: &OffsetFetchRequest, groups: Vec<GroupA
 }
 
 /// Sets the ids of the topics that the request does not name. A deleted topic has no id, so it is left out.
-#[doc(hidden)]
 pub fn add_ids(version: i16, groups: &mut [FetchedGroup], are_all: &[bool], image: &Image) {
     for (group, _) in
         groups.iter_mut().zip(are_all).filter(|(_, are_all)| **are_all && version >= TOPIC_IDS_SINCE)
@@ -131,7 +127,6 @@ pub fn leave_out_gone(groups: &mut [FetchedGroup], are_all: &[bool], image: &Ima
 }
 
 /// Leaves out the topics that the client may not describe, of the groups whose topics the request does not name.
-#[doc(hidden)]
 pub fn leave_out_hidden(groups: &mut [FetchedGroup], are_all: &[bool], access: Access<'_>) {
     for (group, _) in groups.iter_mut().zip(are_all).filter(|(_, are_all)| **are_all) {
         group.topics.retain(|topic| access.shows(ResourceType::Topic, &topic.name));

@@ -11,8 +11,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
 
 /// The largest epoch not above the one asked about, and the offset after its last record; -1 in both if unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

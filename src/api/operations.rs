@@ -2,8 +2,8 @@
 //! of the resource's type.
 
 use crate::access::Access;
-use ringlog_machine::security::acl::Operation::{self, *};
-use ringlog_machine::security::acl::{CLUSTER_NAME, ResourceType};
+use ringlog_machine::cluster::security::acl::Operation::{self, *};
+use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, ResourceType};
 
 /// The answer where the client did not ask.
 pub(super) const NOT_ASKED: i32 = i32::MIN;

@@ -2,8 +2,8 @@
 //! in the order of the request.
 
 use crate::View;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Topic};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{COMMAND_BYTES_MAX, Topic};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! The metadata log as clients see it, and what requests that change its voters have in common.
 
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::consensus::Peer;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image, id_text};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image, id_text};
+use ringlog_machine::control_plane::consensus::Peer;
 use uuid::Uuid;
 
 /// Kafka's name of the metadata log.

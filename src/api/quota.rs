@@ -5,10 +5,10 @@ use crate::wire::text;
 use crate::{Api, View};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::NewTopic;
-use ringlog_machine::security::quota::QuotaKey;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::NewTopic;
+use ringlog_machine::cluster::security::quota::QuotaKey;
 use std::collections::HashSet;
 use uuid::Uuid;
 

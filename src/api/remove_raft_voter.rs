@@ -5,9 +5,9 @@ use crate::audit::Audit;
 use crate::wire::outcome;
 use crate::{Api, quorum};
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
-use ringlog_machine::controller::VoterChange;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::control_plane::controller::VoterChange;
 use serde_json::{Value, json};
 
 /// The change.

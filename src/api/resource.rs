@@ -3,10 +3,10 @@
 use crate::Outcomes;
 use crate::access::{Access, permission};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::split_list;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, ConfigResource, Image, SettingChange};
-use ringlog_machine::security::acl::CLUSTER_NAME;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::split_list;
+use ringlog_machine::cluster::metadata::{ApiError, Command, ConfigResource, Image, SettingChange};
+use ringlog_machine::cluster::security::acl::CLUSTER_NAME;
 use std::path::Path;
 
 /// A topic, by name.
@@ -152,7 +152,6 @@ impl<C> Changes<C> {
     }
 
     /// The command for the groups, if there are any.
-    #[doc(hidden)]
     pub fn group_command(&self, replaces: bool, validate_only: bool) -> Option<Command> {
         let groups = self
             .groups
@@ -166,7 +165,6 @@ impl<C> Changes<C> {
     }
 
     /// Takes the results of that command, in its order.
-    #[doc(hidden)]
     pub fn set_group_results(&mut self, results: impl IntoIterator<Item = Result<(), ApiError>>) {
         for ((index, _), result) in self.groups.iter().zip(results) {
             self.resources[*index].2 = Some(result);
@@ -174,7 +172,6 @@ impl<C> Changes<C> {
     }
 
     /// Refuses the commands that fail a check, so that the metadata machine does not see them.
-    #[doc(hidden)]
     pub fn refuse(&mut self, check: impl Fn(&ConfigResource, &C) -> Result<(), ApiError>) {
         let mut open = self.resources.iter_mut().map(|(_, _, known)| known).filter(|known| known.is_none());
         self.commands.retain(|(resource, change)| {

@@ -8,10 +8,10 @@ use crate::audit::Audit;
 use crate::create_acls;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::request::AccessChange;
-use ringlog_machine::security::role::{Members, RoleChange};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::request::AccessChange;
+use ringlog_machine::cluster::security::role::{Members, RoleChange};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use ringlog_machine::config::security::Mechanism;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::sasl::Failure;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::security::Mechanism;
+use ringlog_machine::cluster::security::sasl::Failure;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::guard;
 use ringlog_net::messages::ApiVersionsRequest;

@@ -8,9 +8,9 @@ use crate::audit::Audit;
 use bytes::Bytes;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::search;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::search;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -12,9 +12,9 @@ use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
-use ringlog_machine::share::{AckKind, Acknowledgement, OPEN_EPOCH};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::coordinators::share::{AckKind, Acknowledgement, OPEN_EPOCH};
 use ringlog_net::TopicRef;
 use ringlog_net::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use ringlog_storage::PartitionKey;

@@ -9,10 +9,10 @@ use crate::leaders::Leaders;
 use crate::share_acknowledge::{AckResults, Plan, invalid};
 use crate::wire::text;
 use kafka_protocol::messages::ShareFetchResponse as Head;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image};
-use ringlog_machine::replica::RecordHandle;
-use ringlog_machine::share::{CLOSE_EPOCH, Delivery, OPEN_EPOCH};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::coordinators::share::{CLOSE_EPOCH, Delivery, OPEN_EPOCH};
+use ringlog_machine::data_plane::replica::RecordHandle;
 use ringlog_net::TopicRef;
 use ringlog_net::fetch::Part;
 use ringlog_net::messages::{

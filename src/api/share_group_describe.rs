@@ -9,9 +9,9 @@ use kafka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 use kafka_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{Description, GroupError, MemberDescription, Partitions};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::membership::{Description, GroupError, MemberDescription, Partitions};
 
 /// One group of the response. Its members come from [`member`].
 pub fn group(

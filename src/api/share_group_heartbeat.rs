@@ -9,8 +9,8 @@ use crate::wire::{owned, some_text, text};
 use crate::{Api, Client};
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply};
 
 /// The request to the coordinator.
 pub fn plan(request: &ShareGroupHeartbeatRequest, client: Client<'_>) -> Heartbeat {

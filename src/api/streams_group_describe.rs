@@ -6,9 +6,9 @@ use crate::definition::error_codes;
 use crate::streams_group_heartbeat::{endpoint, task_ids};
 use crate::wire::{group_id, some_text, text, topic_name};
 use crate::{Api, operations};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::streams::{InternalTopic, TaskOffset, Tasks, Topology};
-use ringlog_machine::membership::{Description, GroupError, MemberDescription};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::membership::streams::{InternalTopic, TaskOffset, Tasks, Topology};
+use ringlog_machine::coordinators::membership::{Description, GroupError, MemberDescription};
 use ringlog_net::messages::streams::{
     self as wire, DescribedGroup, Member, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };

@@ -11,12 +11,12 @@ use crate::definition::error_codes;
 use crate::wire::{owned, some_text, text, topic_name};
 use crate::{Api, Client};
 use kafka_protocol::messages::TopicName;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::streams::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::membership::streams::{
     CopartitionGroup, Endpoint, EndpointPartitions, InternalTopic, StatusCode, StreamsHeartbeat, Subtopology,
     TaskIds, TaskOffset, Topology,
 };
-use ringlog_machine::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply};
+use ringlog_machine::coordinators::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply};
 use ringlog_net::messages::streams::{
     self as wire, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
 };

@@ -6,8 +6,8 @@ use crate::audit::Audit;
 use crate::wire::{owned, some_text};
 use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{SyncReply, SyncRequest};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{SyncReply, SyncRequest};
 
 /// What the coordinator is asked.
 ///

@@ -22,17 +22,16 @@ use crate::scrub::ScrubRequest;
 use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
-use ringlog_machine::connection::Access;
-use ringlog_machine::metadata::features::{
+use ringlog_machine::base::connection::Access;
+use ringlog_machine::cluster::metadata::features::{
     LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15,
 };
-use ringlog_machine::search;
+use ringlog_machine::data_plane::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct ApiSpec {
     /// Kafka's API key.
     pub key: i16,
@@ -158,7 +157,6 @@ macro_rules! apis {
     ) => {
         /// Names a served API. The discriminant is its slot: its index in [`SPECS`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[doc(hidden)]
         pub enum ApiId {
             $($hot,)*
             $($name,)*
@@ -183,7 +181,6 @@ macro_rules! apis {
         }
 
         /// Every served API.
-        #[doc(hidden)]
         pub const SPECS: &[ApiSpec] = &[
             $(ApiSpec {
                 key: $hot_key,
@@ -196,7 +193,6 @@ macro_rules! apis {
         ];
 
         /// A request of any API that has a handler, and later its response. It is an enum to avoid an allocation.
-        #[doc(hidden)]
         pub enum Exchange {
             $($name(Messages<$request>),)*
         }
@@ -222,7 +218,6 @@ macro_rules! apis {
 
         /// Awaits the handler of an authorized `&mut Exchange`, and stores its response. It is a macro because `api` may
         /// not import the handlers.
-        #[doc(hidden)]
         #[macro_export]
         macro_rules! route {
             ($call:ident, $exchange:ident) => {

@@ -1,10 +1,10 @@
 //! What the APIs of transactions share: the metadata level, the coordinators' topic, and error codes.
 
-use ringlog_machine::config::TransactionLogConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::LEVEL_8;
-use ringlog_machine::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
-use ringlog_machine::transaction::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::TransactionLogConfig;
+use ringlog_machine::cluster::metadata::features::LEVEL_8;
+use ringlog_machine::cluster::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
+use ringlog_machine::coordinators::transaction::{
     Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, coordinator_partition,
 };
 use ringlog_net::produce::PartitionResult;

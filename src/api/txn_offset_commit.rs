@@ -12,12 +12,12 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponsePartition;
 use kafka_protocol::messages::{OffsetCommitRequest, TopicName};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::CommitReply;
-use ringlog_machine::membership::GroupRequest;
-use ringlog_machine::metadata::Image;
-use ringlog_machine::replica::InTransaction;
-use ringlog_machine::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::group::CommitReply;
+use ringlog_machine::coordinators::membership::GroupRequest;
+use ringlog_machine::coordinators::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
+use ringlog_machine::data_plane::replica::InTransaction;
 use ringlog_net::messages::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponseTopic,
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
     use crate::fixture::Fixture;
     use crate::wire::topic_name;
-    use ringlog_machine::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
+    use ringlog_machine::cluster::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
 
     #[test]
     fn version_6_has_topic_ids_and_reports_a_stale_member_epoch() {

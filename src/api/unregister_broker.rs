@@ -5,15 +5,14 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::wire::outcome;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command};
 use serde_json::{Value, json};
 
 pub use crate::compat::commands::unregister_broker as plan;
 
 /// The command.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(request: &UnregisterBrokerRequest) -> Command {
     Command::UnregisterBroker { id: request.broker_id.0 }
 }
@@ -50,7 +49,7 @@ fn audit_items(request: &UnregisterBrokerRequest, visit: &mut dyn FnMut(Value)) 
 mod tests {
     use super::*;
     use kafka_protocol::messages::BrokerId;
-    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::base::error::ErrorCode;
 
     #[test]
     fn there_and_back() {

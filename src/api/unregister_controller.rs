@@ -5,9 +5,9 @@ use crate::Api;
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::wire::outcome;
-use ringlog_machine::controller::QuorumState;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::control_plane::controller::QuorumState;
 use ringlog_net::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use serde_json::{Value, json};
 

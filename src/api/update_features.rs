@@ -8,15 +8,14 @@ use crate::wire::text;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
 use serde_json::{Value, json};
 
 pub use crate::compat::commands::update_features as plan;
 
 /// The command.
 #[must_use]
-#[doc(hidden)]
 pub fn to_command(version: i16, request: &UpdateFeaturesRequest) -> Command {
     let update = |asked: &FeatureUpdateKey| {
         let upgrade = match (version, asked.upgrade_type) {

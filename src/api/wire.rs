@@ -2,9 +2,9 @@
 
 use kafka_protocol::messages::{BrokerId, GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{NO_TOPIC_ID, TopicErrors};
-use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::coordinators::group::{NO_TOPIC_ID, TopicErrors};
 use uuid::Uuid;
 
 /// Text on the wire. An error message that quotes a long string is truncated to the most that a string can hold.

@@ -9,8 +9,8 @@ use crate::{Api, View};
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transaction::Producer;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::transaction::Producer;
 use ringlog_net::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 pub(super) use read_only::read_only_document;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{self, Table};
-use ringlog_machine::config::Settings;
+use ringlog_machine::cluster::config::Settings;
 use ringlog_platform::clock::monotonic_us;
 use ringlog_server::broker::shards_by_cores;
 use ringlog_server::host;

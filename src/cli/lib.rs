@@ -10,7 +10,6 @@ mod backup;
 mod bench;
 mod cluster;
 mod completions;
-#[doc(hidden)]
 pub mod console;
 mod debug;
 mod declared;
@@ -42,7 +41,6 @@ mod transaction;
 mod tune;
 mod user;
 
-#[doc(hidden)]
 pub use declared::parse_declared;
 
 use std::borrow::Cow;

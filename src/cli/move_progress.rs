@@ -1,11 +1,11 @@
 //! Waiting for the balancer, with a progress bar. Interrupting the wait does not stop the work.
 
 use indicatif::{DecimalBytes, HumanDuration, ProgressBar, ProgressFinish};
-use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
 use ringlog_client::output::{counted, progress, warn};
 use ringlog_client::stop::Stop;
-use ringlog_machine::balance::Status;
+use ringlog_machine::control_plane::balance::Status;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::escape;
 use std::time::Duration;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-use ringlog_machine::config::groups::GROUP_OPTIONS;
-use ringlog_machine::config::{
+use ringlog_machine::cluster::config::groups::GROUP_OPTIONS;
+use ringlog_machine::cluster::config::{
     BROKER_OPTIONS, Check, Kind, OptionDef, TOPIC_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
     broker_options,
 };

@@ -6,11 +6,11 @@ use kafka_protocol::messages::describe_acls_response::DescribeAclsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::{Client, acls, caps, check, topic_name};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::is_internal;
-use ringlog_machine::security::acl::{Operation, PatternType, ResourceType};
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::{Client, acls, caps, check, topic_name};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::cluster::security::acl::{Operation, PatternType, ResourceType};
 use ringlog_registry::acl::{Operations, RESOURCE_PREFIX};
 
 /// The most topics that one request describes.

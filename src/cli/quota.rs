@@ -9,13 +9,13 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::user::user_name;
-use ringlog_client::client::error::Result as ClientResult;
-use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result as ClientResult;
+use ringlog_client::kafka::{Client, caps, check, wire_text};
 use ringlog_client::output::{Table, print_json, print_line};
 use ringlog_client::{ConnectArgs, units};
-use ringlog_machine::security::acl::WILDCARD;
-use ringlog_machine::security::quota::{CLIENT_ID, IP, QuotaKey, USER, canonical_ip};
+use ringlog_machine::cluster::security::acl::WILDCARD;
+use ringlog_machine::cluster::security::quota::{CLIENT_ID, IP, QuotaKey, USER, canonical_ip};
 
 /// Names by entity type. `None` is the type's default.
 pub(super) type Entity = BTreeMap<String, Option<String>>;

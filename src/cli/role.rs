@@ -7,7 +7,7 @@ use crate::acl::{principal, warn_without_groups_claim};
 use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json, print_line};
-use ringlog_machine::security::role::{self, Members};
+use ringlog_machine::cluster::security::role::{self, Members};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -17,7 +17,7 @@ use notice::Notice;
 use resolve::{Refused, Resolved, resolve};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::print_line;
-use ringlog_machine::config::Settings;
+use ringlog_machine::cluster::config::Settings;
 use ringlog_platform::logging;
 use ringlog_server::broker::{Broker, Options};
 use ringlog_server::host::file_system::Medium;

@@ -8,7 +8,7 @@ use clap::Args;
 use ringlog_api::describe_archive::StoreInfo;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::warn;
-use ringlog_machine::objects::StoreError;
+use ringlog_machine::tiered::objects::StoreError;
 use ringlog_platform::objects::{
     Access, Addressing, BucketOptions, Checksum, Credentials, Location, Store, retrying,
 };

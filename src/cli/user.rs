@@ -12,17 +12,17 @@ use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScr
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use ringlog_client::client::error::Result as ClientResult;
-use ringlog_client::client::{Client, caps, check, wire_text};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result as ClientResult;
+use ringlog_client::kafka::{Client, caps, check, wire_text};
 use ringlog_client::output::confirm;
 use ringlog_client::output::{Table, print_json, print_line, warn};
 use ringlog_client::settings;
 use ringlog_client::{ConnectArgs, secret};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::Secret;
-use ringlog_machine::security::credential::ScramHash;
-use ringlog_machine::security::scram::salted_password;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::Secret;
+use ringlog_machine::cluster::security::credential::ScramHash;
+use ringlog_machine::cluster::security::scram::salted_password;
 
 /// The default and lowest number of hash iterations.
 pub(super) const ITERATIONS: u16 = 4096;

@@ -6,14 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use ringlog_platform::clock::monotonic_ms;
 
-use super::client::Client;
 use super::failure::Failure;
 use super::security::{ClientSettings, SecurityArgs};
 use super::units;
+use crate::kafka::Client;
 
 /// Options of every client command.
 #[derive(Args, Debug, Clone)]
-#[doc(hidden)]
 pub struct ConnectArgs {
     /// Brokers to connect to first, in place of bootstrap.servers; the port defaults to 9092 [default: 127.0.0.1:9092]
     #[arg(

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::client::error::ClientError;
+use crate::kafka::error::ClientError;
 use ringlog_platform::{escape, owner, stderr};
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.

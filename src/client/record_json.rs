@@ -12,9 +12,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
-use super::client::TopicPartition;
-use super::client::records::Record;
 use super::schema::{Decoder, Part, SchemaId};
+use crate::kafka::TopicPartition;
+use crate::kafka::records::Record;
 use ringlog_platform::text::LINE_BYTES_MAX;
 
 /// A record as a JSON document.

@@ -7,7 +7,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::{input, text};
 
 /// The text of a small file, in any encoding that [`text::decode`] knows.

@@ -11,10 +11,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::ConnectArgs;
-use super::client::error::Result as ClientResult;
-use super::client::{Client, caps, check, wire_text};
 use super::failure::Failure;
 use super::output::{Table, print_json, print_line};
+use crate::kafka::error::Result as ClientResult;
+use crate::kafka::{Client, caps, check, wire_text};
 
 /// Kafka's resource types.
 pub const TOPIC: i8 = 2;

@@ -216,7 +216,6 @@ pub fn address(text: &str) -> Result<String, String> {
 }
 
 /// A broker to connect to: `HOST[:PORT]` or `:PORT`, optionally after `PLAINTEXT://` as Kafka's clients allow.
-#[doc(hidden)]
 pub fn broker_address(text: &str) -> Result<String, String> {
     let text = text.trim();
     match text.split_once("://") {

@@ -6,7 +6,5 @@
 // `eprintln!` panics where standard error cannot be written; `ringlog_platform::stderr` does not.
 #![deny(clippy::print_stderr)]
 
-#[doc(hidden)]
 pub mod check;
-#[doc(hidden)]
 pub mod dump;

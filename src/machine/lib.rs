@@ -2,38 +2,18 @@
 //! randomness or `async`; the simulator runs exactly this code.
 //!
 //! Each directory is a layer, and they are listed here lowest first. Imports point down: `tests/tidy/layers.rs` has the
-//! exact order. Paths leave the layer out, as in `crate::metadata`.
+//! exact order.
 
-mod base;
-pub use base::{awaited, budget, connection, deadlines, error, latency, limits, rows, unsynced};
-#[doc(hidden)]
-pub use base::{backoff, disk_space, escape, io};
-use base::{capacity, cold, levels, msgpack, pattern, time, topics};
+pub mod base;
 
-mod tiered;
-#[doc(hidden)]
-pub use tiered::{archive, objects};
+pub mod tiered;
 
-mod cluster;
-#[doc(hidden)]
-pub use cluster::security;
-pub use cluster::{config, metadata, placement};
+pub mod cluster;
 
-mod control_plane;
-#[doc(hidden)]
-pub use control_plane::{balance, control};
-pub use control_plane::{consensus, controller, files, peer};
+pub mod control_plane;
 
-mod data_plane;
-use data_plane::call;
-#[doc(hidden)]
-pub use data_plane::{export, fetch, import, key_index, replica, search};
-pub use data_plane::{fetch_session, partition};
+pub mod data_plane;
 
-mod coordinators;
-pub use coordinators::group;
-#[doc(hidden)]
-pub use coordinators::{assignor, coordinator, membership, share, transaction};
+pub mod coordinators;
 
-#[doc(hidden)]
 pub mod shard;

@@ -1,15 +1,17 @@
 //! Everything that one shard decides: its replicas, and the coordinators and share partitions on top of them. The broker
 //! and the simulator both run this machine.
 
-use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy};
-use super::error::ErrorCode;
-use super::membership::{GroupCoordinator, GroupReply, GroupRequest};
-use super::metadata::ImageChange;
-use super::replica::repair::{self, RepairOutput, Repairer};
-use super::replica::scrub::Scrubber;
-use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
-use super::share::{ShareEffect, ShareManager};
-use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ImageChange;
+use crate::coordinators::coordinator::{
+    CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy,
+};
+use crate::coordinators::membership::{GroupCoordinator, GroupReply, GroupRequest};
+use crate::coordinators::share::{ShareEffect, ShareManager};
+use crate::coordinators::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
+use crate::data_plane::replica::repair::{self, RepairOutput, Repairer};
+use crate::data_plane::replica::scrub::Scrubber;
+use crate::data_plane::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
 use std::io;
 use std::sync::Arc;
 
@@ -215,7 +217,6 @@ impl<H: Host> ShardMachine<H> {
 
     /// A cheaper [`tick`](Self::tick), for a host that calls it every few ms. It does only what requests wait for, unless other
     /// work is due. Returns whether it was a whole tick.
-    #[doc(hidden)]
     pub fn tick_due(&mut self, now: Time) -> bool {
         let is_due = |deadline_ms: Option<u64>| deadline_ms.is_some_and(|at_ms| at_ms <= now.ms());
         let is_whole = now.ms() >= self.next_whole_tick_ms

@@ -14,7 +14,6 @@ pub fn wall_ms() -> i64 {
 }
 
 /// Nanoseconds since 1970 by the wall clock, for comparison with the kernel's receive timestamps.
-#[doc(hidden)]
 #[inline]
 pub fn wall_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_nanos() as u64)
@@ -39,7 +38,6 @@ pub fn monotonic_ns() -> u64 {
 }
 
 /// The CPU time of the calling thread.
-#[doc(hidden)]
 pub fn thread_cpu_ms() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     (time.tv_sec * 1_000 + time.tv_nsec / 1_000_000) as u64

@@ -56,7 +56,6 @@ impl LoggerName {
     }
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_event {
     ($level:ident, $($fields:tt)+) => {{
@@ -65,25 +64,21 @@ macro_rules! log_event {
     }};
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_debug {
     ($($fields:tt)+) => { $crate::log_event!(DEBUG, $($fields)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_info {
     ($($fields:tt)+) => { $crate::log_event!(INFO, $($fields)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_warn {
     ($($fields:tt)+) => { $crate::log_event!(WARN, $($fields)+) };
 }
 
-#[doc(hidden)]
 #[macro_export]
 macro_rules! log_error {
     ($($fields:tt)+) => { $crate::log_event!(ERROR, $($fields)+) };

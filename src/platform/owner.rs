@@ -1,6 +1,6 @@
 //! The user who owns this process's files, and the I/O errors that occur because a file belongs to another user.
 
-use ringlog_machine::escape::CommandLine;
+use ringlog_machine::base::escape::CommandLine;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

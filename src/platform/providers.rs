@@ -5,7 +5,7 @@
 use crate::properties;
 use java_properties::{LineContent, PropertiesIter};
 use regex_lite::Regex;
-use ringlog_machine::config::split_list;
+use ringlog_machine::cluster::config::split_list;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

@@ -9,9 +9,9 @@ use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 use crate::error::Result;
-use ringlog_client::client::error::ClientError;
-use ringlog_client::client::{Client, caps, topic_name};
-use ringlog_machine::security::acl::Operation;
+use ringlog_client::kafka::error::ClientError;
+use ringlog_client::kafka::{Client, caps, topic_name};
+use ringlog_machine::cluster::security::acl::Operation;
 
 /// Alone, it is the resource of the registry's global settings.
 pub const RESOURCE_PREFIX: &str = ":subject:";

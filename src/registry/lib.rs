@@ -15,14 +15,11 @@
 
 #![deny(clippy::print_stderr)]
 
-#[doc(hidden)]
 pub mod acl;
-#[doc(hidden)]
 pub mod api;
 mod command;
 mod content;
 mod contract;
-#[doc(hidden)]
 pub mod error;
 mod follower;
 mod inherited;
@@ -31,14 +28,11 @@ mod references;
 mod register;
 mod settings;
 mod state;
-#[doc(hidden)]
 pub mod store;
 mod subject;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod topic;
 mod write;
 
-#[doc(hidden)]
 pub use ringlog_schema::exercise_schemas;

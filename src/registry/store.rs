@@ -14,8 +14,8 @@ use crate::follower::{Fault, Follower};
 use crate::inherited;
 use crate::topic::{Reader, Writer};
 use crate::write::{Call, Write, backoff_ms};
-use ringlog_client::client::Client;
-use ringlog_machine::backoff::Backoff;
+use ringlog_client::kafka::Client;
+use ringlog_machine::base::backoff::Backoff;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::logging;
 

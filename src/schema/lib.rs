@@ -11,8 +11,6 @@
 //! | `json_text` | rewrites JSON text without rounding its numbers |
 //! | `wire` | integers and slices of a payload |
 
-#![doc(hidden)]
-
 mod avro;
 mod check;
 mod input;

@@ -47,17 +47,16 @@ use crate::telemetry::metrics::Metrics;
 use crate::tls::Reloader;
 use acceptor::accept_clients;
 use data_dir::Directories;
-#[doc(hidden)]
 pub use executors::shards_by_cores;
 use executors::{Placements, not_started, start_control, start_shards, wait_for_shards, watched};
 use futures_lite::future::block_on;
 use recording::Recording;
 use ringlog_api::table::slot_name;
-use ringlog_machine::config::security::ListenerConfig;
-use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
-use ringlog_machine::files::version_file;
-use ringlog_machine::metadata::{Capacity, Image, Registration};
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::config::security::ListenerConfig;
+use ringlog_machine::cluster::config::{BrokerConfig, Layers, QuorumConfig, Settings};
+use ringlog_machine::cluster::metadata::{Capacity, Image, Registration};
+use ringlog_machine::cluster::security::Secret;
+use ringlog_machine::control_plane::files::version_file;
 use ringlog_storage::disk::Disk;
 use socket2::SockRef;
 use std::net::{Shutdown, SocketAddr, TcpListener};
@@ -127,7 +126,6 @@ impl Broker {
     }
 
     /// [`Broker::start`], with its directories on `medium`.
-    #[doc(hidden)]
     pub fn start_on(mut options: Options, medium: Medium) -> Result<Broker, String> {
         let began = monotonic_ms();
         let sizing = options.fit_to_host()?;
@@ -213,19 +211,16 @@ impl Broker {
     }
 
     /// The settings and the advertised address of each client listener.
-    #[doc(hidden)]
     pub fn endpoints(&self) -> impl Iterator<Item = (&ListenerConfig, &(String, u16))> {
         self.node.security.listeners.iter().map(|listener| (&listener.config, &listener.advertised))
     }
 
     /// Where `ringlog start` records the state of its child processes.
-    #[doc(hidden)]
     pub fn child_metrics(&self) -> &Arc<ChildMetrics> {
         &self.child_metrics
     }
 
     /// A user of the bootstrap user file, preferably a super user, and its first password.
-    #[doc(hidden)]
     pub fn bootstrap_user(&self) -> Option<(String, Secret)> {
         let config = &self.node.security.config;
         let users = bootstrap::read(config.bootstrap_user_file.as_ref()?).ok()?;
@@ -425,7 +420,7 @@ fn make_node(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::config::describe;
+    use ringlog_machine::cluster::config::describe;
     use ringlog_storage::disk::RealDisk;
     use ringlog_tests::broker::folder;
 

@@ -16,22 +16,14 @@
 //! | `units` | sizes and durations with units |
 //! | `unknown` | unknown keys: ignored or refused |
 
-#[doc(hidden)]
 pub mod environment;
-#[doc(hidden)]
 pub mod file;
-#[doc(hidden)]
 pub mod kafka_image;
-#[doc(hidden)]
 pub mod keys;
-#[doc(hidden)]
 pub mod listeners;
 mod properties;
-#[doc(hidden)]
 pub mod settings;
-#[doc(hidden)]
 pub mod source;
-#[doc(hidden)]
 pub mod templates;
 mod toml_file;
 mod units;
@@ -40,8 +32,8 @@ mod unknown;
 use std::fmt;
 use std::path::Path;
 
-use ringlog_machine::config::Settings;
-use ringlog_machine::config::security::SecurityConfig;
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::config::security::SecurityConfig;
 use source::{Entries, Entry, Origin, Problem};
 
 /// Why the settings cannot be used: one line with every mistake and its fix.
@@ -83,7 +75,6 @@ pub fn parse(text: &str, overrides: &[String]) -> Result<Settings, ConfigError> 
 ///
 /// # Errors
 /// One line for each mistake.
-#[doc(hidden)]
 pub fn check_properties(bytes: &[u8]) -> Result<Settings, Vec<String>> {
     let whole = Origin::File { path: "<text>".to_owned(), line: None };
     let text =

@@ -1,24 +1,17 @@
 //! What a broker needs of its host, checked at start: each finding is one line that says what to change.
 
-#[doc(hidden)]
 pub mod backend;
 mod cgroup;
 pub(crate) mod descriptors;
 pub(crate) mod drives;
-#[doc(hidden)]
 pub mod file_system;
 pub(crate) mod locked;
 pub(crate) mod memory;
-#[doc(hidden)]
 pub mod name;
 mod privacy;
-#[doc(hidden)]
 pub mod sizing;
-#[doc(hidden)]
 pub mod syscalls;
-#[doc(hidden)]
 pub mod tasks;
-#[doc(hidden)]
 pub mod topology;
 pub(crate) mod workers;
 pub(crate) mod write_lock;
@@ -26,7 +19,7 @@ pub(crate) mod write_lock;
 use crate::logging;
 pub(crate) use drives::total_bytes;
 use file_system::Medium;
-use ringlog_machine::escape::CommandLine;
+use ringlog_machine::base::escape::CommandLine;
 pub use ringlog_platform::owner::{explained, explained_to_broker, user};
 use ringlog_storage::disk::is_full;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};

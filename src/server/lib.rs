@@ -8,19 +8,15 @@ pub mod config;
 pub mod control;
 mod device;
 pub mod host;
-#[doc(hidden)]
 pub mod http;
 mod java_regex;
 pub mod node;
-#[doc(hidden)]
 pub mod remote;
 mod runtime;
 mod search;
-#[doc(hidden)]
 pub mod security;
 pub mod shard;
 pub mod telemetry;
-#[doc(hidden)]
 pub mod tls;
 mod transport;
 

@@ -7,8 +7,8 @@ use crate::clock::monotonic_ns;
 use crate::device::Device;
 use crate::host::workers::Pool;
 use crate::runtime::oneshot;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::search::{Buffers, Capacity, Conditions, Matcher, Status, Turns};
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::data_plane::search::{Buffers, Capacity, Conditions, Matcher, Status, Turns};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

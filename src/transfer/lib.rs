@@ -3,17 +3,10 @@
 //!
 //! The rules of [`ringlog_machine`] apply: no sockets, files, clocks, threads or `async`.
 
-#[doc(hidden)]
 pub mod access;
-#[doc(hidden)]
 pub mod backup;
-#[doc(hidden)]
+pub mod contract;
 pub mod migrate;
-#[doc(hidden)]
 pub mod restore;
-#[doc(hidden)]
 pub mod search;
-#[doc(hidden)]
 pub mod sink;
-#[doc(hidden)]
-pub mod transfer;

@@ -1,9 +1,7 @@
 //! The primitive types of the Kafka protocol over borrowed bytes: what `ringlog-net` and the coordinators' records share.
 //! It is a crate of its own so that the machines do not wait for `kafka-protocol` to compile.
 
-#[doc(hidden)]
 mod put;
-#[doc(hidden)]
 mod reader;
 mod writer;
 

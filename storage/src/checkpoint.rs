@@ -153,21 +153,18 @@ impl PartitionState {
     }
 
     /// Its compaction state.
-    #[doc(hidden)]
     #[must_use]
     pub fn compaction(&self) -> CompactionState {
         self.trailer().0
     }
 
     /// Its transactions.
-    #[doc(hidden)]
     #[must_use]
     pub fn transactions(&self) -> Transactions {
         self.trailer().1
     }
 
     /// Whether the log may lack acknowledged records after a crash, because only the other replicas had to sync them.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_quorum_durability(&self) -> bool {
         self.trailer().2
@@ -186,7 +183,6 @@ impl PartitionState {
     }
 
     /// The value of [`epochs`](Self::epochs). Without a trailer it stays readable in format 6.
-    #[doc(hidden)]
     #[must_use]
     pub fn encode_epochs(
         epochs: &Epochs,

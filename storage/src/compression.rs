@@ -22,7 +22,6 @@ mod encoder;
 mod lz4_frame;
 
 pub(crate) use decoder::Decoder;
-#[doc(hidden)]
 pub use decoder::{DecodeError, DecodeLimits};
 pub(crate) use encoder::Encoder;
 use std::fmt;

@@ -163,5 +163,4 @@ fn copy(disk: &dyn Disk, path: &str, beside: &str, bytes: u64) -> io::Result<Out
 }
 
 #[cfg(test)]
-#[path = "cut_tests.rs"]
 mod tests;

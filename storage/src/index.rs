@@ -497,5 +497,4 @@ impl fmt::Display for IndexError {
 impl std::error::Error for IndexError {}
 
 #[cfg(test)]
-#[path = "index_tests.rs"]
 mod tests;

@@ -27,7 +27,6 @@ use crate::index::{SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::mutant::{self, Mutant};
 pub(crate) use crate::partition::Piece;
 use crate::wal::writer::FileRequest;
-#[doc(hidden)]
 pub use direct::DirectWrite;
 pub use files::Files;
 use moving::MoveWork;
@@ -158,21 +157,18 @@ impl Job {
     }
 
     /// Whether it prepares a WAL file, which commits may be waiting for.
-    #[doc(hidden)]
     #[must_use]
     pub fn prepares_wal(&self) -> bool {
         matches!(self.0, Work::PrepareWal { .. })
     }
 
     /// Whether it is a direct write, which a commit waits for.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_direct_write(&self) -> bool {
         matches!(self.0, Work::WriteDirect { .. })
     }
 
     /// The size of each write of records or of zeros that it makes.
-    #[doc(hidden)]
     #[must_use]
     pub fn write_sizes(&self) -> Vec<u64> {
         let piece_bytes = |piece: &Piece| match piece {
@@ -190,7 +186,6 @@ impl Job {
     }
 
     /// Its class for the I/O scheduler. It has none if appends or commits wait for it.
-    #[doc(hidden)]
     #[must_use]
     pub fn class(&self) -> Option<Class> {
         match self.0 {

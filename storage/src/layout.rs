@@ -30,7 +30,6 @@ pub const WAL: &str = "wal";
 pub const CHECKPOINT: &str = "checkpoint";
 /// Directory of removed files that are not freed yet. With this place and ending, releases without a trash delete it at
 /// their start, and their `check` accepts it.
-#[doc(hidden)]
 pub const TRASH: &str = "checkpoint/trash.tmp";
 /// The file that says which WAL generation is current.
 pub const CURRENT: &str = "wal/CURRENT";
@@ -83,7 +82,6 @@ pub(crate) fn spare_file(key: &PartitionKey, base: i64) -> String {
 }
 
 /// The files of repairs in progress.
-#[doc(hidden)]
 pub const REPAIR: &str = "repair";
 
 /// Those of one partition.
@@ -124,7 +122,6 @@ pub fn segment_files(key: &PartitionKey, base: i64) -> [String; 5] {
 }
 
 /// Names the files of a segment within its partition.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentId {
     /// Its base offset.

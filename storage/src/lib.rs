@@ -4,15 +4,12 @@
 //! I/O and says what I/O to do. The hot WAL writes are for the shard's io_uring; all else that it wants done is a
 //! blocking [`job::Job`] over the [`disk::Disk`] seam. What readers want of files they get from [`reader::Segments`].
 
-#[doc(hidden)]
 pub mod background;
 pub mod batch;
 mod buffers;
 pub mod checkpoint;
 pub mod chunk;
-#[doc(hidden)]
 pub mod codec;
-#[doc(hidden)]
 pub mod compaction;
 mod compat;
 pub mod compression;
@@ -24,27 +21,21 @@ pub mod index;
 pub mod job;
 pub mod layout;
 mod log_state;
-#[doc(hidden)]
 pub mod mutant;
 mod partition;
 mod pieces;
-#[doc(hidden)]
 pub mod prefetch;
 pub mod producer;
 pub mod random;
-#[doc(hidden)]
 pub mod read_plan;
 pub mod reader;
 pub mod recovery;
-#[doc(hidden)]
 pub mod repair;
 pub mod salvage;
-#[doc(hidden)]
 pub mod seed;
 pub mod snapshot;
 pub mod store;
 pub mod survey;
-#[doc(hidden)]
 pub mod transactions;
 mod volume_ix;
 pub mod wal;

@@ -4,7 +4,6 @@
 use std::sync::OnceLock;
 
 /// Whether this is a test build. It applies to the deliberate bugs of all crates, whatever their own profiles are.
-#[doc(hidden)]
 pub const ENABLED: bool = cfg!(any(debug_assertions, feature = "mutants"));
 
 /// Defines `set` and `on` for the enum `Mutant` of the calling module.
@@ -52,14 +51,12 @@ macro_rules! mutant_switch {
 static OF_PROCESS: OnceLock<String> = OnceLock::new();
 
 /// Turns on the deliberate bugs with this name, of any enum and on all threads. Only the first call has an effect.
-#[doc(hidden)]
 pub fn set_for_process(name: String) {
     assert_enabled();
     OF_PROCESS.get_or_init(|| name);
 }
 
 /// The name that was passed to [`set_for_process`].
-#[doc(hidden)]
 #[inline(always)]
 #[must_use]
 pub fn of_process() -> Option<&'static str> {
@@ -67,7 +64,6 @@ pub fn of_process() -> Option<&'static str> {
 }
 
 /// Panics unless this build has deliberate bugs. Otherwise a test would search for a bug that is not there.
-#[doc(hidden)]
 pub fn assert_enabled() {
     if !ENABLED {
         panic!("this build has no deliberate bugs: add `--features mutants`");

@@ -271,7 +271,6 @@ impl Producers {
     }
 
     /// The coordinator epoch of a producer's last marker, or -1 if it has had none since this state was restored.
-    #[doc(hidden)]
     pub fn coordinator_epoch(&self, producer_id: i64) -> i32 {
         self.entry(producer_id).map_or(-1, |entry| entry.coordinator_epoch)
     }
@@ -463,7 +462,6 @@ impl Producers {
 
     /// Whether a producer may have written batches that this replica has never seen: it has copied a filler after the
     /// producer's last batch, and that batch's timestamp is at most `expired_ms`.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_be_stale(&self, producer_id: i64, expired_ms: i64) -> bool {
         let newest = self.entry(producer_id).and_then(|entry| entry.batches().last());
@@ -548,5 +546,4 @@ fn index(at: u32) -> usize {
 }
 
 #[cfg(test)]
-#[path = "producer_tests.rs"]
 mod tests;

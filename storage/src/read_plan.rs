@@ -81,7 +81,6 @@ impl SegmentLocation {
     }
 
     /// The volume that holds the segment.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn volume(&self) -> VolumeIx {

@@ -20,18 +20,15 @@ use crate::disk::{Disk, Shared, is_damage, mutant as disk_mutant};
 use crate::index::Place;
 use crate::mutant::{self, Mutant};
 use crate::read_plan::ColdRead;
-#[doc(hidden)]
 pub use ahead::ReadAhead;
 use cache::Cache;
 use hashbrown::HashMap;
 pub use reading::Reading;
-#[doc(hidden)]
 pub use search::Searcher;
 use segment::Segment;
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
-#[doc(hidden)]
 pub use window::{ScanRead, ScanWindow, Scanned};
 
 /// Records read from a file.
@@ -69,7 +66,6 @@ impl ColdRecords {
     }
 
     /// A part of them, without a copy.
-    #[doc(hidden)]
     #[must_use]
     pub fn part(&self, part: Range<usize>) -> ColdRecords {
         let mut records = self.clone();
@@ -105,11 +101,9 @@ pub struct Found {
 }
 
 /// The memory that a pool of buffers needs for a few consumers. Shards share a pool rather than have smaller ones.
-#[doc(hidden)]
 pub const POOL_BYTES: usize = 32 << 20;
 
 /// What reads of segments may hold.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLimits {
     /// Open segments.
@@ -179,7 +173,6 @@ impl Segments {
     }
 
     /// The cache of one directory, which so many shards read.
-    #[doc(hidden)]
     #[must_use]
     pub fn within(limits: ReadLimits, shards: usize) -> Segments {
         assert!(limits.files > 0);
@@ -189,19 +182,16 @@ impl Segments {
     }
 
     /// How many segments have been opened.
-    #[doc(hidden)]
     pub fn opens(&self) -> u64 {
         self.lock().opens
     }
 
     /// Keeps `bytes` more of unused buffers. An upload returns those of a whole object at once.
-    #[doc(hidden)]
     pub fn keep_extra_buffers(&self, bytes: usize) {
         self.pools[0].set_extra(bytes);
     }
 
     /// A pooled buffer of at least `len` bytes, with arbitrary contents.
-    #[doc(hidden)]
     #[must_use]
     pub fn buffer(&self, len: usize) -> Buffer {
         self.pools[0].get(len)
@@ -280,7 +270,6 @@ impl Segments {
     ///
     /// # Errors
     /// What the disk says, and `InvalidData` where something is no batch.
-    #[doc(hidden)]
     pub fn read_records(
         &self,
         disk: &dyn Disk,
@@ -332,7 +321,6 @@ impl Segments {
     ///
     /// # Errors
     /// As for [`read`](Self::read).
-    #[doc(hidden)]
     pub fn copy_records(
         &self,
         disk: &dyn Disk,
@@ -350,7 +338,6 @@ impl Segments {
     }
 
     /// Where reading can continue after damage at `offset`: after its batch, at the next index entry, or in the next segment.
-    #[doc(hidden)]
     pub fn skip_damage(&self, disk: &dyn Disk, read: &ColdRead, offset: i64) -> i64 {
         let batch = ScanRead { offsets: offset..offset + 1, since_ms: None, bytes: 0, batch_bytes_max: 0 };
         ScanWindow::default()
@@ -371,5 +358,4 @@ impl Segments {
 }
 
 #[cfg(test)]
-#[path = "reader_tests.rs"]
 mod tests;

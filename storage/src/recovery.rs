@@ -15,7 +15,6 @@ mod references;
 mod replay;
 #[cfg(test)]
 mod restart_tests;
-#[doc(hidden)]
 pub mod space;
 mod uncovered;
 mod wal_reuse;
@@ -45,7 +44,6 @@ use std::io;
 use std::sync::Arc;
 use uncovered::{Uncovered, kept_bytes};
 use uuid::Uuid;
-#[doc(hidden)]
 pub use wal_reuse::reused_wal_files;
 
 /// Bytes of a generation's first WAL file: small, so that starting is quick.
@@ -129,7 +127,6 @@ impl Recovered {
     }
 
     /// The partitions that may lack acknowledged records after a crash, because only the other replicas had to sync them.
-    #[doc(hidden)]
     pub fn unverified(&self) -> impl Iterator<Item = PartitionKey> {
         let partitions = self.shards.iter().flat_map(|shard| &shard.partitions);
         partitions.filter(|partition| partition.has_quorum_durability()).map(|partition| partition.key)
@@ -149,7 +146,6 @@ pub fn recover(disk: &dyn Disk, plan: &mut Plan<'_>) -> Result<Recovered, Error>
 ///
 /// # Errors
 /// As for [`recover`].
-#[doc(hidden)]
 pub fn recover_within(
     disk: &dyn Disk,
     plan: &mut Plan<'_>,

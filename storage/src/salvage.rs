@@ -105,7 +105,6 @@ impl SegmentWalk {
     }
 
     /// Where a walk without a limit has ended early, because the rest of a reused file holds only expired batches.
-    #[doc(hidden)]
     #[must_use]
     pub fn stale_from(&self) -> Option<u64> {
         self.stale_from

@@ -25,7 +25,6 @@ use std::io;
 use partition::Inspected;
 pub use partition::Surveyed;
 use tail::Appends;
-#[doc(hidden)]
 pub use tail::{CorruptBatches, Tail};
 
 /// Acknowledged frames that are missing from a log.

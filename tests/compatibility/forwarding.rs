@@ -1,6 +1,6 @@
 //! Security and balance changes through one broker, which forwards them to a controller that may run another version.
 
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{Broker, eventually};
 use ringlog_tests::client::Client;
 use serde_json::{Value, json};

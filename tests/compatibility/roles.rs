@@ -3,8 +3,8 @@
 
 use kafka_protocol::messages::CreateAclsRequest;
 use kafka_protocol::messages::create_acls_request::AclCreation;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{LEVEL_MAX, METADATA_LEVEL};
 use ringlog_tests::broker::eventually;
 use ringlog_tests::cli::Ran;
 use ringlog_tests::client::Client;

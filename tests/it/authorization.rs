@@ -21,8 +21,8 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::security::acl::Operation::{self, *};
-use ringlog_machine::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
+use ringlog_machine::cluster::security::acl::Operation::{self, *};
+use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
 use ringlog_net::messages as latest;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;

@@ -4,8 +4,10 @@ use crate::transactions::producer::Producer;
 use bytes::Bytes;
 use kafka_protocol::messages::EndTxnRequest;
 use ringlog::clock::wall_ms;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export::{Action, Alter, Export, Exported, PARTITIONS_MAX, Position, Request, Response};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::export::{
+    Action, Alter, Export, Exported, PARTITIONS_MAX, Position, Request, Response,
+};
 use ringlog_storage::batch::{BatchBuilder, peek};
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::{Start, eventually, folder};

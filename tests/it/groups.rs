@@ -8,7 +8,7 @@ mod streams;
 
 use crate::metrics::{LAG, expect, series};
 use members::{Worker, consumer, join_consumer, send};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use ringlog_tests::old_metadata::to_format_3;

@@ -2,12 +2,12 @@
 
 use crate::export::call_raw;
 use crate::replication::{state, whole};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::codec;
-use ringlog_machine::import::request::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::NewTopic;
+use ringlog_machine::data_plane::import::codec;
+use ringlog_machine::data_plane::import::request::{
     Action, Append, Change, Changed, ImportPartition, ImportRequest, Kind, Run, Source,
 };
-use ringlog_machine::metadata::NewTopic;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;

@@ -4,7 +4,7 @@ use crate::replication::{commit, committed, replicated, state, whole};
 use crate::transactions::producer::{Brokers, Producer};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::cli::{Ran, run};
 use ringlog_tests::client::Client;

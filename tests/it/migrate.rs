@@ -3,7 +3,7 @@
 use crate::export::call_raw;
 use crate::security_commands::{ALICE, Secured, await_level};
 use crate::transactions::producer::Producer;
-use ringlog_machine::import::request::DescribeImports;
+use ringlog_machine::data_plane::import::request::DescribeImports;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, Running, run};
 use ringlog_tests::old_metadata::to_format_3;

@@ -5,7 +5,7 @@ use crate::transactions::producer::Brokers;
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
 use ringlog::clock::wall_ms;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::{PRODUCE, Resource, batch, produce, produced};

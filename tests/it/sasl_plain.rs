@@ -4,8 +4,8 @@ use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use ringlog_machine::security::credential::ScramHash::{self, Sha256, Sha512};
-use ringlog_machine::security::scram::salted_password;
+use ringlog_machine::cluster::security::credential::ScramHash::{self, Sha256, Sha512};
+use ringlog_machine::cluster::security::scram::salted_password;
 use ringlog_tests::broker::{Broker, Start, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::sasl::{login, with_users};

@@ -352,7 +352,7 @@ fn a_folder_of_an_earlier_format_is_taken_over() {
         broker.stop();
         let version = data.path().join("VERSION");
         // A directory that is taken over did not found its cluster with this version.
-        let founder = format!("founder_level = {}\n", ringlog_machine::metadata::LEVEL_MAX);
+        let founder = format!("founder_level = {}\n", ringlog_machine::cluster::metadata::LEVEL_MAX);
         let now = std::fs::read_to_string(&version).unwrap().replace(&founder, "");
         to_format_3(data.path());
         let then = std::fs::read_to_string(&version).unwrap();

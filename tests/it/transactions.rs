@@ -8,7 +8,7 @@ mod reused_sequences;
 use crate::{disk_full, replication};
 use kafka_protocol::messages::*;
 use producer::{Brokers, Producer, find_coordinator, text};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::{PartitionKey, layout};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, run};

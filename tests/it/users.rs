@@ -7,8 +7,8 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use kafka_protocol::messages::*;
-use ringlog_machine::security::credential::{Credential, ScramHash};
-use ringlog_machine::security::scram::salted_password;
+use ringlog_machine::cluster::security::credential::{Credential, ScramHash};
+use ringlog_machine::cluster::security::scram::salted_password;
 use ringlog_tests::broker::{Start, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;

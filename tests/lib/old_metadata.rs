@@ -1,7 +1,7 @@
 //! Metadata as a single node wrote them before there was a Raft log (formats 1 to 3 of the data folder): files by hand,
 //! for what carries them over.
 
-use ringlog_machine::metadata::{Batch, Broker, METADATA_LEVEL, Record};
+use ringlog_machine::cluster::metadata::{Batch, Broker, METADATA_LEVEL, Record};
 use ringlog_storage::disk::RealDisk;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! The bytes of the metadata files of format 3. The simulators include this file too.
 
-use ringlog_machine::metadata::Batch;
+use ringlog_machine::cluster::metadata::Batch;
 use ringlog_storage::disk::BLOCK;
 use ringlog_storage::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_commit};
 

@@ -24,17 +24,17 @@
 //! The test at the end of this file is a complete small world.
 
 use bytes::Bytes;
-use ringlog_machine::config::{QuorumConfig, Settings};
-use ringlog_machine::consensus::log::{Snapshot, Stored};
-use ringlog_machine::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
-use ringlog_machine::control::{
+use ringlog_machine::cluster::config::{QuorumConfig, Settings};
+use ringlog_machine::cluster::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
+use ringlog_machine::control_plane::consensus::log::{Snapshot, Stored};
+use ringlog_machine::control_plane::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
+use ringlog_machine::control_plane::control::{
     Call, Config, ControlNode, DiskState, Effect, IdConflict, Request, Sample, Token, Usage, encode_snapshot,
     founding_snapshot,
 };
-use ringlog_machine::control::{DriveSample, LinkSample};
-use ringlog_machine::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
-use ringlog_machine::peer::Identity;
-use ringlog_machine::peer::plan::LISTENER;
+use ringlog_machine::control_plane::control::{DriveSample, LinkSample};
+use ringlog_machine::control_plane::peer::Identity;
+use ringlog_machine::control_plane::peer::plan::LISTENER;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use uuid::Uuid;
 
@@ -344,9 +344,9 @@ impl ControlHost {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use ringlog_machine::consensus::TICK_MS;
-    use ringlog_machine::controller::Stage;
-    use ringlog_machine::metadata::{Command, Reply};
+    use ringlog_machine::cluster::metadata::{Command, Reply};
+    use ringlog_machine::control_plane::consensus::TICK_MS;
+    use ringlog_machine::control_plane::controller::Stage;
 
     /// Nodes with one shard each, on a network that takes a millisecond.
     struct Cluster {

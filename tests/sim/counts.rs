@@ -1,6 +1,6 @@
 //! What the simulations met. A run of the default size must have met everything that is expected of it.
 
-use ringlog_machine::rows::Row;
+use ringlog_machine::base::rows::Row;
 use std::collections::BTreeMap;
 
 /// Everything that a run of the default size of storage meets.

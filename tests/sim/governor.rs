@@ -5,7 +5,7 @@ use crate::disk::SimDisk;
 use crate::meter::{Limits, Meter};
 use crate::rng::Rng;
 use crate::traffic::checked;
-use ringlog_machine::io::{
+use ringlog_machine::base::io::{
     Governor, PERIOD_NS, SMALL_COMMIT_BYTES, Totals, Turns, Window, operations, queued_ns,
 };
 use ringlog_storage::PartitionKey;

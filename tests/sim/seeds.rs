@@ -1,7 +1,7 @@
 //! What the simulators share: they run from seeds, some of them twice, and catch deliberate bugs.
 
 use crate::counts::Counts;
-use ringlog_machine::rows::{self, Row};
+use ringlog_machine::base::rows::{self, Row};
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

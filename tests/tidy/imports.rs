@@ -1,7 +1,6 @@
 //! Who may use what: dependencies point down only, decisions are pure, one file reads the clock.
 
 use super::files::{self, File, report};
-use super::layers::LAYERS;
 use super::rust::{UsedPath, code_only, line_of, paths, words};
 
 /// In these folders, these paths are not used.
@@ -72,7 +71,7 @@ const RULES: &[Rule] = &[
         but_not: &["src/registry/acl.rs", "src/registry/store.rs", "src/registry/topic.rs"],
         forbidden: &[
             "kafka_protocol",
-            "ringlog_client::client",
+            "ringlog_client::kafka",
             "ringlog_platform",
             "std::sync::Mutex",
             "Uuid::new_v4",
@@ -210,24 +209,12 @@ const CRATES: [(&str, &str); 14] = [
     ("net/src/", "ringlog_net"),
 ];
 
-/// The crate and the modules down to a library's file, without a machine's layer. Empty for any other file.
+/// The crate and the modules down to a library's file. Empty for any other file.
 pub fn module_path(file: &str) -> Vec<&str> {
     let found = CRATES.iter().find_map(|(directory, name)| Some((*name, file.strip_prefix(directory)?)));
     let Some((name, inside)) = found else { return Vec::new() };
     let modules = inside.trim_end_matches(".rs").split('/');
-    let mut modules: Vec<&str> =
-        modules.filter(|module| !matches!(*module, "lib" | "main" | "mod")).collect();
-    match (name, &modules[..]) {
-        ("ringlog_machine", ["tiered", "replica", ..]) => {
-            modules[..2].copy_from_slice(&["replica", "archive"])
-        }
-        ("ringlog_machine", [layer, ..]) if LAYERS.iter().any(|(name, _)| name == layer) => {
-            modules.remove(0);
-        }
-        _ => {}
-    }
-    modules.insert(0, name);
-    modules
+    [name].into_iter().chain(modules.filter(|module| !matches!(*module, "lib" | "main" | "mod"))).collect()
 }
 
 /// The path with a leading `crate`, `self` or `super` resolved, seen from the file's top module.
@@ -333,12 +320,12 @@ fn forbidden_paths_are_found() {
         ("src/server/shard/host.rs", "use std::sync::{Mutex, PoisonError};", false),
         ("src/server/shard/fetch.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", true),
         ("src/server/shard/housekeeping.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", false),
-        ("src/server/runtime/task.rs", "use ringlog_machine::metadata::Image;", true),
+        ("src/server/runtime/task.rs", "use ringlog_machine::cluster::metadata::Image;", true),
         ("src/server/transport/mod.rs", "use ringlog_storage::PartitionKey;", true),
         ("src/server/transport/mod.rs", "use {crate::runtime::signal::Signal, ringlog_net::peer};", false),
         ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
         ("tests/sim/disk.rs", "use ringlog::control::run;", true),
-        ("tests/sim/disk.rs", "use ringlog_machine::files::raft_log::{self, RaftLog};", false),
+        ("tests/sim/disk.rs", "use ringlog_machine::control_plane::files::raft_log::{self, RaftLog};", false),
         ("src/machine/control_plane/files/raft_log.rs", "use raft::Entry;", true),
     ] {
         let file = file(path, text);

@@ -6,7 +6,7 @@ use super::production::{is_production, without_tests};
 use super::rust::{UsedPath, paths};
 
 /// Each layer's directory in `src/machine`, and its modules. Both are listed lowest first. `shard.rs` is above them all.
-pub const LAYERS: &[(&str, &str)] = &[
+const LAYERS: &[(&str, &str)] = &[
     (
         "base",
         "error escape limits levels time backoff topics pattern capacity rows deadlines awaited unsynced \
@@ -21,12 +21,12 @@ pub const LAYERS: &[(&str, &str)] = &[
 
 /// Upward imports: the importing module, and the imported path. Remove entries, never add any.
 const EXCEPTIONS: &[(&str, &str)] = &[
-    ("config::groups", "metadata"),
-    ("metadata", "import::request"),
-    ("metadata::command", "balance"),
-    ("metadata::decide", "balance"),
-    ("security", "config::security"),
-    ("security::request", "metadata"),
+    ("cluster::config::groups", "cluster::metadata"),
+    ("cluster::metadata", "data_plane::import::request"),
+    ("cluster::metadata::command", "control_plane::balance"),
+    ("cluster::metadata::decide", "control_plane::balance"),
+    ("cluster::security", "cluster::config::security"),
+    ("cluster::security::request", "cluster::metadata"),
 ];
 
 struct Import {
@@ -35,10 +35,12 @@ struct Import {
     place: String,
 }
 
-/// The position of a path's top-level module.
+/// The position of a path's module in `LAYERS`.
 fn rank(path: &str) -> Option<usize> {
-    let mut modules = LAYERS.iter().flat_map(|(_, modules)| modules.split(' ')).chain(["shard"]);
-    modules.position(|module| starts_with_path(path, module))
+    let modules = LAYERS
+        .iter()
+        .flat_map(|(layer, modules)| modules.split(' ').map(move |name| format!("{layer}::{name}")));
+    modules.chain(["shard".to_owned()]).position(|module| starts_with_path(path, &module))
 }
 
 fn upward_imports(file: &File) -> Vec<Import> {
@@ -72,7 +74,7 @@ fn machines_import_only_lower_modules() {
 #[test]
 fn every_machine_is_in_its_layer() {
     let is_listed = |path: &str| match path.trim_end_matches(".rs").split('/').collect::<Vec<_>>()[..] {
-        ["lib" | "shard"] | ["tiered", "replica", ..] => true,
+        ["lib" | "shard"] => true,
         [layer, module, ..] => LAYERS.iter().any(|(name, modules)| {
             *name == layer && modules.split(' ').chain(["mod"]).any(|listed| listed == module)
         }),
@@ -89,11 +91,14 @@ fn every_machine_is_in_its_layer() {
 #[test]
 fn upward_imports_are_found() {
     for (path, text, is_upward) in [
-        ("data_plane/replica/a.rs", "use crate::{metadata::Image, replica::Host};", false),
-        ("data_plane/replica/a.rs", "use crate::{error, share::Call};", true),
-        ("tiered/replica/a.rs", "use crate::metadata::Image;", false),
-        ("tiered/archive/a.rs", "use crate::metadata::Image;", true),
-        ("control_plane/controller/mod.rs", "pub use crate::control::Token;", true),
+        (
+            "data_plane/replica/a.rs",
+            "use crate::{cluster::metadata::Image, data_plane::replica::Host};",
+            false,
+        ),
+        ("data_plane/replica/a.rs", "use crate::{base::error, coordinators::share::Call};", true),
+        ("tiered/archive/a.rs", "use crate::cluster::metadata::Image;", true),
+        ("control_plane/peer/mod.rs", "pub use crate::control_plane::balance::Plan;", true),
         ("cluster/config/a.rs", "fn f() { crate::shard::run() }", true),
         ("cluster/config/tests.rs", "use crate::shard::Shard;", false),
     ] {

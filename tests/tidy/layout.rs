@@ -38,7 +38,6 @@ const TESTS: &[&str] = &[
     "deploy",
     "fuzz",
     "it",
-    "lib.rs",
     "lib",
     "lint",
     "nextest.toml",

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog::clock::monotonic_ns;
-use ringlog_machine::balance::{PlanSummary, Situation, plan};
-use ringlog_machine::config::Settings;
-use ringlog_machine::metadata::{
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, Context, Endpoint, Image, NewTopic, Registration, Reports, decide,
     supported_features,
 };
+use ringlog_machine::control_plane::balance::{PlanSummary, Situation, plan};
 use uuid::Uuid;
 
 use crate::Outcome;

@@ -204,7 +204,6 @@ impl<R> FetchResponseWriter<R> {
     }
 
     /// Like [`Self::partition`], for records whose crate cannot implement [`RecordSlice`].
-    #[doc(hidden)]
     #[inline]
     pub fn partition_with(&mut self, data: PartitionData<R>, byte_len: impl Fn(&R) -> usize) {
         self.partitions_left =

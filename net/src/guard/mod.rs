@@ -18,7 +18,6 @@ mod walk;
 use crate::wire::{Cause, GuardError};
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
-#[doc(hidden)]
 pub use repair::{decode_string, is_truncated};
 use schema::Api;
 
@@ -81,7 +80,6 @@ pub fn check(api_key: i16, api_version: i16, body: &[u8]) -> Result<usize, Guard
 ///
 /// # Errors
 /// [`GuardError`] if the body is malformed in another way, or its replacement characters take too much room.
-#[doc(hidden)]
 pub fn repair_strings(api_key: i16, api_version: i16, body: &[u8]) -> Result<Vec<u8>, GuardError> {
     repair::repair(find_served(api_key, api_version)?, api_version, body)
 }

@@ -15,7 +15,6 @@ mod codec;
 mod offsets;
 mod share;
 mod share_fetch_writer;
-#[doc(hidden)]
 pub mod streams;
 
 pub use admin::*;

@@ -3,9 +3,9 @@
 use crate::alter_configs::Settings;
 use crate::resource::Changes;
 use kafka_protocol::messages::*;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::compat::Command;
-use ringlog_machine::metadata::{ApiError, Image, SettingChange};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::compat::Command;
+use ringlog_machine::cluster::metadata::{ApiError, Image, SettingChange};
 
 /// Legacy: the command for the request, unless it needs none.
 #[must_use]

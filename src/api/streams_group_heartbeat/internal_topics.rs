@@ -4,9 +4,9 @@
 use crate::Outcomes;
 use crate::access::Access;
 use crate::metadata::AUTO_CREATE;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::streams::{InternalTopic, Status, StatusCode};
-use ringlog_machine::metadata::NewTopic;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::NewTopic;
+use ringlog_machine::coordinators::membership::streams::{InternalTopic, Status, StatusCode};
 use std::collections::BTreeMap;
 
 /// The least time between two attempts for one group.

@@ -2,13 +2,12 @@
 //! with the table, and the broker does not use it.
 
 use super::ApiId;
-use ringlog_machine::connection::Access;
+use ringlog_machine::base::connection::Access;
 
 macro_rules! kinds {
     ($($name:ident)*) => {
         /// Names an API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[allow(missing_docs)]
         pub enum Kind {
             $($name,)*
         }

@@ -2,9 +2,9 @@
 
 use super::*;
 use bytes::Bytes;
-use ringlog_machine::group as g;
-use ringlog_machine::membership::{Description, HeartbeatReply, MemberDescription, Partitions};
-use ringlog_machine::share::state::{PartitionOffsets, TopicOffsets};
+use ringlog_machine::coordinators::group as g;
+use ringlog_machine::coordinators::membership::{Description, HeartbeatReply, MemberDescription, Partitions};
+use ringlog_machine::coordinators::share::state::{PartitionOffsets, TopicOffsets};
 use ringlog_storage::PartitionKey;
 
 pub(super) fn try_all(tried: &mut Tried) {

@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 
 use super::entry::{COLUMNS, Entry, spelled};
 use super::selection::Selection;
-use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
 use ringlog_client::output::{Table, print_json, print_line, warn};
 use ringlog_client::settings::{self, Setting};
-use ringlog_machine::config::security::AclConfig;
-use ringlog_machine::security::acl::{AclMode, Acls, Operation, ResourceType};
-use ringlog_machine::security::authorizer::{Action, Authorizer, Decision};
-use ringlog_machine::security::{Groups, Principal, Subject};
+use ringlog_machine::cluster::config::security::AclConfig;
+use ringlog_machine::cluster::security::acl::{AclMode, Acls, Operation, ResourceType};
+use ringlog_machine::cluster::security::authorizer::{Action, Authorizer, Decision};
+use ringlog_machine::cluster::security::{Groups, Principal, Subject};
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 /// Stands for a host that no ACL names.

@@ -3,8 +3,8 @@
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use serde_json::{Map, Value};
 
-use ringlog_client::client::acls;
-use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use ringlog_client::kafka::acls;
+use ringlog_machine::cluster::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// The table's header. In lower case, these are the JSON keys.
 pub(super) const COLUMNS: [&str; 7] =

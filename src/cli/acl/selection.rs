@@ -8,10 +8,10 @@ use clap::Args;
 use super::entry::Entry;
 use crate::user::{has_principal_type, user_name};
 use ringlog_client::failure::Failure;
-use ringlog_machine::security::acl::{
+use ringlog_machine::cluster::security::acl::{
     Acl, Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
 };
-use ringlog_machine::security::authorizer::{covers, host_matches, is_valid_range};
+use ringlog_machine::cluster::security::authorizer::{covers, host_matches, is_valid_range};
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 #[derive(Args, Debug)]

@@ -5,8 +5,8 @@ use serde_json::json;
 
 use super::NodeArgs;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::{caps, check};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::{caps, check};
 use ringlog_client::output::{print_json, print_line};
 
 /// `cluster unregister`.

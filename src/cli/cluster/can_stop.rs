@@ -13,9 +13,9 @@ use crate::move_progress::Wait;
 use crate::topic::Catalog;
 use ringlog_api::describe_latency::DescribeLatencyRequest;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::{ClientError, Result as ClientResult};
-use ringlog_client::client::{Client, TopicPartition};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::{ClientError, Result as ClientResult};
+use ringlog_client::kafka::{Client, TopicPartition};
 use ringlog_client::output::{counted, print_json, print_line};
 
 #[derive(Args, Debug)]

@@ -1,11 +1,11 @@
 //! `cluster config`: the settings of running brokers.
 
 use clap::{Args, Subcommand};
-use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
 use ringlog_client::settings::{self, Change, Resource};
 use ringlog_client::{ConnectArgs, units};
-use ringlog_machine::config::nearest_broker_option;
+use ringlog_machine::cluster::config::nearest_broker_option;
 
 #[derive(Args, Debug)]
 pub(super) struct ConfigArgs {

@@ -4,11 +4,11 @@ use clap::Args;
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::metadata::partitions_of;
-use ringlog_client::client::{caps, check, topic_name};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::metadata::partitions_of;
+use ringlog_client::kafka::{caps, check, topic_name};
 use ringlog_client::output::{counted, print_json, print_line};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use serde_json::json;
 
 #[derive(Args, Debug)]

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::FeaturesArgs;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::Result;
-use ringlog_client::client::{Client, caps, check};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::{Client, caps, check};
 use ringlog_client::output::{Table, print_json};
 use ringlog_platform::stderr::say;
 

@@ -4,10 +4,10 @@ use crate::move_progress::{summary, wait};
 use clap::Args;
 use indicatif::{DecimalBytes, FormattedDuration};
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
 use ringlog_client::output::{Table, print_json, print_line};
-use ringlog_machine::balance::{Change, Status};
+use ringlog_machine::control_plane::balance::{Change, Status};
 use serde_json::json;
 use std::time::Duration;
 

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::LogArgs;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::Result;
-use ringlog_client::client::{Client, caps, check};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::{Client, caps, check};
 use ringlog_client::output::{Table, print_json};
 
 /// Kafka's number for the loggers of a broker.

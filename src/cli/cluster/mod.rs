@@ -153,7 +153,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_client::client::shown_id;
+    use ringlog_client::kafka::shown_id;
 
     #[test]
     fn ids_are_read_as_they_are_shown() {

@@ -7,8 +7,8 @@ use kafka_protocol::messages::{
 };
 use serde_json::{Value, json};
 
-use ringlog_client::client::error::Result;
-use ringlog_client::client::{Client, TopicPartition, caps, check};
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::{Client, TopicPartition, caps, check};
 
 /// Who is to come to a partition, and who is to go.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ mod tests {
     use kafka_protocol::messages::list_partition_reassignments_response::{
         OngoingPartitionReassignment, OngoingTopicReassignment,
     };
-    use ringlog_client::client::topic_name;
+    use ringlog_client::kafka::topic_name;
 
     #[test]
     fn who_comes_and_who_goes() {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_client::client::error::Result;
-use ringlog_client::client::offsets::{EARLIEST, LATEST, Offsets};
-use ringlog_client::client::{Client, TopicInfo, TopicPartition};
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::offsets::{EARLIEST, LATEST, Offsets};
+use ringlog_client::kafka::{Client, TopicInfo, TopicPartition};
 use ringlog_client::output::warn;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 
 /// How long a report waits for a new leader's high watermark. Under min ISR it never catches up.

@@ -16,13 +16,15 @@ use super::voters::{Quorum, quorum};
 use crate::topic::Catalog;
 use ringlog_api::describe_quorum::{BACKENDS_TAG, Degraded, HEALTH_TAG, Health, VERSIONS_TAG};
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::Result as ClientResult;
-use ringlog_client::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result as ClientResult;
+use ringlog_client::kafka::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use ringlog_client::output::{Table, counted, print_json, print_line, print_lines};
-use ringlog_machine::balance::{self, BrokerMode};
-use ringlog_machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::control_plane::balance::{self, BrokerMode};
+use ringlog_machine::control_plane::controller::{
+    BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures,
+};
 
 /// Most partitions of a kind that are named to people.
 const NAMED_MAX: usize = 20;

@@ -1,9 +1,9 @@
 //! Tiered storage in `cluster status`.
 
 use ringlog_api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse, Described};
-use ringlog_client::client::{Client, caps};
+use ringlog_client::kafka::{Client, caps};
 use ringlog_client::output::counted;
-use ringlog_machine::archive::status::Summary;
+use ringlog_machine::tiered::archive::status::Summary;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -10,11 +10,11 @@ use uuid::Uuid;
 
 use super::VoterArgs;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::{Client, caps, check, shown_id, topic_name};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::{Client, caps, check, shown_id, topic_name};
 use ringlog_client::output::{print_json, print_line};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 

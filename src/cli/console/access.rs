@@ -14,12 +14,12 @@ use super::sso::{self, Sso};
 use super::tokens::{Entry, SESSIONS_MAX, Tokens};
 use super::{ConsoleArgs, lock};
 use crate::serving::logins::{self, LoginError, Logins};
-use ringlog_client::client::Client;
-use ringlog_client::client::profile::Login;
-use ringlog_client::client::token::TokenSource;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
+use ringlog_client::kafka::profile::Login;
+use ringlog_client::kafka::token::TokenSource;
 use ringlog_client::secret;
-use ringlog_machine::config::security::Mechanism;
+use ringlog_machine::cluster::config::security::Mechanism;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::logging;
 

@@ -2,8 +2,8 @@
 
 use axum::http::StatusCode;
 
-use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::ClientError;
 
 pub(super) type Result<T> = std::result::Result<T, ApiError>;
 

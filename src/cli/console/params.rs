@@ -5,7 +5,7 @@ use std::str::FromStr;
 use serde_json::Value;
 
 use super::error::{ApiError, Result};
-use ringlog_machine::limits::PARTITIONS_PER_TOPIC_MAX;
+use ringlog_machine::base::limits::PARTITIONS_PER_TOPIC_MAX;
 
 /// JavaScript's `Number.MAX_SAFE_INTEGER`.
 const SAFE_INTEGER_MAX: u128 = (1 << 53) - 1;

@@ -9,11 +9,11 @@
 use std::sync::Arc;
 
 use super::args::ConsoleArgs;
-use ringlog_client::client::profile::Login;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::profile::Login;
 use ringlog_client::schema::Decoder;
 use ringlog_client::schema::registry::{Credentials, Registry};
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::security::Secret;
 
 #[derive(Clone)]
 pub(super) struct RegistryAccess {

@@ -22,7 +22,7 @@ use super::prefix;
 use super::session::Session;
 use crate::serving::bodies::{Bodies, LARGE_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::serving::headers::header;
-use ringlog_machine::config::security::is_sensitive;
+use ringlog_machine::cluster::config::security::is_sensitive;
 use ringlog_platform::logging;
 use ringlog_server::http::{Config, Context, Server, acquire};
 use ringlog_server::tls::ServerTls;

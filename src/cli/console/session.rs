@@ -10,8 +10,8 @@ use super::error::{ApiError, Result};
 use super::lock;
 use super::registry::RegistryAccess;
 use super::sso::Grant;
-use ringlog_client::client::Client;
-use ringlog_client::client::token::RenewedToken;
+use ringlog_client::kafka::Client;
+use ringlog_client::kafka::token::RenewedToken;
 use ringlog_client::schema::Decoder;
 
 /// Clients that stay connected between requests.

@@ -11,14 +11,14 @@ use crate::{cluster, disk, group, latency, topic, transaction};
 use ringlog_api::audit;
 use ringlog_api::describe_latency::DescribeLatencyRequest;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::profile::Profile;
-use ringlog_client::client::{Client, wire_text};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::profile::Profile;
+use ringlog_client::kafka::{Client, wire_text};
 use ringlog_client::settings::{BROKER, Resource, TOPIC};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-type Fetched = ringlog_client::client::error::Result<Value>;
+type Fetched = ringlog_client::kafka::error::Result<Value>;
 type Fetch = fn(&mut Client) -> Fetched;
 
 const DOCUMENTS: [(&str, Fetch); 5] = [

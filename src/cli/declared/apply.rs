@@ -18,13 +18,13 @@ use super::survey;
 use super::yaml::Remark;
 use super::{files, requests};
 use crate::permissions::{Visibility, is_denied};
-use ringlog_client::client::Client;
-use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
+use ringlog_client::kafka::error::ClientError;
 use ringlog_client::output::{confirm, counted, print_json, print_line, progress, warn};
 use ringlog_client::stop::Stop;
 use ringlog_client::{ConnectArgs, settings};
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::cluster::security::acl::Operation;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::stderr::shortened;
 

@@ -6,8 +6,8 @@ use clap::ValueEnum;
 
 use super::yaml::{Place, Remark};
 use crate::{acl, quota};
-use ringlog_machine::security::acl::ResourceType;
-use ringlog_machine::security::quota::{CLIENT_ID, USER};
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::cluster::security::quota::{CLIENT_ID, USER};
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 /// The start of the principal of a role.

@@ -1,6 +1,6 @@
 //! Whole numbers in the spellings that Helm writes and Kubernetes takes.
 
-use ringlog_machine::config::{Kind, OptionDef};
+use ringlog_machine::cluster::config::{Kind, OptionDef};
 
 /// The digits of `8.64e+07`, `86400000.0` or `86_400_000`. Other text is unchanged, also `60.000`, which could mean 60,000.
 pub(super) fn whole(text: &str) -> String {

@@ -10,14 +10,14 @@ use super::verbatim::VERBATIM;
 use super::yaml::{self, Node, Remark, Result};
 use crate::user::user_name;
 use crate::{acl, quota};
-use ringlog_machine::config::security::is_sensitive;
-use ringlog_machine::config::{broker_setting, topic_option};
-use ringlog_machine::metadata::{check_topic_name, is_internal};
-use ringlog_machine::security::acl::{
+use ringlog_machine::cluster::config::security::is_sensitive;
+use ringlog_machine::cluster::config::{broker_setting, topic_option};
+use ringlog_machine::cluster::metadata::{check_topic_name, is_internal};
+use ringlog_machine::cluster::security::acl::{
     CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
-use ringlog_machine::security::quota::{CLIENT_ID, IP, QuotaKey, USER};
-use ringlog_machine::security::role;
+use ringlog_machine::cluster::security::quota::{CLIENT_ID, IP, QuotaKey, USER};
+use ringlog_machine::cluster::security::role;
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 /// For each entity type of a quota, the key of a name and the key of the default.

@@ -15,12 +15,12 @@ use super::plan::Plan;
 use super::yaml::Remark;
 use crate::permissions;
 use crate::{quota, topic};
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::{Client, caps, check, topic_name};
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::{Client, caps, check, topic_name};
 use ringlog_client::settings::{self, Resource};
-use ringlog_machine::config::{PROTECTED_TOPICS, UNPROTECTED_TOPICS, protection};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::{PROTECTED_TOPICS, UNPROTECTED_TOPICS, protection};
+use ringlog_machine::cluster::security::acl::Operation;
 
 /// The total [`weight`] of one request. Kafka creates at most 10,000 partitions at once.
 const BATCH_WEIGHT: usize = 4_000;

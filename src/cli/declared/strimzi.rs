@@ -7,10 +7,10 @@ use super::model::Kind;
 use super::read::{Reader, one_of, permission, resource_name, resource_type};
 use super::yaml::{Node, Place, Remark, Result};
 use crate::{acl, quota};
-use ringlog_machine::security::acl::{
+use ringlog_machine::cluster::security::acl::{
     CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
-use ringlog_machine::security::quota::USER;
+use ringlog_machine::cluster::security::quota::USER;
 
 const GROUP: &str = "kafka.strimzi.io/";
 /// Strimzi's other kinds. An unknown one may be a misspelled topic, which `--prune` would delete.

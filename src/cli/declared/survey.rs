@@ -7,11 +7,11 @@ use kafka_protocol::messages::ListPartitionReassignmentsRequest;
 use super::model::{Actual, Kind, Roles, Scope, Topic};
 use crate::permissions::{self, Visibility, may_on_cluster};
 use crate::{acl, quota, topic};
-use ringlog_client::client::error::Result;
-use ringlog_client::client::{Client, caps, check};
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::{Client, caps, check};
 use ringlog_client::settings::{self, Resource};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::Operation;
 
 /// The most topics that one request describes.
 const BATCH_TOPICS: usize = 200;

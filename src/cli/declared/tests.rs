@@ -45,7 +45,7 @@ quotas:
         for written in [
             &yaml,
             &yaml.replace('\n', "\r\n"),
-            &ringlog_machine::escape::json(&json.to_string()).into_owned(),
+            &ringlog_machine::base::escape::json(&json.to_string()).into_owned(),
         ] {
             assert_eq!(declared(written).state, state, "{written}");
         }

@@ -2,7 +2,7 @@
 //! accepts only marked ones.
 
 use crate::acl::{self, Entry};
-use ringlog_machine::security::acl::{PatternType, WILDCARD};
+use ringlog_machine::cluster::security::acl::{PatternType, WILDCARD};
 
 /// The key of the mark.
 pub(super) const VERBATIM: &str = "verbatim";

@@ -10,8 +10,8 @@ use super::read::QUOTA_PARTS;
 use super::verbatim::{self, VERBATIM};
 use crate::acl;
 use crate::user::has_principal_type;
-use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, ResourceType, WILDCARD};
-use ringlog_machine::security::quota::USER;
+use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, Operation, PatternType, ResourceType, WILDCARD};
+use ringlog_machine::cluster::security::quota::USER;
 use ringlog_registry::acl::RESOURCE_PREFIX;
 
 /// In YAML, a longer key needs a `?` before it.

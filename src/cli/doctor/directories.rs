@@ -2,7 +2,7 @@
 
 use super::{Finding, Level, existing};
 use crate::tune::disk_names;
-use ringlog_machine::files::version_file;
+use ringlog_machine::control_plane::files::version_file;
 use ringlog_storage::disk::RealDisk;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

@@ -1,7 +1,7 @@
 //! The findings that repeat a broker's checks at start: memory, tasks, system calls and file system features.
 
 use super::{Finding, Level};
-use ringlog_machine::config::Settings;
+use ringlog_machine::cluster::config::Settings;
 use ringlog_server::host::sizing::Limits;
 use ringlog_server::host::{file_system, syscalls, tasks};
 use serde_json::{Map, Value, json};

@@ -2,7 +2,7 @@
 
 use super::{Finding, Level};
 use ringlog_client::units;
-use ringlog_machine::config::{Layers, RemoteConfig, Settings};
+use ringlog_machine::cluster::config::{Layers, RemoteConfig, Settings};
 use ringlog_platform::objects::{Access, BucketOptions, Location, Store};
 use ringlog_server::config::source::{Entries, Entry, Origin};
 use ringlog_server::config::{environment, file, settings, templates};

@@ -5,7 +5,7 @@ use clap::Subcommand;
 use ringlog_client::failure::Failure;
 use ringlog_client::settings::{Change, Resource};
 use ringlog_client::{ConnectArgs, units};
-use ringlog_machine::escape::CommandLine;
+use ringlog_machine::base::escape::CommandLine;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum ConfigCommand {

@@ -8,10 +8,10 @@ use serde_json::json;
 
 use super::DeleteArgs;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::Result as ClientResult;
-use ringlog_client::client::groups::{Group, GroupType};
-use ringlog_client::client::{Client, caps, check, share_offsets, topic_name, wire_text};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result as ClientResult;
+use ringlog_client::kafka::groups::{Group, GroupType};
+use ringlog_client::kafka::{Client, caps, check, share_offsets, topic_name, wire_text};
 use ringlog_client::output::{print_json, print_line, warn};
 
 /// Deletes each group that can be deleted and prints which were; the first error is the command's own.

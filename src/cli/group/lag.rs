@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::partial;
-use ringlog_client::client::error::Result;
-use ringlog_client::client::groups::{Group, GroupType};
-use ringlog_client::client::offsets::Offsets;
-use ringlog_client::client::{Client, TopicInfo, TopicPartition, share_offsets};
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::groups::{Group, GroupType};
+use ringlog_client::kafka::offsets::Offsets;
+use ringlog_client::kafka::{Client, TopicInfo, TopicPartition, share_offsets};
 use ringlog_client::output::{counted, warn};
 use ringlog_client::units::Position;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::check_topic_name;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::check_topic_name;
 
 /// A group's position in one partition.
 #[derive(Debug, Default, Clone)]

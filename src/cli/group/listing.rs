@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::lag::GroupLag;
 use crate::cluster::partial;
-use ringlog_client::client::error::Result;
-use ringlog_client::client::groups::{Group, GroupType};
-use ringlog_client::client::offsets::Offsets;
-use ringlog_client::client::{Client, TopicPartition, caps, check, wire_text};
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::groups::{Group, GroupType};
+use ringlog_client::kafka::offsets::Offsets;
+use ringlog_client::kafka::{Client, TopicPartition, caps, check, wire_text};
 use ringlog_client::output::counted;
 
 /// The topic whose partition leaders coordinate the groups.

@@ -14,8 +14,8 @@ pub(super) use listing::list_document;
 pub(super) use show::describe_document;
 
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::groups::GroupType;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::groups::GroupType;
 use ringlog_client::partition::{self, Partition};
 
 /// Options of `ringlog group`.

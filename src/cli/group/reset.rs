@@ -5,17 +5,17 @@ use serde_json::{Value, json};
 use super::ResetArgs;
 use crate::permissions::denied_topics;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::ClientError;
-use ringlog_client::client::groups::{Group, GroupType};
-use ringlog_client::client::metadata::partitions_of;
-use ringlog_client::client::offsets::{Committer, Offsets};
-use ringlog_client::client::{Client, TopicPartition, share_offsets};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::ClientError;
+use ringlog_client::kafka::groups::{Group, GroupType};
+use ringlog_client::kafka::metadata::partitions_of;
+use ringlog_client::kafka::offsets::{Committer, Offsets};
+use ringlog_client::kafka::{Client, TopicPartition, share_offsets};
 use ringlog_client::output::{Table, counted, print_json};
 use ringlog_client::partition;
 use ringlog_client::units::{self, Position};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::Operation;
 use ringlog_platform::stderr::say;
 
 /// Where a reset moves a group.

@@ -6,9 +6,9 @@ use super::lag::GroupLag;
 use super::listing::{Listed, Listing};
 use super::{DescribeArgs, ListArgs};
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::groups::{Group, GroupType};
-use ringlog_client::client::{Client, TopicPartition, error};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::groups::{Group, GroupType};
+use ringlog_client::kafka::{Client, TopicPartition, error};
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 
 /// `group list`.

@@ -1,9 +1,9 @@
 //! The client side of DescribeLatency.
 
 use ringlog_api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::{Client, caps};
-use ringlog_machine::error::ErrorCode;
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::{Client, caps};
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_server::telemetry::sample::Sample;
 
 /// Takes one sample of the broker `node`, in one attempt.

@@ -22,7 +22,7 @@ use ringlog_client::secret;
 use ringlog_client::security::HttpSecurityArgs;
 use ringlog_client::stop::Stop;
 use ringlog_client::units;
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_server::telemetry::get::get;
 use ringlog_server::telemetry::io::LatencyReport;
@@ -174,7 +174,7 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_machine::latency::Stage;
+    use ringlog_machine::base::latency::Stage;
 
     #[test]
     fn the_document_says_the_same_of_each_stage() {

@@ -19,7 +19,7 @@ use hdrhistogram::serialization::interval_log::Tag;
 
 use ringlog_client::failure::Failure;
 use ringlog_client::hdr::{self, new_histogram};
-use ringlog_machine::latency::{Stage, TICK_NS};
+use ringlog_machine::base::latency::{Stage, TICK_NS};
 use ringlog_server::telemetry::histogram::{bucket_of, range_of};
 use ringlog_server::telemetry::io::{ClassReport, NO_CLASS};
 use ringlog_server::telemetry::report::{ApiReport, Counts, Report};

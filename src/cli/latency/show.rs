@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json, print_line, print_lines, print_raw};
-use ringlog_machine::io::Class;
-use ringlog_machine::latency::Stage;
+use ringlog_machine::base::io::Class;
+use ringlog_machine::base::latency::Stage;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
 use ringlog_server::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
 

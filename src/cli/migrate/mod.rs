@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::permissions::{Visibility, visibility};
-use ringlog_client::client::Client;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::Client;
 use ringlog_client::security::SecurityArgs;
 use ringlog_client::transfer::{self, Endpoints, TopicArgs};
 use ringlog_client::{ConnectArgs, units};
+use ringlog_transfer::contract::Selection;
 use ringlog_transfer::migrate::{Cutover, Mirror, Options, Status, Verify};
-use ringlog_transfer::transfer::Selection;
 
 const EXAMPLES: &str = "\
 Without a subcommand, it mirrors until the cutover. --bootstrap and the security options apply to the destination.

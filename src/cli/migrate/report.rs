@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
+use ringlog_transfer::contract::Failure as Problem;
 use ringlog_transfer::migrate::{
     Compared, CutoverReport, MirrorReport, PartitionStatus, State, StatusReport, TopicStatus, VerifiedTopic,
 };
-use ringlog_transfer::transfer::Failure as Problem;
 
 pub(super) fn mirror(report: MirrorReport, json: bool) -> Result<(), Failure> {
     if json {

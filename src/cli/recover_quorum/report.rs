@@ -11,10 +11,10 @@ use serde_json::json;
 use super::RecoverQuorumArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{self, Table, counted};
-use ringlog_machine::consensus::log::Stored;
-use ringlog_machine::control::recovery::{Recovery, Survival};
-use ringlog_machine::metadata::features::LEVEL_13;
-use ringlog_machine::metadata::{id_text, is_internal};
+use ringlog_machine::cluster::metadata::features::LEVEL_13;
+use ringlog_machine::cluster::metadata::{id_text, is_internal};
+use ringlog_machine::control_plane::consensus::log::Stored;
+use ringlog_machine::control_plane::control::recovery::{Recovery, Survival};
 use ringlog_server::control::recovery::EXPORT;
 
 /// The name of a partition's state, and its meaning.

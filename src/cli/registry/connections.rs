@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use crate::serving::lock;
-use ringlog_client::client::Client;
-use ringlog_client::client::profile::Profile;
+use ringlog_client::kafka::Client;
+use ringlog_client::kafka::profile::Profile;
 use ringlog_platform::clock::monotonic_ms;
 
 /// Beyond this, the least recently used idle connection is closed. While all are busy, a caller waits.

@@ -16,7 +16,7 @@ use super::Options;
 use super::users::{User, Users};
 use crate::serving::bodies::Bodies;
 use crate::serving::headers::{client_address, header, is_loopback};
-use ringlog_machine::security::sasl::TOKEN_BYTES_MAX;
+use ringlog_machine::cluster::security::sasl::TOKEN_BYTES_MAX;
 use ringlog_platform::logging;
 use ringlog_registry::acl::{Anonymous, Caller};
 use ringlog_registry::api;

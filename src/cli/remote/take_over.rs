@@ -6,11 +6,11 @@ use clap::Args;
 use ringlog_api::alter_backup::AlterBackupRequest;
 use ringlog_api::describe_archive::{DescribeArchiveRequest, Described};
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::{Client, caps};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::{Client, caps};
 use ringlog_client::output::{confirm, print_json, print_line};
-use ringlog_machine::archive::owner::ClaimState;
-use ringlog_machine::export::Alter;
+use ringlog_machine::data_plane::export::Alter;
+use ringlog_machine::tiered::archive::owner::ClaimState;
 use serde_json::json;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

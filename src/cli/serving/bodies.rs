@@ -6,7 +6,7 @@ use axum::body::{Body, HttpBody, to_bytes};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use ringlog_machine::security::sasl::TOKEN_BYTES_MAX;
+use ringlog_machine::cluster::security::sasl::TOKEN_BYTES_MAX;
 use ringlog_server::http::acquire;
 
 /// Every connection may hold a body of this size, which fits a login with the longest token.

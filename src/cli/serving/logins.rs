@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex};
 use super::attempts::Attempts;
 use super::{ServeArgs, lock};
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::ClientError;
-use ringlog_client::client::profile::{Login, Profile};
-use ringlog_client::client::token::TokenSource;
-use ringlog_client::client::{Client, login};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::ClientError;
+use ringlog_client::kafka::profile::{Login, Profile};
+use ringlog_client::kafka::token::TokenSource;
+use ringlog_client::kafka::{Client, login};
 use ringlog_client::security::ClientSettings;
-use ringlog_machine::config::security::Mechanism;
-use ringlog_machine::security::Secret;
-use ringlog_machine::security::credential::ScramHash;
+use ringlog_machine::cluster::config::security::Mechanism;
+use ringlog_machine::cluster::security::Secret;
+use ringlog_machine::cluster::security::credential::ScramHash;
 use ringlog_platform::clock::monotonic_ms;
 
 /// The longest user name, which also bounds the log message of a failed login.

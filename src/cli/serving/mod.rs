@@ -26,11 +26,11 @@ use signal_hook::iterator::Signals;
 
 use crate::start;
 use crate::start_args::{self, LogFormat};
-use ringlog_client::client::error::ClientError;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::ClientError;
 use ringlog_client::output::{print_json, print_line};
 use ringlog_client::stop;
-use ringlog_machine::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
+use ringlog_machine::cluster::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
 use ringlog_platform::address;
 use ringlog_server::tls::{Reloader, ServerTls};
 

@@ -4,8 +4,8 @@
 use super::listeners::{self, Listener};
 use super::notice::Notice;
 use crate::start_args::StartArgs;
-use ringlog_machine::config::Settings;
-use ringlog_machine::config::security::{ListenerConfig, SecurityConfig};
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::config::security::{ListenerConfig, SecurityConfig};
 use ringlog_server::config::listeners::ADVERTISED;
 use ringlog_server::host::name::HostNames;
 use ringlog_server::tls::is_valid_for_host;

@@ -2,7 +2,7 @@
 
 use super::flags::Chosen;
 use crate::start_args::StartArgs;
-use ringlog_machine::config::{Settings, split_list};
+use ringlog_machine::cluster::config::{Settings, split_list};
 use ringlog_server::config::listeners::{ADVERTISED, LISTENERS};
 use ringlog_server::config::source::{Origin, Problem};
 

@@ -5,9 +5,9 @@ use super::command::StartCommand;
 use super::flags::{self, Chosen};
 use super::notice::Notice;
 use super::{listeners, options, quorum};
-use ringlog_machine::config::groups::unsupported_assignors;
-use ringlog_machine::config::security::SecurityConfig;
-use ringlog_machine::config::{Layers, QuorumConfig, Settings};
+use ringlog_machine::cluster::config::groups::unsupported_assignors;
+use ringlog_machine::cluster::config::security::SecurityConfig;
+use ringlog_machine::cluster::config::{Layers, QuorumConfig, Settings};
 use ringlog_server::config::keys::{self, FLAGS};
 use ringlog_server::config::listeners::ADVERTISED;
 use ringlog_server::config::source::{self, Entries, Entry, Origin, Problem};
@@ -219,5 +219,4 @@ fn locate(chosen: &Chosen, message: String) -> Problem {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

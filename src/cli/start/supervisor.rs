@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use ringlog_machine::backoff::Backoff;
+use ringlog_machine::base::backoff::Backoff;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::logging;
 use ringlog_server::telemetry::children::ChildMetrics;

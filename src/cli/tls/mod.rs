@@ -18,7 +18,7 @@ use clap::Subcommand;
 use files::{Files, PRIVATE, PUBLIC};
 use ringlog_client::failure::Failure;
 use ringlog_client::{output, units};
-use ringlog_machine::escape::CommandLine;
+use ringlog_machine::base::escape::CommandLine;
 use rustls::pki_types::ServerName;
 use std::path::{Path, PathBuf};
 use uuid::Uuid;

@@ -1,8 +1,8 @@
 //! The names and the health of all topics, without their healthy partitions.
 
 use super::guard;
-use ringlog_client::client::error::Result;
-use ringlog_client::client::{Client, TopicInfo};
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::{Client, TopicInfo};
 
 /// The topics that the client may describe.
 pub struct Catalog {

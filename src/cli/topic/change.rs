@@ -15,18 +15,18 @@ use serde_json::{Value, json};
 use super::{AlterArgs, CreateArgs, DeleteArgs, TrimArgs, guard};
 use crate::move_progress::wait;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::metadata::partitions_of;
-use ringlog_client::client::offsets::Offsets;
-use ringlog_client::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::metadata::partitions_of;
+use ringlog_client::kafka::offsets::Offsets;
+use ringlog_client::kafka::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_client::settings::Resource;
 use ringlog_client::units::Position;
 use ringlog_client::{partition, settings};
-use ringlog_machine::balance::Change;
-use ringlog_machine::config::{PROTECTED_TOPICS, protection};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::{PROTECTED_TOPICS, protection};
+use ringlog_machine::control_plane::balance::Change;
 
 const MIN_ISR: &str = "min.insync.replicas";
 

@@ -1,10 +1,10 @@
 //! The compaction status in `topic describe`.
 
 use ringlog_api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
-use ringlog_client::client::{Client, PartitionInfo, TopicInfo, caps};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::{Client, PartitionInfo, TopicInfo, caps};
 use ringlog_client::output::{Table, print_line};
-use ringlog_machine::replica::CompactionStatus;
+use ringlog_machine::data_plane::replica::CompactionStatus;
 use ringlog_platform::clock::wall_ms;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

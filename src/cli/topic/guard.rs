@@ -12,13 +12,13 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, MetadataRequest};
 use serde_json::Value;
 
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::records::Batches;
-use ringlog_client::client::{Client, TopicInfo, TopicPartition, caps, topic_name};
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::records::Batches;
+use ringlog_client::kafka::{Client, TopicInfo, TopicPartition, caps, topic_name};
 use ringlog_client::settings::{Change, Resource};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::LEVEL_15;
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::features::LEVEL_15;
+use ringlog_machine::cluster::security::acl::Operation;
 use ringlog_registry::acl::Operations;
 use ringlog_registry::topic::DEFAULT_TOPIC;
 

@@ -1,8 +1,8 @@
 //! The state of an import in `topic describe`.
 
 use ringlog_api::import::DescribeImportsRequest;
-use ringlog_client::client::{Client, caps};
-use ringlog_machine::import::request::{DescribeImports, ImportState, Kind, Phase};
+use ringlog_client::kafka::{Client, caps};
+use ringlog_machine::data_plane::import::request::{DescribeImports, ImportState, Kind, Phase};
 use serde_json::{Value, json};
 
 /// The topic's unfinished import. It is also `None` if the broker fails, denies the request or does not serve it.

@@ -13,15 +13,15 @@ use super::compaction::Compaction;
 use super::tiers::Tiers;
 use super::{DescribeArgs, ListArgs, guard, import};
 use crate::cluster::partial;
-use ringlog_client::client::error::Result;
-use ringlog_client::client::offsets::Offsets;
-use ringlog_client::client::{
+use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::Result;
+use ringlog_client::kafka::offsets::Offsets;
+use ringlog_client::kafka::{
     Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, shown_id, topic_name,
 };
-use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json, print_line};
 use ringlog_client::{ConnectArgs, settings};
-use ringlog_machine::import::request::ImportState;
+use ringlog_machine::data_plane::import::request::ImportState;
 
 /// DescribeConfigs' source of a setting made on the topic itself.
 const SOURCE_TOPIC: i8 = 1;

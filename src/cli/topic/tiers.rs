@@ -1,11 +1,11 @@
 //! The local and remote ranges of a tiered topic in `topic describe`.
 
 use ringlog_api::describe_archive::{DescribeArchiveRequest, DescribeArchiveResponse};
-use ringlog_client::client::{Client, TopicInfo, caps};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::{Client, TopicInfo, caps};
 use ringlog_client::output::{Table, counted, print_line};
-use ringlog_machine::archive::pointer::Pointer;
-use ringlog_machine::archive::status::LeaderStatus;
+use ringlog_machine::tiered::archive::pointer::Pointer;
+use ringlog_machine::tiered::archive::status::LeaderStatus;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

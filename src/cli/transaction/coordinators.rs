@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use crate::cluster::partial;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::ClientError;
-use ringlog_client::client::{Client, TopicPartition, caps, check, wire_text};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::ClientError;
+use ringlog_client::kafka::{Client, TopicPartition, caps, check, wire_text};
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transaction::{Status, TRANSACTION_TOPIC};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::transaction::{Status, TRANSACTION_TOPIC};
 use ringlog_platform::clock::wall_ms;
 
 /// The most ids in one DescribeTransactions request.

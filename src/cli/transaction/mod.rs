@@ -9,10 +9,10 @@ pub(super) use coordinators::{abort_ongoing, available, list_document};
 pub(super) use partitions::{abort_hanging, topic_document};
 
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::TopicPartition;
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::TopicPartition;
 use ringlog_client::partition::{self, Partition};
-use ringlog_machine::transaction::Status;
+use ringlog_machine::coordinators::transaction::Status;
 
 /// Options of `ringlog transaction`.
 #[derive(Args, Debug)]

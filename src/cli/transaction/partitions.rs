@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use super::coordinators::{describe_one, list_all, missing_coordinators, partitions};
 use crate::topic::import;
 use ringlog_client::ConnectArgs;
-use ringlog_client::client::error::ClientError;
-use ringlog_client::client::metadata::partitions_of;
-use ringlog_client::client::{Client, TopicPartition, caps, check_led, topic_name};
 use ringlog_client::failure::Failure;
+use ringlog_client::kafka::error::ClientError;
+use ringlog_client::kafka::metadata::partitions_of;
+use ringlog_client::kafka::{Client, TopicPartition, caps, check_led, topic_name};
 use ringlog_client::output::{Table, print_json, print_line, warn};
-use ringlog_machine::escape::CommandLine;
+use ringlog_machine::base::escape::CommandLine;
 
 /// An open transaction in a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]

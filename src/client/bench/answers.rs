@@ -3,8 +3,8 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
-use crate::client::connection::RESPONSE_BYTES_MAX;
-use crate::client::stream::Stream;
+use crate::kafka::connection::RESPONSE_BYTES_MAX;
+use crate::kafka::stream::Stream;
 
 /// How long a read waits before its caller may look at the time.
 const LOOK_MS: u64 = 200;

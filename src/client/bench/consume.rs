@@ -15,17 +15,17 @@ use super::request;
 use super::stats::{Counts, Stats, Window};
 use super::{ConsumeArgs, Share, deal, leaders_of};
 use crate::ConnectArgs;
-use crate::client::connection::Connection;
-use crate::client::error::ClientError;
-use crate::client::metadata::partitions_of;
-use crate::client::offsets::Offsets;
-use crate::client::records::BatchHeader;
-use crate::client::stream::Stream;
-use crate::client::{Client, TopicPartition};
 use crate::failure::Failure;
+use crate::kafka::connection::Connection;
+use crate::kafka::error::ClientError;
+use crate::kafka::metadata::partitions_of;
+use crate::kafka::offsets::Offsets;
+use crate::kafka::records::BatchHeader;
+use crate::kafka::stream::Stream;
+use crate::kafka::{Client, TopicPartition};
 use crate::output::{counted, print_json, progress};
 use crate::stop::Stop;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_net::wire::Reader;
 use ringlog_platform::clock::monotonic_ns;
 
@@ -297,7 +297,7 @@ mod tests {
 
     fn answer(partitions: Vec<PartitionData>) -> BytesMut {
         let topic = FetchableTopicResponse::default()
-            .with_topic(crate::client::topic_name("t"))
+            .with_topic(crate::kafka::topic_name("t"))
             .with_partitions(partitions);
         let mut out = BytesMut::new();
         out.put_i32(0);

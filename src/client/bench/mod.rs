@@ -27,16 +27,15 @@ use clap::{Args, Subcommand};
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 
-use super::client::error::Result as ClientResult;
-use super::client::{Client, TopicPartition, caps, check, topic_name};
 use super::failure::Failure;
 use super::{ConnectArgs, units};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::escape::CommandLine;
+use crate::kafka::error::Result as ClientResult;
+use crate::kafka::{Client, TopicPartition, caps, check, topic_name};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::escape::CommandLine;
 use ringlog_platform::clock::monotonic_ms;
 
 /// The subcommands of `ringlog bench` that generate load.
-#[doc(hidden)]
 #[derive(Subcommand, Debug)]
 pub enum BenchCommand {
     /// Measure produce throughput and latency, at a fixed rate or in a closed loop
@@ -67,7 +66,6 @@ struct CommonArgs {
 
 /// Options of `ringlog bench produce`.
 #[derive(Args, Debug)]
-#[doc(hidden)]
 pub struct ProduceArgs {
     #[command(flatten)]
     common: CommonArgs,
@@ -109,7 +107,6 @@ pub struct ProduceArgs {
 
 /// Options of `ringlog bench consume`.
 #[derive(Args, Debug)]
-#[doc(hidden)]
 pub struct ConsumeArgs {
     #[command(flatten)]
     common: CommonArgs,

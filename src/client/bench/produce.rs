@@ -17,15 +17,15 @@ use super::request;
 use super::stats::{Counts, Pace, Stats, Window};
 use super::{ProduceArgs, Share, deal, leaders_of, prepare_topic, steps};
 use crate::ConnectArgs;
-use crate::client::Client;
-use crate::client::connection::Connection;
-use crate::client::error::ClientError;
-use crate::client::stream::Stream;
 use crate::failure::Failure;
+use crate::kafka::Client;
+use crate::kafka::connection::Connection;
+use crate::kafka::error::ClientError;
+use crate::kafka::stream::Stream;
 use crate::output::{counted, progress};
 use crate::stop::Stop;
 use crate::units::Rate;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 
 /// After the measured time answers are waited for so long.

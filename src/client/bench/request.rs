@@ -8,8 +8,8 @@
 use bytes::{BufMut, Bytes};
 use ringlog_storage::random::SplitMix;
 
-use crate::client::codec::Codec;
-use crate::client::records::{self, ProducerTag, Record};
+use crate::kafka::codec::Codec;
+use crate::kafka::records::{self, ProducerTag, Record};
 use ringlog_platform::clock::wall_ms;
 
 /// Version of Produce that is sent.
@@ -211,7 +211,7 @@ mod tests {
             let partition =
                 |code: &i16| PartitionProduceResponse::default().with_index(3).with_error_code(*code);
             let topic = TopicProduceResponse::default()
-                .with_name(crate::client::topic_name("some-topic"))
+                .with_name(crate::kafka::topic_name("some-topic"))
                 .with_partition_responses(codes.iter().map(partition).collect());
             let mut answer = BytesMut::new();
             answer.put_i32(1);

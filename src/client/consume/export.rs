@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::fetch::Fetched;
-use crate::client::TopicPartition;
-use crate::client::offsets::Offsets;
 use crate::failure::Failure;
-use ringlog_machine::escape::CommandLine;
+use crate::kafka::TopicPartition;
+use crate::kafka::offsets::Offsets;
+use ringlog_machine::base::escape::CommandLine;
 
 /// Fails an export that would skip records, or that an open transaction keeps from its end.
 pub(super) struct Completeness {

@@ -8,12 +8,12 @@ use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId, FetchRequest};
 
-use crate::client::error::{ClientError, Result};
-use crate::client::offsets::Offsets;
-use crate::client::records::{Batches, Record};
-use crate::client::{Client, TopicPartition, caps, check_led};
 use crate::failure::Failure;
-use ringlog_machine::error::ErrorCode;
+use crate::kafka::error::{ClientError, Result};
+use crate::kafka::offsets::Offsets;
+use crate::kafka::records::{Batches, Record};
+use crate::kafka::{Client, TopicPartition, caps, check_led};
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::stderr::say;
 

@@ -1,8 +1,8 @@
 //! The form in which `consume` prints a record: literal bytes and kcat's `%` tokens.
 
 use super::terminal;
-use crate::client::TopicPartition;
-use crate::client::records::Record;
+use crate::kafka::TopicPartition;
+use crate::kafka::records::Record;
 use crate::units;
 
 /// How records are printed.

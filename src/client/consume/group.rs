@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IsTerminal};
 
 use super::{ConsumeArgs, DRAIN_MS, Idle, Printer, Progress, interrupted, read_round};
-use crate::client::error::ClientError;
-use crate::client::membership::Member;
-use crate::client::offsets::Offsets;
-use crate::client::{Client, TopicPartition};
 use crate::failure::Failure;
+use crate::kafka::error::ClientError;
+use crate::kafka::membership::Member;
+use crate::kafka::offsets::Offsets;
+use crate::kafka::{Client, TopicPartition};
 use crate::output::reader_is_gone;
 use crate::stop::Stop;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::stderr::say;
 
@@ -176,7 +176,7 @@ fn start_assigned(client: &mut Client, args: &ConsumeArgs, member: &Member) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::fake;
+    use crate::kafka::fake;
     use kafka_protocol::messages::{ApiKey, LeaveGroupResponse};
 
     #[test]

@@ -15,21 +15,21 @@ use std::io::{self, IsTerminal};
 use clap::Args;
 
 use super::ConnectArgs;
-use super::client::error::ClientError;
-use super::client::metadata::partitions_of;
-use super::client::offsets::Offsets;
-use super::client::records::Record;
-use super::client::{self, Client, TopicPartition};
 use super::failure::Failure;
 use super::output::{counted, reader_is_gone};
 use super::partition::{self, Partition};
 use super::schema::RegistryArgs;
 use super::stop::Stop;
 use super::units::{self, Position};
+use crate::kafka::error::ClientError;
+use crate::kafka::metadata::partitions_of;
+use crate::kafka::offsets::Offsets;
+use crate::kafka::records::Record;
+use crate::kafka::{self, Client, TopicPartition};
 use export::{Completeness, incomplete};
 use fetch::{FailingSince, Fetched};
 pub(super) use printer::{FormatArgs, Printer};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::stderr::say;
 
@@ -218,7 +218,7 @@ impl Progress {
     }
 
     /// Begins with what has got a leader and with what is new, and says once what has no leader.
-    fn look(&mut self, client: &mut Client, args: &ConsumeArgs) -> client::error::Result<()> {
+    fn look(&mut self, client: &mut Client, args: &ConsumeArgs) -> kafka::error::Result<()> {
         self.look_due = monotonic_ms() + LOOK_MS;
         let waiting = self.waiting.clone();
         self.waiting = self.begin(client, args, &waiting, args.from)?;
@@ -252,7 +252,7 @@ impl Progress {
         args: &ConsumeArgs,
         partitions: &[TopicPartition],
         from: Position,
-    ) -> client::error::Result<Vec<TopicPartition>> {
+    ) -> kafka::error::Result<Vec<TopicPartition>> {
         let (led, leaderless) = client.led(partitions)?;
         if led.is_empty() {
             return Ok(leaderless);
@@ -371,7 +371,7 @@ fn read_round(
 /// Prints at most `room` of the records before `end`, and returns the offset to continue at. `next_offset` follows the
 /// last batch: offsets without records (control records, what compaction removed) are skipped.
 fn print_portion(
-    records: impl Iterator<Item = client::error::Result<Record>>,
+    records: impl Iterator<Item = kafka::error::Result<Record>>,
     next_offset: i64,
     end: Option<i64>,
     room: u64,

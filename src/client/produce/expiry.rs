@@ -1,10 +1,10 @@
 //! Refuses a copy that the topic's retention would delete. A record with its own timestamp counts as part of a copy.
 
-use crate::client::error::Result as ClientResult;
-use crate::client::{Client, check_led};
+use crate::kafka::error::Result as ClientResult;
+use crate::kafka::{Client, check_led};
 use crate::settings::{Resource, Setting};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::escape::CommandLine;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::escape::CommandLine;
 
 /// The oldest record that is sent to a topic whose settings cannot be read.
 const UNCHECKED_AGE_MS_MAX: i64 = 3_600_000;

@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use super::lines::Lines;
 use super::{InputFormat, LINES_AHEAD_MAX, ProduceArgs};
-use crate::client::records::Record;
 use crate::failure::Failure;
+use crate::kafka::records::Record;
 use crate::property;
 use crate::record_json::{self, Form, Line};
 use crate::schema::Part;

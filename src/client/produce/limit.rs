@@ -1,8 +1,8 @@
 //! The largest request that the brokers read. They answer a larger one only by closing the connection.
 
-use crate::client::Client;
-use crate::client::codec::Codec;
-use crate::client::records::{self, ProducerTag, Record};
+use crate::kafka::Client;
+use crate::kafka::codec::Codec;
+use crate::kafka::records::{self, ProducerTag, Record};
 use crate::settings;
 
 const SETTING: &str = "socket.request.max.bytes";

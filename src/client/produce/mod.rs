@@ -20,7 +20,6 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use super::client::codec::{self, Codec};
 use super::failure::Failure;
 use super::output::{print_json, progress};
 use super::partition::{self, Partition};
@@ -28,6 +27,7 @@ use super::property::{self, Property};
 use super::record_json::Line;
 use super::stop::Stop;
 use super::{ConnectArgs, units};
+use crate::kafka::codec::{self, Codec};
 use expiry::Expiry;
 use input::{Ahead, Input, Item};
 use plain::Plain;

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
-use crate::client::error::Result;
-use crate::client::offsets::LATEST;
-use crate::client::records::Record;
-use crate::client::{Client, TopicPartition, caps, topic_name};
+use crate::kafka::error::Result;
+use crate::kafka::offsets::LATEST;
+use crate::kafka::records::Record;
+use crate::kafka::{Client, TopicPartition, caps, topic_name};
 use crate::output::warn;
 use crate::record_json::{Form, Line};
 use crate::schema::Part;
 use crate::search::fetch_record;
 use crate::transfer::partitions::offsets_at;
-use ringlog_transfer::transfer::kafka;
+use ringlog_transfer::contract::kafka;
 
 /// A slow broker must not hold up the producer. The schema is then unknown.
 const TIMEOUT_MS: u64 = 1_000;

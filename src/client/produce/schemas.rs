@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use clap::Args;
 
-use crate::client::records::Record;
 use crate::failure::Failure;
+use crate::kafka::records::Record;
 use crate::record_json::Form;
 use crate::schema::registry::Registry;
 use crate::schema::{Encoder, Part, RegistryArgs, SchemaId};

@@ -9,13 +9,13 @@ use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId
 
 use super::ProduceArgs;
 use super::limit::RequestLimit;
-use crate::client::codec::Codec;
-use crate::client::error::{ClientError, Result};
-use crate::client::records::{self, ProducerTag, Record};
-use crate::client::{Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, check_led, topic_name};
 use crate::failure::Failure;
+use crate::kafka::codec::Codec;
+use crate::kafka::error::{ClientError, Result};
+use crate::kafka::records::{self, ProducerTag, Record};
+use crate::kafka::{Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, check_led, topic_name};
 use crate::record_json::Line;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 
 /// The topic's partitions are counted so often: some may have been added.
@@ -375,8 +375,8 @@ fn murmur2(data: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::fake;
     use crate::connect::parse;
+    use crate::kafka::fake;
     use kafka_protocol::messages::InitProducerIdResponse;
 
     /// A sender with this option, to a topic of two partitions.

@@ -4,7 +4,7 @@ use ringlog_schema::Schema;
 
 use super::registry::{Document, Lookup, Registry};
 use super::{DecodeError, Notation, Part, SchemaId, compile, frame};
-use crate::client::records::Record;
+use crate::kafka::records::Record;
 
 /// One compiled schema.
 pub struct Encoder {

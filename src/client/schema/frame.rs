@@ -13,7 +13,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::registry::Lookup;
-use crate::client::records::Record;
+use crate::kafka::records::Record;
 
 /// A part of a record that can have a schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

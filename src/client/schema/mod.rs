@@ -12,13 +12,12 @@
 mod cache;
 mod encoder;
 mod frame;
-#[doc(hidden)]
 pub mod registry;
 
 use std::fmt;
 use std::sync::Arc;
 
-use super::client::records::Record;
+use crate::kafka::records::Record;
 use cache::Cache;
 pub use encoder::Encoder;
 use frame::Frame;

@@ -7,16 +7,16 @@ use std::sync::{Arc, Mutex};
 use super::connections::{Connections, InFlight, lock};
 use super::driver::{Query, Target};
 use super::scan;
-use crate::client::Client;
-use crate::client::error::{ClientError, Result};
-use crate::client::offsets::{EARLIEST, LATEST};
-use crate::client::records::Record;
+use crate::kafka::Client;
+use crate::kafka::error::{ClientError, Result};
+use crate::kafka::offsets::{EARLIEST, LATEST};
+use crate::kafka::records::Record;
 use crate::transfer::partitions;
 use crate::units::Position;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::wall_ms;
+use ringlog_transfer::contract::kafka::{PerPartition, TopicPartition};
 use ringlog_transfer::search::{Call, Fault, Reply, Scan, Scanned};
-use ringlog_transfer::transfer::kafka::{PerPartition, TopicPartition};
 
 /// What the threads of one search share.
 pub(super) struct Context {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::client::Client;
-use crate::client::stream::Stream;
+use crate::kafka::Client;
+use crate::kafka::stream::Stream;
 
 const IDLE_PER_BROKER_MAX: usize = 8;
 

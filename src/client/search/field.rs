@@ -1,6 +1,6 @@
 //! The syntax of `--field`: a JSON pointer, an operator and a value.
 
-use ringlog_machine::search::{Decimal, FieldCondition, Operator};
+use ringlog_machine::data_plane::search::{Decimal, FieldCondition, Operator};
 
 /// The digits of a recent time in seconds since 1970.
 const EPOCH_DIGITS_MIN: i64 = 10;

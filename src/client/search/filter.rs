@@ -10,11 +10,11 @@ use clap::Args;
 
 use super::connections::lock;
 use super::field;
-use crate::client::records::Record;
 use crate::failure::Failure;
+use crate::kafka::records::Record;
 use crate::schema::{Decoded, Decoder, Notation, Part};
 use crate::units::{self, Position};
-use ringlog_machine::search::{
+use ringlog_machine::data_plane::search::{
     Binary, Conditions, Decimal, GapCause, HeaderCondition, Matcher, Outcome, Request, Response,
 };
 

@@ -5,10 +5,10 @@ use std::io::{self, IsTerminal};
 use indicatif::{HumanBytes, HumanCount, ProgressBar};
 
 use super::{End, Observer, Summary};
-use crate::client::TopicPartition;
-use crate::client::records::Record;
 use crate::consume::Printer;
 use crate::failure::Failure;
+use crate::kafka::TopicPartition;
+use crate::kafka::records::Record;
 use crate::output::{counted, progress, reader_is_gone, warn};
 use crate::stop::Stop;
 use ringlog_platform::clock::monotonic_ms;

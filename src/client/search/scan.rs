@@ -6,13 +6,13 @@ use kafka_protocol::messages::fetch_request::FetchPartition;
 
 use super::calls::{offsets_at, refusal};
 use super::driver::Query;
-use crate::client::error::{ClientError, Result};
-use crate::client::offsets::EARLIEST;
-use crate::client::records::{Batches, Record};
-use crate::client::{Client, TopicPartition, caps, check_led};
+use crate::kafka::error::{ClientError, Result};
+use crate::kafka::offsets::EARLIEST;
+use crate::kafka::records::{Batches, Record};
+use crate::kafka::{Client, TopicPartition, caps, check_led};
 use ringlog_api::search_records::SearchRecordsRequest;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::search::{Binary, Content, GapCause, Outcome, Request};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::search::{Binary, Content, GapCause, Outcome, Request};
 use ringlog_transfer::search::{Found, Order, Scan, Scanned};
 
 const FETCH_BYTES: i32 = 512 << 10;

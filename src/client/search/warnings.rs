@@ -1,7 +1,7 @@
 //! Why a search that has examined every offset may still have missed what the user wanted.
 
 use super::{ConditionArgs, End, Summary, field};
-use crate::client::Client;
+use crate::kafka::Client;
 use crate::produce::encoded_parts;
 use crate::schema::Part;
 

@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 use clap::Args;
 
-use super::client::profile::{CLIENT_ID, Profile};
 use super::failure::Failure;
 use super::output::warn;
 use super::units;
+use crate::kafka::profile::{CLIENT_ID, Profile};
 use properties::Properties;
-use ringlog_machine::config::security::{Mechanism, Protocol};
+use ringlog_machine::cluster::config::security::{Mechanism, Protocol};
 use ringlog_platform::properties::read_text;
 
 /// The heading of these options in `--help`.

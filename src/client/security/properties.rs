@@ -2,7 +2,7 @@
 
 use java_properties::{LineContent, PropertiesIter};
 
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::properties::is_misspelling;
 use ringlog_platform::providers::{self, Providers};
 

@@ -1,9 +1,9 @@
 //! Flags and properties, up to the resolved settings.
 
 use super::*;
-use crate::client::profile::Login;
-use crate::client::token::TokenSource;
 use crate::connect::parse;
+use crate::kafka::profile::Login;
+use crate::kafka::token::TokenSource;
 
 /// Resolves `flags` together with a properties file.
 fn resolve(properties: &str, flags: &str) -> Result<ClientSettings, String> {

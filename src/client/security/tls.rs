@@ -8,8 +8,8 @@ use clap::Args;
 use super::HEADING;
 use super::properties::Properties;
 use crate::failure::Failure;
-use ringlog_machine::config::security::{Passwords, PemSource};
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::config::security::{Passwords, PemSource};
+use ringlog_machine::cluster::security::Secret;
 
 const TRUST: &[&str] =
     &["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem"];

@@ -9,18 +9,18 @@ use kafka_protocol::messages::{
 };
 
 use super::cluster::{in_order, item, malformed};
-use crate::client::error::{ClientError, Result};
-use crate::client::{Client, acls, caps, check, wire_text};
+use crate::kafka::error::{ClientError, Result};
+use crate::kafka::{Client, acls, caps, check, wire_text};
 use crate::settings::{GROUP, alterable};
 use ringlog_api::create_acls;
 use ringlog_api::roles::DescribeRolesRequest;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, LEVEL_MAX};
-use ringlog_machine::security::quota::{Entity, QuotaKey};
-use ringlog_machine::security::request::{QuotaChange, check_role_level};
-use ringlog_machine::security::role::Members;
-use ringlog_transfer::transfer::Reply;
-use ringlog_transfer::transfer::kafka::{Access, ConfigChanges, ConfigEntry, Resource};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, LEVEL_MAX};
+use ringlog_machine::cluster::security::quota::{Entity, QuotaKey};
+use ringlog_machine::cluster::security::request::{QuotaChange, check_role_level};
+use ringlog_machine::cluster::security::role::Members;
+use ringlog_transfer::contract::Reply;
+use ringlog_transfer::contract::kafka::{Access, ConfigChanges, ConfigEntry, Resource};
 
 /// Kafka's resource type.
 const TOPIC: i8 = 2;

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use kafka_protocol::protocol::StrBytes;
 
 use super::{admin, groups, partitions};
-use crate::client::connection::raw::RawRequest;
-use crate::client::error::{ClientError, Result, advice};
-use crate::client::groups::count_members;
-use crate::client::{Client, caps};
+use crate::kafka::connection::raw::RawRequest;
+use crate::kafka::error::{ClientError, Result, advice};
+use crate::kafka::groups::count_members;
+use crate::kafka::{Client, caps};
 use ringlog_api::import::{AlterImportsRequest, DescribeImportsRequest};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export;
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::export;
 use ringlog_platform::clock::monotonic_ms;
-use ringlog_transfer::transfer::{CallError, CallResult, Reply, Request};
+use ringlog_transfer::contract::{CallError, CallResult, Reply, Request};
 
 /// A connection that was unused for this long is replaced, since the broker or a firewall may have closed it.
 pub(super) const IDLE_MS: u64 = 60_000;
@@ -153,8 +153,8 @@ pub(super) fn in_order<K: Ord, T: Clone>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::fake;
-    use ringlog_transfer::transfer::kafka::{ListOffsets, Position, TopicPartition};
+    use crate::kafka::fake;
+    use ringlog_transfer::contract::kafka::{ListOffsets, Position, TopicPartition};
 
     fn session() -> Session {
         let address = fake::broker(|_, _| fake::offset(0, 7));

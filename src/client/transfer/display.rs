@@ -5,7 +5,7 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressFinish};
 
 use crate::output::{progress, warn};
-use ringlog_transfer::transfer::{CallError, Estimate, Notice, Progress, Unit};
+use ringlog_transfer::contract::{CallError, Estimate, Notice, Progress, Unit};
 
 const MESSAGE_INTERVAL_MS: u64 = 10_000;
 

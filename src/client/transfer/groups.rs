@@ -8,10 +8,10 @@ use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFet
 
 use super::cluster::{in_order, item};
 use super::partitions::{by_topic, key};
-use crate::client::error::Result;
-use crate::client::{self, Client, caps, check, share_offsets, wire_text};
-use ringlog_transfer::transfer::Reply;
-use ringlog_transfer::transfer::kafka::{GroupOffset, ListedGroup, TopicPartition};
+use crate::kafka::error::Result;
+use crate::kafka::{self, Client, caps, check, share_offsets, wire_text};
+use ringlog_transfer::contract::Reply;
+use ringlog_transfer::contract::kafka::{GroupOffset, ListedGroup, TopicPartition};
 
 /// The first version of OffsetFetch with `require_stable`, from Kafka 2.5.
 const STABLE_OFFSET_FETCH: i16 = 7;
@@ -100,7 +100,7 @@ pub(super) fn start_offsets(client: &mut Client, group: &str) -> Result<Reply> {
 
 pub(super) fn set_start(client: &mut Client, group: &str, offsets: &[GroupOffset]) -> Result<Reply> {
     let starts =
-        offsets.iter().map(|it| (client::TopicPartition::new(&it.at.topic, it.at.partition), it.offset));
+        offsets.iter().map(|it| (kafka::TopicPartition::new(&it.at.topic, it.at.partition), it.offset));
     let request = share_offsets::alter_request(group, &starts.collect());
     let response = client.call_coordinator(group, &request, caps::ANY)?;
     check(response.error_code, || format!("group `{group}`"), response.error_message.as_ref())?;

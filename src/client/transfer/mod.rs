@@ -21,13 +21,13 @@ use std::time::Duration;
 use clap::Args;
 use uuid::Uuid;
 
-use super::client::Client;
 use super::failure::Failure;
 use super::stop::Stop;
+use crate::kafka::Client;
 use display::Display;
 use ringlog_platform::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use ringlog_platform::objects::Store;
-use ringlog_transfer::transfer::{self, Calls, Machine, Selection, Time};
+use ringlog_transfer::contract::{self, Calls, Machine, Selection, Time};
 use workers::Workers;
 
 /// How often progress is shown and signals are noticed.
@@ -66,8 +66,8 @@ impl Endpoints {
     }
 }
 
-impl From<transfer::Failure> for Failure {
-    fn from(failure: transfer::Failure) -> Failure {
+impl From<contract::Failure> for Failure {
+    fn from(failure: contract::Failure) -> Failure {
         Failure::Failed(failure.0)
     }
 }

@@ -16,12 +16,12 @@ use kafka_protocol::messages::{
 use uuid::Uuid;
 
 use super::cluster::{in_order, malformed};
-use crate::client::error::Result;
-use crate::client::offsets::{EARLIEST, LATEST};
-use crate::client::{Client, caps, check, topic_name};
-use ringlog_machine::error::ErrorCode;
-use ringlog_transfer::transfer::Reply;
-use ringlog_transfer::transfer::kafka::{
+use crate::kafka::error::Result;
+use crate::kafka::offsets::{EARLIEST, LATEST};
+use crate::kafka::{Client, caps, check, topic_name};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_transfer::contract::Reply;
+use ringlog_transfer::contract::kafka::{
     EpochEnd, EpochQuery, Fetch, Fetched, ListOffsets, Metadata, PartitionMetadata, PerPartition, Position,
     TopicMetadata, TopicPartition,
 };
@@ -194,7 +194,7 @@ fn unless<T>(error_code: i16, value: T) -> std::result::Result<T, ErrorCode> {
 mod tests {
     use super::*;
     use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-    use ringlog_transfer::transfer::kafka;
+    use ringlog_transfer::contract::kafka;
 
     #[test]
     fn fetch_results_follow_the_request_whether_topics_have_names_or_ids() {

@@ -8,17 +8,17 @@ use bytes::Bytes;
 
 use super::cluster::{IDLE_MS, call_error, private_api};
 use super::workers::{Job, Results, spawn_error};
-use crate::client::Client;
-use crate::client::connection::raw::{RawRequest, Requests, Responses};
+use crate::kafka::Client;
+use crate::kafka::connection::raw::{RawRequest, Requests, Responses};
 use kafka_protocol::protocol::Request as _;
 use ringlog_api::import::ImportMessage;
-use ringlog_machine::import::codec;
-use ringlog_machine::import::request::{ImportRequest, ImportResponse};
+use ringlog_machine::data_plane::import::codec;
+use ringlog_machine::data_plane::import::request::{ImportRequest, ImportResponse};
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::InvalidBatches;
+use ringlog_transfer::contract::{Call, CallError, CallId, Reply, Request};
 use ringlog_transfer::sink::find_invalid;
-use ringlog_transfer::transfer::{Call, CallError, CallId, Reply, Request};
 
 /// The most requests in flight. Further calls wait.
 pub(super) const REQUESTS_MAX: usize = 64;

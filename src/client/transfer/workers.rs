@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::cluster::Session;
 use super::{Endpoints, pipeline};
 use crate::failure::Failure;
-use ringlog_machine::export::{self, Action, Export};
-use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Cluster, Reply, Request};
+use ringlog_machine::data_plane::export::{self, Action, Export};
+use ringlog_transfer::contract::{Call, CallError, CallId, CallResult, Cluster, Reply, Request};
 
 /// The most concurrent calls to the store. Further calls wait.
 const STORE_THREADS_MAX: usize = 32;

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use ringlog_machine::files::directories::Membership;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::control_plane::files::directories::Membership;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::RealDisk;
 
 use ringlog_client::failure::Failure;
-use ringlog_machine::files::version_file::{self, VersionFile};
+use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_server::control::{metadata_dir, raft_log};
 
 /// What a directory's copy of a partition is, according to the local metadata.

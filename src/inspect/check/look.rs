@@ -16,10 +16,10 @@ use super::segments::check_partition;
 use super::transactions;
 use super::unfinished::{self, Unfinished};
 use ringlog_client::output;
-use ringlog_machine::control::committed_image;
-use ringlog_machine::files::directories::{Counters, Membership};
-use ringlog_machine::files::version_file::{RAFT_FORMAT, VersionFile};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::control_plane::control::committed_image;
+use ringlog_machine::control_plane::files::directories::{Counters, Membership};
+use ringlog_machine::control_plane::files::version_file::{RAFT_FORMAT, VersionFile};
 use ringlog_server::control;
 
 const RESTORE: &str = "restore it from a backup; or, if every partition has another in-sync replica, start this \
@@ -299,7 +299,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         "stray",
         "scrub",
         ringlog_storage::layout::REPAIR,
-        ringlog_machine::search::index::DIRECTORY,
+        ringlog_machine::data_plane::search::index::DIRECTORY,
         ringlog_server::security::audit::DIRECTORY,
         "lost+found",
     ];

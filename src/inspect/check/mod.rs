@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use report::{Finding, Report};
 use ringlog_client::failure::Failure;
 use ringlog_client::output;
-use ringlog_machine::files::version_file;
+use ringlog_machine::control_plane::files::version_file;
 use ringlog_server::host;
 
 /// What `ringlog check` takes.

@@ -35,9 +35,9 @@ use super::segments::exists;
 use super::{transactions, unfinished};
 use ringlog_client::failure::Failure;
 use ringlog_client::partition;
-use ringlog_machine::files::version_file;
-use ringlog_machine::metadata::Image;
-use ringlog_machine::search::index;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::control_plane::files::version_file;
+use ringlog_machine::data_plane::search::index;
 use ringlog_platform::clock::wall_ms;
 
 const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";

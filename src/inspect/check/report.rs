@@ -3,7 +3,7 @@
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
-use ringlog_machine::metadata::Image;
+use ringlog_machine::cluster::metadata::Image;
 use ringlog_platform::escape;
 
 /// Offsets of a partition.

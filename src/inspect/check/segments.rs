@@ -15,7 +15,7 @@ use ringlog_storage::salvage::{Part, SegmentWalk};
 use ringlog_storage::survey::Surveyed;
 
 use super::report::{Finding, Offsets, Repair, Report};
-use ringlog_machine::metadata::{Image, is_internal};
+use ringlog_machine::cluster::metadata::{Image, is_internal};
 
 /// What to do where a log lacks its first segments.
 const START_LATER: &str = "start the broker; retention or `ringlog topic trim` moves the log start past this \

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::report::{Finding, Repair};
-use ringlog_machine::files::version_file::{UNFINISHED_REPAIR, VersionFile};
+use ringlog_machine::control_plane::files::version_file::{UNFINISHED_REPAIR, VersionFile};
 
 /// A repair that cuts logs.
 #[derive(Clone, Debug, Default)]

@@ -1,9 +1,9 @@
 //! The records of consumer, share and streams groups in `__consumer_offsets`.
 
-use ringlog_machine::membership::record_to_json;
-use ringlog_machine::metadata::id_text;
-use ringlog_machine::share::call::Stored;
-use ringlog_machine::share::state::{ShareStates, decode_record};
+use ringlog_machine::cluster::metadata::id_text;
+use ringlog_machine::coordinators::membership::record_to_json;
+use ringlog_machine::coordinators::share::call::Stored;
+use ringlog_machine::coordinators::share::state::{ShareStates, decode_record};
 use serde_json::{Value, json};
 
 /// Returns `None` for any other record.

@@ -29,7 +29,6 @@ impl<const FIRST_MS: u64, const LONGEST_MS: u64> Backoff<FIRST_MS, LONGEST_MS> {
 
     /// The wait of an operation that has been failing for this long. These waits double too, however many pipelined
     /// calls fail together.
-    #[doc(hidden)]
     #[must_use]
     pub fn after(failing_ms: u64) -> u64 {
         const { assert!(0 < FIRST_MS && FIRST_MS < LONGEST_MS) };

@@ -24,7 +24,7 @@ mod order;
 
 use std::collections::VecDeque;
 
-use crate::budget::Class;
+use crate::base::budget::Class;
 pub use arrival::Arrival;
 use order::Order;
 pub use order::{Access, RequestId};
@@ -189,7 +189,6 @@ impl<R> Connection<R> {
     }
 
     /// Whether the only request in flight is an exclusive one that is still running.
-    #[doc(hidden)]
     pub fn runs_one_exclusive_request(&self) -> bool {
         self.in_flight() == 1 && self.order.runs_exclusive()
     }
@@ -360,7 +359,6 @@ impl<R> Connection<R> {
     /// Whether the client has long read nothing while later requests of it are in flight. Those may hold memory of
     /// [`Class::Requests`] until it reads on: if others wait for that, the shell closes the connection with
     /// [`CloseReason::ReadingSlowly`].
-    #[doc(hidden)]
     pub fn holds_up_requests(&self, now_ms: u64) -> bool {
         self.writing_bytes > 0 && self.in_flight() > 0 && now_ms >= self.write_progress_ms + TAKEN_MS
     }

@@ -6,7 +6,6 @@ macro_rules! error_codes {
         #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
         pub struct ErrorCode(pub i16);
 
-        #[allow(missing_docs)]
         impl ErrorCode {
             $($(#[$doc])* pub const $name: ErrorCode = ErrorCode($code);)*
 

@@ -10,37 +10,27 @@ pub const LEVEL_MAX: i16 = LEVEL_15;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
-#[doc(hidden)]
 pub const LEVEL_4: i16 = 4;
 /// The first level with a balancer.
-#[doc(hidden)]
 pub const LEVEL_5: i16 = 5;
 /// The first level with ACLs, SCRAM credentials and quotas.
 pub(crate) const LEVEL_6: i16 = 6;
 /// The first level with log compaction.
-#[doc(hidden)]
 pub const LEVEL_7: i16 = 7;
 /// The first level with transactions.
-#[doc(hidden)]
 pub const LEVEL_8: i16 = 8;
 /// The first level that release 0.2.0 cannot apply.
-#[doc(hidden)]
 pub const LEVEL_9: i16 = 9;
 /// The first level with consumer groups, share groups and group settings.
-#[doc(hidden)]
 pub const LEVEL_10: i16 = 10;
 /// The first level with imports and backups.
-#[doc(hidden)]
 pub const LEVEL_11: i16 = 11;
 /// The first level with tiered storage.
-#[doc(hidden)]
 pub const LEVEL_12: i16 = 12;
 
 /// The first level that release 0.3.0 cannot apply.
-#[doc(hidden)]
 pub const LEVEL_13: i16 = 13;
 /// The first level that release 0.4.0 cannot apply.
-#[doc(hidden)]
 pub const LEVEL_14: i16 = 14;
 /// The first level that release 0.5.0 cannot apply.
 pub const LEVEL_15: i16 = 15;

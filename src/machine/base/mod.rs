@@ -1,19 +1,15 @@
 //! Basic types and small machines, which know nothing of the cluster.
 
 pub mod awaited;
-#[doc(hidden)]
 pub mod backoff;
 pub mod budget;
 pub(crate) mod capacity;
 pub(crate) mod cold;
 pub mod connection;
 pub mod deadlines;
-#[doc(hidden)]
 pub mod disk_space;
 pub mod error;
-#[doc(hidden)]
 pub mod escape;
-#[doc(hidden)]
 pub mod io;
 pub mod latency;
 pub(crate) mod levels;

@@ -1,6 +1,6 @@
 //! Kafka's rules for topic names, and its internal topics.
 
-use crate::limits::TOPIC_NAME_BYTES_MAX;
+use crate::base::limits::TOPIC_NAME_BYTES_MAX;
 
 /// The topic that holds the groups' state.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

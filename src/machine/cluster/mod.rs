@@ -3,5 +3,4 @@
 pub mod config;
 pub mod metadata;
 pub mod placement;
-#[doc(hidden)]
 pub mod security;

@@ -13,8 +13,8 @@
 
 use std::cmp::Reverse;
 
-use crate::capacity::Capacity;
-use crate::cold::ColdSort;
+use crate::base::capacity::Capacity;
+use crate::base::cold::ColdSort;
 
 /// A broker that may get replicas, with what it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]

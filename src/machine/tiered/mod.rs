@@ -1,9 +1,4 @@
-//! Tiered storage.
-//!
-//! `objects` and `archive` have its formats and state, which the layers above use. `replica/` has a shard's machines.
-//! They work on the partitions' private state, so they are the module [`replica::archive`](crate::replica::archive).
+//! The formats and state of tiered storage. A shard's machines for it are in [`crate::data_plane::replica::archive`].
 
-#[doc(hidden)]
 pub mod archive;
-#[doc(hidden)]
 pub mod objects;

@@ -1,8 +1,8 @@
 //! A command's side of a Kerberos login.
 
 use super::gssapi::{self, Context, Credential, Name, Usage};
-use ringlog_machine::config::security::kerberos::ModuleOptions;
-use ringlog_machine::security::sasl::{NO_SECURITY_LAYER, allows_no_security_layer};
+use ringlog_machine::cluster::config::security::kerberos::ModuleOptions;
+use ringlog_machine::cluster::security::sasl::{NO_SECURITY_LAYER, allows_no_security_layer};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 

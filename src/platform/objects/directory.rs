@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
+use ringlog_machine::tiered::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
 use rustix::fs::{Advice, fadvise};
 use uuid::Uuid;
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::objects::{
     GET_BYTES_MAX, LIST_PAGE_MAX, Listed, ObjectName, Payload, StoreError, StoreErrorKind, StoreReply,
     StoreRequest,
 };
@@ -30,7 +30,6 @@ pub type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
 type Retry<'a> = &'a dyn Fn(&StoreError, usize) -> bool;
 
 /// Repeats one request for as long as `retry` allows.
-#[doc(hidden)]
 pub fn retrying<T>(retry: Retry<'_>, request: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
     let mut retries = 0;
     loop {
@@ -86,7 +85,6 @@ impl Store {
     }
 
     /// Like [`Store::open`], but a failed request is repeated, without those before it.
-    #[doc(hidden)]
     pub fn open_retrying(
         location: &Location,
         options: &BucketOptions,

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 use std::sync::Mutex;
 
-use ringlog_machine::objects::MemoryStore;
+use ringlog_machine::tiered::objects::MemoryStore;
 use ringlog_tests::azurite::Azurite;
 use ringlog_tests::gcs::Gcs;
 

@@ -5,7 +5,7 @@ use super::store::read_trusted;
 use super::trust::{Role, ServerVerifier, Trust};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_machine::config::security::{Passwords, PemSource, TlsConfig};
+use ringlog_machine::cluster::config::security::{Passwords, PemSource, TlsConfig};
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{ClientConfig, ConfigBuilder};
@@ -36,7 +36,6 @@ pub fn client_config(
 ///
 /// A CA also covers the other brokers and renewed certificates. It is searched in the `ca.pem` that `ringlog tls init` puts
 /// beside the certificate, in the truststore and in the chain. The last resort is the listener's own certificate.
-#[doc(hidden)]
 pub fn trust_anchor_pem(listener: &TlsConfig) -> Option<String> {
     let chain = Identity::read(&listener.certificate, &listener.key).ok()?.chain;
     let (leaf, others) = chain.split_first()?;

@@ -2,8 +2,8 @@
 
 use super::proxy::HttpsProxy;
 use super::trust::{Trust, explain_io};
-use ringlog_machine::config::security::PemSource;
-use ringlog_machine::security::sasl::TOKEN_BYTES_MAX;
+use ringlog_machine::cluster::config::security::PemSource;
+use ringlog_machine::cluster::security::sasl::TOKEN_BYTES_MAX;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::env;

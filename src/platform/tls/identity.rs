@@ -3,7 +3,7 @@
 use super::certificate::{check_supported, check_validity, is_issuer, parse};
 use super::store::{self, Entries, Wanted, file_name, problem};
 use crate::clock::wall_ms;
-use ringlog_machine::config::security::PemSource;
+use ringlog_machine::cluster::config::security::PemSource;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::sync::Arc;

@@ -25,7 +25,7 @@ pub use store::parse_jks;
 pub use trust::{explain, explain_io};
 
 #[cfg(test)]
-use ringlog_machine::config::security::PemSource;
+use ringlog_machine::cluster::config::security::PemSource;
 use rustls::CipherSuite;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 

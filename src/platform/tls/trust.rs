@@ -6,7 +6,7 @@
 use super::certificate::{self, REISSUE, is_ca, is_issuer};
 use super::store::{problem, read_trusted};
 use crate::logging;
-use ringlog_machine::config::security::PemSource;
+use ringlog_machine::cluster::config::security::PemSource;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};

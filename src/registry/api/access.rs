@@ -7,7 +7,7 @@ use crate::content::Content;
 use crate::error::{Code, Error, Result};
 use crate::state::State;
 use crate::{references, settings};
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::cluster::security::acl::Operation;
 
 /// Every name of the global settings has the same resource, which only the ACLs for all subjects cover.
 fn resource(subject: &str) -> &str {

@@ -27,7 +27,7 @@ use crate::store::{self, Store};
 use crate::topic::CONFLUENT_GROUP;
 use crate::{references, settings};
 use request::Request;
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::cluster::security::acl::Operation;
 use ringlog_schema::Format;
 
 /// A response with status 200.

@@ -9,7 +9,7 @@ use crate::error::{Code, Error, Result};
 use crate::record::Version;
 use crate::state::{LATEST, State};
 use crate::{settings, subject};
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::cluster::security::acl::Operation;
 
 /// The versions that have an id or a guid. The first one defines the schema.
 type Uses<'q> = &'q dyn for<'a> Fn(&'a State) -> Box<dyn Iterator<Item = &'a Version> + 'a>;

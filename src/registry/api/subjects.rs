@@ -13,7 +13,7 @@ use crate::record::{Version, integer};
 use crate::register::Candidate;
 use crate::state::{LATEST, State};
 use crate::{references, subject};
-use ringlog_machine::security::acl::Operation;
+use ringlog_machine::cluster::security::acl::Operation;
 
 pub(super) fn route(handler: &Handler<'_>, name: &str, path: &[&str]) -> Result<Value> {
     let operation = match (handler.method, path) {

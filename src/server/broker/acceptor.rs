@@ -6,7 +6,7 @@ use crate::logging;
 use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::shard::{self, NodeState};
-use ringlog_machine::security::quota::QuotaKey;
+use ringlog_machine::cluster::security::quota::QuotaKey;
 use ringlog_platform::address::unmapped;
 use socket2::SockRef;
 use std::net::{SocketAddr, TcpListener, TcpStream};

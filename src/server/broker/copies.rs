@@ -3,9 +3,9 @@
 use super::Options;
 use crate::logging;
 use crate::shard::NodeState;
-use ringlog_machine::files::directories::Plan;
-use ringlog_machine::metadata::copies::{self, FileId};
-use ringlog_machine::metadata::{Image, Registration};
+use ringlog_machine::cluster::metadata::copies::{self, FileId};
+use ringlog_machine::cluster::metadata::{Image, Registration};
+use ringlog_machine::control_plane::files::directories::Plan;
 use ringlog_storage::layout;
 use std::collections::BTreeSet;
 use std::fs::Metadata;

@@ -10,18 +10,18 @@ use crate::control::start::DataFolder;
 use crate::host::backend::Backend;
 use crate::logging;
 use crate::shard::NodeState;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::escape::CommandLine;
-use ringlog_machine::files::directories::Membership;
-use ringlog_machine::files::directories::report_misplaced;
-use ringlog_machine::files::version_file::{
+use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::directories::DirectoryReport;
+use ringlog_machine::cluster::metadata::features::{BrokerFeatures, LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::cluster::metadata::sharding::{SHARDS_MAX, Sharding};
+use ringlog_machine::cluster::metadata::{Endpoint, Image, Registration, supported_features};
+use ringlog_machine::control_plane::files::directories::Membership;
+use ringlog_machine::control_plane::files::directories::report_misplaced;
+use ringlog_machine::control_plane::files::version_file::{
     self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile,
 };
-use ringlog_machine::metadata::directories::DirectoryReport;
-use ringlog_machine::metadata::features::{BrokerFeatures, LEVEL_MAX, METADATA_LEVEL};
-use ringlog_machine::metadata::sharding::{SHARDS_MAX, Sharding};
-use ringlog_machine::metadata::{Endpoint, Image, Registration, supported_features};
-use ringlog_machine::peer;
+use ringlog_machine::control_plane::peer;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};
 use ringlog_storage::{PartitionKey, layout};
@@ -377,5 +377,4 @@ fn shared(given_up: &[(Uuid, i32)], node: i32, image: &Image) -> Vec<(Uuid, i32)
 }
 
 #[cfg(test)]
-#[path = "data_tests.rs"]
 mod tests;

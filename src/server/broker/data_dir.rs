@@ -1,4 +1,4 @@
-//! Carries out the [start-up rules](ringlog_machine::files::directories) on the host: creates, checks, locks and recovers
+//! Carries out the [start-up rules](ringlog_machine::control_plane::files::directories) on the host: creates, checks, locks and recovers
 //! the directories.
 
 mod counting;
@@ -18,12 +18,14 @@ use crate::node::{DataDir, IndexList};
 use crate::shard::NodeState;
 use counting::Counting;
 use paths::Paths;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::escape::CommandLine;
-use ringlog_machine::files::directories::{Home, Inventory, Membership, Online, Plan, REPLACE_HOME, inspect};
-use ringlog_machine::files::version_file::{self, VersionFile};
-use ringlog_machine::metadata::Image;
-use ringlog_machine::metadata::directories::DirectoryState;
+use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::cluster::metadata::directories::DirectoryState;
+use ringlog_machine::control_plane::files::directories::{
+    Home, Inventory, Membership, Online, Plan, REPLACE_HOME, inspect,
+};
+use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::recovery::Recovered;
 use std::collections::BTreeMap;

@@ -15,9 +15,9 @@ use crate::runtime::executor::{self, Builder, ExecutorError, ExecutorJoinHandle,
 use crate::runtime::watchdog::{Pulse, Watched};
 use crate::runtime::{blocking, reactor, timer};
 use crate::shard::{self, Commit, NodeState, Shard};
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::metadata::Image;
-use ringlog_machine::metadata::sharding::ShardMap;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::cluster::metadata::sharding::ShardMap;
 use ringlog_storage::disk::block_floor;
 use ringlog_storage::recovery::{Recovered, reused_wal_files};
 use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
@@ -92,7 +92,6 @@ impl Placements {
 }
 
 /// The default shard count of a new broker on this host, before the limits on memory and tasks.
-#[doc(hidden)]
 pub fn shards_by_cores() -> usize {
     let shared = host::allowed_cores().map_or(0, |allowed| allowed.len());
     Placements::on(Path::new("/"), &host::cores().unwrap_or_default(), shared, None, None, None).shards.len()

@@ -5,8 +5,8 @@ mod advertised;
 use super::Options;
 use super::listen::listen;
 use crate::control::start::Peering;
-use ringlog_machine::config::security::listener_addresses;
-use ringlog_machine::peer::discovery::{Host, Place, Source};
+use ringlog_machine::cluster::config::security::listener_addresses;
+use ringlog_machine::control_plane::peer::discovery::{Host, Place, Source};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 

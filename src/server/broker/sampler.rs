@@ -21,7 +21,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use ringlog_api::table;
-use ringlog_machine::metadata::{Image, Topic};
+use ringlog_machine::cluster::metadata::{Image, Topic};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;

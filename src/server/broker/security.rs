@@ -6,13 +6,13 @@ use super::peering;
 use crate::logging;
 use crate::security::Security;
 use crate::tls::{PEER_PORT, ReloadEvent, Reloader};
-use ringlog_machine::config::Settings;
-use ringlog_machine::config::security::{
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::config::security::{
     ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_loopback, is_sensitive, kerberos,
 };
-use ringlog_machine::metadata::{BrokerState, Image};
-use ringlog_machine::peer;
-use ringlog_machine::security::acl::AclMode;
+use ringlog_machine::cluster::metadata::{BrokerState, Image};
+use ringlog_machine::cluster::security::acl::AclMode;
+use ringlog_machine::control_plane::peer;
 use ringlog_platform::address::Families;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 impl Options {
     /// Whether other hosts may reach the peer port.
-    #[doc(hidden)]
     pub fn has_open_peer_port(&self) -> bool {
         self.peer_listen.as_ref().is_some_and(|address| !is_loopback(address))
     }

@@ -8,7 +8,7 @@ use super::keys::{self, FLAGS};
 use super::settings;
 use super::source::{Entries, Entry, Origin, Problem};
 use super::unknown::asks_for_security;
-use ringlog_machine::config::{broker_setting, kafka, split_list};
+use ringlog_machine::cluster::config::{broker_setting, kafka, split_list};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -196,7 +196,7 @@ fn nearest(variable: &str, suffix: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::config::BROKER_OPTIONS;
+    use ringlog_machine::cluster::config::BROKER_OPTIONS;
 
     fn environment(variables: &[(&str, &str)]) -> Environment {
         let mut problems = Vec::new();

@@ -1,7 +1,7 @@
 //! Kafka's lists of listeners. The controller listener becomes the peer listener, and the others are for clients.
 
 use super::source::{Entries, Entry, Problem};
-use ringlog_machine::config::split_list;
+use ringlog_machine::cluster::config::split_list;
 
 pub const LISTENERS: &str = "listeners";
 pub const ADVERTISED: &str = "advertised.listeners";

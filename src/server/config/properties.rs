@@ -3,7 +3,7 @@
 use super::settings::is_used;
 use super::source::{Entry, Origin, Problem};
 use java_properties::{Line, LineContent, PropertiesIter};
-use ringlog_machine::config::security::is_sensitive;
+use ringlog_machine::cluster::config::security::is_sensitive;
 
 const INVALID_ESCAPE: &str = r"invalid \uXXXX escape: write a backslash as \\";
 

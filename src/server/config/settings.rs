@@ -2,8 +2,8 @@
 
 use super::source::{Entries, Entry, Origin, Problem};
 use super::{keys, units, unknown};
-use ringlog_machine::config::security::{Invalid, SECURITY_OPTIONS};
-use ringlog_machine::config::{
+use ringlog_machine::cluster::config::security::{Invalid, SECURITY_OPTIONS};
+use ringlog_machine::cluster::config::{
     BROKER_OPTIONS, CLEANER_OPTIONS, Layers, QuorumConfig, Settings, TRANSACTION_LOG_OPTIONS,
     TRANSACTION_OPTIONS, broker_setting, canonical, check_static_setting, has_effect, kafka,
     static_conflicts,

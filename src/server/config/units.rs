@@ -1,7 +1,7 @@
 //! Sizes and durations with units, such as `512MiB` and `7d`. Only the static configuration takes them: the admin API keeps
 //! Kafka's plain numbers.
 
-use ringlog_machine::config::{Kind, OptionDef, Unit};
+use ringlog_machine::cluster::config::{Kind, OptionDef, Unit};
 use ringlog_platform::units::{bytes, duration_ms};
 
 /// The value as a plain number in the setting's own unit. A value without a unit is returned unchanged.
@@ -42,7 +42,7 @@ pub(super) fn to_number(def: &OptionDef, value: &str) -> Result<String, String> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::config::broker_option;
+    use ringlog_machine::cluster::config::broker_option;
 
     fn convert(name: &str, value: &str) -> Result<String, String> {
         to_number(broker_option(name).unwrap(), value)

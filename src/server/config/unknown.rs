@@ -3,7 +3,7 @@
 
 use super::settings;
 use super::source::{Entry, Origin};
-use ringlog_machine::config::{kafka, nearest_broker_option, topic_option, without_listener_prefix};
+use ringlog_machine::cluster::config::{kafka, nearest_broker_option, topic_option, without_listener_prefix};
 use ringlog_platform::properties::{is_misspelling, normalized};
 
 /// A key asks for security if one of its words starts with one of these.

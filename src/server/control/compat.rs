@@ -2,10 +2,10 @@
 
 use crate::node;
 use crate::runtime::oneshot;
-use ringlog_machine::controller::{QuorumAsk, QuorumTold};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::compat::{Command, Registration, Reply};
-use ringlog_machine::partition::Leader;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::compat::{Command, Registration, Reply};
+use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::data_plane::partition::Leader;
 use std::net::TcpStream;
 
 /// Legacy: a message to the control executor.

@@ -20,17 +20,17 @@ use crate::runtime::watchdog::Pulse;
 use crate::shard::{self, Message, NodeState, Shard};
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::balance::{self, LogSample};
-use ringlog_machine::consensus::{Peer, SnapshotPoint};
-use ringlog_machine::control::rpc::Code;
-use ringlog_machine::control::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Image, Reply};
+use ringlog_machine::control_plane::balance::{self, LogSample};
+use ringlog_machine::control_plane::consensus::{Peer, SnapshotPoint};
+use ringlog_machine::control_plane::control::rpc::Code;
+use ringlog_machine::control_plane::control::{
     Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, PlanJob, Planned, Rejection,
     Request, Sample, Token, Usage, encode_snapshot,
 };
-use ringlog_machine::controller::QuorumTold;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Image, Reply};
-use ringlog_machine::peer::action::Hint;
+use ringlog_machine::control_plane::controller::QuorumTold;
+use ringlog_machine::control_plane::peer::action::Hint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -2,14 +2,14 @@
 
 use crate::logging::{debug, info, warn};
 use crate::shard::NodeState;
-use ringlog_machine::balance;
-use ringlog_machine::consensus::{Part, RefusedFolder, Role};
-use ringlog_machine::control::Isolation;
-use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::files::directories::Inventory;
-use ringlog_machine::metadata::degraded::Degradation;
-use ringlog_machine::peer::admit::Refusal;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::degraded::Degradation;
+use ringlog_machine::control_plane::balance;
+use ringlog_machine::control_plane::consensus::{Part, RefusedFolder, Role};
+use ringlog_machine::control_plane::control::Isolation;
+use ringlog_machine::control_plane::control::{DiskState, Event, Exit, Rejection};
+use ringlog_machine::control_plane::files::directories::Inventory;
+use ringlog_machine::control_plane::peer::admit::Refusal;
 
 /// Logs an event of node `me`.
 pub(super) fn log(me: i32, event: &Event) {

@@ -18,14 +18,13 @@
 use super::raft_log::DIR;
 use crate::host;
 use crate::host::file_system::Medium;
-use ringlog_machine::files::directories::Membership;
-use ringlog_machine::files::version_file::{self, VersionFile};
+use ringlog_machine::control_plane::files::directories::Membership;
+use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_storage::disk::{RealDisk, make_dirs_durably};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// The folder of the log in a folder of its own.
-#[doc(hidden)]
 pub const RAFT: &str = "raft";
 
 /// A folder of its own for the log, locked as long as the value lives.
@@ -131,7 +130,6 @@ impl MetadataDir {
 }
 
 /// The home of the stopped broker that `data` belongs to, at the path where it was last seen.
-#[doc(hidden)]
 pub fn home_of(data: &Path) -> PathBuf {
     let disk = RealDisk::new(data);
     match (version_file::read_any(&disk), Membership::read(&disk)) {

@@ -13,7 +13,7 @@
 //! | `signal` | the queue from this executor's tasks to its loop |
 //! | `compat` | legacy: the released `ControlMessage` |
 //!
-//! [`ControlNode`]: ringlog_machine::control::ControlNode
+//! [`ControlNode`]: ringlog_machine::control_plane::control::ControlNode
 
 mod compat;
 mod executor;
@@ -25,9 +25,8 @@ mod signal;
 pub mod start;
 mod writer;
 
-#[doc(hidden)]
-pub use ringlog_machine::files::recovery;
-pub use ringlog_machine::files::{log_file, metadata_log, raft_log};
+pub use ringlog_machine::control_plane::files::recovery;
+pub use ringlog_machine::control_plane::files::{log_file, metadata_log, raft_log};
 
 use crate::runtime::oneshot;
 use crate::runtime::watchdog::Pulse;
@@ -36,8 +35,8 @@ use crate::shard::NodeState;
 use bytes::Bytes;
 pub use compat::ControlMessage;
 use executor::Executor;
-use ringlog_machine::control::stored_image;
-use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
+use ringlog_machine::cluster::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
+use ringlog_machine::control_plane::control::stored_image;
 use ringlog_net::peer::{Answer, REQUEST_BYTES_MAX, Request};
 use ringlog_storage::disk::Disk;
 pub use start::compat::run;

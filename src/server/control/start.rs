@@ -18,17 +18,19 @@ use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::consensus::formation::{Answer, Folder, LookAround, Refused, Verdict, WaitFor, decide};
-use ringlog_machine::consensus::log::Stored;
-use ringlog_machine::consensus::{Journal, Level, Limits, Members, Peer};
-use ringlog_machine::control::rpc::{self, Code};
-use ringlog_machine::control::{
+use ringlog_machine::cluster::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
+use ringlog_machine::control_plane::consensus::formation::{
+    Answer, Folder, LookAround, Refused, Verdict, WaitFor, decide,
+};
+use ringlog_machine::control_plane::consensus::log::Stored;
+use ringlog_machine::control_plane::consensus::{Journal, Level, Limits, Members, Peer};
+use ringlog_machine::control_plane::control::rpc::{self, Code};
+use ringlog_machine::control_plane::control::{
     Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot,
 };
-use ringlog_machine::files::version_file::{self, VersionFile};
-use ringlog_machine::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
-use ringlog_machine::peer::Identity;
-use ringlog_machine::peer::discovery::Place;
+use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
+use ringlog_machine::control_plane::peer::Identity;
+use ringlog_machine::control_plane::peer::discovery::Place;
 use ringlog_net::peer::VersionRange;
 use ringlog_storage::disk::Disk;
 use std::cell::RefCell;
@@ -159,7 +161,7 @@ fn outcome(folder: &DataFolder, verdict: &Verdict) -> Result<Option<Stored>, Str
 }
 
 fn refused(why: &Refused) -> String {
-    let id = |id: &Uuid| ringlog_machine::metadata::id_text(*id);
+    let id = |id: &Uuid| ringlog_machine::cluster::metadata::id_text(*id);
     match why {
         Refused::WrongCluster { peer, theirs, ours } => format!(
             "wrong cluster id: broker {peer} belongs to cluster {}, but this data directory to cluster {}; correct --voters, \

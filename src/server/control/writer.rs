@@ -5,7 +5,7 @@ use super::raft_log::RaftLog;
 use crate::runtime::blocking::blocking;
 use crate::runtime::task;
 use crate::runtime::timer;
-use ringlog_machine::consensus::Persist;
+use ringlog_machine::control_plane::consensus::Persist;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;

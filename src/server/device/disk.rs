@@ -5,8 +5,8 @@
 
 use super::{Device, ReadWatch, Trash, Turn};
 use crate::host::syscalls;
-use ringlog_machine::io::trash::LARGE_FILE_BYTES;
-use ringlog_machine::io::{Class, Operation};
+use ringlog_machine::base::io::trash::LARGE_FILE_BYTES;
+use ringlog_machine::base::io::{Class, Operation};
 use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, parent, sync_failed};
 use ringlog_storage::layout::TRASH;
 use std::cell::Cell;

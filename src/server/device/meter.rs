@@ -3,7 +3,7 @@
 //! A shard takes the lock only while the drive is short of time, and once per period.
 
 use super::Padded;
-use ringlog_machine::io::{
+use ringlog_machine::base::io::{
     Governor, Headroom, PERIOD_NS, SMALL_COMMIT_BYTES, Totals, Window, operations, queued_ns,
 };
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};

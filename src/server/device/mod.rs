@@ -21,7 +21,7 @@ pub(crate) use trash::Trash;
 pub(crate) use watch::ReadWatch;
 
 use crate::clock::monotonic_ns;
-use ringlog_machine::io::{
+use ringlog_machine::base::io::{
     Class, ClassSet, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler,
 };
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -37,7 +37,6 @@ const NEVER: u64 = u64::MAX;
 #[repr(align(128))]
 pub(crate) struct Padded(pub AtomicU64);
 
-#[doc(hidden)]
 pub struct Device {
     scheduler: Mutex<Scheduler<Arc<Waiter>>>,
     /// [`Scheduler::next_poll_ns`], or [`NEVER`]. Every commit reads it.
@@ -78,7 +77,6 @@ struct ClassCounters {
 
 /// A class's totals since the start, and its current debt.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct ClassStats {
     pub bytes: u64,
     pub wait_ns: u64,
@@ -92,7 +90,6 @@ struct Waiter {
 }
 
 /// One piece of background I/O is at the device until this is dropped.
-#[doc(hidden)]
 pub struct Turn<'a> {
     device: &'a Device,
     class: Class,

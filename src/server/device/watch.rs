@@ -1,7 +1,7 @@
 //! The shell of [`RunningReads`]: one for each data directory.
 
 use crate::clock::monotonic_ms;
-use ringlog_machine::io::RunningReads;
+use ringlog_machine::base::io::RunningReads;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, PoisonError};

@@ -1,7 +1,7 @@
 //! Chooses the I/O back end, from `ringlog.io` and what the host allows.
 
 use crate::logging;
-use ringlog_machine::config::Settings;
+use ringlog_machine::cluster::config::Settings;
 
 pub const SETTING: &str = "ringlog.io";
 

@@ -11,7 +11,7 @@
 //! Tiered storage, if it is enabled, takes its cache and its upload budget before the shards. So do the read buffers.
 
 use super::cgroup::Groups;
-use ringlog_machine::config::{Settings, broker_option};
+use ringlog_machine::cluster::config::{Settings, broker_option};
 use ringlog_storage::reader::{POOL_BYTES, ReadLimits};
 use std::fmt;
 use std::sync::OnceLock;
@@ -162,7 +162,6 @@ fn shard_bytes(parts: [u64; PARTS.len()]) -> u64 {
 
 /// Where the total comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Source {
     Ram,
     Cgroup,
@@ -181,7 +180,6 @@ impl Source {
 
 /// The memory that a broker may use in all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Total {
     pub bytes: u64,
     pub source: Source,
@@ -245,7 +243,6 @@ impl Total {
 
 /// The sizes of each shard's cache and budgets.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Plan {
     pub total: Total,
     shards: usize,
@@ -342,7 +339,7 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::config::check_static_settings;
+    use ringlog_machine::cluster::config::check_static_settings;
 
     fn total(mib: u64) -> Total {
         Total { bytes: mib * MIB, source: Source::Cgroup }

@@ -5,7 +5,7 @@ use super::locked;
 use super::memory::{Plan, Total};
 use super::tasks::TaskLimit;
 use crate::logging;
-use ringlog_machine::config::Settings;
+use ringlog_machine::cluster::config::Settings;
 
 /// The sizes that a broker runs with.
 pub(crate) struct Sizing {

@@ -6,7 +6,7 @@ use super::slot::Slot;
 use crate::host;
 use crate::host::descriptors::Descriptors;
 use crate::logging;
-use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::cluster::config::BrokerConfig;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};

@@ -1,12 +1,12 @@
 //! Messages to the control executor. They are defined here so that shards do not depend on `control`.
 
 use crate::runtime::oneshot;
-use ringlog_machine::balance;
-use ringlog_machine::control::Instability;
-use ringlog_machine::controller::{QuorumAsk, QuorumTold};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, Registration, Reply};
-use ringlog_machine::partition::Leader;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command, Registration, Reply};
+use ringlog_machine::control_plane::balance;
+use ringlog_machine::control_plane::control::Instability;
+use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::data_plane::partition::Leader;
 use std::net::TcpStream;
 use std::sync::mpsc;
 

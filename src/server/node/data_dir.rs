@@ -6,7 +6,7 @@ use crate::device::{Device, Padded, ReadWatch, ScheduledDisk, Trash};
 use crate::host;
 use crate::runtime::stalls::Stalls;
 use crate::telemetry::metrics::DiskRoom;
-use ringlog_machine::control::DriveSample;
+use ringlog_machine::control_plane::control::DriveSample;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;

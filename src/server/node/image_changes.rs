@@ -1,6 +1,6 @@
 //! The differences between the latest images. The control executor computes each once for all shards, and frees it.
 
-use ringlog_machine::metadata::{Image, ImageChange};
+use ringlog_machine::cluster::metadata::{Image, ImageChange};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

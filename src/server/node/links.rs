@@ -1,6 +1,6 @@
 //! The state of this broker's links to its peers, which the shards and the control executor exchange.
 
-use ringlog_machine::control::{Isolation, LinkSample};
+use ringlog_machine::control_plane::control::{Isolation, LinkSample};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};

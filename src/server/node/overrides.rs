@@ -3,7 +3,7 @@
 //! A lookup can block for many seconds, so it runs on a thread of its own, which exists only while there are names.
 
 use crate::logging;
-use ringlog_machine::security::overrides::{Override, Overrides};
+use ringlog_machine::cluster::security::overrides::{Override, Overrides};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};

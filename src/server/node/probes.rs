@@ -1,8 +1,8 @@
 //! The requests that health checks have sent to the executors.
 
 use crate::telemetry::probe::Probe;
-use ringlog_machine::control::Instability;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::control_plane::control::Instability;
 use ringlog_storage::PartitionKey;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,7 +1,7 @@
 //! When the store is checked, and which of its errors are reported and logged.
 
-use ringlog_machine::objects::{StoreError, StoreRequest};
-use ringlog_machine::peer::backoff::{Backoff, LONGEST_MS};
+use ringlog_machine::control_plane::peer::backoff::{Backoff, LONGEST_MS};
+use ringlog_machine::tiered::objects::{StoreError, StoreRequest};
 use std::mem::{Discriminant, discriminant};
 
 /// The longest time between two checks.
@@ -85,7 +85,7 @@ fn take_warning(next_ms: &mut u64, now_ms: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::objects::{ObjectId, StoreErrorKind};
+    use ringlog_machine::tiered::objects::{ObjectId, StoreErrorKind};
 
     fn denied() -> StoreError {
         StoreError::new(StoreErrorKind::Denied, "denied")

@@ -3,8 +3,8 @@
 use crate::clock::monotonic_ns;
 use crate::device::Device;
 use crate::telemetry::counters::ShardCounters;
-use ringlog_machine::io::Debt;
-use ringlog_machine::replica::archive::UploadPace;
+use ringlog_machine::base::io::Debt;
+use ringlog_machine::data_plane::replica::archive::UploadPace;
 use ringlog_platform::objects::Pace;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The settings of the store. Errors do not quote values, which may contain secrets.
 
-use ringlog_machine::config::RemoteConfig;
-use ringlog_machine::objects::StoreError;
+use ringlog_machine::cluster::config::RemoteConfig;
+use ringlog_machine::tiered::objects::StoreError;
 use ringlog_platform::objects::{Addressing, BucketOptions, Checksum, Credentials, Location};
 
 /// The stores' messages are written for commands. These are the phrases that differ for a broker.

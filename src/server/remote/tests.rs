@@ -1,7 +1,7 @@
 //! Checks of a directory store, and the settings.
 
 use super::*;
-use ringlog_machine::config::{BrokerConfig, Layers, Settings};
+use ringlog_machine::cluster::config::{BrokerConfig, Layers, Settings};
 use std::fs;
 
 const MARKER: Uuid = Uuid::from_u128(1);

@@ -2,7 +2,7 @@
 //! the log messages that they cause.
 
 use crate::clock::monotonic_ms;
-use ringlog_machine::security::admission::{Admitted, LoginTable, Progress, Ticket};
+use ringlog_machine::cluster::security::admission::{Admitted, LoginTable, Progress, Ticket};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

@@ -2,8 +2,8 @@
 //! quota of each IP address.
 
 use super::quotas::{Meter, SharedQuotas};
-use ringlog_machine::security::quota::{QuotaKey, Quotas, Scope};
-use ringlog_machine::security::throttle::Windows;
+use ringlog_machine::cluster::security::quota::{QuotaKey, Quotas, Scope};
+use ringlog_machine::cluster::security::throttle::Windows;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -65,8 +65,8 @@ impl ConnectionRates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::security::quota::{Entity, Selector};
-    use ringlog_machine::security::throttle::Window;
+    use ringlog_machine::cluster::security::quota::{Entity, Selector};
+    use ringlog_machine::cluster::security::throttle::Window;
 
     const SECOND_NS: u64 = 1_000_000_000;
 

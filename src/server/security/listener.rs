@@ -3,7 +3,7 @@
 use super::kerberos::acceptor::Acceptor;
 use super::oauth::TokenValidator;
 use crate::tls::ServerTls;
-use ringlog_machine::config::security::ListenerConfig;
+use ringlog_machine::cluster::config::security::ListenerConfig;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 

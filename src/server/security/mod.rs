@@ -25,8 +25,8 @@ use crate::runtime::pool::CryptoPool;
 use crate::telemetry::http_access::HttpAccess;
 use crate::telemetry::security::SecurityMetrics;
 use crate::tls::{PeerTls, ReloadRequests, ServerTls};
-use ringlog_machine::config::security::SecurityConfig;
-use ringlog_machine::config::{BrokerConfig, Layers, listener_limit};
+use ringlog_machine::cluster::config::security::SecurityConfig;
+use ringlog_machine::cluster::config::{BrokerConfig, Layers, listener_limit};
 use std::sync::Arc;
 
 /// The security state that all threads of a broker share.

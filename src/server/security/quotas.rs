@@ -2,8 +2,8 @@
 //!
 //! A connection looks its buckets up once, under the table's lock. A charge then locks only its own bucket.
 
-use ringlog_machine::security::quota::{QuotaKey, Scope};
-use ringlog_machine::security::throttle::{Bucket, Rate, Windows};
+use ringlog_machine::cluster::security::quota::{QuotaKey, Scope};
+use ringlog_machine::cluster::security::throttle::{Bucket, Rate, Windows};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -118,7 +118,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::config::security::SecurityConfig;
+    use ringlog_machine::cluster::config::security::SecurityConfig;
 
     const SECOND_NS: u64 = 1_000_000_000;
     const KEY: QuotaKey = QuotaKey::ProducerByteRate;

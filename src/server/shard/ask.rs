@@ -2,7 +2,7 @@
 //! there is one way to do each thing.
 
 use ringlog_api::describe_log_dirs::OnDisk;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::producer::ActiveProducer;
 

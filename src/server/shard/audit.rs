@@ -9,8 +9,8 @@ use crate::security::audit::{AccessEvent, AdminEvent, Client, DecidingAcl, Outco
 use ringlog_api::access::Action;
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::exchange::Steps;
-use ringlog_machine::security::Groups;
-use ringlog_machine::security::authorizer::Match;
+use ringlog_machine::cluster::security::Groups;
+use ringlog_machine::cluster::security::authorizer::Match;
 use std::net::{IpAddr, SocketAddr};
 
 fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {

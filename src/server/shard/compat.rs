@@ -1,7 +1,7 @@
 //! Legacy: the released paths and methods that the broker itself no longer uses. Each delegates to its replacement.
 
 pub use crate::runtime::{blocking, mailbox, perturb, watchdog};
-pub use ringlog_machine::config::compat::rules;
+pub use ringlog_machine::cluster::config::compat::rules;
 
 use super::ask::{Ask, Told};
 use super::connection::Conn;
@@ -17,16 +17,16 @@ use bytes::Bytes;
 use futures_channel::oneshot::Receiver;
 use futures_lite::FutureExt;
 use ringlog_api::table::ApiId;
-use ringlog_machine::budget::{Class, Grant, Reservation};
-use ringlog_machine::connection::RequestId;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::Request;
-use ringlog_machine::latency::{Appended, Done};
-use ringlog_machine::membership::GroupReply;
-use ringlog_machine::metadata::compat::{Command, Reply};
-use ringlog_machine::metadata::sharding::ShardMap;
-use ringlog_machine::metadata::{Delta, Image, OFFSETS_TOPIC, Topic};
-use ringlog_machine::replica::{
+use ringlog_machine::base::budget::{Class, Grant, Reservation};
+use ringlog_machine::base::connection::RequestId;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::latency::{Appended, Done};
+use ringlog_machine::cluster::metadata::compat::{Command, Reply};
+use ringlog_machine::cluster::metadata::sharding::ShardMap;
+use ringlog_machine::cluster::metadata::{Delta, Image, OFFSETS_TOPIC, Topic};
+use ringlog_machine::coordinators::group::Request;
+use ringlog_machine::coordinators::membership::GroupReply;
+use ringlog_machine::data_plane::replica::{
     AppendError, AppendOptions, AppendTiming, CoordinatorEvent, Origin, Records, Until,
 };
 use ringlog_net::TopicRef;
@@ -89,7 +89,6 @@ pub struct Partition {
     pub ix: PartitionIx,
 }
 
-#[doc(hidden)]
 impl Shard {
     /// Legacy: proposes a metadata command. When this returns, the result is committed and every shard has applied it.
     ///
@@ -299,7 +298,7 @@ impl Shard {
         self: &Rc<Self>,
         partition: i32,
         request: Request,
-    ) -> (ringlog_machine::group::Reply, ringlog_machine::latency::Done) {
+    ) -> (ringlog_machine::coordinators::group::Reply, ringlog_machine::base::latency::Done) {
         let (GroupReply::Plain(reply), done) = groups::request(self, partition, request.into()).await else {
             unreachable!("a classic request has a classic reply")
         };

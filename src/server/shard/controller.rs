@@ -6,10 +6,10 @@ use crate::node::ControlMessage;
 use crate::runtime::oneshot;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::timer;
-use ringlog_machine::balance::{self, Change, Query};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, Reply};
-use ringlog_machine::security::request as security;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command, Reply};
+use ringlog_machine::cluster::security::request as security;
+use ringlog_machine::control_plane::balance::{self, Change, Query};
 use std::time::Duration;
 
 /// The timeout of a request to the balancer. It is short, so that a client soon tries another broker.

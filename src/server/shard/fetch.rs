@@ -1,5 +1,5 @@
 //! Fetch: reads a request's partitions on their shards, in the order of its session and within one budget of bytes. With
-//! too few bytes, it waits for the next change of a high watermark. [`ringlog_machine::fetch`] decides each step.
+//! too few bytes, it waits for the next change of a high watermark. [`ringlog_machine::data_plane::fetch`] decides each step.
 
 mod answer;
 mod export;
@@ -19,17 +19,17 @@ use super::timing::{self, Traced};
 use super::{ById, Shard};
 use crate::runtime::task;
 use ringlog_api::context::RequestContext;
-use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::connection::RequestId;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch::{CatchUp, Position, Request};
-use ringlog_machine::fetch_session::{
+use ringlog_machine::base::connection::RequestId;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::Debt;
+use ringlog_machine::base::latency::Stage;
+use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::data_plane::fetch::{CatchUp, Position, Request};
+use ringlog_machine::data_plane::fetch_session::{
     FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
     PartitionResult, owner_shard, session_id_candidate,
 };
-use ringlog_machine::io::Debt;
-use ringlog_machine::latency::Stage;
-use ringlog_machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
+use ringlog_machine::data_plane::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;

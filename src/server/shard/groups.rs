@@ -4,13 +4,13 @@ use super::host::RequestToken;
 use super::{Shard, coordinators, queries};
 use crate::logging;
 use crate::runtime::task::begin_later;
-use ringlog_machine::coordinator::CoordinatorEffect;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::FetchRequest;
-use ringlog_machine::latency::Done;
-use ringlog_machine::membership::{GroupReply, GroupRequest};
-use ringlog_machine::metadata::OFFSETS_TOPIC;
-use ringlog_machine::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::latency::Done;
+use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::coordinators::coordinator::CoordinatorEffect;
+use ringlog_machine::coordinators::group::FetchRequest;
+use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest};
+use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
 use std::rc::Rc;
 
 /// A coordinator's reply, and the times of the append that it waited for, if any.

@@ -8,20 +8,20 @@ use super::watch::Watcher;
 use super::{Commit, NodeState};
 use crate::host::memory::remote_bytes;
 use crate::runtime::oneshot;
-use ringlog_machine::awaited::Awaited;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::Imported;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::metadata::sharding::Holders;
-use ringlog_machine::partition::Quotas;
-use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
-use ringlog_machine::replica::{CleanerLimits, Host, PartitionFetch, Time};
+use ringlog_machine::base::awaited::Awaited;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::metadata::sharding::Holders;
+use ringlog_machine::data_plane::import::request::Imported;
+use ringlog_machine::data_plane::partition::Quotas;
+use ringlog_machine::data_plane::replica::archive::{ArchiveOptions, ArchiveRates};
+use ringlog_machine::data_plane::replica::{CleanerLimits, Host, PartitionFetch, Time};
 use ringlog_storage::store::VolumeIx;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 
-/// What waits for an [`Effect::Completed`](ringlog_machine::replica::Effect::Completed).
+/// What waits for an [`Effect::Completed`](ringlog_machine::data_plane::replica::Effect::Completed).
 pub enum WaitToken {
     /// A long poll.
     Poll(Watcher),

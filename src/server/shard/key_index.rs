@@ -1,4 +1,4 @@
-//! The shell of the [key index](ringlog_machine::replica::KeyIndex): sessions, deletions, and extensions for `always`.
+//! The shell of the [key index](ringlog_machine::data_plane::replica::KeyIndex): sessions, deletions, and extensions for `always`.
 
 use super::storage_io::thread_set;
 use super::{Shard, search};
@@ -6,9 +6,9 @@ use crate::device::with_class;
 use crate::logging;
 use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::task;
-use ringlog_machine::io::Class;
-use ringlog_machine::replica::IndexEvent;
-use ringlog_machine::search::index::Session;
+use ringlog_machine::base::io::Class;
+use ringlog_machine::data_plane::replica::IndexEvent;
+use ringlog_machine::data_plane::search::index::Session;
 use ringlog_storage::PartitionKey;
 use std::cell::Cell;
 use std::io::ErrorKind;

@@ -1,7 +1,7 @@
 //! Messages to a shard from other shards, the control executor and plain threads.
 
 use crate::shard::Shard;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::cluster::metadata::Image;
 use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -16,11 +16,11 @@ use forward::SharedProduce;
 use ringlog_api::context::RequestContext;
 use ringlog_api::leaders::Leaders;
 use ringlog_api::transactions::{check_level, mark_abortable};
-use ringlog_machine::budget::Reservation;
-use ringlog_machine::connection::{CloseReason, RequestId};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::is_internal;
-use ringlog_machine::replica::{
+use ringlog_machine::base::budget::Reservation;
+use ringlog_machine::base::connection::{CloseReason, RequestId};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::data_plane::replica::{
     Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, Time, TopicView,
 };
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};

@@ -12,9 +12,9 @@ use crate::runtime::task;
 use ringlog_api::describe_log_dirs::OnDisk;
 use ringlog_api::list_offsets::Found;
 use ringlog_api::partitions::About;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::replica::archive::{ArchiveSearch, SearchStep};
-use ringlog_machine::replica::{OffsetLookup, TimestampTarget};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::replica::archive::{ArchiveSearch, SearchStep};
+use ringlog_machine::data_plane::replica::{OffsetLookup, TimestampTarget};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::reader;
 use ringlog_storage::store::{PartitionIx, SearchError};
@@ -254,7 +254,7 @@ mod tests {
     use futures_lite::future::poll_once;
     use kafka_protocol::messages::DescribeProducersRequest;
     use kafka_protocol::messages::describe_producers_request::TopicRequest;
-    use ringlog_machine::metadata::{Partition, Record};
+    use ringlog_machine::cluster::metadata::{Partition, Record};
     use ringlog_tests::requests::{batch, topic};
 
     #[test]

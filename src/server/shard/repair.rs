@@ -1,13 +1,13 @@
-//! The shell of [repairs](ringlog_machine::replica::repair): runs their jobs, and logs their events.
+//! The shell of [repairs](ringlog_machine::data_plane::replica::repair): runs their jobs, and logs their events.
 
 use super::Shard;
 use super::storage_io::blocking_on;
 use crate::device::with_class;
 use crate::logging;
 use crate::runtime::blocking::Lane;
-use ringlog_machine::escape::CommandLine;
-use ringlog_machine::io::Class;
-use ringlog_machine::replica::repair::{RepairEvent, RepairJob};
+use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::base::io::Class;
+use ringlog_machine::data_plane::replica::repair::{RepairEvent, RepairJob};
 use std::rc::Rc;
 
 pub(super) async fn run_job(shard: Rc<Shard>, job: Box<RepairJob>) {

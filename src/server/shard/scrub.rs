@@ -1,4 +1,4 @@
-//! The shell of the [scrub](ringlog_machine::replica::scrub): runs its jobs, and stores its progress.
+//! The shell of the [scrub](ringlog_machine::data_plane::replica::scrub): runs its jobs, and stores its progress.
 
 use super::Shard;
 use super::file_reads::on_thread;
@@ -8,8 +8,8 @@ use crate::device::with_class;
 use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::signal::Signal;
-use ringlog_machine::io::Class;
-use ringlog_machine::replica::scrub::{Finding, InvalidRange, Report, ScrubJob, ScrubOutput};
+use ringlog_machine::base::io::Class;
+use ringlog_machine::data_plane::replica::scrub::{Finding, InvalidRange, Report, ScrubJob, ScrubOutput};
 use ringlog_storage::disk::{Open, read_file};
 use ringlog_storage::store::VolumeIx;
 use std::rc::Rc;

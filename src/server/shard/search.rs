@@ -9,10 +9,10 @@ use crate::node::DataDir;
 use crate::runtime::blocking::blocking_in_pool;
 use crate::search::{Deadline, Slot};
 use futures_lite::future::{or, zip};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::io::Class;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::search::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::Class;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::search::{
     Buffers, Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan, Status,
 };
 use ringlog_storage::PartitionKey;

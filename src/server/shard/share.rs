@@ -21,11 +21,13 @@ use ringlog_api::access::Authorized;
 use ringlog_api::leaders::Leaders;
 use ringlog_api::share_acknowledge::{self, AckResults, Acks};
 use ringlog_api::share_fetch::{self, Partitions};
-use ringlog_machine::config::groups::GroupConfig;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::replica::{Place, ReplicaManager, Time};
-use ringlog_machine::share::{CLOSE_EPOCH, Delivery, Member, PartitionAcks, PartitionId, ShareManager};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::groups::GroupConfig;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::coordinators::share::{
+    CLOSE_EPOCH, Delivery, Member, PartitionAcks, PartitionId, ShareManager,
+};
+use ringlog_machine::data_plane::replica::{Place, ReplicaManager, Time};
 use ringlog_net::TopicRef;
 use ringlog_net::messages::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,

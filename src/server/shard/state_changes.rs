@@ -4,7 +4,9 @@
 use crate::logging;
 use crate::runtime::task::TimeSlice;
 use crate::shard::Shard;
-use ringlog_machine::metadata::{ImageChange, Partition as PartitionRecord, PartitionDelta, TopicDelta};
+use ringlog_machine::cluster::metadata::{
+    ImageChange, Partition as PartitionRecord, PartitionDelta, TopicDelta,
+};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use tracing::field;

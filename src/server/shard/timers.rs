@@ -4,9 +4,9 @@
 use crate::clock::monotonic_ms;
 use crate::runtime::signal::Signal;
 use futures_lite::FutureExt;
-use ringlog_machine::deadlines::Deadlines;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
+use ringlog_machine::base::deadlines::Deadlines;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::replica::TICK_INTERVAL_MS_MAX;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 

@@ -13,11 +13,11 @@ use crate::telemetry::io::SLOW_REQUEST_MS;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{Recent, Tally};
 use ringlog_api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
-use ringlog_machine::io::ClassSet;
-use ringlog_machine::latency::{
+use ringlog_machine::base::io::ClassSet;
+use ringlog_machine::base::latency::{
     Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace,
 };
-use ringlog_machine::replica::{AppendTiming, TIMEOUT_RESOLUTION_MS, Time, Until};
+use ringlog_machine::data_plane::replica::{AppendTiming, TIMEOUT_RESOLUTION_MS, Time, Until};
 use ringlog_net::TopicRef;
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::Lsn;

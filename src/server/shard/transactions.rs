@@ -7,14 +7,14 @@ use super::{Shard, coordinators, handlers, outbox, peers};
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::task::begin_later;
-use ringlog_machine::coordinator::CoordinatorEffect;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export;
-use ringlog_machine::latency::Done;
-use ringlog_machine::replica::TIMEOUT_RESOLUTION_MS;
-use ringlog_machine::transaction::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::latency::Done;
+use ringlog_machine::coordinators::coordinator::CoordinatorEffect;
+use ringlog_machine::coordinators::transaction::{
     Address, Call, HOLD_MS, Input, Producer, Reply, TRANSACTION_TOPIC, TransactionCoordinator,
 };
+use ringlog_machine::data_plane::export;
+use ringlog_machine::data_plane::replica::TIMEOUT_RESOLUTION_MS;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;

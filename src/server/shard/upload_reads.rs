@@ -3,8 +3,8 @@
 use crate::device::with_class;
 use crate::node::DataDirs;
 use bytes::Bytes;
-use ringlog_machine::io::Class;
-use ringlog_machine::replica::archive::LogReader;
+use ringlog_machine::base::io::Class;
+use ringlog_machine::data_plane::replica::archive::LogReader;
 use ringlog_platform::objects::{Pace, STEP_BYTES};
 use ringlog_storage::disk::Disk;
 use ringlog_storage::read_plan::ColdRead;

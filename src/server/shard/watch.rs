@@ -5,7 +5,7 @@ use super::Shard;
 use super::fetch::{self, Changes};
 use super::host::WaitToken;
 pub use crate::runtime::signal::Signal;
-use ringlog_machine::replica::PartitionFetch;
+use ringlog_machine::data_plane::replica::PartitionFetch;
 use ringlog_storage::PartitionKey;
 use std::rc::Weak;
 use std::sync;

@@ -2,8 +2,8 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::archive::status::Summary;
-use ringlog_machine::replica::archive::{ReadTotals, UploadTotals};
+use ringlog_machine::data_plane::replica::archive::{ReadTotals, UploadTotals};
+use ringlog_machine::tiered::archive::status::Summary;
 use std::fmt;
 
 /// One shard's uploads and reads, and the tiered partitions that it leads.

@@ -3,7 +3,7 @@
 use super::metrics::Counter;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::balance::{Event, Gauges, Reason};
+use ringlog_machine::control_plane::balance::{Event, Gauges, Reason};
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 

@@ -14,7 +14,7 @@ use super::latency::Latency;
 use super::metrics::{Counter, Gauge};
 use super::requests::RequestTimes;
 use crate::runtime::stalls::PAUSES;
-use ringlog_machine::metadata::{Cause, Image};
+use ringlog_machine::cluster::metadata::{Cause, Image};
 
 macro_rules! cluster_counters {
     ($($name:ident: $kind:ident = $help:literal,)*) => {
@@ -169,8 +169,8 @@ mod tests {
     use super::*;
     use prometheus_client::encoding::text::encode;
     use prometheus_client::registry::Registry;
-    use ringlog_machine::metadata::Record;
-    use ringlog_machine::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
+    use ringlog_machine::cluster::metadata::Record;
+    use ringlog_machine::cluster::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
 
     fn text(counters: &Arc<ClusterCounters>) -> String {
         let mut registry = Registry::with_prefix("ringlog");

@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::replica::{CleanerTotals, CompactionStatus};
+use ringlog_machine::data_plane::replica::{CleanerTotals, CompactionStatus};
 use std::fmt;
 
 /// One shard's cleaner and compacted replicas.

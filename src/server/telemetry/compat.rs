@@ -109,7 +109,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::latency::Trace;
+    use ringlog_machine::base::latency::Trace;
 
     #[test]
     fn a_view_stays_live_whichever_side_was_created_first() {

@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::io::{Headroom, Limit};
+use ringlog_machine::base::io::{Headroom, Limit};
 use std::fmt;
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! One HTTP GET, for commands that ask a broker what only its HTTP server tells.
 
 use bytes::Bytes;
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::tls::{explain_io, http_agent_with};
 use rustls::ClientConfig;
 use std::io::ErrorKind;

@@ -2,8 +2,8 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::membership::Summary;
-use ringlog_machine::share::ShareStats;
+use ringlog_machine::coordinators::membership::Summary;
+use ringlog_machine::coordinators::share::ShareStats;
 use std::collections::BTreeMap;
 use std::fmt;
 

@@ -61,7 +61,6 @@ pub trait Source: Send + Sync {
     ///
     /// # Errors
     /// What is missing, in one line.
-    #[doc(hidden)]
     fn synced(&self, _with_names: bool) -> Result<(), String> {
         self.ready()
     }
@@ -69,12 +68,10 @@ pub trait Source: Send + Sync {
     ///
     /// # Errors
     /// What is missing, in one line.
-    #[doc(hidden)]
     fn stable(&self, with_names: bool) -> Result<(), String> {
         self.synced(with_names)
     }
     /// Faults that leave the broker ready. `/health/ready` appends them to its body.
-    #[doc(hidden)]
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }

@@ -3,9 +3,9 @@
 
 use crate::logging;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use ringlog_machine::config::security::{ClientAuth, SecurityConfig};
-use ringlog_machine::security::Secret;
-use ringlog_machine::security::acl::AclMode;
+use ringlog_machine::cluster::config::security::{ClientAuth, SecurityConfig};
+use ringlog_machine::cluster::security::Secret;
+use ringlog_machine::cluster::security::acl::AclMode;
 use ringlog_platform::properties::read_text;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;

@@ -7,8 +7,8 @@
 //! Admin clients see each target as a logger with dots in its name (`ringlog.control`): Kafka's tools take no colons.
 
 use crate::logging;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{AlterOp, ApiError, SettingChange};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{AlterOp, ApiError, SettingChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, OnceLock, PoisonError};
 

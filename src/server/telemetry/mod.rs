@@ -4,7 +4,6 @@
 
 pub(crate) mod archive;
 pub(crate) mod balance;
-#[doc(hidden)]
 pub mod children;
 pub mod cluster;
 pub(crate) mod compaction;
@@ -17,11 +16,9 @@ mod exposition;
 pub mod get;
 pub(crate) mod groups;
 pub mod histogram;
-#[doc(hidden)]
 pub mod history;
 pub mod http;
 pub(crate) mod http_access;
-#[doc(hidden)]
 pub mod io;
 pub(crate) mod lag_age;
 pub mod latency;
@@ -30,17 +27,14 @@ pub mod metrics;
 pub mod peers;
 pub(crate) mod probe;
 mod process;
-#[doc(hidden)]
 pub mod readings;
 pub(crate) mod recorder;
 pub mod replication;
 pub mod report;
 pub mod requests;
-#[doc(hidden)]
 pub mod sample;
 pub(crate) mod scrub;
 pub(crate) mod security;
-#[doc(hidden)]
 pub mod subscriber;
 pub(crate) mod topics;
 pub(crate) mod transactions;

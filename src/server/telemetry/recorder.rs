@@ -6,7 +6,7 @@ use super::readings::{PastReadings, Reading, Readings};
 use super::sample::Sample;
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::host::workers::Pool;
-use ringlog_machine::latency::Query;
+use ringlog_machine::base::latency::Query;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 

@@ -5,7 +5,7 @@ pub use crate::runtime::rings::RingDepths;
 
 use super::histogram::{bucket_at, range_of};
 use super::requests::ALIKE_BUCKETS;
-use ringlog_machine::latency::{Stage, TICK_NS};
+use ringlog_machine::base::latency::{Stage, TICK_NS};
 use serde::{Deserialize, Serialize};
 
 /// All that a broker tells.
@@ -219,7 +219,6 @@ impl ApiReport {
 
     /// Like [`stages_at`](Self::stages_at), but scaled so that the stages add up to the quantile. `wait` is not part of
     /// the total and stays as it is.
-    #[doc(hidden)]
     pub fn breakdown_at(&self, part: f64) -> Vec<(&'static str, f64)> {
         let mut stages = self.stages_at(part);
         let is_in_total = |name: &str| name != Stage::Wait.name();

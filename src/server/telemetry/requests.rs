@@ -8,8 +8,8 @@ use super::report::{ApiReport, Counts, ExecutorReport, SlowRequest, Stall};
 use crate::clock::monotonic_ms;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::io::ClassSet;
-use ringlog_machine::latency::{Stage, TICK_NS, Trace};
+use ringlog_machine::base::io::ClassSet;
+use ringlog_machine::base::latency::{Stage, TICK_NS, Trace};
 use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
@@ -275,7 +275,7 @@ fn write(encoder: MetricEncoder<'_>, counts: &Counts) -> fmt::Result {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use ringlog_machine::latency::Stage;
+    use ringlog_machine::base::latency::Stage;
 
     #[test]
     fn what_is_recorded_is_told_by_api_and_stage() {

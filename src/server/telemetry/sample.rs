@@ -9,7 +9,7 @@ use super::readings::Readings;
 use super::report::{ApiReport, ExecutorReport, Report, SlowRequest, Stall};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::runtime::stalls::PAUSES;
-use ringlog_machine::latency::Query;
+use ringlog_machine::base::latency::Query;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +153,7 @@ fn events(shards: &[(usize, &ShardCounters)], control: &ClusterCounters) -> BTre
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::latency::{Stage, Trace};
+    use ringlog_machine::base::latency::{Stage, Trace};
     use std::sync::Arc;
 
     #[test]

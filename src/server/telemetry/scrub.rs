@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::replica::scrub::ScrubStats;
+use ringlog_machine::data_plane::replica::scrub::ScrubStats;
 use std::fmt;
 
 pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, shards: &[ScrubStats]) -> fmt::Result {

@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::replica::TopicTraffic;
+use ringlog_machine::data_plane::replica::TopicTraffic;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fmt;

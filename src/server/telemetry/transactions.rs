@@ -5,7 +5,7 @@
 
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::transaction::TransactionCoordinator;
+use ringlog_machine::coordinators::transaction::TransactionCoordinator;
 use ringlog_storage::PartitionKey;
 use std::collections::HashMap;
 use std::fmt;

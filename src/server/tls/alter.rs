@@ -5,11 +5,11 @@
 
 use super::PEER_PORT;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use ringlog_machine::config::Settings;
-use ringlog_machine::config::security::{Passwords, PemSource, SecurityConfig};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, ConfigResource};
-use ringlog_machine::security::Secret;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::config::security::{Passwords, PemSource, SecurityConfig};
+use ringlog_machine::cluster::metadata::{ApiError, ConfigResource};
+use ringlog_machine::cluster::security::Secret;
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -4,7 +4,7 @@ use super::Stream;
 use super::reload::{Certificates, Parts, Reloadable, Sources};
 use super::server::server_config;
 use crate::runtime::pool::CryptoPool;
-use ringlog_machine::config::security::{PeerTlsConfig, PeerTlsMode};
+use ringlog_machine::cluster::config::security::{PeerTlsConfig, PeerTlsMode};
 use ringlog_platform::tls::store::problem;
 use ringlog_platform::tls::trust::{ClientVerifier, Role, explain};
 use ringlog_platform::tls::{self, client};

@@ -3,7 +3,7 @@
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::oneshot;
-use ringlog_machine::config::security::PemSource;
+use ringlog_machine::cluster::config::security::PemSource;
 use ringlog_platform::tls;
 use ringlog_platform::tls::identity::Identity;
 use ringlog_platform::tls::store::read_trusted;

@@ -3,7 +3,7 @@
 use super::principal::{Rules, subject};
 use super::reload::{Certificates, Parts, Reloadable, Sources};
 use super::{HandshakeError, Stream};
-use ringlog_machine::config::security::{ClientAuth, TlsConfig};
+use ringlog_machine::cluster::config::security::{ClientAuth, TlsConfig};
 use ringlog_platform::tls::certificate::common_name_matches;
 use ringlog_platform::tls::identity::Identity;
 use ringlog_platform::tls::trust::ClientVerifier;

@@ -1,7 +1,7 @@
 //! Configurations for tests.
 
 use super::ServerTls;
-use ringlog_machine::config::security::{ClientAuth, PemSource, TlsConfig};
+use ringlog_machine::cluster::config::security::{ClientAuth, PemSource, TlsConfig};
 use ringlog_platform::tls::client_config;
 use ringlog_tests::tls::Ca;
 use std::path::Path;

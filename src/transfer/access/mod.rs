@@ -19,11 +19,11 @@ mod parts;
 #[cfg(test)]
 mod tests;
 
-use ringlog_machine::metadata::features::LEVEL_15;
-use ringlog_machine::security::Subject;
-use ringlog_machine::security::acl::Acl;
-use ringlog_machine::security::request::{ACCESS_ITEMS_MAX, AccessChange, NAME_BYTES_MAX};
-use ringlog_machine::security::role::{Members, RoleChange};
+use ringlog_machine::cluster::metadata::features::LEVEL_15;
+use ringlog_machine::cluster::security::Subject;
+use ringlog_machine::cluster::security::acl::Acl;
+use ringlog_machine::cluster::security::request::{ACCESS_ITEMS_MAX, AccessChange, NAME_BYTES_MAX};
+use ringlog_machine::cluster::security::role::{Members, RoleChange};
 use std::collections::BTreeSet;
 
 /// An item counts once more for each multiple of this in its text, which bounds the bytes of a request.

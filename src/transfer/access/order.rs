@@ -19,9 +19,9 @@
 //! next. A *placeholder* keeps it closed: a denial that applies to no client.
 
 use super::{Rules, Step, Steps, role_of};
-use ringlog_machine::security::acl::{Acl, Operation, Permission};
-use ringlog_machine::security::request::AccessChange;
-use ringlog_machine::security::role::RoleChange;
+use ringlog_machine::cluster::security::acl::{Acl, Operation, Permission};
+use ringlog_machine::cluster::security::request::AccessChange;
+use ringlog_machine::cluster::security::role::RoleChange;
 use std::collections::{BTreeMap, BTreeSet};
 
 const PLACEHOLDER_PRINCIPAL: &str = "User:ringlog-placeholder";

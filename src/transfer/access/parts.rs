@@ -5,8 +5,8 @@
 
 use super::order::placeholder;
 use super::{Rules, role_of};
-use ringlog_machine::security::acl::{Acl, Acls, ResourceType};
-use ringlog_machine::security::request::AccessChange;
+use ringlog_machine::cluster::security::acl::{Acl, Acls, ResourceType};
+use ringlog_machine::cluster::security::request::AccessChange;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the other parts, and the one that concerns the cluster resource, which may be empty.

@@ -4,14 +4,14 @@ use super::*;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
-use ringlog_machine::config::security::AclConfig;
-use ringlog_machine::metadata::{Batch, Image, LEVEL_MAX, METADATA_LEVEL, Record};
-use ringlog_machine::security::acl::{
+use ringlog_machine::cluster::config::security::AclConfig;
+use ringlog_machine::cluster::metadata::{Batch, Image, LEVEL_MAX, METADATA_LEVEL, Record};
+use ringlog_machine::cluster::security::acl::{
     AclMode, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
-use ringlog_machine::security::authorizer::{Action, Authorizer};
-use ringlog_machine::security::request::{Request, decide};
-use ringlog_machine::security::{Groups, Principal};
+use ringlog_machine::cluster::security::authorizer::{Action, Authorizer};
+use ringlog_machine::cluster::security::request::{Request, decide};
+use ringlog_machine::cluster::security::{Groups, Principal};
 
 const RESOURCES: [(ResourceType, &str); 5] = [
     (ResourceType::Topic, "a"),

@@ -1,4 +1,4 @@
-//! Checks the [archives](ringlog_machine::archive) of tiered topics, for `ringlog remote verify` and `restore --from-archive`.
+//! Checks the [archives](ringlog_machine::tiered::archive) of tiered topics, for `ringlog remote verify` and `restore --from-archive`.
 //!
 //! As in a backup, a listing confirms the sizes, and an object that it does not confirm is read.
 
@@ -9,11 +9,11 @@ use std::ops::Range;
 use uuid::Uuid;
 
 use super::live::{CopyId, Item, Listing, Reads, Target, counting};
-use crate::transfer::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
-use ringlog_machine::archive::names::{self, Prefix};
-use ringlog_machine::archive::pointer::Pointer;
-use ringlog_machine::archive::starts;
-use ringlog_machine::objects::{ManifestRef, ObjectId, ObjectName, StoreErrorKind};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use ringlog_machine::tiered::archive::names::{self, Prefix};
+use ringlog_machine::tiered::archive::pointer::Pointer;
+use ringlog_machine::tiered::archive::starts;
+use ringlog_machine::tiered::objects::{ManifestRef, ObjectId, ObjectName, StoreErrorKind};
 
 /// One partition's archive, and what a check has found.
 #[derive(Clone, Debug, PartialEq, Eq)]

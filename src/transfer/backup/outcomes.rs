@@ -5,7 +5,7 @@
 //! free offset for another marker, so a restore settles such batches as compaction does.
 
 use bytes::Bytes;
-use ringlog_machine::transaction::Outcome;
+use ringlog_machine::coordinators::transaction::Outcome;
 use ringlog_storage::batch::{self, BatchInfo, HEADER_BYTES};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use super::catalog::{Catalog, CommitCatalog, LoadCatalog, Outcome, StoreQueue};
 use super::live::{Listing, Scan, counting, existing};
 use super::mutant::{self, Mutant};
-use crate::transfer::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
-use ringlog_machine::objects::{ObjectId, StoreErrorKind, StoreRequest};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use ringlog_machine::tiered::objects::{ObjectId, StoreErrorKind, StoreRequest};
 
 /// How often pruning starts again because of other writers.
 const RESTARTS_MAX: u32 = 32;

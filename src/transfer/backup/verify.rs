@@ -8,8 +8,8 @@ use std::mem::take;
 
 use super::catalog::{Catalog, LoadCatalog, Point};
 use super::live::{CopyId, Item, Listing, Live, PointReads, Reads, Scan, Target, counting, existing};
-use crate::transfer::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time, Unit};
-use ringlog_machine::objects::{ObjectId, StoreErrorKind};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time, Unit};
+use ringlog_machine::tiered::objects::{ObjectId, StoreErrorKind};
 
 /// Further problems only appear in [`Verified::damaged_points`].
 pub const PROBLEMS_MAX: usize = 100;

@@ -6,15 +6,15 @@
 
 use super::view::View;
 use crate::access::{Rules, difference, placeholders, role_of};
+use crate::contract::kafka::Access;
+use crate::contract::{Failure, Request};
 use crate::sink::Sequence;
-use crate::transfer::kafka::Access;
-use crate::transfer::{Failure, Request};
 use aws_lc_rs::digest::{SHA256, digest};
-use ringlog_machine::escape::CommandLine;
-use ringlog_machine::import::request::{Change, MARKS_MAX};
-use ringlog_machine::security::acl::{Acl, Permission, ResourceType};
-use ringlog_machine::security::request::{check_principal, check_role_level};
-use ringlog_machine::security::role::Members;
+use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::cluster::security::acl::{Acl, Permission, ResourceType};
+use ringlog_machine::cluster::security::request::{check_principal, check_role_level};
+use ringlog_machine::cluster::security::role::Members;
+use ringlog_machine::data_plane::import::request::{Change, MARKS_MAX};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -267,9 +267,9 @@ fn mark_requests(view: &View, marks: &BTreeSet<Uuid>, exists: bool) -> Vec<Reque
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::contract::{Call, Calls, Reply, Time};
     use crate::migrate::view::Topic;
-    use crate::transfer::{Call, Calls, Reply, Time};
-    use ringlog_machine::security::acl::PatternType;
+    use ringlog_machine::cluster::security::acl::PatternType;
 
     /// `+` allows and `-` denies, as in `-Role:ops@t`.
     fn acl(text: &str) -> Acl {

@@ -4,11 +4,11 @@ use super::batches::{Compared, compare, end_of};
 use super::cursor::Chunk;
 use super::reader::Ticket;
 use super::{is_transient, refused, unexpected_reply};
-use crate::transfer::kafka::{
+use crate::contract::kafka::{
     Fetch, FetchPartition, ListOffsets, PartitionMetadata, Position, TopicPartition,
 };
-use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
-use ringlog_machine::error::ErrorCode;
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::batch::split;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -5,13 +5,15 @@ use super::cursor::Cursor;
 use super::reader::{self, Reader};
 use super::slot::Origin;
 use super::view::{RECOPY, Topic};
+use crate::contract::kafka::TopicPartition;
+use crate::contract::{CallId, CallResult, Calls, Failure, Progress, Time};
 use crate::sink::{self, Alter, Writer, WriterOptions};
-use crate::transfer::kafka::TopicPartition;
-use crate::transfer::{CallId, CallResult, Calls, Failure, Progress, Time};
 use bytes::Bytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{self, Append, CHECKPOINTS_MAX, Change, Checkpoint, Run, TOPICS_MAX};
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::{
+    self, Append, CHECKPOINTS_MAX, Change, Checkpoint, Run, TOPICS_MAX,
+};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,9 +4,9 @@ use super::batches::{check_first, end_of};
 use super::markers::Markers;
 use super::mutant::{self, Mutant};
 use super::overlap::Overlap;
-use crate::transfer::kafka::{EpochEnd, Fetched};
+use crate::contract::kafka::{EpochEnd, Fetched};
 use bytes::Bytes;
-use ringlog_machine::import::request::Checkpoint;
+use ringlog_machine::data_plane::import::request::Checkpoint;
 use ringlog_storage::batch::{BatchInfo, split};
 use std::ops::Range;
 

@@ -15,10 +15,10 @@ use super::reader::{Event, Reader, UNCOMPACTED};
 use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::verify::{differs, not_mirrored};
 use super::view::{Topic, View};
+use crate::contract::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
 use crate::sink::{self, ActiveGroups, Alter, Finish, Finished, FinishingTopic};
-use crate::transfer::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
-use ringlog_machine::import::request::{Change, Checkpoint, ImportedTopic, Run, TOPICS_MAX};
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::{Change, Checkpoint, ImportedTopic, Run, TOPICS_MAX};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -399,8 +399,8 @@ impl Machine for Cutover {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::contract::kafka::{GroupOffset, TopicPartition};
     use crate::migrate::view::Offsets;
-    use crate::transfer::kafka::{GroupOffset, TopicPartition};
 
     fn view(end: i64, committed: i64) -> View {
         let topic = Topic { offsets: vec![Offsets { end, ..Offsets::default() }], ..Topic::default() };

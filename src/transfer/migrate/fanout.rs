@@ -1,6 +1,6 @@
 //! Sends any number of calls, a few at a time.
 
-use crate::transfer::{Call, CallId, Calls};
+use crate::contract::{Call, CallId, Calls};
 use std::collections::{BTreeMap, VecDeque};
 
 const IN_FLIGHT_MAX: usize = 8;

@@ -5,9 +5,9 @@
 //! checks each transaction whose marker has a later epoch, or that is stable without a marker.
 
 use super::batches::end_of;
-use crate::transfer::kafka::Fetched;
-use ringlog_machine::import::request::Checkpoint;
-use ringlog_machine::transaction::Outcome;
+use crate::contract::kafka::Fetched;
+use ringlog_machine::coordinators::transaction::Outcome;
+use ringlog_machine::data_plane::import::request::Checkpoint;
 use ringlog_storage::batch::split;
 use std::collections::{BTreeMap, BTreeSet};
 

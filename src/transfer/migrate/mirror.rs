@@ -11,12 +11,14 @@ use super::cursor::unread;
 use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::view::{Topic, View, run_of};
 use super::{Options, Rounds};
+use crate::contract::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
 use crate::sink::{self, Alter, Begin, Begun, Destination, Sequence, SourceTopic};
-use crate::transfer::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
-use ringlog_machine::config::{Settings, is_tiered};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{Change, Checkpoint, Kind, Phase, Run, Source, TOPICS_MAX};
-use ringlog_machine::metadata::{ApiError, GivenSettings, NewTopic};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::{Settings, is_tiered};
+use ringlog_machine::cluster::metadata::{ApiError, GivenSettings, NewTopic};
+use ringlog_machine::data_plane::import::request::{
+    Change, Checkpoint, Kind, Phase, Run, Source, TOPICS_MAX,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;

@@ -40,9 +40,9 @@ pub use mirror::{Mirror, MirrorReport};
 pub use status::{PartitionStatus, State, Status, StatusReport, TopicStatus};
 pub use verify::{VerifiedTopic, Verify};
 
-use crate::transfer::{CallError, Calls, Selection, Time};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use crate::contract::{CallError, Calls, Selection, Time};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
 use std::collections::BTreeSet;
 
 /// The options of all four commands.

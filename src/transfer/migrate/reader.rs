@@ -9,12 +9,12 @@ use super::cursor::{Chunk, Cursor};
 use super::overlap::{Contact, Overlap, difference};
 use super::slot::{Need, Origin, Slot, Stall};
 use super::{Options, is_transient, refused, unexpected_reply};
-use crate::transfer::kafka::{Fetch, Fetched, ListOffsets, Metadata, Position};
-use crate::transfer::{
+use crate::contract::kafka::{Fetch, Fetched, ListOffsets, Metadata, Position};
+use crate::contract::{
     Call, CallError, CallId, CallResult, Calls, Progress, Reply, Request, RetryTimer, Time, Unit,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{Append, Checkpoint};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::import::request::{Append, Checkpoint};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::split;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -5,11 +5,11 @@ use super::cursor::Cursor;
 use super::overlap::{self, Overlap};
 use super::refused;
 use super::view::may_be_same;
-use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, Fetched, TopicMetadata, TopicPartition};
-use crate::transfer::{CallError, Calls, RetryTimer};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::Checkpoint;
-use ringlog_machine::metadata::ApiError;
+use crate::contract::kafka::{EpochEnd, EpochQuery, FetchPartition, Fetched, TopicMetadata, TopicPartition};
+use crate::contract::{CallError, Calls, RetryTimer};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::Checkpoint;
 use uuid::Uuid;
 
 /// The source of a partition.
@@ -182,7 +182,7 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::kafka::PartitionMetadata;
+    use crate::contract::kafka::PartitionMetadata;
 
     #[test]
     fn an_older_leader_is_retried_with_the_reason() {

@@ -4,8 +4,8 @@ use super::Options;
 use super::access::drift;
 use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::view::{Topic, View};
-use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Progress, Time};
-use ringlog_machine::import::request::Phase;
+use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use ringlog_machine::data_plane::import::request::Phase;
 
 /// How far a topic's migration is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,17 +3,17 @@
 use super::fanout::Fanout;
 use super::view::{Offsets, TopicSettings, View};
 use super::{is_transient, refused, unexpected_reply};
-use crate::sink::Group;
-use crate::transfer::kafka::{
+use crate::contract::kafka::{
     ConfigEntry, GroupOffset, ListOffsets, Metadata, PerPartition, Position, Resource, TopicPartition,
 };
-use crate::transfer::{
+use crate::contract::{
     Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, RetryTimer, Selection, Time,
 };
-use ringlog_machine::config::Settings;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{DescribeImports, Described, Kind, Phase};
-use ringlog_machine::metadata::{ApiError, OFFSETS_TOPIC};
+use crate::sink::Group;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::{ApiError, OFFSETS_TOPIC};
+use ringlog_machine::data_plane::import::request::{DescribeImports, Described, Kind, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 
 const RESOURCES_MAX: usize = 200;

@@ -5,7 +5,7 @@ use super::reader::{Event, Reader};
 use super::survey::{STATUS, Stage, Survey};
 use super::view::View;
 use super::{Compared, Options};
-use crate::transfer::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
+use crate::contract::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use uuid::Uuid;

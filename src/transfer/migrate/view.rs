@@ -1,13 +1,13 @@
 //! What a survey has found in both clusters.
 
 use super::slot::Origin;
+use crate::contract::kafka::{Access, TopicMetadata, TopicPartition};
+use crate::contract::{Failure, Selection};
 use crate::sink::{Destination, Group};
-use crate::transfer::kafka::{Access, TopicMetadata, TopicPartition};
-use crate::transfer::{Failure, Selection};
-use ringlog_machine::config::{Settings, is_tiered};
-use ringlog_machine::escape::CommandLine;
-use ringlog_machine::import::request::{Checkpoint, ImportedTopic, Phase, Run};
-use ringlog_machine::security::request::QuotaChange;
+use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::cluster::config::{Settings, is_tiered};
+use ringlog_machine::cluster::security::request::QuotaChange;
+use ringlog_machine::data_plane::import::request::{Checkpoint, ImportedTopic, Phase, Run};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;

@@ -4,12 +4,12 @@ use super::Restored;
 use super::metadata::decode;
 use crate::access::{Rules, placeholders};
 use crate::backup::catalog::{Point, StoredAcl};
+use crate::contract::kafka::Access;
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
 use crate::sink::{Sequence, failure, unexpected};
-use crate::transfer::kafka::Access;
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
-use ringlog_machine::security::Subject;
-use ringlog_machine::security::acl::{Acl, Permission};
-use ringlog_machine::security::request::check_role_level;
+use ringlog_machine::cluster::security::Subject;
+use ringlog_machine::cluster::security::acl::{Acl, Permission};
+use ringlog_machine::cluster::security::request::check_role_level;
 
 const ACTION: &str = "restore the ACLs and roles";
 
@@ -89,7 +89,7 @@ fn check(rules: &Rules, destination: &Access) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_machine::security::acl::PatternType;
+    use ringlog_machine::cluster::security::acl::PatternType;
     use std::collections::BTreeSet;
 
     #[test]

@@ -3,10 +3,10 @@
 use super::Limits;
 use super::plan::Plan;
 use super::reader::Reader;
+use crate::contract::kafka::TopicPartition;
+use crate::contract::{CallId, CallResult, Calls, Failure, Progress, Time};
 use crate::sink::{Event, Writer, failure};
-use crate::transfer::kafka::TopicPartition;
-use crate::transfer::{CallId, CallResult, Calls, Failure, Progress, Time};
-use ringlog_machine::import::request::{Append, Phase};
+use ringlog_machine::data_plane::import::request::{Append, Phase};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use crate::backup::archives::is_missing;
 use crate::backup::catalog::StoreQueue;
-use crate::transfer::{CallId, CallResult, Calls, Failure};
-use ringlog_machine::archive::names::{self, Prefix};
-use ringlog_machine::objects::{
+use crate::contract::{CallId, CallResult, Calls, Failure};
+use ringlog_machine::tiered::archive::names::{self, Prefix};
+use ringlog_machine::tiered::objects::{
     Contents, Entry, FormatError, ObjectId, Source, StoreRequest, TAIL_BYTES, chain,
 };
 use ringlog_storage::batch::MAX_BASE_OFFSET;

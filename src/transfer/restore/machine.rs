@@ -11,14 +11,14 @@ use super::survey::{Findings, Survey};
 use super::{At, Options, Restored, RestoredTopic};
 use crate::access::Rules;
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Reply, Request, Time};
 use crate::sink::{
     ActiveGroups, Alter, Begin, Begun, Describe, Destination, Finish, FinishingTopic, Sequence, failure,
     unexpected,
 };
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Reply, Request, Time};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{Change, Kind, Phase, Source};
-use ringlog_machine::metadata::ApiError;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::{Change, Kind, Phase, Source};
 use std::mem::take;
 use uuid::Uuid;
 

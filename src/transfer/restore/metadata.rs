@@ -2,10 +2,10 @@
 
 use super::{Options, Restored};
 use crate::backup::catalog::{Point, StoredCredential, StoredQuota};
+use crate::contract::kafka::Resource;
+use crate::contract::{Failure, Request};
 use crate::sink::{Group, Sequence};
-use crate::transfer::kafka::Resource;
-use crate::transfer::{Failure, Request};
-use ringlog_machine::export;
+use ringlog_machine::data_plane::export;
 use std::collections::BTreeSet;
 
 /// The groups or quotas of one request.

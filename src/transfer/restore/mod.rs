@@ -28,10 +28,10 @@ mod tests;
 
 pub use machine::Restore;
 
+use crate::contract::Selection;
 use crate::sink::WriterOptions;
-use crate::transfer::Selection;
-use ringlog_machine::config::Settings;
-use ringlog_machine::metadata::GivenSettings;
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::GivenSettings;
 use uuid::Uuid;
 
 /// Which point is restored.

@@ -2,13 +2,13 @@
 
 use super::{At, Options};
 use crate::backup::catalog::{Catalog, Partition, PointInfo, Topic};
+use crate::contract::kafka::TopicPartition;
+use crate::contract::{Calls, Failure};
 use crate::sink::{Begun, Destination, SourceTopic};
-use crate::transfer::kafka::TopicPartition;
-use crate::transfer::{Calls, Failure};
-use ringlog_machine::config::{Layers, REMOTE_STORAGE, Settings, TopicConfig};
-use ringlog_machine::import::request::{ImportedTopic, Kind, Phase, Source};
-use ringlog_machine::metadata::{NewTopic, OFFSETS_TOPIC, check_topic_name, is_internal};
-use ringlog_machine::objects::{Entry, Walk};
+use ringlog_machine::cluster::config::{Layers, REMOTE_STORAGE, Settings, TopicConfig};
+use ringlog_machine::cluster::metadata::{NewTopic, OFFSETS_TOPIC, check_topic_name, is_internal};
+use ringlog_machine::data_plane::import::request::{ImportedTopic, Kind, Phase, Source};
+use ringlog_machine::tiered::objects::{Entry, Walk};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -2,12 +2,12 @@
 
 use super::plan::Plan;
 use crate::backup::outcomes::Outcomes;
+use crate::contract::kafka::TopicPartition;
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
 use crate::sink::unexpected;
-use crate::transfer::kafka::TopicPartition;
-use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
 use bytes::{Buf, Bytes};
-use ringlog_machine::archive::names::Prefix;
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::archive::names::Prefix;
+use ringlog_machine::tiered::objects::{
     Block, Entry, Footer, FormatError, ObjectId, Step, StoreErrorKind, StoreReply, StoreRequest, Walk,
     read_object,
 };

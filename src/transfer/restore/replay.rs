@@ -1,11 +1,11 @@
 //! Replays a partition of `__consumer_offsets` with the coordinator's code.
 
 use super::plan::Plan;
+use crate::contract::kafka::{GroupOffset, TopicPartition};
 use crate::sink::Group;
-use crate::transfer::kafka::{GroupOffset, TopicPartition};
-use ringlog_machine::group::{Coordinator, GroupSettings, NO_TOPIC_ID, Now};
-use ringlog_machine::share::state::ShareStates;
-use ringlog_machine::transaction::Outcome;
+use ringlog_machine::coordinators::group::{Coordinator, GroupSettings, NO_TOPIC_ID, Now};
+use ringlog_machine::coordinators::share::state::ShareStates;
+use ringlog_machine::coordinators::transaction::Outcome;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, records_of};
 use ringlog_storage::compression::DecodeLimits;

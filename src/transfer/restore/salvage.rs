@@ -8,13 +8,13 @@ use super::Options;
 use super::footers::{Described, Footers};
 use crate::backup::archives::{Check, Checked, Inventory, is_missing};
 use crate::backup::catalog::{Partition, StoreQueue, Topic};
-use crate::transfer::kafka::TopicPartition;
-use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Time};
-use ringlog_machine::archive::names::{self, Prefix};
+use crate::contract::kafka::TopicPartition;
+use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Time};
+use ringlog_machine::tiered::archive::names::{self, Prefix};
 
-use ringlog_machine::import::request::{ImportedTopic, Kind, Source};
-use ringlog_machine::limits::PARTITIONS_PER_TOPIC_MAX;
-use ringlog_machine::objects::{
+use ringlog_machine::base::limits::PARTITIONS_PER_TOPIC_MAX;
+use ringlog_machine::data_plane::import::request::{ImportedTopic, Kind, Source};
+use ringlog_machine::tiered::objects::{
     self, ArchiveInfo, Contents, Entry, FormatError, Manifest, ManifestRef, ObjectId, TAIL_BYTES,
 };
 use ringlog_storage::batch::MAX_BASE_OFFSET;

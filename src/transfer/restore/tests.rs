@@ -4,9 +4,9 @@ mod salvage;
 mod world;
 
 use super::*;
-use ringlog_machine::group::{CommittedOffset, encode_offset_key, encode_offset_value};
-use ringlog_machine::import::request::Phase;
-use ringlog_machine::metadata::OFFSETS_TOPIC;
+use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::coordinators::group::{CommittedOffset, encode_offset_key, encode_offset_value};
+use ringlog_machine::data_plane::import::request::Phase;
 use ringlog_storage::batch::{BatchBuilder, filler};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::transactions::{Outcome, Producer, marker_batch};

@@ -1,7 +1,5 @@
 //! The inputs and outputs of a search's client.
 
-#![allow(missing_docs, reason = "the names of the undocumented items describe them")]
-
 use std::ops::Range;
 
 /// The order of matches. Within a partition it is always by offset, since timestamps can be unordered.

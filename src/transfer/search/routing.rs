@@ -1,8 +1,8 @@
 //! Queues a search's partitions at their leaders, and looks the leaders up again after a failure.
 
 use super::{Call, Fault, Plan};
-use crate::transfer::RetryTimer;
-use ringlog_machine::replica::Time;
+use crate::contract::RetryTimer;
+use ringlog_machine::data_plane::replica::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 

@@ -1,7 +1,7 @@
 //! The machine against model brokers.
 
 use super::*;
-use crate::transfer::Calls;
+use crate::contract::Calls;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Slot {

@@ -3,10 +3,10 @@
 //! Creation comes first. After a lost response the topics exist, and are resumed like any others.
 
 use super::{Alter, Describe};
-use crate::transfer::{CallId, CallResult, Calls, Failure};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{Change, ImportedTopic, Phase, Run, Source, TOPICS_MAX};
-use ringlog_machine::metadata::{ApiError, NewTopic};
+use crate::contract::{CallId, CallResult, Calls, Failure};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, NewTopic};
+use ringlog_machine::data_plane::import::request::{Change, ImportedTopic, Phase, Run, Source, TOPICS_MAX};
 use std::collections::BTreeMap;
 
 /// The partitions of one request, unless a single topic has more.

@@ -1,9 +1,9 @@
 //! Describes and changes any number of imports, in requests within the broker's limits.
 
 use super::unexpected;
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
-use ringlog_machine::import::request::{Change, DescribeImports, ImportedTopic, Run, TOPICS_MAX};
-use ringlog_machine::metadata::ApiError;
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::{Change, DescribeImports, ImportedTopic, Run, TOPICS_MAX};
 use std::collections::VecDeque;
 
 /// Reads all pages of DescribeImports.

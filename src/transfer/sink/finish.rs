@@ -5,11 +5,11 @@
 //! ```
 
 use super::{Alter, CommitGroups, Committed, Event, Group, Writer, failure};
-use crate::transfer::kafka::TopicPartition;
-use crate::transfer::{CallId, CallResult, Calls, Failure, Time};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{Action, Change, Run};
-use ringlog_machine::metadata::ApiError;
+use crate::contract::kafka::TopicPartition;
+use crate::contract::{CallId, CallResult, Calls, Failure, Time};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::{Action, Change, Run};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -1,10 +1,10 @@
 //! Writes group offsets. The coordinator refuses them while the group has members, so no check here can race with a join.
 
 use super::{error_of, is_retriable};
-use crate::transfer::kafka::{GroupOffset, TopicPartition};
-use crate::transfer::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use crate::contract::kafka::{GroupOffset, TopicPartition};
+use crate::contract::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
 use std::collections::BTreeMap;
 
 const CALLS_MAX: usize = 16;

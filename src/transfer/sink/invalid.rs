@@ -1,7 +1,7 @@
 //! Names the invalid batches of an import. They are copied as they are, because their source has acknowledged them.
 
-use crate::transfer::Calls;
-use ringlog_machine::import::request::{Action, ImportRequest};
+use crate::contract::Calls;
+use ringlog_machine::data_plane::import::request::{Action, ImportRequest};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, InvalidBatches};
 use ringlog_storage::compression::DecodeLimits;

@@ -11,7 +11,7 @@
 //! | `sequence` | sends requests one after the other, such as the steps that change ACLs and roles |
 //! | `finish` | checks the log ends, aborts open transactions, writes group offsets and opens the topics |
 //!
-//! Each submachine shares its owner's [`Calls`](crate::transfer::Calls) and needs no timer. The owner passes a result to the
+//! Each submachine shares its owner's [`Calls`](crate::contract::Calls) and needs no timer. The owner passes a result to the
 //! submachine that `owns` its call. `take` returns the output once, and may do so right after `start`. A submachine that has
 //! returned a failure must be dropped.
 
@@ -36,9 +36,9 @@ pub use sequence::Sequence;
 pub use settings::{Destination, SourceTopic};
 pub use writer::{Event, Writer, WriterOptions};
 
-use crate::transfer::{CallError, CallResult, Failure, kafka};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
+use crate::contract::{CallError, CallResult, Failure, kafka};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
 
 /// The error of a result that is not the expected reply.
 fn error_of(result: CallResult) -> ApiError {

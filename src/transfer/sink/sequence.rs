@@ -2,8 +2,8 @@
 
 use super::{failure, unexpected};
 use crate::access::{Rules, Support, plan};
-use crate::transfer::kafka::Access;
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
+use crate::contract::kafka::Access;
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
 use std::collections::VecDeque;
 
 /// Requests that can be repeated, each with its action for an error message.

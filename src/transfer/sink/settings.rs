@@ -1,7 +1,7 @@
 //! Adapts a source's topic to the destination.
 
-use ringlog_machine::config::{REMOTE_STORAGE, Settings, is_tiered, topic_option};
-use ringlog_machine::metadata::NewTopic;
+use ringlog_machine::cluster::config::{REMOTE_STORAGE, Settings, is_tiered, topic_option};
+use ringlog_machine::cluster::metadata::NewTopic;
 
 /// Copied even if inherited: the destination's defaults could delete records that the source keeps.
 const RETENTION: [&str; 6] = [

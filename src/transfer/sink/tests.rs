@@ -1,9 +1,9 @@
 //! Orders of results that need exact control. The tests of `restore` run whole imports.
 
 use super::*;
-use crate::transfer::kafka::{GroupOffset, Metadata, PartitionMetadata, TopicMetadata, TopicPartition};
-use crate::transfer::{Call, CallId, Calls, Reply, Request, Time};
-use ringlog_machine::import::request::{Action, Append, ImportResponse, Imported, Run};
+use crate::contract::kafka::{GroupOffset, Metadata, PartitionMetadata, TopicMetadata, TopicPartition};
+use crate::contract::{Call, CallId, Calls, Reply, Request, Time};
+use ringlog_machine::data_plane::import::request::{Action, Append, ImportResponse, Imported, Run};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{HEADER_BYTES, filler};
 use std::ops::Range;

@@ -3,12 +3,12 @@
 //! A partition keeps each action until it is acknowledged. After an error it looks up its leader, and sends all of them again.
 
 use super::{InvalidWarnings, error_of, is_retriable};
-use crate::transfer::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{
+use crate::contract::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::data_plane::import::request::{
     Action, Append, ImportPartition, ImportRequest, Imported, PARTITIONS_MAX, Run, TOPICS_MAX,
 };
-use ringlog_machine::metadata::ApiError;
 use ringlog_storage::{PartitionKey, batch};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -15,7 +15,6 @@ pub const MAGIC: u8 = 2;
 pub const NO_PRODUCER_ID: i64 = -1;
 /// Set in the producer id of an imported batch. Otherwise new records of a local producer with the same id could be
 /// dropped as duplicates.
-#[doc(hidden)]
 pub const IMPORTED_PRODUCER_BIT: i64 = 1 << 62;
 /// Base sequence of a batch that no idempotent producer sent.
 pub const NO_SEQUENCE: i32 = -1;
@@ -49,7 +48,6 @@ pub(super) const PREFIX_BYTES: usize = std::mem::offset_of!(Header, leader_epoch
 pub(crate) const CRC_START: usize = std::mem::offset_of!(Header, attributes);
 
 /// Base offsets above this have no room for the offsets of a batch; none is ever given out.
-#[doc(hidden)]
 pub const MAX_BASE_OFFSET: i64 = i64::MAX - i32::MAX as i64;
 
 impl Header {
@@ -228,13 +226,11 @@ impl BatchInfo {
 
     /// Whether this is the next batch of a log that ends at `end_offset`. The checksum does not cover the base offset, so
     /// every reader of a log checks this.
-    #[doc(hidden)]
     pub fn continues(&self, end_offset: i64) -> bool {
         self.base_offset == end_offset
     }
 
     /// Whether `offset` is in the batch. This checks the first batch of a read, which may start inside it.
-    #[doc(hidden)]
     pub fn contains(&self, offset: i64) -> bool {
         (self.base_offset..=self.last_offset()).contains(&offset)
     }
@@ -254,7 +250,6 @@ impl BatchInfo {
     }
 
     /// Whether the batch only stands for offsets that compaction has removed.
-    #[doc(hidden)]
     pub fn is_filler(&self) -> bool {
         self.is_emptied() && !self.has_producer_id()
     }
@@ -355,7 +350,6 @@ pub fn peek(bytes: &[u8]) -> Result<BatchInfo, HeaderError> {
 }
 
 /// The whole batches at the start of `bytes`. Their checksums are not verified.
-#[doc(hidden)]
 pub fn split(mut bytes: &[u8]) -> impl Iterator<Item = (BatchInfo, &[u8])> {
     std::iter::from_fn(move || {
         let info = peek(bytes).ok()?;

@@ -39,17 +39,12 @@ pub use header::{
     Attributes, BatchInfo, HEADER_BYTES, HeaderError, MAGIC, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
     TimestampType, crc_is_right, peek,
 };
-#[doc(hidden)]
 pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET, split};
 pub use invalid::{InvalidBatches, find_invalid};
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
 pub(crate) use retain::{BatchRecords, LimitsTooLow, Selection, emptied};
-#[doc(hidden)]
 pub use retain::{committed, filler};
-#[doc(hidden)]
 pub use stream::{RecordStream, StreamError};
-#[doc(hidden)]
 pub use validate::check_within;
 pub use validate::{Checked, Compression, Refusal, RefusalKind, Rules, check, needs_recompression, stored};
-#[doc(hidden)]
 pub use verifier::Verifier;

@@ -160,7 +160,6 @@ impl Checked<'_> {
     }
 
     /// The same batch with [`IMPORTED_PRODUCER_BIT`](super::IMPORTED_PRODUCER_BIT), if it has a producer id.
-    #[doc(hidden)]
     #[must_use]
     pub fn imported(mut self) -> Self {
         if (0..super::IMPORTED_PRODUCER_BIT).contains(&self.info.producer_id) {
@@ -535,5 +534,4 @@ fn stamp(
 }
 
 #[cfg(test)]
-#[path = "validate_tests.rs"]
 mod tests;

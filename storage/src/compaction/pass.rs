@@ -171,7 +171,6 @@ impl Pass {
     }
 
     /// The volume that holds the log.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn volume(&self) -> VolumeIx {

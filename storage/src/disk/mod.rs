@@ -7,7 +7,6 @@
 #[cfg(test)]
 pub(crate) mod faulty;
 mod file_system;
-#[doc(hidden)]
 pub mod mutant;
 mod parallel;
 mod real;
@@ -76,7 +75,6 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     /// As for [`File::write_at`].
-    #[doc(hidden)]
     fn write_parts_at(&self, mut position: u64, parts: &[&[u8]]) -> io::Result<()> {
         for part in parts {
             self.write_at(position, part)?;
@@ -88,13 +86,11 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     /// As for [`File::write_at`] and [`File::sync`].
-    #[doc(hidden)]
     fn write_synced_at(&self, position: u64, parts: &[&[u8]]) -> io::Result<()> {
         self.write_parts_at(position, parts)?;
         self.sync()
     }
     /// The descriptor, if writes may bypass this value. It stays open for as long as the value lives.
-    #[doc(hidden)]
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }
@@ -119,13 +115,10 @@ pub trait File: Send + Sync {
     /// What the disk says. A failed sync leaves the state on disk unknown: it is fatal, never retried.
     fn sync(&self) -> io::Result<()>;
     /// Drops the file's clean, unmapped pages from the page cache. This is only a hint.
-    #[doc(hidden)]
     fn drop_cache(&self) {}
     /// Makes reads through the page cache fetch only their own range from the drive.
-    #[doc(hidden)]
     fn disable_read_ahead(&self) {}
     /// How many of `len` bytes at `position` are in the page cache, up to the first that is not. Starts no I/O.
-    #[doc(hidden)]
     fn cached_bytes(&self, _position: u64, _len: u64) -> u64 {
         0
     }
@@ -133,7 +126,6 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     /// As for [`File::read_at`].
-    #[doc(hidden)]
     fn load(&self, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
@@ -200,13 +192,11 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// `NotFound` and other I/O errors.
-    #[doc(hidden)]
     fn is_exclusive(&self, _path: &str) -> io::Result<bool> {
         Ok(false)
     }
     /// The number of segment files from which one [`Disk::sync_topics`] is cheaper than a sync of each. `None` if this disk
     /// has no such call.
-    #[doc(hidden)]
     fn bulk_sync_files_min(&self) -> Option<usize> {
         None
     }
@@ -214,12 +204,10 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// As for [`File::sync`]; `Unsupported` without a [`Disk::bulk_sync_files_min`].
-    #[doc(hidden)]
     fn sync_topics(&self, _segment: &dyn File) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
     /// How many threads recovery may use on this disk. With one, the order of its operations is deterministic.
-    #[doc(hidden)]
     fn parallelism(&self) -> usize {
         1
     }

@@ -72,7 +72,6 @@ const fn page_floor(position: u64, page_bytes: u64) -> u64 {
 }
 
 /// Opens a file with `flags`, and with `O_DIRECT` if its file system has that. A broker accepts one without only if it is ephemeral.
-#[doc(hidden)]
 pub fn open_direct(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Result<fs::File> {
     match options.custom_flags(flags | libc::O_DIRECT).open(path) {
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => options.custom_flags(flags).open(path),

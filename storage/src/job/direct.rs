@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// A direct write that the caller submits itself instead of running its job.
-#[doc(hidden)]
 pub struct DirectWrite<'a> {
     pub file: Arc<dyn File>,
     pub path: &'a str,
@@ -27,7 +26,6 @@ impl DirectWrite<'_> {
 
 impl Job {
     /// The job as a direct write, if it is one and its segment is open. Never blocks.
-    #[doc(hidden)]
     #[must_use]
     pub fn as_direct_write(&self, files: &Files) -> Option<DirectWrite<'_>> {
         let Work::WriteDirect { path, position, parts } = &self.0 else { return None };

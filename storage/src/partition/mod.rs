@@ -86,7 +86,6 @@ pub struct Appended {
 
 impl Appended {
     /// The [`lsn`](Self::lsn) of a gathered batch, which has no frame yet. No WAL is ever durable up to here.
-    #[doc(hidden)]
     pub const GATHERED: Lsn = Lsn::MAX;
 }
 
@@ -522,5 +521,4 @@ pub(crate) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "roll_tests.rs"]
 mod tests;

@@ -26,7 +26,6 @@ const FOLLOWER_LAG_BYTES: u64 = 32 << 20;
 const FOLLOWER_LAG_MS: u64 = 2_000;
 
 /// What a log needs to know of its retention to reuse segments.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReusePolicy {
     /// `retention.ms`.

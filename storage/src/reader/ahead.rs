@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// A part of a segment that a reader is about to want, and that is not in the page cache.
-#[doc(hidden)]
 pub struct ReadAhead {
     segment: Arc<Segment>,
     range: Range<u64>,

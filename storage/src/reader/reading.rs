@@ -55,7 +55,6 @@ impl Wanted {
 impl Reading {
     /// Whole batches from the one that holds `offset`, below `limit`, at least one, in at most `max_bytes` unless the first
     /// is larger.
-    #[doc(hidden)]
     #[must_use]
     pub fn planned(read: ColdRead, offset: i64, limit: i64, max_bytes: usize) -> Reading {
         let wanted = Wanted { offsets: offset..limit, max_bytes, skips_empty: false };
@@ -74,7 +73,6 @@ impl Reading {
 
     /// Leaves out the leading batches without records, except for the last batch of the window. They do not count against
     /// the size limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn skipping_empty(mut self) -> Reading {
         self.wanted.skips_empty = true;
@@ -82,14 +80,12 @@ impl Reading {
     }
 
     /// Uses the buffers of this shard.
-    #[doc(hidden)]
     #[must_use]
     pub fn on_shard(self, shard: usize) -> Reading {
         Reading { shard, ..self }
     }
 
     /// Starts over with direct I/O.
-    #[doc(hidden)]
     pub fn bypass_cache(&mut self) {
         (self.read.direct, self.opened, self.window) = (true, None, None);
         (self.place, self.window_bytes, self.is_narrow) =
@@ -97,14 +93,12 @@ impl Reading {
     }
 
     /// The segment that is read.
-    #[doc(hidden)]
     #[must_use]
     pub fn segment(&self) -> &ColdRead {
         &self.read
     }
 
     /// After the read: what to load for the reader's next one, if anything. Blocks, but reads nothing from the drive.
-    #[doc(hidden)]
     #[must_use]
     pub fn read_ahead(&self) -> Option<ReadAhead> {
         let segment = self.opened.as_ref().filter(|_| !self.read.direct && !self.returned.is_empty())?;

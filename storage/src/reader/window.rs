@@ -12,7 +12,6 @@ use std::ops::Range;
 
 /// What to read into a [`ScanWindow`].
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct ScanRead {
     /// Not empty. The first and the last batch may reach beyond them.
     pub offsets: Range<i64>,
@@ -25,7 +24,6 @@ pub struct ScanRead {
 
 /// What a read has found from its first offset on.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Scanned {
     /// They are in the window. Their leader epochs are verified, but not their checksums.
     Batches,
@@ -37,7 +35,6 @@ pub enum Scanned {
 
 /// A reusable buffer with whole batches.
 #[derive(Default)]
-#[doc(hidden)]
 pub struct ScanWindow {
     buffer: Option<AlignedBuffer>,
     batches: Range<usize>,

@@ -317,5 +317,4 @@ impl BacklogCache {
 }
 
 #[cfg(test)]
-#[path = "cache_tests.rs"]
 mod tests;

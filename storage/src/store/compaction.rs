@@ -11,7 +11,6 @@ use crate::wal::writer::CommitBuffer;
 /// A pass ends early rather than hold the aborted ranges of more files than about this in memory.
 const ABORTED_FILES_MAX: usize = 128;
 
-#[doc(hidden)]
 impl<B: CommitBuffer> Store<B> {
     /// A log's compaction state.
     #[must_use]

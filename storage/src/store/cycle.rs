@@ -476,5 +476,4 @@ impl Cycle {
 }
 
 #[cfg(test)]
-#[path = "cycle_tests.rs"]
 mod tests;

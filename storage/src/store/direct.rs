@@ -25,12 +25,10 @@ use crate::wal::writer::{CommitBuffer, WalWriter};
 use std::collections::VecDeque;
 
 /// The size from which a run is cheaper to write directly, with a sync of its own, than to write twice.
-#[doc(hidden)]
 pub const DIRECT_RUN_BYTES: u64 = 128 << 10;
 /// A run this many times as large gains little by growing, and starts beside those in progress.
 const LARGE_RUN_FACTOR: u64 = 8;
 /// Direct writes in progress at once.
-#[doc(hidden)]
 pub const DIRECT_WRITES_MAX: usize = 32;
 /// A checkpoint is due after this many times as many direct bytes as logged bytes.
 const CHECKPOINT_FACTOR: u64 = 4;
@@ -242,5 +240,4 @@ impl DirectWrites {
 }
 
 #[cfg(test)]
-#[path = "direct_tests.rs"]
 mod tests;

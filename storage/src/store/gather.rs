@@ -140,5 +140,4 @@ impl Gather {
 }
 
 #[cfg(test)]
-#[path = "gather_tests.rs"]
 mod tests;

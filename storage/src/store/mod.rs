@@ -68,40 +68,28 @@ use crate::checkpoint::PartitionState;
 pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
 use crate::job::{Job, JobId, Output};
 use crate::partition::PartitionLog;
-#[doc(hidden)]
 pub use crate::partition::ReusePolicy;
 pub use crate::partition::{Appended, LogSettings, TailRead};
 use crate::random::SplitMix;
-#[doc(hidden)]
 pub use crate::volume_ix::VolumeIx;
 use crate::wal::format::FileUse;
 use crate::wal::writer::{CommitBuffer, Submission, WalSettings, WalWriter};
-#[doc(hidden)]
 pub use cache::{BacklogCache, Resize};
 pub use cycle::DELTAS_MAX;
-#[doc(hidden)]
 pub use direct::{DIRECT_RUN_BYTES, DIRECT_WRITES_MAX};
-#[doc(hidden)]
 pub use gather::{AppendTotals, Pace, TURN_RUNS_MAX, TurnSize};
 use logs::Logs;
 pub use logs::PRODUCERS_KEPT_MS;
 use memory::TailMemory;
 use moves::Moves;
-#[doc(hidden)]
 pub use moves::{MovePhase, MoveStatus};
-#[doc(hidden)]
 pub use reuse::StartCause;
-#[doc(hidden)]
 pub use search::SearchError;
 pub use search::TimeSearch;
-#[doc(hidden)]
 pub use shard_moves::MovingLogs;
-#[doc(hidden)]
 pub use space::DiskUsage;
 use std::collections::{BTreeSet, VecDeque};
-#[doc(hidden)]
 pub use view::{VolumeMut, VolumeRef};
-#[doc(hidden)]
 pub use volume::ClosedLog;
 use volume::Volume;
 
@@ -215,7 +203,6 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Adds a recovered data directory. The memory stays that of [`new`](Self::new), for all volumes together.
-    #[doc(hidden)]
     pub fn add_volume(&mut self, settings: StoreSettings, state: StoreState) -> VolumeIx {
         let ix = VolumeIx(u16::try_from(self.volumes.len()).expect("data directories are bounded"));
         self.volumes.push(Volume::new(ix, &settings, state));
@@ -225,20 +212,17 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// All volumes.
-    #[doc(hidden)]
     pub fn volumes(&self) -> impl ExactSizeIterator<Item = VolumeIx> + Clone + use<B> {
         (0..self.volumes.len() as u16).map(VolumeIx)
     }
 
     /// One volume.
-    #[doc(hidden)]
     #[must_use]
     pub fn volume(&self, volume: VolumeIx) -> VolumeRef<'_, B> {
         VolumeRef { volume: &self.volumes[volume.index()], shard: &self.shard }
     }
 
     /// One volume, for changing it.
-    #[doc(hidden)]
     pub fn volume_mut(&mut self, volume: VolumeIx) -> VolumeMut<'_, B> {
         VolumeMut { volume: &mut self.volumes[volume.index()], shard: &mut self.shard }
     }
@@ -349,7 +333,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// After [`write_out`](Self::write_out): ends each WAL so that the next start reads almost none of it. Call it until it
     /// returns true, and carry out commits and jobs meanwhile. It leaves out a full volume. Appends remain safe at any time.
-    #[doc(hidden)]
     pub fn close_wals(&mut self) -> bool {
         let mut is_done = true;
         for volume in &mut self.volumes {
@@ -412,32 +395,27 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// The cache that takes the evicted chunks.
-    #[doc(hidden)]
     #[must_use]
     pub fn backlog_cache(&self) -> &BacklogCache {
         &self.shard.memory.cache
     }
 
     /// The same, for resizing it.
-    #[doc(hidden)]
     pub fn backlog_cache_mut(&mut self) -> &mut BacklogCache {
         &mut self.shard.memory.cache
     }
 
     /// From now on, a commit may be written beside its direct writes. Release 0.2.0 must no longer recover this directory.
-    #[doc(hidden)]
     pub fn allow_overlap(&mut self) {
         self.volumes.iter_mut().for_each(|volume| volume.direct.may_overlap = true);
     }
 
     /// While this is set, runs grow instead of starting on an idle disk. Ask for jobs again after clearing it.
-    #[doc(hidden)]
     pub fn let_runs_grow(&mut self, may_grow: bool) {
         self.volumes.iter_mut().for_each(|volume| volume.direct.runs_may_grow = may_grow);
     }
 
     /// Whether a run waits for its direct write.
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn has_waiting_runs(&self) -> bool {
@@ -445,14 +423,12 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Bytes of all direct writes so far.
-    #[doc(hidden)]
     #[must_use]
     pub fn direct_bytes(&self) -> u64 {
         self.volumes.iter().map(|volume| volume.direct.bytes_total()).sum()
     }
 
     /// How many segments have taken the file of an expired one.
-    #[doc(hidden)]
     #[must_use]
     pub fn segments_reused(&self) -> u64 {
         self.volumes.iter().map(|volume| volume.reuse.segments_total).sum()

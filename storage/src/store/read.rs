@@ -15,21 +15,18 @@ use crate::wal::writer::{CommitBuffer, WalWriter};
 
 impl<B: CommitBuffer> Store<B> {
     /// The volume that holds a log.
-    #[doc(hidden)]
     #[must_use]
     pub fn volume_of(&self, ix: PartitionIx) -> VolumeIx {
         self.log(ix).directory.volume
     }
 
     /// The WAL that a log's LSNs belong to.
-    #[doc(hidden)]
     #[must_use]
     pub fn wal_of(&self, ix: PartitionIx) -> &WalWriter<B> {
         &self.volumes[self.volume_of(ix).index()].wal
     }
 
     /// The progress of a log's move, if it has one.
-    #[doc(hidden)]
     #[must_use]
     pub fn move_status(&self, ix: PartitionIx) -> Option<MoveStatus> {
         self.moves.status(&self.shard, ix)
@@ -37,7 +34,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Whether a move has paused the log. Appends [must wait](Self::must_wait) then. `roll`, `note_high_watermark`,
     /// `note_in_memory` and `settle_transactions` do nothing, `delete` cancels the move, and any other change panics.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_paused(&self, ix: PartitionIx) -> bool {
         self.log(ix).rejects_changes()
@@ -83,7 +79,6 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Whether a crash would leave the log [unverified](crate::recovery::Recovered::unverified).
-    #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn has_quorum_durability(&self, ix: PartitionIx) -> bool {
@@ -139,7 +134,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Plans a read of whole batches from the one that holds `offset`, below `limit`, at least one batch if
     /// there is any, in at most `max_bytes` unless the first is larger.
-    #[doc(hidden)]
     #[must_use]
     pub fn plan_read(&self, ix: PartitionIx, offset: i64, limit: i64, max_bytes: usize) -> ReadPlan {
         let log = self.log(ix);
@@ -163,7 +157,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Plans a read from a file, even if the records are in memory too. Returns it with the end offset of the whole batches
     /// that the file has. `None` if the batch at `offset` is not written yet.
-    #[doc(hidden)]
     #[must_use]
     pub fn plan_file_read(&self, ix: PartitionIx, offset: i64) -> Option<(ColdRead, i64)> {
         let log = self.log(ix);
@@ -174,14 +167,12 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Whether a planned read is still to be trusted: the log was not cut since. What was read otherwise may be of
     /// records that are no more, or no records at all, and an error may mean no damage.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_read_current(&self, ix: PartitionIx, read: &ColdRead) -> bool {
         self.log(ix).cuts == read.cuts && !self.is_replaced(ix, read)
     }
 
     /// Whether compaction, a move or a patch has replaced the segment of a planned read. Its records are in another file then.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_replaced(&self, ix: PartitionIx, read: &ColdRead) -> bool {
         let log = self.log(ix);
@@ -194,14 +185,12 @@ impl<B: CommitBuffer> Store<B> {
 
     /// The segments that may hold a record at or after `offset` with a timestamp of at least `timestamp`, as
     /// files. Records that are only in memory yet are in none of them.
-    #[doc(hidden)]
     #[must_use]
     pub fn plan_reads_since(&self, ix: PartitionIx, offset: i64, timestamp: i64) -> Vec<ColdRead> {
         reads_since(self.log(ix), offset, timestamp)
     }
 
     /// The first offset from `offset` on whose timestamp may be at least `timestamp`, as far as is known without I/O.
-    #[doc(hidden)]
     #[must_use]
     pub fn skip_older(&self, ix: PartitionIx, offset: i64, timestamp: i64) -> i64 {
         let log = self.log(ix);
@@ -222,7 +211,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Plans the search for the readable record below `limit` with the largest timestamp. It finds nothing if that
     /// timestamp is below `at_least`, which is one of the [guesses](Self::max_timestamp_guesses).
-    #[doc(hidden)]
     #[must_use]
     pub fn search_max_timestamp(&self, ix: PartitionIx, at_least: i64, limit: i64) -> TimeSearch {
         search::plan_max_timestamp(self.log(ix), at_least, limit)
@@ -231,7 +219,6 @@ impl<B: CommitBuffer> Store<B> {
     /// Lower bounds to try in turn with [`search_max_timestamp`](Self::search_max_timestamp): the higher the bound, the
     /// less is read. A segment's largest timestamp may belong to a deleted record or to one at or above `limit`, so only
     /// the last bound always succeeds. There are none if no record is readable.
-    #[doc(hidden)]
     #[must_use]
     pub fn max_timestamp_guesses(&self, ix: PartitionIx, limit: i64) -> Vec<i64> {
         search::max_timestamp_guesses(self.log(ix), limit)
@@ -318,5 +305,4 @@ fn open_read(partition: &PartitionLog, segment: &OpenSegment, start: Option<Plac
 }
 
 #[cfg(test)]
-#[path = "read_tests.rs"]
 mod tests;

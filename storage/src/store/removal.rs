@@ -328,5 +328,4 @@ fn keeping_steps(key: &PartitionKey, base: i64) -> [Work; 2] {
 }
 
 #[cfg(test)]
-#[path = "removal_tests.rs"]
 mod tests;

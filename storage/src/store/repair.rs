@@ -8,7 +8,6 @@ use crate::repair::mutant::{self, Mutant};
 use crate::repair::{Patch, PatchStatus};
 use crate::wal::writer::CommitBuffer;
 
-#[doc(hidden)]
 impl<B: CommitBuffer> Store<B> {
     /// Begins to patch the segment with this offset. Returns `None` until it is sealed, and rolls it for that.
     pub fn begin_patch(&mut self, ix: PartitionIx, offset: i64, shard: usize) -> Option<Patch> {

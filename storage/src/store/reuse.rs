@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 const CHECK_INTERVAL_MS: u64 = 100;
 
 /// Why the log start advances.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartCause {
     /// Retention has expired segments. They may be reused.
@@ -105,5 +104,4 @@ impl Reuse {
 }
 
 #[cfg(test)]
-#[path = "reuse_tests.rs"]
 mod tests;

@@ -48,7 +48,6 @@ impl From<io::Error> for SearchError {
 
 impl TimeSearch {
     /// The volume that holds its files.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn volume(&self) -> VolumeIx {
@@ -59,7 +58,6 @@ impl TimeSearch {
     ///
     /// # Errors
     /// See [`SearchError`].
-    #[doc(hidden)]
     pub fn run_within(
         &self,
         segments: &Segments,
@@ -139,5 +137,4 @@ fn segment_spans(log: &PartitionLog, limit: i64) -> impl Iterator<Item = (Range<
 }
 
 #[cfg(test)]
-#[path = "search_tests.rs"]
 mod tests;

@@ -10,7 +10,6 @@ use std::ops::Range;
 /// A log keeps about this many aborted ranges in memory and in its checkpoints, at 24 bytes each.
 pub(super) const ABORTED_RANGES_PER_FILE: usize = 2_048;
 
-#[doc(hidden)]
 impl<B: CommitBuffer> Store<B> {
     /// Lets the simulator use smaller files of aborted ranges.
     pub fn set_aborted_ranges_per_file(&mut self, count: usize) {

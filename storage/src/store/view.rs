@@ -174,7 +174,6 @@ impl<B: CommitBuffer> VolumeMut<'_, B> {
     }
 
     /// Sets the most logs in one step of a checkpoint, for simulators with few partitions.
-    #[doc(hidden)]
     pub fn set_checkpoint_step(&mut self, logs: usize) {
         assert!(logs > 0, "a step makes progress");
         self.volume.cycle.pass.step_logs = logs;

@@ -34,7 +34,6 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Reads the last block of an [offline](Self::is_offline) partition again. If that succeeds, it takes appends again.
-    #[doc(hidden)]
     pub fn retry_offline(&mut self, ix: PartitionIx) {
         if self.log(ix).is_offline() && self.log(ix).truncation.is_none() && !self.is_paused(ix) {
             self.read_last_block(ix);
@@ -47,40 +46,34 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Whether a log may use format 8 now. If not, its volume [wants](super::VolumeRef::wants_format_8) it.
-    #[doc(hidden)]
     pub fn request_format_8(&mut self, ix: PartitionIx) -> bool {
         let (volume, log) = self.volume_and_log(ix);
         volume.format.request(ix, log)
     }
 
     /// Whether the append of a batch must wait for the format.
-    #[doc(hidden)]
     pub fn must_wait_for_format(&mut self, ix: PartitionIx, info: &BatchInfo) -> bool {
         (info.is_emptied() || (info.is_transactional() && !info.is_control())) && !self.request_format_8(ix)
     }
 
     /// The log gets a backlog, so its large batches go direct from the start.
-    #[doc(hidden)]
     pub fn expect_backlog(&mut self, ix: PartitionIx) {
         let direct = &mut self.log_mut(ix).direct;
         direct.waiting_bytes = direct.waiting_bytes.max(2 * DIRECT_RUN_BYTES);
     }
 
     /// Whether the shard has so many logs that prefetching pays.
-    #[doc(hidden)]
     #[must_use]
     pub fn wants_prefetch(&self) -> bool {
         self.shard.logs.live_count() >= PREFETCH_LOGS_MIN
     }
 
     /// Prefetches a log's own fields, well before an append.
-    #[doc(hidden)]
     pub fn prefetch_log(&self, ix: PartitionIx) {
         self.shard.logs.get(ix).into_iter().for_each(prefetch::value);
     }
 
     /// Prefetches the lists that an append uses, while its batch is validated.
-    #[doc(hidden)]
     pub fn prefetch_lists(&self, ix: PartitionIx) {
         if self.wants_prefetch() {
             let log = self.log(ix);
@@ -104,7 +97,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// As [`append`](Self::append), but at the volume's [`Pace`](super::Pace). A batch that waits for its frame gets the LSN
     /// [`Appended::GATHERED`], and only the log's durable offset shows when it is durable.
-    #[doc(hidden)]
     pub fn append_or_gather(
         &mut self,
         ix: PartitionIx,
@@ -125,27 +117,23 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// The log's batches are never gathered: other work waits for each of them.
-    #[doc(hidden)]
     pub fn exempt_from_gathering(&mut self, ix: PartitionIx) {
         self.log_mut(ix).direct.gathered.is_exempt = true;
     }
 
     /// The bytes at a log's end that have no frame yet.
-    #[doc(hidden)]
     #[must_use]
     pub fn gathered_bytes(&self, ix: PartitionIx) -> u64 {
         self.log(ix).direct.gathered.bytes
     }
 
     /// Whether a log still has records below `offset` that are not durable. A deleted or closed log has none.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_unsynced_below(&self, ix: PartitionIx, offset: i64) -> bool {
         self.shard.logs.live(ix).is_some_and(|log| log.durable_end < offset.min(log.end()))
     }
 
     /// The frame of a log's last durable batch, or 0.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_durable_append(&self, ix: PartitionIx) -> Lsn {
         self.log(ix).coverage.durable_append
@@ -190,7 +178,6 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// As [`note_in_memory`](Self::note_in_memory), for records that the other replicas have on disk. Each ends the other.
-    #[doc(hidden)]
     pub fn set_quorum_durability(&mut self, ix: PartitionIx, is_on: bool) {
         let (volume, log) = self.volume_and_log(ix);
         if log.state.quorum.is_some() != is_on && log.truncation.is_none() && !log.rejects_changes() {
@@ -214,14 +201,12 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// As [`advance_start`](Self::advance_start). The cause decides whether the segments may be reused.
-    #[doc(hidden)]
     pub fn advance_start_for(&mut self, ix: PartitionIx, start: i64, cause: StartCause) -> Lsn {
         let volume = self.volume_of(ix);
         self.volumes[volume.index()].advance_start(&mut self.shard, ix, start, cause)
     }
 
     /// A log reuses its expired segments only while it has a policy.
-    #[doc(hidden)]
     pub fn set_reuse_policy(&mut self, ix: PartitionIx, policy: Option<ReusePolicy>) {
         self.log_mut(ix).directory.spares.set_policy(policy);
     }
@@ -265,14 +250,12 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// As [`restart_at`](Self::restart_at), with the state of a [valid](Seed::is_valid) seed.
-    #[doc(hidden)]
     pub fn restart_with(&mut self, ix: PartitionIx, seed: Seed) {
         self.request_truncation(ix, Target::Seed(seed), true);
     }
 
     /// Empties the log of a replica that has moved away. It is a [restart](Self::restart_at) at offset 0 that does not speed
     /// up flushes. A replica that is assigned back meanwhile waits for the current checkpoint at its normal pace.
-    #[doc(hidden)]
     pub fn discard(&mut self, ix: PartitionIx) {
         self.request_truncation(ix, Target::Restart(0), false);
     }
@@ -293,19 +276,16 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Begins to move a log to another volume, and deletes any copy that is there. [`Event::BlockLoaded`] follows each change
     /// of phase, and the end. A truncation or a new compaction pass restarts the copy.
-    #[doc(hidden)]
     pub fn begin_move(&mut self, ix: PartitionIx, target: VolumeIx) {
         self.moves.begin(&mut self.shard, &mut self.volumes[target.index()], ix);
     }
 
     /// Sets how many more bytes a move may copy before its pause, rounded up to a block. At first there is no limit.
-    #[doc(hidden)]
     pub fn set_move_budget(&mut self, ix: PartitionIx, bytes: u64) {
         self.moves.set_budget(ix, bytes);
     }
 
     /// [Pauses](Self::is_paused) a log whose move has caught up.
-    #[doc(hidden)]
     pub fn pause_move(&mut self, ix: PartitionIx) {
         let (volume, log) = self.volume_and_log(ix);
         volume.write_gathered(ix, log);
@@ -314,13 +294,11 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Switches a log whose move is ready to the target, and deletes the source. Its earlier LSNs are durable, and mean
     /// nothing from now on.
-    #[doc(hidden)]
     pub fn finish_move(&mut self, ix: PartitionIx) {
         self.moves.finish(&mut self.shard, &mut self.volumes, ix);
     }
 
     /// Ends a log's move, if it has one, and deletes the target.
-    #[doc(hidden)]
     pub fn cancel_move(&mut self, ix: PartitionIx) {
         self.moves.cancel(&mut self.shard, &mut self.volumes, ix);
     }

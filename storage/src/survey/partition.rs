@@ -27,7 +27,6 @@ pub struct Surveyed {
     /// The leader epochs, as of the last frame.
     pub epochs: Epochs,
     /// The batches that follow those of `state`.
-    #[doc(hidden)]
     pub tail: Tail,
     /// The end of the rewritten segments in the checkpoints. A later full truncation does not lower it.
     replaced_end: i64,
@@ -35,7 +34,6 @@ pub struct Surveyed {
 
 impl Surveyed {
     /// Whether compaction can have left this segment's files behind, given that the log does not list it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_left_by_compaction(&self, id: SegmentId) -> bool {
         id.revision > 0 || id.base < self.replaced_end

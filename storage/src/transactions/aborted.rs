@@ -179,7 +179,6 @@ impl AbortedLookup {
     }
 
     /// The volume that holds its files.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn volume(&self) -> VolumeIx {

@@ -66,7 +66,6 @@ const KIND_PURGE_OFFSET: u16 = 13;
 const KIND_DIRECT_RUN: u16 = 14;
 
 /// A change to one partition's log.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// A record batch was appended at `position` of the segment with base offset `segment`.

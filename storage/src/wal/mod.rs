@@ -4,12 +4,10 @@
 mod files;
 pub mod format;
 pub(crate) mod frames;
-#[doc(hidden)]
 pub mod mutant;
 pub mod scan;
 pub mod writer;
 
-#[doc(hidden)]
 pub use frames::Frame;
 
 pub use crate::compat::frame;

@@ -270,7 +270,6 @@ impl<B: CommitBuffer> WalWriter<B> {
     }
 
     /// Whether a commit waits for a direct write.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.unsynced_from.is_some()
@@ -429,7 +428,6 @@ impl<B: CommitBuffer> WalWriter<B> {
     }
 
     /// How soon commits run out of prepared room. The debt is full while they wait for a file in preparation.
-    #[doc(hidden)]
     #[must_use]
     pub fn preparation_debt(&self) -> Debt {
         self.files.debt()
@@ -487,5 +485,4 @@ impl<B: CommitBuffer> WalWriter<B> {
 }
 
 #[cfg(test)]
-#[path = "writer_tests.rs"]
 mod tests;

@@ -1,8 +1,8 @@
 //! `ringlog apply` changes ACLs and roles while clients run.
 
 use super::*;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::Acl;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::Acl;
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

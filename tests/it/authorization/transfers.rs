@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::export::{ACTIONS, call, call_raw, export, positions};
-use ringlog_machine::export::{Request, Response};
-use ringlog_machine::import::codec;
-use ringlog_machine::import::request::{Action, ImportPartition, ImportRequest};
-use ringlog_machine::security::credential::{Credential, ScramHash};
-use ringlog_machine::security::request::CredentialChange;
+use ringlog_machine::cluster::security::credential::{Credential, ScramHash};
+use ringlog_machine::cluster::security::request::CredentialChange;
+use ringlog_machine::data_plane::export::{Request, Response};
+use ringlog_machine::data_plane::import::codec;
+use ringlog_machine::data_plane::import::request::{Action, ImportPartition, ImportRequest};
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 use uuid::Uuid;

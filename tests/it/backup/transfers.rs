@@ -8,7 +8,7 @@ use crate::transactions::producer::{Producer, RETRIABLE, text};
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 use ringlog::clock::wall_ms;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};

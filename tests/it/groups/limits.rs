@@ -3,7 +3,7 @@
 use super::members::{ACCEPT, Worker, consumer, join_consumer, send, worker};
 use super::{fill, start};
 use crate::transactions::producer::{Brokers, text};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{eventually, folder};
 
 #[test]

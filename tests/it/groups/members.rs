@@ -8,7 +8,7 @@ use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatRequest,
 };
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_net::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use ringlog_tests::broker::{Broker, eventually};
 use ringlog_tests::client::Client;

@@ -2,7 +2,7 @@
 
 use super::{LIFT, NO_BODY, assert_error, cli, numbered, register, script, start, words};
 use crate::security_commands::await_level;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::registry::Registry;
 use ringlog_tests::requests::Resource;

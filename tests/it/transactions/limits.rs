@@ -3,7 +3,7 @@
 use super::coordinators::single;
 use super::producer::{Brokers, Producer, list};
 use super::{ABORT, COMMIT, start, wait_committed};
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
 use ringlog_tests::broker::{Broker, eventually, folder};
 use ringlog_tests::client::Client;

@@ -4,7 +4,7 @@ use super::producer::{Brokers, Producer};
 use super::{ABORT, COMMIT, connect, start, wait_committed};
 use crate::replication::{replicated, whole};
 use kafka_protocol::messages::*;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{Broker, folder};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::produced;

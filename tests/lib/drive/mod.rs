@@ -5,7 +5,6 @@
 //! | `disk` | a disk that loses unflushed sectors |
 //! | `meter` | the limits |
 //! | `mount` | a file system on that disk, through FUSE and a loop device |
-#![allow(missing_docs)]
 
 pub mod disk;
 pub mod meter;

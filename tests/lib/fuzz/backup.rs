@@ -1,10 +1,10 @@
 //! What is read from a backup or an archive: names, objects, manifests, commits and restore points.
 
 use bytes::Bytes;
-use ringlog_machine::archive::cache::Extent;
-use ringlog_machine::archive::names::{self, Prefix};
-use ringlog_machine::archive::{owner, starts};
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::archive::cache::Extent;
+use ringlog_machine::tiered::archive::names::{self, Prefix};
+use ringlog_machine::tiered::archive::{owner, starts};
+use ringlog_machine::tiered::objects::{
     ArchiveInfo, Contents, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectName,
     ObjectWriter, Source, Step, StoreRequest, Walk, check_batches, read_object,
 };
@@ -14,7 +14,7 @@ use ringlog_transfer::backup::catalog::{LoadPoint, commit_name, seal};
 use ringlog_transfer::backup::list::List;
 use ringlog_transfer::backup::prune::Prune;
 use ringlog_transfer::backup::verify::Verify;
-use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
+use ringlog_transfer::contract::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
 use uuid::Uuid;
 
 const NOW: Time = Time { monotonic_ns: 0, wall_ms: 100 };

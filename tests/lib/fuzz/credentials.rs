@@ -3,9 +3,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringlog_client::client::token::unverified_claims;
-use ringlog_machine::config::security::jaas;
-use ringlog_machine::security::role::{RoleChange, Roles};
+use ringlog_client::kafka::token::unverified_claims;
+use ringlog_machine::cluster::config::security::jaas;
+use ringlog_machine::cluster::security::role::{RoleChange, Roles};
 use ringlog_platform::objects::Location;
 use ringlog_server::security::kerberos::{map_principal, with_any_key_version};
 use ringlog_server::security::oauth::{groups, verify_es512};

@@ -1,7 +1,7 @@
 //! The input of `ringlog produce`: JSON lines, and documents that are validated and encoded with a schema.
 
 use super::schema::TYPES;
-use ringlog_client::client::TopicPartition;
+use ringlog_client::kafka::TopicPartition;
 use ringlog_client::record_json::{from_json, to_json};
 use ringlog_client::schema::{Part, decode_with_schema, encode_with_schema};
 

@@ -1,8 +1,8 @@
 //! The requests and responses of Export, ExportMetadata and AlterBackup.
 
 use bytes::Bytes;
-use ringlog_machine::export::wire::ExportHead;
-use ringlog_machine::export::{Action, Alter, Export, LogState, Metadata, Position, Request};
+use ringlog_machine::data_plane::export::wire::ExportHead;
+use ringlog_machine::data_plane::export::{Action, Alter, Export, LogState, Metadata, Position, Request};
 use serde_json::{from_slice, json};
 
 fn requests() -> [Request; 3] {

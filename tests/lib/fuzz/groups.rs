@@ -1,8 +1,8 @@
 //! The records of consumer, share and streams groups in `__consumer_offsets`, and the subscriptions and assignments of classic members.
 
-use ringlog_machine::group::parse_consumer_protocol;
-use ringlog_machine::membership::record_to_json;
-use ringlog_machine::share::state::decode_record;
+use ringlog_machine::coordinators::group::parse_consumer_protocol;
+use ringlog_machine::coordinators::membership::record_to_json;
+use ringlog_machine::coordinators::share::state::decode_record;
 
 /// The input is the length of a key (u8), the key and a value. Without a key, the value is a member's.
 pub(super) fn run(input: &[u8]) -> bool {

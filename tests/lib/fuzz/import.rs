@@ -1,9 +1,9 @@
 //! The body of Import, and the batches that a log gets from it.
 
 use bytes::{Buf, Bytes};
-use ringlog_machine::import::batches::{Step, next_step};
-use ringlog_machine::import::codec;
-use ringlog_machine::import::request::{Action, Append, ImportPartition, ImportRequest};
+use ringlog_machine::data_plane::import::batches::{Step, next_step};
+use ringlog_machine::data_plane::import::codec;
+use ringlog_machine::data_plane::import::request::{Action, Append, ImportPartition, ImportRequest};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchBuilder, IMPORTED_PRODUCER_BIT};
 use ringlog_storage::compression::Codec;

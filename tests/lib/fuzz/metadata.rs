@@ -2,15 +2,15 @@
 
 use super::seed;
 use bytes::Bytes;
-use ringlog_machine::consensus::log::{LogRecord, Snapshot, Stored};
-use ringlog_machine::consensus::{Members, Peer};
-use ringlog_machine::metadata::balancing::Reason;
-use ringlog_machine::metadata::{
+use ringlog_machine::cluster::metadata::balancing::Reason;
+use ringlog_machine::cluster::metadata::{
     Asked, Batch, Broker, BrokerState, Capacity, Command, Endpoint, NewTopic, Origin, Partition, Record,
     Reply,
 };
-use ringlog_machine::security::acl::{Acl, PatternType};
-use ringlog_machine::security::credential::ScramHash;
+use ringlog_machine::cluster::security::acl::{Acl, PatternType};
+use ringlog_machine::cluster::security::credential::ScramHash;
+use ringlog_machine::control_plane::consensus::log::{LogRecord, Snapshot, Stored};
+use ringlog_machine::control_plane::consensus::{Members, Peer};
 use serde_json::json;
 use uuid::Uuid;
 

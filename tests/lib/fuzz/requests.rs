@@ -3,7 +3,7 @@
 
 // The guard's own tests already generate a request of every API and version.
 #[allow(dead_code)]
-#[path = "../../../net/tests/guard/generate.rs"]
+#[path = "../../../net/tests/guard/generate/mod.rs"]
 mod generate;
 #[allow(dead_code)]
 #[path = "../../../net/tests/guard/source.rs"]

@@ -2,7 +2,7 @@
 //! asserted beside them.
 
 /// The input is one message, which every parser receives.
-pub(super) use ringlog_machine::security::sasl::parse_messages as run;
+pub(super) use ringlog_machine::cluster::security::sasl::parse_messages as run;
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let messages = [

@@ -1,7 +1,9 @@
 //! The body of SearchRecords or the text of `--field`, and after a zero byte a value that its conditions are applied to.
 
 use ringlog_client::search::field;
-use ringlog_machine::search::{Conditions, Decimal, FieldCondition, Matcher, Operator, Outcome, Request};
+use ringlog_machine::data_plane::search::{
+    Conditions, Decimal, FieldCondition, Matcher, Operator, Outcome, Request,
+};
 use serde_json::{Value, json};
 
 pub(super) fn run(input: &[u8]) -> bool {

@@ -11,7 +11,7 @@ use crate::requests::{PRODUCE, batch, produce, produced};
 use crate::sasl::login;
 use kafka_protocol::messages::{EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProducerId};
 use kafka_protocol::protocol::Request;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 

@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::cluster::{Cluster, rack};
 use crate::requests::create_topic;
 use crate::sasl::login;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::compression::Codec;
 
 /// The protected topic, which only the role may read. [`Contents::read`] lists its batches and the policies.

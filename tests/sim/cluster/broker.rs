@@ -4,22 +4,22 @@ use super::history::Batch;
 use super::originals::{Originals, Record, records};
 use super::world::{Proposer, Request};
 use crate::disk::SimDisk;
-use ringlog_machine::archive::pointer::Pointer;
-use ringlog_machine::awaited::Awaited;
-use ringlog_machine::control::Isolation;
-use ringlog_machine::control::Token;
-use ringlog_machine::coordinator::SnapshotPolicy;
-use ringlog_machine::files::directories::{Counters, Plan};
-use ringlog_machine::latency::Commits;
-use ringlog_machine::metadata::features::LEVEL_14;
-use ringlog_machine::metadata::sharding::Holders;
-use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
-use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
-use ringlog_machine::replica::scrub::{ScrubJob, Scrubber};
-use ringlog_machine::replica::{
+use ringlog_machine::base::awaited::Awaited;
+use ringlog_machine::base::latency::Commits;
+use ringlog_machine::cluster::metadata::features::LEVEL_14;
+use ringlog_machine::cluster::metadata::sharding::Holders;
+use ringlog_machine::control_plane::control::Isolation;
+use ringlog_machine::control_plane::control::Token;
+use ringlog_machine::control_plane::files::directories::{Counters, Plan};
+use ringlog_machine::coordinators::coordinator::SnapshotPolicy;
+use ringlog_machine::data_plane::partition::{Leader, Leadership, Quotas, Settings};
+use ringlog_machine::data_plane::replica::archive::{ArchiveOptions, ArchiveRates};
+use ringlog_machine::data_plane::replica::scrub::{ScrubJob, Scrubber};
+use ringlog_machine::data_plane::replica::{
     CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead, Time,
 };
 use ringlog_machine::shard::ShardMachine;
+use ringlog_machine::tiered::archive::pointer::Pointer;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::split;
 use ringlog_storage::job::Files;

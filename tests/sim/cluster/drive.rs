@@ -2,7 +2,7 @@
 
 use crate::disk::SimDisk;
 use crate::rng::Rng;
-use ringlog_machine::files::directories::Location;
+use ringlog_machine::control_plane::files::directories::Location;
 use std::cell::Cell;
 use std::rc::Rc;
 use uuid::Uuid;

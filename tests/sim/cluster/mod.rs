@@ -14,7 +14,7 @@ mod world;
 
 use crate::counts::Counts;
 use crate::seeds::{self, Simulated};
-use ringlog_machine::rows::Row;
+use ringlog_machine::base::rows::Row;
 use world::{
     COMPACTION_EXPECTED, ELASTIC_EXPECTED, Fault, Promise, TRANSACTIONS_EXPECTED, World,
     a_large_elastic_cluster, all_lose_their_memory, an_elastic_cluster, an_unclean_election,

@@ -10,18 +10,18 @@ use super::{
 };
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
-use ringlog_machine::balance::mutant as balance;
-use ringlog_machine::coordinator::mutant as coordinator;
-use ringlog_machine::membership::mutant as membership;
-use ringlog_machine::metadata::directories::mutant as assignment;
-use ringlog_machine::metadata::durability_mutant as durability;
-use ringlog_machine::metadata::mutant as metadata;
-use ringlog_machine::metadata::sharding::mutant as sharding;
-use ringlog_machine::partition::directory_mutant as directory;
-use ringlog_machine::partition::mutant as partition;
-use ringlog_machine::security::mutant as security;
-use ringlog_machine::share::mutant as share;
-use ringlog_machine::share::state::mutant as share_state;
+use ringlog_machine::cluster::metadata::directories::mutant as assignment;
+use ringlog_machine::cluster::metadata::durability_mutant as durability;
+use ringlog_machine::cluster::metadata::mutant as metadata;
+use ringlog_machine::cluster::metadata::sharding::mutant as sharding;
+use ringlog_machine::cluster::security::mutant as security;
+use ringlog_machine::control_plane::balance::mutant as balance;
+use ringlog_machine::coordinators::coordinator::mutant as coordinator;
+use ringlog_machine::coordinators::membership::mutant as membership;
+use ringlog_machine::coordinators::share::mutant as share;
+use ringlog_machine::coordinators::share::state::mutant as share_state;
+use ringlog_machine::data_plane::partition::directory_mutant as directory;
+use ringlog_machine::data_plane::partition::mutant as partition;
 use ringlog_storage::compaction::mutant as compaction;
 use ringlog_storage::disk::mutant as disk;
 use ringlog_storage::mutant as storage;
@@ -290,8 +290,8 @@ mod transfers {
     use super::*;
     use crate::cluster::WithBackups;
     use crate::cluster::world::transfers::histories as transfer_histories;
-    use ringlog_machine::export::mutant as export;
-    use ringlog_machine::import::mutant as import;
+    use ringlog_machine::data_plane::export::mutant as export;
+    use ringlog_machine::data_plane::import::mutant as import;
     use ringlog_transfer::backup::mutant as backup;
     use ringlog_transfer::migrate::mutant as migrate;
 
@@ -346,8 +346,8 @@ mod tiering {
     use super::*;
     use crate::cluster::tiered::Tiered;
     use crate::cluster::world::tiering::histories as tiering_histories;
-    use ringlog_machine::archive::mutant as archive;
-    use ringlog_machine::partition::seed_mutant as seed;
+    use ringlog_machine::data_plane::partition::seed_mutant as seed;
+    use ringlog_machine::tiered::archive::mutant as archive;
 
     bugs! { Tiered:
         collects_uncommitted: archive CollectsUncommitted, "a referenced object is deleted";

@@ -3,12 +3,12 @@
 
 use super::check::acknowledged::Acknowledged;
 use super::world::{World, running};
-use ringlog_machine::control::Token;
-use ringlog_machine::controller::{QuorumAsk, QuorumTold};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{
     AlterOp, ApiError, Command, ConfigResource, MorePartitions, NewTopic, Reply, SettingChange, TopicRef,
 };
+use ringlog_machine::control_plane::control::Token;
+use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold};
 
 const NAMES: usize = 16;
 const IN_FLIGHT_MAX: usize = 40;

@@ -3,9 +3,9 @@
 
 use super::world::{World, running};
 use crate::disk::{SimDisk, Survives};
-use ringlog_machine::consensus::Members;
-use ringlog_machine::consensus::membership::Change;
-use ringlog_machine::files::raft_log;
+use ringlog_machine::control_plane::consensus::Members;
+use ringlog_machine::control_plane::consensus::membership::Change;
+use ringlog_machine::control_plane::files::raft_log;
 
 impl World {
     pub fn fault(&mut self) {

@@ -4,12 +4,12 @@ use crate::disk::{SimDisk, Survives};
 use crate::rng::Rng;
 use crate::unreserved::Unreserved;
 use bytes::Bytes;
-use ringlog_machine::consensus::log::{HardState, Stored};
-use ringlog_machine::consensus::{
+use ringlog_machine::control_plane::consensus::log::{HardState, Stored};
+use ringlog_machine::control_plane::consensus::{
     Action, Consensus, Journal, Limits, Members, Peer, Persist, Profile, Settings,
 };
-use ringlog_machine::files::log_file;
-use ringlog_machine::files::raft_log::{self, RaftLog};
+use ringlog_machine::control_plane::files::log_file;
+use ringlog_machine::control_plane::files::raft_log::{self, RaftLog};
 use ringlog_storage::disk::Disk;
 use std::io::ErrorKind;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use crate::counts::Counts;
 use crate::disk::{SimDisk, Survives};
 use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
-use ringlog_machine::consensus::formation::{LOOK_AROUND_MS, LookAround};
+use ringlog_machine::control_plane::consensus::formation::{LOOK_AROUND_MS, LookAround};
 
 pub(super) struct LoneVoter;
 

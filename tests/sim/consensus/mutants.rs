@@ -5,9 +5,9 @@ use super::lone_voter::LoneVoter;
 use super::world::World;
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
-use ringlog_machine::consensus::mutant::{self, Mutant};
-use ringlog_machine::metadata::mutant as above;
-use ringlog_machine::peer::mutant as peer;
+use ringlog_machine::cluster::metadata::mutant as above;
+use ringlog_machine::control_plane::consensus::mutant::{self, Mutant};
+use ringlog_machine::control_plane::peer::mutant as peer;
 
 macro_rules! bugs {
     ($($name:ident: $bug:ident, $check:literal $(, from $seed:literal)?;)*) => {

@@ -6,15 +6,15 @@ use super::dials;
 use crate::control_host::{self, Endpoint};
 use crate::disk::SimDisk;
 use crate::rng::Rng;
-use ringlog_machine::config::QuorumConfig;
-use ringlog_machine::consensus::formation::{self, Answer, Folder, LookAround, Verdict};
-use ringlog_machine::consensus::log::Stored;
-use ringlog_machine::consensus::{
+use ringlog_machine::cluster::config::QuorumConfig;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::control_plane::consensus::formation::{self, Answer, Folder, LookAround, Verdict};
+use ringlog_machine::control_plane::consensus::log::Stored;
+use ringlog_machine::control_plane::consensus::{
     Consensus, Journal, Level, Limits, Members, Peer, Persist, Profile, SnapshotPoint, Timing,
 };
-use ringlog_machine::control::{Config, ControlNode, Token, founding_snapshot};
-use ringlog_machine::files::raft_log::{self, RaftLog};
-use ringlog_machine::metadata::Image;
+use ringlog_machine::control_plane::control::{Config, ControlNode, Token, founding_snapshot};
+use ringlog_machine::control_plane::files::raft_log::{self, RaftLog};
 use ringlog_storage::disk::{is_full, read_file, replace_file};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

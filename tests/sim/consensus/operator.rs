@@ -4,9 +4,9 @@
 use super::client::Purpose;
 use super::node::Node;
 use super::world::{World, running};
-use ringlog_machine::consensus::membership::{Change, Step};
-use ringlog_machine::consensus::{Peer, Refusal};
-use ringlog_machine::controller::{QuorumAsk, VoterChange};
+use ringlog_machine::control_plane::consensus::membership::{Change, Step};
+use ringlog_machine::control_plane::consensus::{Peer, Refusal};
+use ringlog_machine::control_plane::controller::{QuorumAsk, VoterChange};
 
 impl World {
     /// The removed node is wanted after all, with the directory that it has now.

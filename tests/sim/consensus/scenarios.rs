@@ -5,8 +5,8 @@ use super::node::Node;
 use super::world::{CALM_US, Style, World, running};
 use crate::disk::Survives;
 use crate::rng::Rng;
-use ringlog_machine::consensus::mutant::{self, Mutant};
-use ringlog_machine::metadata::{Partition, mutant as above};
+use ringlog_machine::cluster::metadata::{Partition, mutant as above};
+use ringlog_machine::control_plane::consensus::mutant::{self, Mutant};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Three voters without faults, all well.

@@ -10,9 +10,11 @@ use super::world::{World, running};
 use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
-use ringlog_machine::consensus::{Committed, Members, Part, Role};
-use ringlog_machine::control::{DiskState, Effect, Event, Exit, Sample, Usage, encode_snapshot};
-use ringlog_machine::metadata::{Batch, BrokerState, Image, Record, Reply};
+use ringlog_machine::cluster::metadata::{Batch, BrokerState, Image, Record, Reply};
+use ringlog_machine::control_plane::consensus::{Committed, Members, Part, Role};
+use ringlog_machine::control_plane::control::{
+    DiskState, Effect, Event, Exit, Sample, Usage, encode_snapshot,
+};
 use std::sync::Arc;
 
 impl World {

@@ -18,11 +18,11 @@ use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
 use crate::trace::Trace;
-use ringlog_machine::consensus::membership::Change;
-use ringlog_machine::consensus::mutant::{self, Mutant};
-use ringlog_machine::consensus::{Part, Peer};
-use ringlog_machine::controller::Stage;
-use ringlog_machine::metadata::{BrokerState, Standing};
+use ringlog_machine::cluster::metadata::{BrokerState, Standing};
+use ringlog_machine::control_plane::consensus::membership::Change;
+use ringlog_machine::control_plane::consensus::mutant::{self, Mutant};
+use ringlog_machine::control_plane::consensus::{Part, Peer};
+use ringlog_machine::control_plane::controller::Stage;
 use std::collections::BTreeSet;
 
 /// Time that the cluster has, after the last fault, to do all that it should.

@@ -6,7 +6,7 @@ use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
-use ringlog_machine::consensus::Peer;
+use ringlog_machine::control_plane::consensus::Peer;
 
 struct WrongDirectory;
 

@@ -14,17 +14,19 @@ use crate::rng::Rng;
 use crate::search::broker::{Broker, KEY};
 use crate::seeds::{self, Simulated, must_be_caught};
 use crate::trace::Trace;
-use ringlog_machine::budget::{Budget, Class, Grant, Limits, Reservation};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch::mutant::{self, Mutant};
-use ringlog_machine::fetch::{Fetch, READ_DEADLINE_MS, RESPONSE_BYTES_MIN, Request, Status, Step};
-use ringlog_machine::fetch_session::{FetchParams, FetchSessions, NO_SESSION, Plan};
-use ringlog_machine::replica::{
+use ringlog_machine::base::budget::{Budget, Class, Grant, Limits, Reservation};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::quota::QuotaKey;
+use ringlog_machine::cluster::security::throttle::{Bucket, Rate, Window, Windows};
+use ringlog_machine::data_plane::fetch::mutant::{self, Mutant};
+use ringlog_machine::data_plane::fetch::{
+    Fetch, READ_DEADLINE_MS, RESPONSE_BYTES_MIN, Request, Status, Step,
+};
+use ringlog_machine::data_plane::fetch_session::{FetchParams, FetchSessions, NO_SESSION, Plan};
+use ringlog_machine::data_plane::replica::{
     Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, ResumedReads, Tier,
 };
-use ringlog_machine::search::index::Tuning;
-use ringlog_machine::security::quota::QuotaKey;
-use ringlog_machine::security::throttle::{Bucket, Rate, Window, Windows};
+use ringlog_machine::data_plane::search::index::Tuning;
 use ringlog_storage::batch::{BatchBuilder, split};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::mutant as disk_mutant;

@@ -1,6 +1,6 @@
 //! A consumer's side of an incremental fetch session.
 
-use ringlog_machine::fetch_session::{
+use ringlog_machine::data_plane::fetch_session::{
     FINAL_EPOCH, FetchPartition, FetchRequest, INITIAL_EPOCH, NO_SESSION, next_epoch,
 };
 

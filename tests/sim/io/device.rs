@@ -1,7 +1,7 @@
 //! A modelled device: first-in, first-out channels, and optionally a write cache that has to be flushed.
 
 use crate::rng::Rng;
-use ringlog_machine::io::Operation;
+use ringlog_machine::base::io::Operation;
 use std::collections::VecDeque;
 
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,10 @@ use super::device::{Device, Model};
 use super::mutants::{Bug, has};
 use crate::rng::Rng;
 use crate::trace::Trace;
-use ringlog_machine::io::trash::TrashQueue;
-use ringlog_machine::io::{Class, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler};
+use ringlog_machine::base::io::trash::TrashQueue;
+use ringlog_machine::base::io::{
+    Class, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler,
+};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 

@@ -13,7 +13,7 @@ use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
 use device::Model;
 use host::{CAPACITY_BYTES, Commits, Host};
-use ringlog_machine::io::{Class, DEBT_DOUBLINGS, Debt, IDLE_AFTER_NS, Operation, SLICE_NS_MIN};
+use ringlog_machine::base::io::{Class, DEBT_DOUBLINGS, Debt, IDLE_AFTER_NS, Operation, SLICE_NS_MIN};
 
 /// Commits in which the scheduler's estimates settle.
 const WARM_UP: usize = 500;

@@ -2,17 +2,19 @@
 
 use crate::disk::{SimDisk, Survives};
 use crate::rng::Rng;
-use ringlog_machine::awaited::Awaited;
-use ringlog_machine::config::Settings;
-use ringlog_machine::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
-use ringlog_machine::metadata::sharding::{Holders, ShardMap};
-use ringlog_machine::metadata::{
+use ringlog_machine::base::awaited::Awaited;
+use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
+use ringlog_machine::cluster::metadata::sharding::{Holders, ShardMap};
+use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, ConfigResource, Context, Endpoint, GivenSettings, Image, LEVEL_MAX,
     METADATA_LEVEL, NewTopic, Record, Registration, Reply, Reports, decide, supported_features,
 };
-use ringlog_machine::partition::Quotas;
-use ringlog_machine::replica::{CleanerLimits, Effect, Host, ReplicaManager, ShardIdentity, Time};
-use ringlog_machine::search::index::{Tuning, list};
+use ringlog_machine::data_plane::partition::Quotas;
+use ringlog_machine::data_plane::replica::{
+    CleanerLimits, Effect, Host, ReplicaManager, ShardIdentity, Time,
+};
+use ringlog_machine::data_plane::search::index::{Tuning, list};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::stored;
 use ringlog_storage::job::{Files, run};

@@ -3,7 +3,7 @@
 use super::World;
 use super::broker::KEY;
 use super::records::{self, Consumed, consume, holds};
-use ringlog_machine::search::{
+use ringlog_machine::data_plane::search::{
     Buffers, Conditions, GapCause, Limits, Matcher, Request, Response, Scan, Status,
 };
 use std::ops::Range;

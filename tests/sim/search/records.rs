@@ -2,7 +2,7 @@
 
 use super::broker::Broker;
 use crate::rng::Rng;
-use ringlog_machine::search::{
+use ringlog_machine::data_plane::search::{
     Binary, Conditions, Content, FieldCondition, HeaderCondition, Match, Operator,
 };
 use ringlog_storage::batch::{BatchBuilder, BatchInfo, Record, TimestampType, peek, records_of};

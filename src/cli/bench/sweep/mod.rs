@@ -20,7 +20,7 @@ use clap::{Args, value_parser};
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, warn};
 use ringlog_client::{ConnectArgs, units};
-use ringlog_machine::config::Settings;
+use ringlog_machine::cluster::config::Settings;
 use ringlog_platform::stderr;
 use ringlog_server::host::{self, sizing::Limits};
 

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::Survey;
 use ringlog_client::output::Table;
-use ringlog_machine::io::{Headroom, Limit};
+use ringlog_machine::base::io::{Headroom, Limit};
 use ringlog_server::telemetry::readings::{Labels, Readings};
 
 /// The drive of one data directory.

@@ -5,7 +5,7 @@
 
 use super::{HARMLESS_LAG_MAX, Survey};
 use crate::group::lags_before;
-use ringlog_client::client::Client;
+use ringlog_client::kafka::Client;
 use ringlog_client::output::counted;
 use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use ringlog_server::telemetry::readings::{CONSUMER_LAG, CONSUMER_LAG_AGE, Labels, Readings, Series};

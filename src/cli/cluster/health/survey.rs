@@ -7,9 +7,9 @@ use serde::de::DeserializeOwned;
 use super::Survey;
 use super::checks::{CHECKS, CONSUMER_LAG};
 use ringlog_api::describe_latency::DescribeLatencyRequest;
-use ringlog_client::client::error::{ClientError, Result};
-use ringlog_client::client::{Client, caps};
-use ringlog_machine::latency::Query;
+use ringlog_client::kafka::error::{ClientError, Result};
+use ringlog_client::kafka::{Client, caps};
+use ringlog_machine::base::latency::Query;
 use ringlog_platform::clock::wall_ms;
 use ringlog_server::telemetry::readings::Readings;
 

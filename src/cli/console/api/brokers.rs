@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::cluster::balance_document;
 use super::{Params, Result, Route, Session, lists};
 use crate::cluster::is_vacated;
-use ringlog_client::client::Client;
-use ringlog_machine::balance::Change;
+use ringlog_client::kafka::Client;
+use ringlog_machine::control_plane::balance::Change;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("brokers/describe", describe),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::cluster::{Status, fallback_document, lacks_controller};
 use crate::disk;
-use ringlog_machine::balance::{self, Change};
+use ringlog_machine::control_plane::balance::{self, Change};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("cluster/status", status),

@@ -15,7 +15,7 @@ use crate::cluster;
 use crate::console::lock;
 use crate::group::listing::{self, Listing};
 use crate::topic::{self, Catalog};
-use ringlog_client::client::Client;
+use ringlog_client::kafka::Client;
 use ringlog_platform::clock::monotonic_ms;
 
 /// A list is reused for one millisecond per partition or group, up to this time.

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use super::{ApiError, Params, Result, Route, Session, lists};
 use crate::acl::{self, Entry, Rules};
 use crate::{quota, user};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::acl::PatternType;
-use ringlog_machine::security::credential::ScramHash;
-use ringlog_machine::security::quota::{QuotaKey, USER};
-use ringlog_machine::security::{Secret, Subject};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::PatternType;
+use ringlog_machine::cluster::security::credential::ScramHash;
+use ringlog_machine::cluster::security::quota::{QuotaKey, USER};
+use ringlog_machine::cluster::security::{Secret, Subject};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::read("users/list", users),

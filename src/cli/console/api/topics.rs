@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::lists::Order;
 use super::{ApiError, Params, Result, Route, Session, lists, settings};
 use crate::topic::{self, AlterArgs, CreateArgs};
-use ringlog_client::client::offsets::Offsets;
-use ringlog_client::client::{TopicPartition, shown_id};
+use ringlog_client::kafka::offsets::Offsets;
+use ringlog_client::kafka::{TopicPartition, shown_id};
 use ringlog_client::partition::Partition;
 use ringlog_client::units;
 

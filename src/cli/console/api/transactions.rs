@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{Params, Result, Route, Session, lists};
 use crate::transaction;
-use ringlog_client::client::TopicPartition;
+use ringlog_client::kafka::TopicPartition;
 use ringlog_platform::clock::wall_ms;
 
 pub(super) const ROUTES: &[Route] = &[

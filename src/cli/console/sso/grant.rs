@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use super::provider::{Issued, Provider, TokenError};
 use crate::serving::lock;
-use ringlog_client::client::token::RenewedToken;
-use ringlog_machine::security::Secret;
+use ringlog_client::kafka::token::RenewedToken;
+use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::logging;
 

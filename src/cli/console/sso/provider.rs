@@ -20,10 +20,10 @@ use ureq::http::{Request, StatusCode};
 
 use super::SsoArgs;
 use crate::serving::headers::is_loopback;
-use ringlog_client::client::token::unverified_claims;
+use ringlog_client::kafka::token::unverified_claims;
 use ringlog_client::secret;
-use ringlog_machine::config::security::{Passwords, PemSource};
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::config::security::{Passwords, PemSource};
+use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::wall_ms;
 use ringlog_server::security::oauth::signature::signed_claims;
 

@@ -8,10 +8,10 @@ use crate::declared::change::Change;
 use crate::declared::model::{Key, Kind, ROLE};
 use crate::declared::verbatim;
 use ringlog_api::create_acls;
-use ringlog_client::client::acls;
-use ringlog_machine::metadata::LEVEL_MAX;
-use ringlog_machine::security::acl::{Acl, Acls, Permission, ResourceType};
-use ringlog_machine::security::role::RoleChange;
+use ringlog_client::kafka::acls;
+use ringlog_machine::cluster::metadata::LEVEL_MAX;
+use ringlog_machine::cluster::security::acl::{Acl, Acls, Permission, ResourceType};
+use ringlog_machine::cluster::security::role::RoleChange;
 use ringlog_transfer::access::{self, Rules, Support, role_of};
 
 pub(super) struct Access {

@@ -16,9 +16,9 @@ use super::model::{Actual, Declared, Key, Kind, Scope, Topic, Values};
 use super::verbatim::VERBATIM;
 use super::yaml::Remark;
 use access::Access;
-use ringlog_machine::config::{self, OptionDef, broker_setting, canonical, topic_option};
-use ringlog_machine::escape::CommandLine;
-use ringlog_machine::security::acl::{AclMode, ResourceType};
+use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::cluster::config::{self, OptionDef, broker_setting, canonical, topic_option};
+use ringlog_machine::cluster::security::acl::{AclMode, ResourceType};
 use ringlog_transfer::access::Step;
 
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use super::*;
 use crate::acl::Entry;
 use crate::declared::model::State;
 use crate::declared::tests::declared;
-use ringlog_machine::metadata::LEVEL_MAX;
-use ringlog_machine::security::acl::{Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::cluster::metadata::LEVEL_MAX;
+use ringlog_machine::cluster::security::acl::{Operation, PatternType, Permission, ResourceType};
 
 fn actual(text: &str) -> Actual {
     Actual { state: declared(text).state, ..Actual::default() }

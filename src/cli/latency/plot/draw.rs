@@ -11,7 +11,7 @@ use super::canvas::{Canvas, LABEL, Stroke, Symbol};
 use super::chart::{Chart, LEFT, XAxis, YAxis, duration_text};
 use super::read::{Interval, Percentile, Run};
 use super::text::text_width;
-use ringlog_machine::latency::Stage;
+use ringlog_machine::base::latency::Stage;
 
 pub const TITLE: i32 = 27;
 const HEADING: i32 = 21;

@@ -12,7 +12,7 @@ use hdrhistogram::serialization::interval_log::{
 
 use crate::latency::record::{BY_LATENCY, IO, STALLS, band_of};
 use ringlog_client::hdr::{self, new_histogram};
-use ringlog_machine::latency::Stage;
+use ringlog_machine::base::latency::Stage;
 use ringlog_server::telemetry::io::ClassReport;
 
 /// The percentiles that are marked on the curve and broken down by stage, with the samples that each needs.
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
     use crate::latency::plot::draw;
     use crate::latency::record;
-    use ringlog_machine::latency::Trace;
+    use ringlog_machine::base::latency::Trace;
     use ringlog_server::telemetry::report::Report;
     use ringlog_server::telemetry::requests::RequestTimes;
 

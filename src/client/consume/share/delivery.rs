@@ -18,13 +18,13 @@ use uuid::Uuid;
 use super::Consumer;
 use super::acknowledge::{Locks, RELEASE, RENEW};
 use super::session::Session;
-use crate::client::TopicPartition;
-use crate::client::error::ClientError;
-use crate::client::records::Batches;
 use crate::consume::DRAIN_MS;
 use crate::consume::fetch::malformed;
 use crate::consume::stdout::ATOMIC_BYTES;
 use crate::failure::Failure;
+use crate::kafka::TopicPartition;
+use crate::kafka::error::ClientError;
+use crate::kafka::records::Batches;
 use crate::output::{reader_is_gone, warn};
 use ringlog_platform::clock::monotonic_ms;
 

@@ -6,9 +6,9 @@ use kafka_protocol::messages::ShareGroupHeartbeatRequest;
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use crate::client::error::Result;
-use crate::client::{Client, caps, check, shown_id, topic_name, wire_text};
-use ringlog_machine::error::ErrorCode;
+use crate::kafka::error::Result;
+use crate::kafka::{Client, caps, check, shown_id, topic_name, wire_text};
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 
 const JOIN_EPOCH: i32 = 0;

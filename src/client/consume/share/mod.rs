@@ -15,15 +15,15 @@ use uuid::Uuid;
 
 use super::printer::Printer;
 use super::{ConsumeArgs, LOOK_MS, interrupted};
-use crate::client::error::{ClientError, Result as ClientResult};
-use crate::client::metadata::partitions_of;
-use crate::client::offsets::Offsets;
-use crate::client::{Client, TopicPartition, check_led, share_offsets};
 use crate::failure::Failure;
+use crate::kafka::error::{ClientError, Result as ClientResult};
+use crate::kafka::metadata::partitions_of;
+use crate::kafka::offsets::Offsets;
+use crate::kafka::{Client, TopicPartition, check_led, share_offsets};
 use crate::output::reader_is_gone;
 use crate::stop::Stop;
 use member::Member;
-use ringlog_machine::error::ErrorCode;
+use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 use session::{Partitions, Session};
 

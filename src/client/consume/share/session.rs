@@ -9,8 +9,8 @@ use ringlog_net::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use uuid::Uuid;
 
 use super::member::Member;
-use crate::client::error::Result;
-use crate::client::{Client, caps, check};
+use crate::kafka::error::Result;
+use crate::kafka::{Client, caps, check};
 
 const RECORDS_MAX: u64 = 500;
 const RESPONSE_BYTES: i32 = 32 << 20;

@@ -7,11 +7,11 @@ use clap::Args;
 use ureq::http::Uri;
 
 use super::{Credentials, Registry};
-use crate::client::token::TokenSource;
 use crate::failure::Failure;
+use crate::kafka::token::TokenSource;
 use crate::schema::Decoder;
 use crate::secret;
-use ringlog_machine::config::security::{Passwords, PemSource};
+use ringlog_machine::cluster::config::security::{Passwords, PemSource};
 
 const HEADING: &str = "Schema registry options";
 

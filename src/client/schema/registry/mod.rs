@@ -19,10 +19,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use ureq::http::{Method, Request, Response, StatusCode, Uri};
 
-use crate::client::token::TokenSource;
 use crate::failure::Failure;
+use crate::kafka::token::TokenSource;
 pub use args::RegistryArgs;
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::security::Secret;
 pub use source::Lookup;
 
 /// Enough for the names of several hundred thousand subjects.

@@ -6,7 +6,7 @@ use crate::check::repair::repair;
 use crate::check::report::Offsets;
 use crate::check::unfinished::{self, Unfinished};
 use crate::check::{CheckArgs, run};
-use ringlog_machine::files::version_file;
+use ringlog_machine::control_plane::files::version_file;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::checkpoint::{Checkpoint, Kind};
 use ringlog_storage::disk::{Disk, Entry, File, Open, RealDisk, replace_file};

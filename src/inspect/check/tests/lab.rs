@@ -4,14 +4,14 @@
 use crate::check::look::look;
 use crate::check::repair::repair;
 use crate::check::report::Finding;
-use ringlog_machine::consensus::log::Stored;
-use ringlog_machine::consensus::{Members, Peer};
-use ringlog_machine::files::raft_log::{self, RaftLog};
-use ringlog_machine::files::version_file::{self, BASE_FORMAT, VersionFile};
-use ringlog_machine::metadata::{
+use ringlog_machine::cluster::metadata::{
     Batch, Broker, BrokerState, Capacity, Image, Partition, Record, supported_features,
 };
-use ringlog_machine::partition::shard_of;
+use ringlog_machine::control_plane::consensus::log::Stored;
+use ringlog_machine::control_plane::consensus::{Members, Peer};
+use ringlog_machine::control_plane::files::raft_log::{self, RaftLog};
+use ringlog_machine::control_plane::files::version_file::{self, BASE_FORMAT, VersionFile};
+use ringlog_machine::data_plane::partition::shard_of;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Compression, Rules, TimestampType, check};
 use ringlog_storage::compression::Codec;

@@ -3,9 +3,9 @@
 //! A budget admits a request above its limit alone, and the WAL creates a file for a commit above its file size. So only
 //! the host and the other brokers bound a batch, and one that exceeds them is refused before it is appended.
 
-use crate::error::ErrorCode;
-use crate::levels::{LEVEL_3, METADATA_LEVEL};
-use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::error::ErrorCode;
+use crate::base::levels::{LEVEL_3, METADATA_LEVEL};
+use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// Batches up to this size always fit the smallest budgets and the disk's reserve.
 pub(crate) const SMALL_BYTES_MAX: u64 = 2 << 20;
@@ -16,7 +16,6 @@ const DISK_TIMES: u64 = 3;
 
 /// What bounds a batch on one shard.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Capacity {
     pub metadata_level: i16,
     /// The memory total of the broker.

@@ -5,7 +5,7 @@
 //! sends also has to get done in a time that does not depend on the size: a large frame, which takes much from the
 //! others, must come fast. Nobody is asked to hurry while nobody waits.
 
-use crate::budget::Class;
+use crate::base::budget::Class;
 
 /// How long a whole frame may take while others wait for its memory.
 pub const PACE_MS: u64 = 10_000;

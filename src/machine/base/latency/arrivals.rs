@@ -10,7 +10,6 @@ const SPREAD_NS_MIN: u64 = 1_000_000;
 
 /// The arrival times of the bytes of one socket's latest read. All times are of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Arrivals {
     /// The bytes that are not read yet arrived after this time.
     unread_since_ns: u64,
@@ -23,20 +22,17 @@ pub struct Arrivals {
 
 impl Arrivals {
     /// For a connection that is accepted now.
-    #[doc(hidden)]
     pub fn new(now_ns: u64) -> Arrivals {
         Arrivals { unread_since_ns: now_ns, first_ns: 0, last_ns: 0, bytes: 0, taken: 0 }
     }
 
     /// The socket has become readable. The shard would have noticed that earlier, had it happened before `watched_until_ns`.
-    #[doc(hidden)]
     #[inline]
     pub fn on_readable(&mut self, watched_until_ns: u64) {
         self.unread_since_ns = self.unread_since_ns.max(watched_until_ns);
     }
 
     /// A read has returned `bytes`, of which the last had waited for `waited_ns`. `is_drained` says that it left none.
-    #[doc(hidden)]
     #[inline]
     pub fn on_read(&mut self, now_ns: u64, waited_ns: u64, bytes: usize, is_drained: bool) {
         // The wait is measured by the wall clock, which can jump.
@@ -48,7 +44,6 @@ impl Arrivals {
     }
 
     /// Returns the arrival time of the next request, which has `bytes`. Its end may lie beyond the read.
-    #[doc(hidden)]
     pub fn take(&mut self, bytes: usize) -> u64 {
         self.taken = self.bytes.min(self.taken + bytes);
         if self.taken == self.bytes || self.first_ns == self.last_ns {

@@ -113,7 +113,6 @@ impl Trace {
     }
 
     /// As [`mark_done`](Self::mark_done), for an append whose commit had to wait for a turn at the drive.
-    #[doc(hidden)]
     pub fn mark_done_in_turn(&mut self, done: &Done) {
         self.mark(Stage::Forward, done.taken_ns);
         self.mark(Stage::Append, done.appended_ns);

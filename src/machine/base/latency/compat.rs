@@ -46,7 +46,7 @@ impl From<Stage> for super::Stage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::latency::{TICK_NS, Trace};
+    use crate::base::latency::{TICK_NS, Trace};
 
     #[test]
     fn released_stages_keep_their_names_and_indexes() {

@@ -6,21 +6,16 @@
 mod arrivals;
 mod cause;
 mod commits;
-#[doc(hidden)]
 pub mod compat;
 mod interval;
 mod query;
 mod slowest;
 mod trace;
 
-#[doc(hidden)]
 pub use arrivals::Arrivals;
-#[doc(hidden)]
 pub use cause::Evidence;
 pub use commits::{Appended, Commits, Done};
-#[doc(hidden)]
 pub use interval::IntervalSlowest;
-#[doc(hidden)]
 pub use query::Query;
 pub use slowest::{KEPT_MINUTES, Slowest};
 pub use trace::{Stage, TICK_NS, Trace};

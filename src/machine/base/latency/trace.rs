@@ -73,7 +73,6 @@ impl Trace {
     }
 
     /// A request that reached the socket at `arrived_ns`, and whose first byte was read at `read_ns`.
-    #[doc(hidden)]
     #[inline]
     pub fn from_socket(arrived_ns: u64, read_ns: u64) -> Trace {
         let mut trace = Trace::new(arrived_ns.min(read_ns));
@@ -98,7 +97,6 @@ impl Trace {
     }
 
     /// The ticks of every stage, by discriminant.
-    #[doc(hidden)]
     pub fn all_spent(&self) -> &[u32; Stage::COUNT] {
         &self.spent
     }

@@ -25,7 +25,7 @@ pub(super) fn aliases(name: &'static str) -> Vec<Alias> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::broker_option;
+    use crate::cluster::config::broker_option;
 
     #[test]
     fn every_alias_is_an_option() {

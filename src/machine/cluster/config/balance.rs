@@ -1,7 +1,7 @@
 //! The balancer's settings.
 
 use super::{BrokerConfig, Layers, TransactionLogConfig};
-use crate::topics::TRANSACTION_TOPIC;
+use crate::base::topics::TRANSACTION_TOPIC;
 use serde::{Deserialize, Serialize};
 
 /// What the balancer does without a command.

@@ -17,7 +17,7 @@ impl BrokerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{
+    use crate::cluster::config::{
         Check, CleanerConfig, CoordinatorMemory, Kind, Layers, Settings, TransactionConfig, broker_options,
     };
 
@@ -60,7 +60,7 @@ mod tests {
                 assert_eq!(layers.set(def.name), Some(value.to_string().as_str()));
                 let _ = (BrokerConfig::resolve(layers), CleanerConfig::resolve(layers, 2));
                 let _ = (TransactionConfig::resolve(layers), CoordinatorMemory::resolve(layers));
-                let _ = crate::config::TopicConfig::resolve(&none, layers);
+                let _ = crate::cluster::config::TopicConfig::resolve(&none, layers);
             }
         }
     }

@@ -7,8 +7,8 @@ use super::quorum::replica_lag_ms;
 use super::table::{Value, settings};
 use super::topic_options::{CLEANUP_POLICIES, COMPRESSION_TYPES, DURABILITIES, TIMESTAMP_TYPES};
 use super::{BalanceMode, Layers, RemoteConfig, TransactionLogConfig};
-use crate::config::peers::Profile;
-use crate::security::overrides::Override;
+use crate::cluster::config::peers::Profile;
+use crate::cluster::security::overrides::Override;
 use Kind::{Boolean, Double, Int, List, Long};
 use Unit::{Bytes, Hours, Milliseconds, Minutes};
 

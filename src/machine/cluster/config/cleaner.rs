@@ -55,7 +55,6 @@ fn dedupe_bytes(value: Value<Layers<'_>>) -> usize {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[doc(hidden)]
 pub struct CleanerConfig {
     pub backoff_ms: u64,
     /// Of the whole broker.
@@ -87,7 +86,6 @@ impl CleanerConfig {
 
 /// The settings of a topic with `cleanup.policy=compact`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[doc(hidden)]
 pub struct CompactionConfig {
     pub min_dirty_ratio: f64,
     pub min_lag_ms: i64,
@@ -109,8 +107,8 @@ impl From<&TopicConfig> for CompactionConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
-    use crate::metadata::Image;
+    use crate::cluster::config::Settings;
+    use crate::cluster::metadata::Image;
 
     #[test]
     fn a_disabled_cleaner_runs_no_pass() {

@@ -1,7 +1,7 @@
 //! Legacy: the released, frozen views of the options and their parsed values.
 
 use super::{Check, CleanupPolicy, Compression, Kind, Layers, Settings, TimestampType, Unit, Update};
-use crate::metadata::{Image, Topic};
+use crate::cluster::metadata::{Image, Topic};
 use ringlog_storage::batch::Rules;
 use std::sync::LazyLock;
 
@@ -297,7 +297,7 @@ impl TopicConfig {
 /// Legacy: the rules by which a topic's batches are validated.
 #[must_use]
 pub fn rules(config: &TopicConfig) -> Rules {
-    crate::replica::rules(&config.clone().into())
+    crate::data_plane::replica::rules(&config.clone().into())
 }
 
 impl Image {
@@ -317,7 +317,7 @@ impl Image {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config;
+    use crate::cluster::config;
 
     #[test]
     fn configurations_round_trip() {

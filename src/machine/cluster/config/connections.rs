@@ -3,7 +3,7 @@
 use super::layers::{Layers, Settings};
 use super::listener::without_listener_prefix;
 use super::option::split_list;
-use crate::security::overrides;
+use crate::cluster::security::overrides;
 
 pub(super) const PER_IP: &str = "max.connections.per.ip";
 pub(super) const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";

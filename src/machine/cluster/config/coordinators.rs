@@ -31,7 +31,6 @@ settings! {
 
 /// The limits in effect.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct CoordinatorMemory {
     pub member_bytes: usize,
     pub transactional_id_bytes: usize,

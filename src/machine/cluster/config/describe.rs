@@ -9,7 +9,7 @@ use super::no_effect::UNLISTED_TOPIC_OPTIONS;
 use super::option::{OptionDef, Update};
 use super::topic::default_min_insync;
 use super::{BrokerConfig, Kind, QuorumConfig, TOPIC_OPTIONS};
-use crate::levels::LEVEL_11;
+use crate::base::levels::LEVEL_11;
 
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +102,6 @@ pub fn broker<'a>(layers: Layers<'a>, keys: Option<&[String]>) -> Vec<Entry<'a>>
 }
 
 /// Like [`broker`], in a cluster whose new topics get `automatic_factor` replicas if nothing sets their number.
-#[doc(hidden)]
 pub fn broker_with_factor<'a>(
     layers: Layers<'a>,
     automatic_factor: i16,
@@ -137,7 +136,6 @@ pub fn cluster<'a>(cluster: &'a Settings, keys: Option<&[String]>) -> Vec<Entry<
 
 /// Describes a group's options. [`Source`] is released and has no variant for a group, so the group's own settings have
 /// [`Source::DynamicTopic`]. As in Kafka, the options without effect appear only where they are set.
-#[doc(hidden)]
 pub fn group<'a>(
     own: &'a Settings,
     layers: Layers<'a>,
@@ -267,7 +265,7 @@ mod tests {
         assert_eq!(find(&entries, "min.insync.replicas").value.as_deref(), Some("2"));
         let entries = broker(layers, None);
         let nulls = entries.iter().filter(|entry| entry.value.is_none()).map(|entry| entry.name);
-        let nulls = nulls.filter(|name| !crate::config::security::is_security_option(name));
+        let nulls = nulls.filter(|name| !crate::cluster::config::security::is_security_option(name));
         let nulls = nulls.filter(|name| !name.starts_with("ringlog.topic.policy."));
         // Kafka's are null as well, but for the last, which goes by the cluster.
         let kafkas = [

@@ -17,7 +17,7 @@ pub(super) use options::{RACK_TAGS, bounded};
 pub use reset::OffsetReset;
 
 use super::{BrokerConfig, Kind, OptionDef, Settings, split_list};
-use crate::metadata::{Image, Topic};
+use crate::cluster::metadata::{Image, Topic};
 use options::Bounded;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Broker settings of Kafka 3.9 and 4.4 that are not in Ringlog's table. Most tune something that Ringlog does not have,
 //! and are ignored. Those that an operator relies on for protection are refused.
 
-use crate::config::without_listener_prefix;
+use crate::cluster::config::without_listener_prefix;
 
 /// Prefixes of whole families that are ignored. No setting that has an effect starts with one, except
 /// those of groups, Kerberos and tiered storage: earlier releases accepted any name in those families.
@@ -36,7 +36,6 @@ const IGNORED_PREFIXES: &[&str] = &[
 ];
 
 /// The other ignored settings.
-#[doc(hidden)]
 pub const IGNORED: &[&str] = &[
     "auto.include.jmx.reporter",
     "broker.id.generation.enable",
@@ -156,14 +155,12 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// Whether the name is one of these settings. It may have a listener prefix.
-#[doc(hidden)]
 pub fn is_known(name: &str) -> bool {
     let option = without_listener_prefix(name).unwrap_or(name);
     is_ignored(option) || REFUSED.iter().any(|(refused, ..)| *refused == option)
 }
 
 /// Why a known setting cannot be ignored. The message leaves out the value, which may be a secret.
-#[doc(hidden)]
 pub fn refusal(name: &str, value: &str) -> Option<String> {
     let option = without_listener_prefix(name).unwrap_or(name);
     let (_, harmless, why) = REFUSED.iter().find(|(refused, ..)| *refused == option)?;
@@ -179,8 +176,8 @@ fn is_ignored(option: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::security::SECURITY_OPTIONS;
-    use crate::config::{BROKER_OPTIONS, TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS};
+    use crate::cluster::config::security::SECURITY_OPTIONS;
+    use crate::cluster::config::{BROKER_OPTIONS, TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS};
 
     #[test]
     fn no_prefix_hides_a_typo_in_a_setting_with_effect() {
@@ -197,7 +194,7 @@ mod tests {
     #[test]
     fn policy_classes_point_to_the_topic_policy() {
         for name in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
-            assert!(refusal(name, "a.B").unwrap().contains(crate::config::policy::MIN_FACTOR));
+            assert!(refusal(name, "a.B").unwrap().contains(crate::cluster::config::policy::MIN_FACTOR));
         }
     }
 

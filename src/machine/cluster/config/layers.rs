@@ -57,7 +57,6 @@ impl<'a> Layers<'a> {
     }
 
     /// Whether any layer sets this option.
-    #[doc(hidden)]
     pub fn is_set(&self, name: &str) -> bool {
         self.set(name).is_some()
     }

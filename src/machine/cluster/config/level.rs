@@ -8,8 +8,8 @@ use super::connections::{PER_IP, PER_IP_OVERRIDES, override_limits};
 use super::listener::listener_option;
 use super::option::split_list;
 use super::{Durability, REMOTE_STORAGE, broker_setting, topic_option};
-use crate::levels::{LEVEL_3, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_MIN};
-use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::levels::{LEVEL_3, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_MIN};
+use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// The lowest level that may hold this valid, canonically spelled topic or broker setting.
 pub(crate) fn needed_level(name: &str, value: &str) -> i16 {

@@ -21,7 +21,6 @@ pub(super) fn listener_of(name: &str) -> Option<&str> {
 }
 
 /// What follows the listener and the mechanism, if the name has a listener prefix.
-#[doc(hidden)]
 pub fn without_listener_prefix(name: &str) -> Option<&str> {
     let (_, rest) = split(name)?;
     let is_sasl = |option: &str| option.starts_with("sasl.") || option == "connections.max.reauth.ms";
@@ -36,26 +35,20 @@ pub(super) fn listener_option(name: &str) -> Option<&'static OptionDef> {
 }
 
 /// A listener's `max.connections` or `max.connection.creation.rate`, if it is set. It applies in addition to the broker's.
-#[doc(hidden)]
 pub fn listener_limit(layers: Layers<'_>, listener: &str, option: &str) -> Option<u32> {
     let name = format!("listener.name.{}.{option}", listener.to_ascii_lowercase());
     layers.sources().iter().find_map(|(settings, _)| settings.get(&name)?.parse().ok())
 }
 
 /// A per-listener setting as DescribeConfigs reports it.
-#[doc(hidden)]
 pub struct ListenerEntry<'a> {
-    #[doc(hidden)]
     pub name: &'a str,
-    #[doc(hidden)]
     pub def: &'static OptionDef,
     /// The value in each layer that sets it, strongest first. Never empty.
-    #[doc(hidden)]
     pub values: Vec<(&'a str, Source)>,
 }
 
 /// The per-listener settings that any layer sets, by name.
-#[doc(hidden)]
 pub fn listener_entries(layers: Layers<'_>) -> impl Iterator<Item = ListenerEntry<'_>> {
     let mut entries = BTreeMap::new();
     for (settings, source) in layers.sources() {

@@ -59,13 +59,11 @@ pub fn broker_option(name: &str) -> Option<&'static OptionDef> {
 }
 
 /// The broker option that a setting of this name sets. The name may have a listener prefix.
-#[doc(hidden)]
 pub fn broker_setting(name: &str) -> Option<&'static OptionDef> {
     broker_option(name).or_else(|| listener_option(name))
 }
 
 /// Whether a broker setting of this name changes anything.
-#[doc(hidden)]
 pub fn has_effect(name: &str) -> bool {
     broker_setting(name).is_some_and(|def| def.has_effect)
 }
@@ -112,7 +110,7 @@ mod tests {
             .values()
             .copied()
             .chain(broker_options())
-            .chain(crate::config::groups::GROUP_OPTIONS)
+            .chain(crate::cluster::config::groups::GROUP_OPTIONS)
         {
             if let Some(default) = def.default {
                 def.validate(default).unwrap();

@@ -9,14 +9,11 @@ mod balance;
 mod broker;
 mod broker_options;
 mod cleaner;
-#[doc(hidden)]
 pub mod compat;
 mod connections;
 mod coordinators;
 pub mod describe;
-#[doc(hidden)]
 pub mod groups;
-#[doc(hidden)]
 pub mod kafka;
 mod layers;
 mod level;
@@ -28,7 +25,6 @@ pub(crate) mod peers;
 pub(crate) mod policy;
 mod quorum;
 mod remote;
-#[doc(hidden)]
 pub mod security;
 mod spelling;
 mod table;
@@ -38,43 +34,30 @@ mod transactions;
 mod validate;
 
 pub(crate) use balance::BalanceConfig;
-#[doc(hidden)]
 pub use balance::BalanceMode;
 pub use broker_options::{BROKER_OPTIONS, BrokerConfig};
-#[doc(hidden)]
 pub use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
 pub(crate) use connections::check_resolved_lockout;
-#[doc(hidden)]
 pub use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
 pub use layers::{Layers, Settings};
 pub(crate) use level::needed_level;
-#[doc(hidden)]
 pub use listener::{ListenerEntry, listener_entries, listener_limit, without_listener_prefix};
 pub use lookup::{broker_option, nearest_broker_option, nearest_topic_option, topic_option};
-#[doc(hidden)]
 pub use lookup::{broker_options, broker_setting, has_effect};
-#[doc(hidden)]
 pub use no_effect::UNLISTED_TOPIC_OPTIONS;
-#[doc(hidden)]
 pub use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use policy::{PROTECTED_TOPICS, Protection, UNPROTECTED_TOPICS, protection};
 pub use quorum::QuorumConfig;
-#[doc(hidden)]
 pub use remote::{REMOTE_OPTIONS, RemoteConfig};
-#[doc(hidden)]
 pub use remote::{REMOTE_STORAGE, is_tiered};
-#[doc(hidden)]
 pub use spelling::canonical;
-#[doc(hidden)]
 pub use topic::IndexMode;
 pub(crate) use topic::leader_racks;
 pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, min_insync};
 pub use topic_options::{TOPIC_OPTIONS, TopicConfig};
-#[doc(hidden)]
 pub use transactions::{
     TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS, TransactionConfig, TransactionLogConfig,
 };
 pub use validate::{check_broker_settings, check_scope, check_static_settings, check_topic_settings};
-#[doc(hidden)]
 pub use validate::{check_static_setting, static_conflicts};

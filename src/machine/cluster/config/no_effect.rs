@@ -40,7 +40,6 @@ const DECOMPRESSED_BYTES: OptionDef = level_9(
 
 /// Topic settings that DescribeConfigs shows only where they are set. Kafka does the same for the first. The others need
 /// metadata level 9, and a tool must be able to set all that is described at any level.
-#[doc(hidden)]
 pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
     level_3(
         "internal.segment.bytes",
@@ -63,7 +62,6 @@ pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
 ];
 
 /// Broker settings without effect, with Kafka's types and bounds.
-#[doc(hidden)]
 pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     level_3("background.threads", Int, "10", THREADS).at_least(1),
     level_3("num.io.threads", Int, "8", THREADS).at_least(1),
@@ -107,7 +105,6 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
 ];
 
 /// More broker settings without effect. The metadata holds them only from level 9 on.
-#[doc(hidden)]
 pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
     level_9("group.consumer.assignor.offload.enable", Boolean, "true", OFFLOAD),
     level_9("group.share.assignor.offload.enable", Boolean, "true", OFFLOAD),
@@ -140,9 +137,9 @@ pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::lookup::broker_options;
-    use crate::config::validate::check_broker_value;
-    use crate::config::{
+    use crate::cluster::config::lookup::broker_options;
+    use crate::cluster::config::validate::check_broker_value;
+    use crate::cluster::config::{
         BalanceConfig, BrokerConfig, Check, CleanerConfig, Layers, Settings, TOPIC_OPTIONS, TopicConfig,
         Update, min_insync,
     };
@@ -164,10 +161,10 @@ mod tests {
                 BrokerConfig::resolve(layers),
                 TopicConfig::resolve(topic, layers),
                 min_insync(topic, cluster, 3),
-                crate::config::leader_racks(topic, cluster).count(),
+                crate::cluster::config::leader_racks(topic, cluster).count(),
                 BalanceConfig::resolve(layers, true),
                 CleanerConfig::resolve(layers, 2),
-                crate::config::policy::PolicyConfig::of(cluster),
+                crate::cluster::config::policy::PolicyConfig::of(cluster),
             )
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
@@ -176,7 +173,7 @@ mod tests {
         // rules are read only from the file.
         let is_resolved = |name: &str| {
             !name.contains(".throttled.")
-                && name != crate::config::security::kerberos::RULES
+                && name != crate::cluster::config::security::kerberos::RULES
                 && !["cordoned.log.dirs", "ringlog.acl.mode", DEAD_LETTERS_OPTION.name].contains(&name)
         };
         for (def, is_topic) in topic.chain(broker) {

@@ -1,8 +1,8 @@
 //! What an option is: its name, type, unit, default, bounds and documentation, and the check of a value
 //! against them. Messages are worded as Kafka words them, since tools show them as they are.
 
-use crate::cold::ColdCollect;
-use crate::levels::LEVEL_MIN;
+use crate::base::cold::ColdCollect;
+use crate::base::levels::LEVEL_MIN;
 use std::collections::BTreeSet;
 
 /// Type of an option's value, as DescribeConfigs names it.
@@ -298,7 +298,6 @@ pub(super) fn parse_bool(value: &str) -> Option<bool> {
 }
 
 /// The elements of a list value; none for empty text.
-#[doc(hidden)]
 pub fn split_list(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|word| !word.is_empty())
 }

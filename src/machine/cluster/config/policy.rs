@@ -6,9 +6,9 @@ use super::option::Unit::{Bytes, Milliseconds};
 use super::option::{OptionDef, split_list};
 use super::table::settings;
 use super::{Durability, TopicConfig, is_tiered};
-use crate::levels::{LEVEL_14, LEVEL_15};
-use crate::pattern::{Pattern, PatternError};
-use crate::topics::{SCHEMAS_TOPIC, check_topic_name};
+use crate::base::levels::{LEVEL_14, LEVEL_15};
+use crate::base::pattern::{Pattern, PatternError};
+use crate::base::topics::{SCHEMAS_TOPIC, check_topic_name};
 use std::fmt;
 
 /// The start of every rule's name.

@@ -2,7 +2,7 @@
 
 use super::table::Value;
 use super::{BrokerConfig, Layers};
-use crate::config::peers::{Profile, TICK_MS, Timing, Wrong};
+use crate::cluster::config::peers::{Profile, TICK_MS, Timing, Wrong};
 
 /// A session is at least so many heartbeats of a broker, so that a lost one does not fence it.
 const SESSION_HEARTBEATS_MIN: u64 = 3;
@@ -99,7 +99,6 @@ impl QuorumConfig {
     }
 
     /// The value in effect of an option that follows the profile or is adjusted.
-    #[doc(hidden)]
     pub fn value(&self, name: &str) -> Option<u64> {
         Some(match name {
             "ringlog.raft.heartbeat.ms" => self.timing.heartbeat_ms,
@@ -149,7 +148,7 @@ impl QuorumConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
+    use crate::cluster::config::Settings;
 
     fn settings(pairs: &[(&str, &str)]) -> Settings {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()

@@ -8,7 +8,6 @@ use Kind::{Boolean, Int, Long};
 use Unit::{Bytes, Milliseconds};
 
 /// The topic setting that enables tiering.
-#[doc(hidden)]
 pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 /// The value of `local.retention.*` that stands for `retention.*`.
 const AS_RETENTION: i64 = -2;
@@ -95,7 +94,6 @@ settings! {
 }
 
 /// Whether a topic's settings enable tiering. That setting has no broker default.
-#[doc(hidden)]
 pub fn is_tiered(topic: &Settings) -> bool {
     topic.get(REMOTE_STORAGE).and_then(|value| parse_bool(value.trim())) == Some(true)
 }

@@ -5,7 +5,6 @@ use super::option::{Kind, OptionDef, parse_bool, split_list};
 use std::collections::BTreeSet;
 
 /// The canonical spelling of a value. An unknown option or an invalid value is left for validation to refuse.
-#[doc(hidden)]
 pub fn canonical(def: Option<&OptionDef>, value: &str) -> String {
     let Some(def) = def else { return value.to_owned() };
     // Java trims control characters too.

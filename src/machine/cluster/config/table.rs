@@ -10,7 +10,7 @@
 
 use super::layers::{Layers, TopicLayers};
 use super::option::{parse_bool, split_list};
-use crate::security::overrides::{self, Override};
+use crate::cluster::security::overrides::{self, Override};
 
 /// Generates a table of options, a struct with their fields, and the function that resolves it. The struct may also embed
 /// those of other tables. For each field, an associated function of the same name resolves that field alone.
@@ -27,7 +27,6 @@ macro_rules! settings {
         $table_vis const $table: &[OptionDef] = &[$($option),*];
 
         $(#[$meta])*
-        #[doc(hidden)]
         #[derive(Clone, Debug, PartialEq)]
         $vis struct $name {
             $($(pub $field: $type,)?)*
@@ -45,7 +44,7 @@ macro_rules! settings {
             }
 
             $($(pub(super) fn $field(layers: $layers) -> $type {
-                let value = $crate::config::table::Value { name: const { $option.name }, layers };
+                let value = $crate::cluster::config::table::Value { name: const { $option.name }, layers };
                 settings!(@parse value $($parse)?)
             })?)*
         }

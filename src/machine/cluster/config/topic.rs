@@ -51,7 +51,6 @@ pub enum Durability {
     Quorum,
 }
 
-#[doc(hidden)]
 impl Durability {
     pub const SETTING: &str = "ringlog.durability";
 
@@ -73,7 +72,6 @@ impl Durability {
 
 /// When the key index is built (`ringlog.search.index`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum IndexMode {
     Off,
     /// By searches for a key.

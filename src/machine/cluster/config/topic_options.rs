@@ -7,7 +7,7 @@ use super::table::{Value, settings};
 use super::topic::{
     CleanupPolicy, Compression, Durability, IndexMode, TimestampType, compression, durability, index_mode,
 };
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::base::limits::MESSAGE_BYTES_MAX;
 use Kind::{Boolean, Double, Int, List, Long};
 use TimestampType::{CreateTime, LogAppendTime};
 use Unit::{Bytes, Milliseconds};

@@ -10,7 +10,7 @@ use super::{
     BrokerConfig, TopicConfig, broker_setting, has_effect, kafka, nearest_broker_option,
     nearest_topic_option, topic_option,
 };
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 /// Checks the settings that a topic would have, over those of its broker.
 ///
@@ -102,7 +102,6 @@ pub fn check_static_settings(file: &Settings) -> Result<(), String> {
 }
 
 /// Checks one static setting by itself.
-#[doc(hidden)]
 pub fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
     let def = broker_setting(name).ok_or_else(|| unknown_broker_option(name))?;
     if let Some(flag) = def.flag {
@@ -118,7 +117,6 @@ pub fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
 }
 
 /// Every contradiction between static settings that are each valid.
-#[doc(hidden)]
 pub fn static_conflicts(file: &Settings) -> Vec<String> {
     let (none, mut conflicts) = (Settings::new(), Vec::new());
     let config = BrokerConfig::resolve(Layers { broker: &none, cluster: &none, file });
@@ -242,7 +240,7 @@ mod tests {
 
     #[test]
     fn of_the_security_settings_only_the_acl_mode_is_dynamic_and_only_cluster_wide() {
-        for name in crate::config::security::SECURITY_OPTIONS.iter().map(|def| def.name) {
+        for name in crate::cluster::config::security::SECURITY_OPTIONS.iter().map(|def| def.name) {
             assert_eq!(check_broker_settings(&settings(&[(name, "log")]), &[name]).is_ok(), name == ACL_MODE);
         }
         assert_eq!(check_scope(&[ACL_MODE], false), Ok(()));

@@ -9,7 +9,7 @@ use super::image::Image;
 use super::mutant::{self, Mutant};
 use super::record::{Broker, BrokerState, Partition, Record, Topic};
 use super::sharding::loads::ShardLoads;
-use crate::config::Settings;
+use crate::cluster::config::Settings;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
@@ -19,7 +19,6 @@ impl Image {
     /// # Panics
     /// Where the batch does not follow what the image holds, that is, where the log is not the one that the image
     /// was made from: see [`Image::apply_record`].
-    #[doc(hidden)]
     pub fn replay(&mut self, batch: &Batch) {
         assert_eq!(batch.base, self.offset, "a batch applies to the image that it was decided on");
         assert!(
@@ -43,7 +42,6 @@ impl Image {
     /// # Panics
     /// Where the record cannot follow what the image holds (a partition of a topic that is not there, an epoch
     /// that goes back). Records come from `decide` through a log with checksums, so that would be a bug.
-    #[doc(hidden)]
     pub fn apply_record(&mut self, record: &Record) {
         match record {
             Record::Cluster { id } => {
@@ -134,7 +132,6 @@ impl Image {
 
     /// The batch that makes an equal image out of an empty one; none while nothing was applied yet.
     #[must_use]
-    #[doc(hidden)]
     pub fn to_snapshot(&self) -> Option<Batch> {
         let offset = self.offset?;
         let mut records =
@@ -182,7 +179,6 @@ impl Image {
     /// # Panics
     /// As [`Image::replay`] does, where the batch is no snapshot.
     #[must_use]
-    #[doc(hidden)]
     pub fn from_snapshot(snapshot: &Batch) -> Image {
         let mut image = Image::default();
         // Snapshots of old do not say that they were decided on nothing: the base is that of a batch in a log there.

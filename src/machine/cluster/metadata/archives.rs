@@ -5,8 +5,8 @@
 use super::cow::CowMap;
 use super::image::Image;
 use super::record::{ArchiveRecord, Record};
-use crate::archive::owner::Claim;
-use crate::archive::pointer::{Pointer, Tombstone};
+use crate::tiered::archive::owner::Claim;
+use crate::tiered::archive::pointer::{Pointer, Tombstone};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -17,7 +17,6 @@ const CHUNK_POINTERS: usize = 32;
 type Chunk = Arc<Vec<Option<Pointer>>>;
 
 /// All archives of a cluster.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Archives {
     topics: CowMap<Uuid, Arc<TopicArchive>>,

@@ -48,8 +48,8 @@ pub fn election_steps(unclean: bool, partitions: &[(&str, i32)]) -> Vec<Command>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration, topic};
-    use crate::metadata::{NewTopic, Registration};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
+    use crate::cluster::metadata::{NewTopic, Registration};
     use uuid::Uuid;
 
     fn restore(cluster: &Cluster) -> Vec<Command> {

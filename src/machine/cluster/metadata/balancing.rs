@@ -220,7 +220,6 @@ impl Balancing {
 
 impl Image {
     /// Whether the metadata level allows the balancer's records.
-    #[doc(hidden)]
     pub fn has_balancer(&self) -> bool {
         self.metadata_level() >= LEVEL_5
     }
@@ -231,14 +230,12 @@ impl Image {
     }
 
     /// Whether a rebalance that an operator has requested is in progress.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_rebalancing(&self) -> bool {
         self.balancing.is_rebalancing
     }
 
     /// A broker's mode.
-    #[doc(hidden)]
     #[must_use]
     pub fn broker_mode(&self, id: i32) -> BrokerMode {
         match self.balancing.modes.get(&id) {
@@ -254,14 +251,12 @@ impl Image {
     }
 
     /// The partitions that are being reassigned. Unlike [`Image::reassignments`], it does not visit the others.
-    #[doc(hidden)]
     pub fn moving(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let partition = |(topic, index)| &**self.partition(topic, index).expect("a move ends with its topic");
         self.balancing.moves.keys().map(move |id| (*id, partition(*id)))
     }
 
     /// The reassignment of a partition, if one is in progress.
-    #[doc(hidden)]
     #[must_use]
     pub fn move_of(&self, topic: Uuid, index: i32) -> Option<Move> {
         self.balancing.moves.get(&(topic, index))?.clone().or_else(|| {
@@ -272,7 +267,6 @@ impl Image {
     }
 
     /// Whether a partition was assigned by hand.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_manual(&self, topic: Uuid, index: i32) -> bool {
         self.manual_partitions(topic).is_some_and(|indexes| indexes.contains(&index))

@@ -82,7 +82,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::record::tests::record;
+    use crate::cluster::metadata::record::tests::record;
     use proptest::prelude::*;
 
     proptest! {

@@ -83,8 +83,8 @@ impl Cause {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Reassign, Registration};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Reassign, Registration};
     use uuid::Uuid;
 
     /// The cause that is seen over what `happens` to the partition `t-0` on brokers 1 and 2, the first of which leads.

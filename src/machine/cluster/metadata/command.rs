@@ -11,12 +11,12 @@ use super::durability::LogReport;
 use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15};
 use super::record::{Capacity, Endpoint};
 use super::sharding::ShardMove;
-use crate::archive::pointer::ArchiveChange;
-use crate::balance::{Change, PlannedMoves, Step};
-use crate::config::Settings;
-use crate::error::ErrorCode;
-use crate::import::request as import;
-use crate::security::request as security;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::Settings;
+use crate::cluster::security::request as security;
+use crate::control_plane::balance::{Change, PlannedMoves, Step};
+use crate::data_plane::import::request as import;
+use crate::tiered::archive::pointer::ArchiveChange;
 
 /// Why something was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

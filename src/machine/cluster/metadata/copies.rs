@@ -2,7 +2,7 @@
 //! original's archives alone.
 //!
 //! A broker registers with the identities of its `LOCK` files, which are created once and never replaced. If it had none of
-//! them at its last registration, it is a *copy* until the [claim](crate::archive::owner) has a new generation.
+//! them at its last registration, it is a *copy* until the [claim](crate::tiered::archive::owner) has a new generation.
 //!
 //! | copies | the claim |
 //! |---|---|
@@ -13,7 +13,7 @@ use super::command::Registration;
 use super::features::{BrokerFeatures, LEVEL_13};
 use super::image::Image;
 use super::record::{ArchiveRecord, Record};
-use crate::archive::owner::{Claim, ClaimState};
+use crate::tiered::archive::owner::{Claim, ClaimState};
 use std::collections::BTreeSet;
 
 /// What a file keeps across renames, mounts and hosts, and what no copy of it has.
@@ -66,8 +66,8 @@ pub(super) fn lost_claim(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::fixture::{Cluster, registration};
-    use crate::metadata::{METADATA_LEVEL, supported_features};
+    use crate::cluster::metadata::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{METADATA_LEVEL, supported_features};
     use uuid::Uuid;
 
     const ORIGINAL: FileId = FileId { inode: 12, born_ns: Some(1) };

@@ -80,7 +80,6 @@ impl Delta {
 }
 
 /// The step from one image to the next, computed once for all shards of a broker.
-#[doc(hidden)]
 pub struct ImageChange {
     pub before: Arc<Image>,
     pub after: Arc<Image>,

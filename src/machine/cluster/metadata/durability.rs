@@ -215,8 +215,8 @@ impl Health<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::METADATA_LEVEL;
-    use crate::metadata::fixture::Cluster;
+    use crate::cluster::metadata::METADATA_LEVEL;
+    use crate::cluster::metadata::fixture::Cluster;
 
     #[test]
     fn a_warning_names_the_witnesses_that_a_visible_partition_waits_for() {

@@ -6,8 +6,8 @@
 
 use super::mutant::{self, Mutant};
 use super::record::Partition;
-use crate::cold::ColdSort;
-use crate::rows;
+use crate::base::cold::ColdSort;
+use crate::base::rows;
 use std::collections::BTreeSet;
 
 /// How a broker lost its place in a partition.

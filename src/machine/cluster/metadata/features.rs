@@ -29,14 +29,12 @@ use super::copies::FileId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use crate::levels::*;
+pub use crate::base::levels::*;
 
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
-#[doc(hidden)]
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Kafka's features that follow from the metadata level and are not stored: the name, the level that clients see, and the
 /// metadata level from which they see it.
-#[doc(hidden)]
 pub const IMPLIED_FEATURES: [(&str, i16, i16); 4] = [
     ("group.version", 1, LEVEL_10),
     ("share.version", 2, LEVEL_10),

@@ -3,7 +3,7 @@
 use super::apply::set;
 use super::cow::CowMap;
 use super::record::Record;
-use crate::config::Settings;
+use crate::cluster::config::Settings;
 use std::sync::Arc;
 
 /// The groups that have at least one setting.

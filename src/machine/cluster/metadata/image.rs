@@ -28,14 +28,14 @@ use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
-use crate::cold::ColdSort;
-use crate::config::policy::PolicyConfig;
-use crate::config::{
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::base::topics::{SCHEMAS_TOPIC, is_internal};
+use crate::cluster::config::policy::PolicyConfig;
+use crate::cluster::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
-use crate::error::ErrorCode;
-use crate::import::request::{Change, DescribeImports, Described, ImportState, Kind, Phase};
-use crate::topics::{SCHEMAS_TOPIC, is_internal};
+use crate::data_plane::import::request::{Change, DescribeImports, Described, ImportState, Kind, Phase};
 
 static NO_SETTINGS: Settings = Settings::new();
 
@@ -88,7 +88,6 @@ pub(super) struct HealthState {
 }
 
 /// The queries of an image about crashed and degraded replicas.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct Health<'a>(pub(super) &'a Image);
 
@@ -131,7 +130,6 @@ impl Image {
     }
 
     /// The finalized level of [`METADATA_LEVEL`].
-    #[doc(hidden)]
     pub fn metadata_level(&self) -> i16 {
         self.features.get(METADATA_LEVEL).copied().unwrap_or(LEVEL_MIN)
     }
@@ -194,7 +192,6 @@ impl Image {
     }
 
     /// The partitions for which an election has something to do, by topic name and index.
-    #[doc(hidden)]
     pub fn needing_election(&self, unclean: bool) -> Vec<(&str, i32)> {
         LeaderRacks::partitions_where(self, |racks, _, _, partition| racks.needs_election(partition, unclean))
     }
@@ -262,14 +259,12 @@ impl Image {
     }
 
     /// A partition's shard key. `None` if the partition is unknown, or was created below metadata level 4.
-    #[doc(hidden)]
     #[must_use]
     pub fn shard_key(&self, partition: &PartitionKey) -> Option<ShardKey> {
         self.shards.key(partition)
     }
 
     /// Whether the metadata count on records in this directory: the node has registered with it, or it has claims.
-    #[doc(hidden)]
     pub fn relies_on_directory(&self, node: i32, directory: Uuid) -> bool {
         let is_registered = match self.directory(node, directory) {
             Some(known) if known.state == DirectoryState::Dropped => return false,
@@ -287,7 +282,6 @@ impl Image {
 
     /// The partitions, as `topic-index`, whose only known complete copy is in the node's registered directory. Users' topics
     /// come first.
-    #[doc(hidden)]
     pub fn sole_copies(&self, node: i32) -> Vec<String> {
         let mut sole: Vec<_> =
             self.partitions().filter(|(_, _, partition)| has_sole_copy(partition, node)).collect();
@@ -308,37 +302,31 @@ impl Image {
     }
 
     /// A group's own settings.
-    #[doc(hidden)]
     pub fn group_settings(&self, group: &str) -> &Settings {
         self.groups.get(group).unwrap_or(&NO_SETTINGS)
     }
 
     /// The groups that have settings of their own, in no particular order.
-    #[doc(hidden)]
     pub fn groups_with_settings(&self) -> impl Iterator<Item = &str> {
         self.groups.groups()
     }
 
     /// Fails with UNSUPPORTED_VERSION while the metadata level allows only classic groups.
-    #[doc(hidden)]
     pub fn check_groups_level(&self) -> Result<(), ApiError> {
         self.check_level(LEVEL_10, "The consumer protocol, share groups and group settings")
     }
 
     /// Fails with UNSUPPORTED_VERSION while the metadata level allows no streams groups.
-    #[doc(hidden)]
     pub fn check_streams_level(&self) -> Result<(), ApiError> {
         self.check_level(LEVEL_13, "Streams groups and their settings")
     }
 
     /// Fails with UNSUPPORTED_VERSION while the metadata level allows no imports and backups.
-    #[doc(hidden)]
     pub fn check_import_level(&self) -> Result<(), ApiError> {
         self.check_level(LEVEL_11, "Migration, backup and restore")
     }
 
     /// Refuses a change of imports that some broker of the cluster may not know.
-    #[doc(hidden)]
     pub fn check_import_change_level(&self, change: &Change) -> Result<(), ApiError> {
         match change {
             Change::MarkAccess { .. } => self.check_level(LEVEL_15, "Marks of copied ACLs"),
@@ -376,7 +364,6 @@ impl Image {
     }
 
     /// A topic's import, whether or not it is finished.
-    #[doc(hidden)]
     pub fn import(&self, topic: Uuid) -> Option<&ImportState> {
         self.transfers.imports.get(&topic).map(|import| &import.state)
     }
@@ -394,25 +381,21 @@ impl Image {
     }
 
     /// Whether a topic is being mirrored or restored.
-    #[doc(hidden)]
     pub fn is_importing(&self, topic: Uuid) -> bool {
         self.importing(topic).is_some()
     }
 
     /// One page of the imports.
-    #[doc(hidden)]
     pub fn describe_imports(&self, request: &DescribeImports) -> Described {
         self.transfers.describe(self, request)
     }
 
     /// The wall-clock time at which a backup last reported a restore point.
-    #[doc(hidden)]
     pub fn last_backup_ms(&self) -> Option<i64> {
         self.transfers.last_backup_ms
     }
 
     /// The archives of tiered topics.
-    #[doc(hidden)]
     pub fn archives(&self) -> &Archives {
         &self.archives
     }
@@ -461,7 +444,6 @@ impl Image {
 
     /// A broker's options as they are now.
     #[must_use]
-    #[doc(hidden)]
     pub fn resolve_broker_config(&self, broker: i32, file: &Settings) -> BrokerConfig {
         BrokerConfig::resolve(self.layers(broker, file))
     }
@@ -473,20 +455,17 @@ impl Image {
 
     /// The replication factor of a new topic where `default.replication.factor` is not set: 3 in a cluster of three or
     /// more, as far as cordoned brokers allow. Voters count before they have registered.
-    #[doc(hidden)]
     pub fn automatic_replication_factor(&self, voters: usize) -> i16 {
         let brokers = self.brokers.len().max(voters);
         let cordoned = self.brokers.keys().filter(|id| self.is_cordoned(**id)).count();
         if brokers >= 3 { (brokers - cordoned).clamp(1, 3) as i16 } else { 1 }
     }
 
-    #[doc(hidden)]
     pub fn health(&self) -> Health<'_> {
         Health(self)
     }
 
     /// The durability in effect for a topic, or the default for `None`.
-    #[doc(hidden)]
     pub fn durability(&self, topic: Option<&Topic>, broker: Layers<'_>) -> Durability {
         let (is_internal, none) = (topic.is_some_and(|topic| is_internal(&topic.name)), Settings::new());
         let own = topic.filter(|_| !is_internal).map_or(&none, |topic| &topic.settings);
@@ -502,7 +481,6 @@ impl Image {
 
     /// A topic's options as they are now on this broker.
     #[must_use]
-    #[doc(hidden)]
     pub fn resolve_topic_config(&self, topic: &Topic, broker: i32, file: &Settings) -> TopicConfig {
         let layers = self.layers(broker, file);
         let mut config = TopicConfig::resolve(&topic.settings, layers);

@@ -4,7 +4,7 @@ use super::cow::CowMap;
 use super::features::{LEVEL_12, LEVEL_15};
 use super::image::Image;
 use super::record::{Record, TransferRecord};
-use crate::import::request::{
+use crate::data_plane::import::request::{
     CHECKPOINTS_MAX, Checkpoint, DescribeImports, Described, ImportState, ImportedTopic, MARKS_MAX,
     TOPICS_MAX,
 };

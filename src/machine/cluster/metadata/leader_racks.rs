@@ -5,7 +5,7 @@
 
 use super::image::Image;
 use super::record::{Partition, Topic};
-use crate::config::{Settings, leader_racks};
+use crate::cluster::config::{Settings, leader_racks};
 
 /// The registered brokers in a topic's leader racks. Empty if it has none.
 #[derive(Clone, Debug, Default)]

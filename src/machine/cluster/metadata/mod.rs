@@ -13,38 +13,29 @@
 mod apply;
 mod archives;
 mod balance;
-#[doc(hidden)]
 pub mod balancing;
 mod batch;
 mod cause;
 mod check;
 mod codec;
 mod command;
-#[doc(hidden)]
 pub mod compat;
 pub mod copies;
 mod cow;
 mod decide;
-#[doc(hidden)]
 pub mod degraded;
 mod delta;
-#[doc(hidden)]
 pub mod directories;
-#[doc(hidden)]
 pub mod durability;
-#[doc(hidden)]
 pub mod durability_mutant;
 mod election;
-#[doc(hidden)]
 pub mod features;
 mod groups;
 mod ids;
 mod image;
 mod imports;
 mod leader_racks;
-#[doc(hidden)]
 pub mod leaderless;
-#[doc(hidden)]
 pub mod mutant;
 mod names;
 mod origin;
@@ -58,15 +49,12 @@ mod props_directories;
 mod record;
 mod replaced;
 mod reserved;
-#[doc(hidden)]
 pub mod security;
-#[doc(hidden)]
 pub mod sharding;
 pub(crate) mod survivors;
 mod wire;
 
-pub use crate::topics::{OFFSETS_TOPIC, check_topic_name, is_internal};
-#[doc(hidden)]
+pub use crate::base::topics::{OFFSETS_TOPIC, check_topic_name, is_internal};
 pub use archives::Archives;
 pub use balance::{election_steps, restore_preferred_leaders};
 pub use batch::Batch;
@@ -82,17 +70,14 @@ pub use cow::CowMap;
 pub(crate) use decide::fixture;
 pub use decide::{Context, Decided, Decision, Reports, decide, decide_all};
 pub(crate) use decide::{alter_directories, move_leader, reassign_one};
-#[doc(hidden)]
 pub use delta::ImageChange;
 pub use delta::{Delta, PartitionDelta, TopicDelta};
-#[doc(hidden)]
 pub use features::BrokerFeatures;
 pub use features::{LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, supported_features};
 pub use ids::{id_text, is_usable_id};
 pub use image::{Image, Load};
 pub(crate) use leader_racks::LeaderRacks;
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
-#[doc(hidden)]
 pub use record::{ArchiveRecord, TransferRecord};
 pub use record::{Broker, BrokerState, Capacity, Endpoint, Partition, Record, Topic};
 pub use wire::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::decide::fixture::{Cluster, registration, topic};
 use super::*;
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 /// Small pools of names, so that commands meet each other's topics.
 fn name() -> impl Strategy<Value = String> {

@@ -6,9 +6,9 @@
 use super::features::{LEVEL_6, LEVEL_14, METADATA_LEVEL};
 use super::image::Image;
 use super::record::Record;
-use crate::security::acl::{Acl, AclMode, Acls};
-use crate::security::credential::{Credential, Credentials, LoginSecret, ScramHash};
-use crate::security::quota::{Entity, QuotaKey, Quotas};
+use crate::cluster::security::acl::{Acl, AclMode, Acls};
+use crate::cluster::security::credential::{Credential, Credentials, LoginSecret, ScramHash};
+use crate::cluster::security::quota::{Entity, QuotaKey, Quotas};
 use std::sync::Arc;
 
 /// The value of a quota. It holds the bits of an `f64`, so that records are `Eq`.
@@ -100,39 +100,33 @@ impl SecurityState {
 
 impl Image {
     /// The ACLs and roles. The pointer stays the same from image to image while they do not change.
-    #[doc(hidden)]
     #[must_use]
     pub fn acls(&self) -> &Arc<Acls> {
         &self.security.acls
     }
 
     /// The SCRAM credentials, shared like [`Image::acls`].
-    #[doc(hidden)]
     #[must_use]
     pub fn credentials(&self) -> &Arc<Credentials> {
         &self.security.credentials
     }
 
     /// The quotas, shared like [`Image::acls`].
-    #[doc(hidden)]
     #[must_use]
     pub fn quotas(&self) -> &Arc<Quotas> {
         &self.security.quotas
     }
 
     /// A random secret that all brokers share. It is stored with the first credential, and never changes.
-    #[doc(hidden)]
     pub fn login_secret(&self) -> Option<&[u8]> {
         self.security.login_secret.as_ref().map(|secret| &secret.0[..])
     }
 
     /// The cluster's ACL mode, or the mode of the broker's own settings if none is stored.
-    #[doc(hidden)]
     pub fn acl_mode(&self, file_mode: AclMode) -> AclMode {
         self.stored_acl_mode().unwrap_or(file_mode)
     }
 
-    #[doc(hidden)]
     pub fn stored_acl_mode(&self) -> Option<AclMode> {
         AclMode::from_name(self.cluster_settings.get(AclMode::SETTING)?)
     }
@@ -143,26 +137,22 @@ impl Image {
     }
 
     /// Whether every registered broker supports that level.
-    #[doc(hidden)]
     pub fn do_brokers_support_security(&self) -> bool {
         self.brokers().all(|broker| broker.features.get(METADATA_LEVEL).is_some_and(|it| it.1 >= LEVEL_6))
     }
 
     /// Whether this is a new cluster that will reach that level by itself, once all founders have registered.
-    #[doc(hidden)]
     pub fn is_founding_with_security(&self) -> bool {
         let mut wanted = self.brokers().filter_map(|broker| broker.founder_level());
         !self.has_security() && self.do_brokers_support_security() && wanted.any(|level| level >= LEVEL_6)
     }
 
     /// Whether the cluster has ever had a SCRAM user, from a bootstrap file or from the admin API.
-    #[doc(hidden)]
     pub fn has_had_users(&self) -> bool {
         self.security.login_secret.is_some()
     }
 
     /// Explains why the metadata level forbids security state, if it does.
-    #[doc(hidden)]
     pub fn check_security_level(&self) -> Result<(), String> {
         if self.has_security() {
             return Ok(());

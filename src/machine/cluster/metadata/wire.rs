@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use super::codec::DecodeError;
 use super::command::{Command, Reply};
 use super::origin::Asked;
-use crate::msgpack;
+use crate::base::msgpack;
 
 const VERSION: u8 = 1;
 
@@ -76,7 +76,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str, max: usize) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Origin, TopicRef};
+    use crate::cluster::metadata::{Origin, TopicRef};
     use uuid::Uuid;
 
     fn deletion() -> Command {

@@ -210,7 +210,6 @@ pub enum PatternFilter {
 
 /// Selects ACLs to describe or delete. `None` matches every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of `Acl`")]
 pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
     pub pattern: PatternFilter,
@@ -328,12 +327,10 @@ impl Acls {
         self.by_type[slot(acl.resource_type)].covering(&acl.name).any(|set| set.contains(acl))
     }
 
-    #[doc(hidden)]
     pub fn roles(&self) -> &Roles {
         &self.roles
     }
 
-    #[doc(hidden)]
     pub fn roles_mut(&mut self) -> &mut Roles {
         Arc::make_mut(&mut self.roles)
     }

@@ -14,7 +14,7 @@
 
 use super::acl::{Acl, Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use super::{Groups, Principal, Subject};
-use crate::config::security::AclConfig;
+use crate::cluster::config::security::AclConfig;
 use core::net::IpAddr;
 use std::fmt;
 
@@ -209,7 +209,7 @@ fn parse_range(pattern: &str) -> Option<(IpAddr, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::acl::AclMode;
+    use crate::cluster::security::acl::AclMode;
     use Operation::*;
     use Permission::{Allow, Deny};
 

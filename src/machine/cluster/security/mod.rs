@@ -17,13 +17,11 @@ pub mod acl;
 pub mod admission;
 pub mod authorizer;
 pub mod credential;
-#[doc(hidden)]
 pub mod mutant;
 pub mod overrides;
 mod principal;
 pub mod quota;
 pub mod request;
-#[doc(hidden)]
 pub mod role;
 pub mod sasl;
 pub mod scram;
@@ -31,6 +29,5 @@ mod secret;
 pub mod throttle;
 
 pub use principal::Principal;
-#[doc(hidden)]
 pub use principal::{Groups, Subject};
 pub use secret::Secret;

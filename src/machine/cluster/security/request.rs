@@ -8,12 +8,14 @@ use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
 use super::role::{RoleChange, Roles};
-use crate::cold::ColdCollect;
-use crate::error::ErrorCode;
-use crate::escape::CommandLine;
-use crate::levels::{LEVEL_14, LEVEL_15, METADATA_LEVEL};
-use crate::metadata::security::{acl_record, credential_record, quota_record, role_record, secret_record};
-use crate::metadata::{ApiError, Image, Record};
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
+use crate::base::escape::CommandLine;
+use crate::base::levels::{LEVEL_14, LEVEL_15, METADATA_LEVEL};
+use crate::cluster::metadata::security::{
+    acl_record, credential_record, quota_record, role_record, secret_record,
+};
+use crate::cluster::metadata::{ApiError, Image, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -106,7 +108,6 @@ pub enum Request {
         enforces: bool,
     },
     /// Changes roles, in order: all changes or none. It has one result.
-    #[doc(hidden)]
     AlterRoles(Vec<RoleChange>),
     /// Changes roles and ACLs at once. It has one result.
     AlterAccess(AccessChange),
@@ -181,7 +182,6 @@ pub fn check_quota_level(level: i16, entity: &Entity) -> Result<(), ApiError> {
 
 /// Refuses roles, and ACLs for roles or groups, below metadata level 14: an older broker would ignore such a denial. The
 /// broker that receives the request must check this too, because an older controller does not.
-#[doc(hidden)]
 pub fn check_role_level(level: i16) -> Result<(), ApiError> {
     require_level(level, LEVEL_14, "Roles and groups")
 }
@@ -204,7 +204,6 @@ fn require_level(level: i16, needed: i16, what: &str) -> Result<(), ApiError> {
 }
 
 /// Refuses the principal of a new ACL unless every broker evaluates it.
-#[doc(hidden)]
 pub fn check_principal(level: i16, principal: &str) -> Result<Subject<'_>, ApiError> {
     let subject = Subject::parse(principal).map_err(|why| ApiError::new(ErrorCode::INVALID_REQUEST, why))?;
     if matches!(subject, Subject::Group(_) | Subject::Role(_)) {

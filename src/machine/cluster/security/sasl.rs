@@ -12,7 +12,6 @@
 mod messages;
 mod users;
 
-#[doc(hidden)]
 pub use messages::parse_messages;
 pub use messages::{NO_SECURITY_LAYER, allows_no_security_layer};
 pub use users::{PasswordCheck, Users};
@@ -20,8 +19,8 @@ pub use users::{PasswordCheck, Users};
 use super::credential::{Credential, ScramHash};
 use super::scram::{self, ClientFirst, ProofError, ScramServer};
 use super::{Groups, Secret};
-use crate::config::security::{Mechanism, SaslConfig};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::security::{Mechanism, SaslConfig};
 
 /// The longest token that is certain to be accepted.
 pub const TOKEN_BYTES_MAX: usize = 128 << 10;

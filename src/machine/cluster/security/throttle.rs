@@ -12,7 +12,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::security::quota::QuotaKey;
+use crate::cluster::security::quota::QuotaKey;
 
 const MS_NS: u64 = 1_000_000;
 const SECOND_NS: u64 = 1_000 * MS_NS;

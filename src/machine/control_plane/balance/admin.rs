@@ -3,14 +3,14 @@
 
 use super::goals::repair::INTERNAL_FACTOR;
 use super::{BalanceMode, BrokerMode, Change, PlannedMoves, Reason, Step, directories};
-use crate::config::BalanceConfig;
-use crate::config::min_insync;
-use crate::error::ErrorCode;
-use crate::escape::CommandLine;
-use crate::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
-use crate::metadata::features::{LEVEL_5, LEVEL_9};
-use crate::metadata::policy::Policy;
-use crate::metadata::{
+use crate::base::error::ErrorCode;
+use crate::base::escape::CommandLine;
+use crate::cluster::config::BalanceConfig;
+use crate::cluster::config::min_insync;
+use crate::cluster::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
+use crate::cluster::metadata::features::{LEVEL_5, LEVEL_9};
+use crate::cluster::metadata::policy::Policy;
+use crate::cluster::metadata::{
     ApiError, Context, Image, METADATA_LEVEL, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
 };
 use std::collections::BTreeSet;

@@ -2,8 +2,8 @@
 
 use super::PartitionId;
 use super::shards::ShardId;
-use crate::config::BalanceConfig;
-use crate::metadata::Image;
+use crate::cluster::config::BalanceConfig;
+use crate::cluster::metadata::Image;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -32,7 +32,6 @@ mod goals;
 mod loads;
 mod model;
 mod moves;
-#[doc(hidden)]
 pub mod mutant;
 mod observations;
 mod plan;
@@ -45,9 +44,9 @@ pub(crate) mod status;
 mod tests;
 mod topology;
 
-pub use crate::config::BalanceMode;
-pub use crate::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
-pub use crate::metadata::policy::Violation;
+pub use crate::cluster::config::BalanceMode;
+pub use crate::cluster::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
+pub use crate::cluster::metadata::policy::Violation;
 pub(crate) use directories::can_move_replicas;
 pub use loads::LogSample;
 pub(crate) use observations::Observations;

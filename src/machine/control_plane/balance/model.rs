@@ -6,8 +6,8 @@ use super::mutant::{self, Mutant};
 use super::plan::{Blocked, Obstacle, Situation, Step};
 use super::presence::Presence;
 use super::{BrokerMode, Reason};
-use crate::metadata::{Image, LeaderRacks, Partition, Topic};
-use crate::placement::{self, Candidate};
+use crate::cluster::metadata::{Image, LeaderRacks, Partition, Topic};
+use crate::cluster::placement::{self, Candidate};
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
 

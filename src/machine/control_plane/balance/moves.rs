@@ -2,8 +2,8 @@
 
 use super::loads::Loads;
 use super::{Event, Move, MoveStatus, PartitionId, Reason, Step};
-use crate::cold::ColdSort;
-use crate::metadata::{Image, Partition};
+use crate::base::cold::ColdSort;
+use crate::cluster::metadata::{Image, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a removed replica may still count in its broker's disk usage.

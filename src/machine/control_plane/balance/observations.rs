@@ -7,10 +7,10 @@ use super::plan::{BrokerView, Overloaded};
 use super::presence::{Presence, Presences};
 use super::topology::Topology;
 use super::{Event, LogSample, MoveStatus, Situation};
-use crate::config::BalanceConfig;
-use crate::controller::Sessions;
-use crate::metadata::Image;
-use crate::metadata::sharding::ShardMove;
+use crate::cluster::config::BalanceConfig;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::sharding::ShardMove;
+use crate::control_plane::controller::Sessions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

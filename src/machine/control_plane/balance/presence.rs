@@ -3,8 +3,8 @@
 
 use super::BrokerMode;
 use super::mutant::{self, Mutant};
-use crate::config::BalanceConfig;
-use crate::metadata::{BrokerState, Image};
+use crate::cluster::config::BalanceConfig;
+use crate::cluster::metadata::{BrokerState, Image};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,10 +10,10 @@
 //! | is unregistered, but a member | remove the member |
 
 use super::BrokerMode;
-use crate::consensus::{Members, Peer};
-use crate::controller::VoterChange;
-use crate::metadata::Image;
-use crate::metadata::balancing::StoredMode;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::balancing::StoredMode;
+use crate::control_plane::consensus::{Members, Peer};
+use crate::control_plane::controller::VoterChange;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retirement {

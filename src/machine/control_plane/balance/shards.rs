@@ -5,10 +5,10 @@
 //! and so moves end under constant load.
 
 use super::{Presence, Situation};
-use crate::cold::ColdSort;
-use crate::metadata::Partition;
-use crate::metadata::sharding::moves::may_move;
-use crate::metadata::sharding::{ShardKey, ShardMove, Sharding};
+use crate::base::cold::ColdSort;
+use crate::cluster::metadata::Partition;
+use crate::cluster::metadata::sharding::moves::may_move;
+use crate::cluster::metadata::sharding::{ShardKey, ShardMove, Sharding};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -155,10 +155,10 @@ impl<'a> Planner<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::LogSample;
-    use crate::balance::moves::Rest;
-    use crate::metadata::fixture::Cluster;
-    use crate::metadata::{Capacity, Command, Registration};
+    use crate::cluster::metadata::fixture::Cluster;
+    use crate::cluster::metadata::{Capacity, Command, Registration};
+    use crate::control_plane::balance::LogSample;
+    use crate::control_plane::balance::moves::Rest;
     use std::sync::Arc;
 
     /// Three brokers of eight shards, with eight partitions on the first shard.

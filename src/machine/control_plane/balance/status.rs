@@ -1,10 +1,10 @@
 //! The parts of the status that follow from the image alone.
 
 use super::{BrokerMode, BrokerStatus, DirectoryStatus, directories, topology};
-use crate::config::{Settings, leader_racks};
-use crate::escape::CommandLine;
-use crate::metadata::directories::DirectoryState;
-use crate::metadata::{Image, LeaderRacks};
+use crate::base::escape::CommandLine;
+use crate::cluster::config::{Settings, leader_racks};
+use crate::cluster::metadata::directories::DirectoryState;
+use crate::cluster::metadata::{Image, LeaderRacks};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 

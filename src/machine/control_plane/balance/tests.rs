@@ -8,8 +8,8 @@ mod waits;
 use super::plan::BrokerView;
 use super::presence::Presence;
 use super::*;
-use crate::metadata::fixture::{Cluster, registration};
-use crate::metadata::{
+use crate::cluster::metadata::fixture::{Cluster, registration};
+use crate::cluster::metadata::{
     ApiError, BrokerFeatures, Capacity, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL,
     OFFSETS_TOPIC, Partition, Record, Registration,
 };
@@ -47,7 +47,7 @@ impl Lab {
         let (rack, capacity) = (rack.map(|rack| rack.to_string()), Capacity { cores, ..Capacity::default() });
         let start = self.image().broker(id).map_or(1, |broker| broker.start + 1);
         let incarnation = uuid::Uuid::from_u64_pair(start, id as u64);
-        let features = BrokerFeatures::from(crate::metadata::supported_features());
+        let features = BrokerFeatures::from(crate::cluster::metadata::supported_features());
         self.cluster.run(&Command::RegisterBroker(Registration {
             rack,
             features,
@@ -108,7 +108,7 @@ impl Lab {
     fn start(&mut self) -> Plan {
         let plan = plan(&self.situation());
         self.overloaded = plan.overloaded.clone();
-        let start = |image: &Image, context: &crate::metadata::Context<'_>| {
+        let start = |image: &Image, context: &crate::cluster::metadata::Context<'_>| {
             let mut records = Vec::new();
             plan.ready
                 .iter()
@@ -432,7 +432,7 @@ fn what_cannot_be_met_is_refused() {
 fn a_removed_broker_that_restarts_is_still_draining() {
     let mut lab = Lab::new(2, 0);
     lab.change(Change::Decommission { node: 2, force: false }).unwrap();
-    let features = BrokerFeatures::from(crate::metadata::supported_features());
+    let features = BrokerFeatures::from(crate::cluster::metadata::supported_features());
     for (at, directory, mode) in
         [(1, registration(2).directory, BrokerMode::Draining), (2, uuid::Uuid::max(), BrokerMode::Active)]
     {

@@ -3,7 +3,7 @@
 
 use super::BrokerMode;
 use super::model::{Model, racks_and_weights};
-use crate::metadata::{Capacity, Image};
+use crate::cluster::metadata::{Capacity, Image};
 use std::collections::BTreeMap;
 
 /// When racks and capacities last changed.

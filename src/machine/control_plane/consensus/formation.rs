@@ -48,7 +48,7 @@
 use super::log::Remembered;
 use super::member::{Members, Peer};
 use super::mutant::{self, Mutant};
-use crate::cold::ColdSort;
+use crate::base::cold::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -361,5 +361,4 @@ pub fn difference(listed: &BTreeSet<i32>, members: &Members) -> Option<(Vec<i32>
 }
 
 #[cfg(test)]
-#[path = "formation_tests.rs"]
 mod tests;

@@ -316,7 +316,6 @@ impl Stored {
         self.counts.own > 0
     }
 
-    #[doc(hidden)]
     pub fn last_term(&self) -> u64 {
         self.last().1
     }
@@ -494,5 +493,4 @@ impl HardState {
 }
 
 #[cfg(test)]
-#[path = "log_tests.rs"]
 mod tests;

@@ -5,7 +5,7 @@
 //! voted for or acknowledged.
 
 use super::mutant::{self, Mutant};
-use crate::cold::ColdCollect;
+use crate::base::cold::ColdCollect;
 use raft::eraftpb::{ConfChangeV2, ConfState};
 use ringlog_storage::codec::{Put, Take};
 use serde::{Deserialize, Serialize};

@@ -77,7 +77,6 @@ pub fn wanted(members: &Members, peer: Peer, was_member: bool) -> Change {
 }
 
 /// What a process does when the leader answers that another directory of its node has taken the place of its own.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenReplaced {
     /// Ask again: the voters have not yet confirmed that the directory is not a stale copy.
@@ -90,7 +89,6 @@ pub enum WhenReplaced {
 }
 
 /// `is_registered` is true once this process has registered as a broker. `takes_part` is [`super::Consensus::takes_part`].
-#[doc(hidden)]
 #[must_use]
 pub fn when_replaced(is_registered: bool, takes_part: bool) -> WhenReplaced {
     match (is_registered, takes_part) {
@@ -334,5 +332,4 @@ pub(super) fn folders_of(context: &[u8]) -> Option<Folders> {
 }
 
 #[cfg(test)]
-#[path = "membership_tests.rs"]
 mod tests;

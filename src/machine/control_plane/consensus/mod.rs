@@ -23,7 +23,6 @@ mod journal;
 pub mod log;
 mod member;
 pub mod membership;
-#[doc(hidden)]
 pub mod mutant;
 mod node;
 mod peek;

@@ -3,7 +3,7 @@
 use super::journal::Journal;
 use super::member::Peer;
 
-pub use crate::config::peers::{CHUNK_BYTES, Profile, TICK_MS, Timing, Wrong};
+pub use crate::cluster::config::peers::{CHUNK_BYTES, Profile, TICK_MS, Timing, Wrong};
 
 /// Bounds of what the machine holds and sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

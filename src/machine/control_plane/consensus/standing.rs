@@ -3,7 +3,7 @@
 use super::action::Role;
 use super::member::{node_of, raft_id};
 use super::node::Consensus;
-use crate::cold::ColdSort;
+use crate::base::cold::ColdSort;
 use bytes::Bytes;
 use raft::eraftpb::EntryType;
 use std::collections::BTreeSet;

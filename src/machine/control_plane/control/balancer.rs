@@ -1,4 +1,4 @@
-//! Runs the [balancer](crate::balance) on the active controller: it serves the operator's queries, has plans made,
+//! Runs the [balancer](crate::control_plane::balance) on the active controller: it serves the operator's queries, has plans made,
 //! and submits their next steps as a command, one plan at a time.
 //!
 //! It is created when the controller becomes active and dropped when it resigns. Whatever must outlive a term is in the
@@ -10,18 +10,18 @@ use super::demotions::Demotions;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
 use super::queries::{BalanceResult, Sender};
-use crate::balance::retire::{self, Retirement};
-use crate::balance::{
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::base::levels::LEVEL_13;
+use crate::cluster::metadata::balancing::StoredMode;
+use crate::cluster::metadata::directories::DirectoryChange;
+use crate::cluster::metadata::{ApiError, Asked, Command, Image, Origin, Reply, policy};
+use crate::control_plane::balance::retire::{self, Retirement};
+use crate::control_plane::balance::{
     self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query,
     Response, Status, Step, admin,
 };
-use crate::cold::ColdSort;
-use crate::controller::{Sessions, VoterChange};
-use crate::error::ErrorCode;
-use crate::levels::LEVEL_13;
-use crate::metadata::balancing::StoredMode;
-use crate::metadata::directories::DirectoryChange;
-use crate::metadata::{ApiError, Asked, Command, Image, Origin, Reply, policy};
+use crate::control_plane::controller::{Sessions, VoterChange};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -371,7 +371,7 @@ impl Balancer {
     }
 }
 
-fn config(cx: &Context) -> crate::config::BalanceConfig {
+fn config(cx: &Context) -> crate::cluster::config::BalanceConfig {
     cx.image().balance_config(cx.node_id(), &cx.config.settings)
 }
 

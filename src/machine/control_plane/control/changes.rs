@@ -2,9 +2,9 @@
 
 use super::context::Context;
 use super::{Effect, Event};
-use crate::config::{Update, broker_options};
-use crate::metadata::features::LEVEL_7;
-use crate::metadata::{Cause, Delta, Image, Topic, is_internal};
+use crate::cluster::config::{Update, broker_options};
+use crate::cluster::metadata::features::LEVEL_7;
+use crate::cluster::metadata::{Cause, Delta, Image, Topic, is_internal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -113,9 +113,9 @@ fn report_leaders(cx: &mut Context, before: &Image, after: &Image, delta: &Delta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Record;
-    use crate::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
-    use crate::metadata::fixture::Cluster;
+    use crate::cluster::metadata::Record;
+    use crate::cluster::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
+    use crate::cluster::metadata::fixture::Cluster;
 
     #[test]
     fn each_change_of_health_is_reported_once() {

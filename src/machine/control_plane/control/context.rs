@@ -3,9 +3,9 @@
 use super::loader::Loader;
 use super::rpc::{self, Call, Purpose, Request};
 use super::{Config, Effect, Event, Token};
-use crate::consensus::log::Stored;
-use crate::consensus::{Actions, Consensus, Part, Settings, TICK_MS};
-use crate::metadata::Image;
+use crate::cluster::metadata::Image;
+use crate::control_plane::consensus::log::Stored;
+use crate::control_plane::consensus::{Actions, Consensus, Part, Settings, TICK_MS};
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! On the active controller: decides which [outliers](super::outliers) are [degraded](crate::metadata::degraded), which of
+//! On the active controller: decides which [outliers](super::outliers) are [degraded](crate::cluster::metadata::degraded), which of
 //! those are demoted, and for how long.
 //!
 //! Every outlier is degraded, and so reported. A drive that hangs is always demoted, and a single lossy link never. Other
@@ -6,9 +6,9 @@
 
 use super::health::Health;
 use super::outliers::{self, Evidence};
-use crate::levels::LEVEL_14;
-use crate::metadata::Image;
-use crate::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
+use crate::base::levels::LEVEL_14;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
 
 const PROBATION_MS_MIN: u64 = 10_000;
@@ -199,10 +199,10 @@ fn revise(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::health::{DriveHealth, HealthMeter};
-    use crate::control::{DriveSample, Sample};
-    use crate::metadata::Command;
-    use crate::metadata::fixture::{Cluster, dir};
+    use crate::cluster::metadata::Command;
+    use crate::cluster::metadata::fixture::{Cluster, dir};
+    use crate::control_plane::control::health::{DriveHealth, HealthMeter};
+    use crate::control_plane::control::{DriveSample, Sample};
 
     struct Lab {
         cluster: Cluster,
@@ -332,7 +332,7 @@ mod tests {
         assert_eq!([old, alone, new].map(|topic| lab.cluster.led(topic).0), [Some(2), Some(1), Some(3)]);
         let snapshot = lab.cluster.image.to_snapshot().unwrap().encode();
         assert_eq!(
-            Image::from_snapshot(&crate::metadata::Batch::decode(&snapshot).unwrap()),
+            Image::from_snapshot(&crate::cluster::metadata::Batch::decode(&snapshot).unwrap()),
             lab.cluster.image
         );
     }

@@ -1,13 +1,15 @@
 //! What a [`ControlNode`](super::ControlNode) returns to its host.
 
 use super::{Call, Description, DiskState, PlanJob, Rejection, Request, Token};
-use crate::balance;
-use crate::consensus::{Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint};
-use crate::controller::{Failover, QuorumTold};
-use crate::error::ErrorCode;
-use crate::metadata::degraded::Degradation;
-use crate::metadata::{ApiError, Cause, Image, Reply};
-use crate::peer::discovery::Place;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::degraded::Degradation;
+use crate::cluster::metadata::{ApiError, Cause, Image, Reply};
+use crate::control_plane::balance;
+use crate::control_plane::consensus::{
+    Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint,
+};
+use crate::control_plane::controller::{Failover, QuorumTold};
+use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -139,7 +141,7 @@ pub enum Isolation {
     #[default]
     None,
     /// The controller has not responded for a session timeout, so other brokers may lead its partitions: see
-    /// [`Host::lacks_controller`](crate::replica::Host::lacks_controller).
+    /// [`Host::lacks_controller`](crate::data_plane::replica::Host::lacks_controller).
     NoController,
     /// The same, and its metadata says that it is fenced. It is not ready, and its clients get their new leaders from it.
     Fenced,

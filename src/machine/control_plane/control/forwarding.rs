@@ -6,12 +6,12 @@
 
 use super::queries::{BalanceResult, not_controller};
 use super::rpc::{self, Code, CommandResponse};
-use crate::balance;
-use crate::controller::Refused;
-use crate::error::ErrorCode;
-use crate::metadata::features::LEVEL_9;
-use crate::metadata::{ApiError, Asked, Command, Reply};
-use crate::security::request as security;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::features::LEVEL_9;
+use crate::cluster::metadata::{ApiError, Asked, Command, Reply};
+use crate::cluster::security::request as security;
+use crate::control_plane::balance;
+use crate::control_plane::controller::Refused;
 use bytes::Bytes;
 
 /// The encoding of a forwarded command and of its response.
@@ -109,8 +109,8 @@ fn split_retriable<T>(result: Result<T, ApiError>) -> Result<Result<T, ApiError>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::{Change, PlannedMoves, Query};
-    use crate::metadata::Origin;
+    use crate::cluster::metadata::Origin;
+    use crate::control_plane::balance::{Change, PlannedMoves, Query};
 
     #[test]
     fn changes_travel_in_the_requests_of_0_2_0_below_level_9() {

@@ -2,7 +2,7 @@
 
 use super::links::{LinkHealth, LinkMeter};
 use super::{DriveSample, Sample};
-use crate::controller::{BrokerLoad, Heartbeat, Wants};
+use crate::control_plane::controller::{BrokerLoad, Heartbeat, Wants};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -148,7 +148,7 @@ impl HealthMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::rpc;
+    use crate::control_plane::control::rpc;
 
     /// The pause and the stall of the summary, after seconds with these.
     fn summary_after(seconds: &[(u64, u64)]) -> (u64, u64) {

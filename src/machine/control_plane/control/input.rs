@@ -1,8 +1,8 @@
 //! Values that the host passes to a [`ControlNode`](super::ControlNode).
 
 use super::{IdConflict, Usage};
-use crate::config::{QuorumConfig, Settings};
-use crate::consensus::{Journal, Limits, Peer};
+use crate::cluster::config::{QuorumConfig, Settings};
+use crate::control_plane::consensus::{Journal, Limits, Peer};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

@@ -9,10 +9,10 @@ use super::proposals::{Caller, Proposals};
 use super::reads::{Reader, Reads};
 use super::rpc::{self, Purpose};
 use super::{Effect, Event, Exit, Sample};
-use crate::controller::life::Action;
-use crate::controller::{Beat, Beaten, Life, Stage, Timing};
-use crate::levels::LEVEL_13;
-use crate::metadata::{ApiError, Command, Registration, Reply};
+use crate::base::levels::LEVEL_13;
+use crate::cluster::metadata::{ApiError, Command, Registration, Reply};
+use crate::control_plane::controller::life::Action;
+use crate::control_plane::controller::{Beat, Beaten, Life, Stage, Timing};
 use std::sync::Arc;
 
 /// The timeout of one attempt to register.

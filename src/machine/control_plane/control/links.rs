@@ -9,7 +9,7 @@
 use super::LinkSample;
 use super::health::INTERVALS;
 use super::outliers::Evidence;
-use crate::metadata::degraded::Symptom;
+use crate::cluster::metadata::degraded::Symptom;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! The load that a broker reports in its heartbeats, measured once a second.
 
-use crate::controller::BrokerLoad;
+use crate::control_plane::controller::BrokerLoad;
 
 /// The shortest interval over which rates are measured.
 const INTERVAL_MS: u64 = 1_000;

@@ -2,8 +2,8 @@
 
 use super::Effect;
 use super::context::Context;
-use crate::balance::can_move_replicas;
-use crate::levels::LEVEL_13;
+use crate::base::levels::LEVEL_13;
+use crate::control_plane::balance::can_move_replicas;
 
 /// The interval for the logs that are being moved.
 const MOVING_INTERVAL_MS: u64 = 1_000;

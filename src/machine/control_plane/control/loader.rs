@@ -3,9 +3,9 @@
 //! One image is on its way to the shards at a time. Whatever changes meanwhile reaches them together in the next one.
 
 use super::Effect;
-use crate::consensus::Committed;
-use crate::consensus::log::{Snapshot, Stored};
-use crate::metadata::{Batch, DecodeError, Image, METADATA_LEVEL, Record};
+use crate::cluster::metadata::{Batch, DecodeError, Image, METADATA_LEVEL, Record};
+use crate::control_plane::consensus::Committed;
+use crate::control_plane::consensus::log::{Snapshot, Stored};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -196,7 +196,6 @@ pub fn stored_image(stored: &Stored) -> Result<Image, DecodeError> {
 }
 
 /// As [`stored_image`], but only of the entries that are known to be committed.
-#[doc(hidden)]
 pub fn committed_image(stored: &Stored) -> Result<Image, DecodeError> {
     image_at(stored, stored.hard_state().commit)
 }

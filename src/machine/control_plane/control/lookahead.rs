@@ -6,8 +6,8 @@ use super::context::Context;
 use super::lifecycle::Lifecycle;
 use super::rpc::{self, Purpose};
 use super::{Effect, Isolation, Sample, Token};
-use crate::controller::Stage;
-use crate::metadata::BrokerState;
+use crate::cluster::metadata::BrokerState;
+use crate::control_plane::controller::Stage;
 
 /// A write to the metadata log, or the arrival of an entry, that takes this long counts as stalled.
 const STALLED_MS: u64 = 500;

@@ -8,10 +8,10 @@ use super::context::Context;
 use super::lifecycle::Lifecycle;
 use super::rpc::{self, Address, JoinRequest, JoinResponse, Purpose};
 use super::{Effect, Event, Exit, PeerView};
-use crate::consensus::formation::difference;
-use crate::consensus::membership::{Refused, Step, WhenReplaced, wanted, when_replaced};
-use crate::metadata::Image;
-use crate::peer::plan::LISTENER;
+use crate::cluster::metadata::Image;
+use crate::control_plane::consensus::formation::difference;
+use crate::control_plane::consensus::membership::{Refused, Step, WhenReplaced, wanted, when_replaced};
+use crate::control_plane::peer::plan::LISTENER;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -19,13 +19,15 @@ use super::snapshots::Snapshots;
 use super::stability::{self, Instability};
 use super::ticks::TickSchedule;
 use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
-use crate::balance::{LogSample, Query};
-use crate::consensus::formation::Answer;
-use crate::consensus::log::{Snapshot, Stored};
-use crate::consensus::{Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS};
-use crate::controller::{QuorumAsk, Stage};
-use crate::metadata::{Command, Image, Registration};
-use crate::peer::Identity;
+use crate::cluster::metadata::{Command, Image, Registration};
+use crate::control_plane::balance::{LogSample, Query};
+use crate::control_plane::consensus::formation::Answer;
+use crate::control_plane::consensus::log::{Snapshot, Stored};
+use crate::control_plane::consensus::{
+    Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS,
+};
+use crate::control_plane::controller::{QuorumAsk, Stage};
+use crate::control_plane::peer::Identity;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -7,9 +7,9 @@
 //! That takes one session at most. A failover from one controller to the next does not wait.
 
 use super::context::Context;
-use crate::controller::{Controller, Sessions};
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::metadata::{Broker, Command};
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::{Broker, Command};
+use crate::control_plane::controller::{Controller, Sessions};
 use std::collections::BTreeSet;
 
 #[derive(Default)]

@@ -11,9 +11,9 @@
 
 use super::health::{DriveHealth, Health};
 use super::links;
-use crate::levels::LEVEL_14;
-use crate::metadata::Image;
-use crate::metadata::degraded::{Subject, Symptom};
+use crate::base::levels::LEVEL_14;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::degraded::{Subject, Symptom};
 use std::collections::BTreeMap;
 
 /// An outlier loses at least this much of a second to pauses, and stays one down to half of it...

@@ -3,8 +3,10 @@
 use super::Effect;
 use super::context::Context;
 use super::queries::Sender;
-use crate::balance::{self, Blocked, Overloaded, PlanSummary, PlannedMoves, Presence, Situation};
-use crate::metadata::sharding::ShardMove;
+use crate::cluster::metadata::sharding::ShardMove;
+use crate::control_plane::balance::{
+    self, Blocked, Overloaded, PlanSummary, PlannedMoves, Presence, Situation,
+};
 
 /// The shortest pause between two plans. A plan that takes longer is followed by a pause of its own length.
 const PAUSE_MS_MIN: u64 = 100;

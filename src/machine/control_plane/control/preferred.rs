@@ -1,9 +1,9 @@
 //! Moves leaderships back to the preferred replicas (`auto.leader.rebalance.enable`).
 
 use super::context::Context;
-use crate::config::BrokerConfig;
-use crate::controller::Sessions;
-use crate::metadata::{Command, Reply, restore_preferred_leaders};
+use crate::cluster::config::BrokerConfig;
+use crate::cluster::metadata::{Command, Reply, restore_preferred_leaders};
+use crate::control_plane::controller::Sessions;
 
 /// How long replicas that have kept up may take to join their ISRs.
 const REJOIN_MS: u64 = 3_000;

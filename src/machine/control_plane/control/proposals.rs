@@ -4,9 +4,9 @@ use super::context::Context;
 use super::forwarding;
 use super::rpc::{CommandResponse, Purpose};
 use super::{Effect, Event, Token};
-use crate::controller::requester::Action;
-use crate::controller::{Refused, Requester, Ticket};
-use crate::metadata::{ApiError, Asked, Command, Origin, Reply};
+use crate::cluster::metadata::{ApiError, Asked, Command, Origin, Reply};
+use crate::control_plane::controller::requester::Action;
+use crate::control_plane::controller::{Refused, Requester, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The source of a command.

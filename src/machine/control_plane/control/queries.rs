@@ -5,9 +5,9 @@ use super::context::Context;
 use super::controller::ActiveController;
 use super::rpc::{self, Purpose};
 use super::{Effect, Token};
-use crate::balance::{Query, Response};
-use crate::error::ErrorCode;
-use crate::metadata::ApiError;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
+use crate::control_plane::balance::{Query, Response};
 use std::collections::BTreeMap;
 
 pub(super) type BalanceResult = Result<Response, ApiError>;

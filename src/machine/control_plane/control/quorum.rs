@@ -7,10 +7,10 @@ use super::membership::Membership;
 use super::reads::{Reader, Reads};
 use super::rpc::{self, Purpose};
 use super::{Effect, Token};
-use crate::consensus::{Part, Role};
-use crate::controller::{Followers, QuorumAsk, QuorumState, QuorumTold, VoterChange, Wishes};
-use crate::error::ErrorCode;
-use crate::metadata::ApiError;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
+use crate::control_plane::consensus::{Part, Role};
+use crate::control_plane::controller::{Followers, QuorumAsk, QuorumState, QuorumTold, VoterChange, Wishes};
 use std::collections::BTreeMap;
 
 /// The most requests of this node that wait for the leader. Any more time out at once.

@@ -3,7 +3,7 @@
 use super::Token;
 use super::context::Context;
 use super::quorum::ReplyTo;
-use crate::consensus::ReadId;
+use crate::control_plane::consensus::ReadId;
 use std::collections::BTreeMap;
 
 /// A read can be lost on its way to the leader without any notice. It counts as lost after this time.

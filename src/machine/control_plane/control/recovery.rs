@@ -5,11 +5,11 @@
 //! handshake, so no old directory can vote, lead or replicate there, whatever term it has reached.
 
 use super::loader::{decode_snapshot, encode_snapshot, stored_image};
-use crate::consensus::log::{Snapshot, Stored};
-use crate::consensus::{Members, Peer};
-pub use crate::metadata::survivors::Survival;
-use crate::metadata::survivors::for_survivors;
-use crate::metadata::{DecodeError, Image};
+pub use crate::cluster::metadata::survivors::Survival;
+use crate::cluster::metadata::survivors::for_survivors;
+use crate::cluster::metadata::{DecodeError, Image};
+use crate::control_plane::consensus::log::{Snapshot, Stored};
+use crate::control_plane::consensus::{Members, Peer};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;

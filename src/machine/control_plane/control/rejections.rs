@@ -9,9 +9,9 @@
 
 use super::context::Context;
 use super::{Effect, Event, Exit};
-use crate::consensus::formation::Astray;
-use crate::peer::Identity;
-use crate::peer::admit::Refusal;
+use crate::control_plane::consensus::formation::Astray;
+use crate::control_plane::peer::Identity;
+use crate::control_plane::peer::admit::Refusal;
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
 use uuid::Uuid;

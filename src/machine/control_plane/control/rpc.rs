@@ -3,11 +3,11 @@
 
 use super::Token;
 use super::forwarding::Format;
-use crate::consensus::Peer;
-use crate::controller::Refused;
-use crate::metadata::{Asked, Origin, Reply};
-use crate::msgpack;
-use crate::peer::discovery::Place;
+use crate::base::msgpack;
+use crate::cluster::metadata::{Asked, Origin, Reply};
+use crate::control_plane::consensus::Peer;
+use crate::control_plane::controller::Refused;
+use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 
 use super::Effect;
 use super::context::Context;
-use crate::consensus::{Action, Persist, SnapshotPoint, Write};
+use crate::control_plane::consensus::{Action, Persist, SnapshotPoint, Write};
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Whether the control plane can rely on this node while another broker stops.
 
-use crate::consensus::{Members, Peer};
+use crate::control_plane::consensus::{Members, Peer};
 use std::fmt;
 
 /// Why it cannot.

@@ -2,7 +2,7 @@
 //! effect. An idle single node needs no Raft ticks, and sleeps until its next timeout.
 
 use super::context::Context;
-use crate::consensus::TICK_MS;
+use crate::control_plane::consensus::TICK_MS;
 use std::ops::Range;
 
 /// The longest time between two ticks of an idle single node.

@@ -1,9 +1,9 @@
 //! Legacy: the controller's machines with the released commands and replies. Each wraps the machine that the broker runs.
 
 use super::{Beaten, BrokerLoad, Failover, Heartbeat, Refused, Ticket, decider, requester};
-use crate::consensus::{Proposed, Refusal, Role};
-use crate::metadata::compat::{Asked, Command, Reply};
-use crate::metadata::{ApiError, Context, Image, Origin, Reports};
+use crate::cluster::metadata::compat::{Asked, Command, Reply};
+use crate::cluster::metadata::{ApiError, Context, Image, Origin, Reports};
+use crate::control_plane::consensus::{Proposed, Refusal, Role};
 use bytes::Bytes;
 use uuid::Uuid;
 
@@ -164,7 +164,7 @@ pub enum RequesterAction {
 
 impl RequesterAction {
     fn view(action: requester::Action) -> Self {
-        let view = |asked: crate::metadata::Asked| Asked {
+        let view = |asked: crate::cluster::metadata::Asked| Asked {
             origin: asked.origin,
             command: Command::view(asked.command),
         };
@@ -347,8 +347,8 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::Part;
-    use crate::metadata::fixture::Cluster;
+    use crate::cluster::metadata::fixture::Cluster;
+    use crate::control_plane::consensus::Part;
 
     #[test]
     fn an_expired_session_is_fenced_through_the_released_machines() {

@@ -3,8 +3,8 @@
 //! commands, and never two decisions on one image.
 
 use super::{Mutant, Refused, mutant};
-use crate::consensus::{Part, Proposed, Refusal, Role};
-use crate::metadata::{self, Asked, Context, Image, Origin, Reply};
+use crate::cluster::metadata::{self, Asked, Context, Image, Origin, Reply};
+use crate::control_plane::consensus::{Part, Proposed, Refusal, Role};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
@@ -404,5 +404,4 @@ impl Controller {
 }
 
 #[cfg(test)]
-#[path = "decider_tests.rs"]
 mod tests;

@@ -13,9 +13,9 @@
 
 use super::heart::{Beat, Heard, Heart, Timing};
 use super::{Beaten, BrokerLoad, Wants};
-use crate::consensus::Members;
-use crate::error::ErrorCode;
-use crate::metadata::ApiError;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
+use crate::control_plane::consensus::Members;
 use std::collections::BTreeSet;
 
 /// Between two attempts to register, in milliseconds.

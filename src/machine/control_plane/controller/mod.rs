@@ -11,7 +11,6 @@
 //! is applied. Whoever asked asks again until it is answered or its time is up (what a controller wants itself ends with
 //! its office); the image's memory of outcomes makes that safe.
 
-#[doc(hidden)]
 pub mod compat;
 pub mod decider;
 mod figures;
@@ -24,7 +23,7 @@ pub mod requester;
 mod sessions;
 mod voters;
 
-use crate::metadata::mutant::{self, Mutant};
+use crate::cluster::metadata::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 pub use decider::Controller;
@@ -33,7 +32,6 @@ pub use heart::{Beat, Heard, Heart, Timing};
 pub use heartbeat::{Beaten, BrokerLoad, Heartbeat, Wants};
 pub use life::{Life, Stage};
 pub use quorum::{Followers, QuorumAsk, QuorumReplica, QuorumState, QuorumTold};
-#[doc(hidden)]
 pub use recently_fenced::RecentlyFenced;
 pub use requester::{Requester, Ticket};
 pub use sessions::{BEHIND_MAX, Failover, Sessions, is_awaited};

@@ -2,8 +2,8 @@
 
 use super::voters::VoterChange;
 use super::{LogFigures, MemberFigures};
-use crate::consensus::{Members, Peer, Status};
-use crate::metadata::ApiError;
+use crate::cluster::metadata::ApiError;
+use crate::control_plane::consensus::{Members, Peer, Status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -146,7 +146,7 @@ impl Followers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::{Part, PeerStatus, Role};
+    use crate::control_plane::consensus::{Part, PeerStatus, Role};
 
     fn peer(node: i32) -> Peer {
         Peer { node, directory: Uuid::from_u128(100 + u128::try_from(node).unwrap()) }

@@ -1,14 +1,13 @@
 //! The fenced brokers that Metadata still lists. Ringlog fences a failed broker much sooner than Kafka, and librdkafka can
 //! hang when a coordinator disappears from the list. So only the leaderships move early.
 
-use crate::metadata::Image;
+use crate::cluster::metadata::Image;
 use std::collections::BTreeMap;
 
 /// Kafka's default `broker.session.timeout.ms`: how long it lists a broker after the last heartbeat.
 const KAFKA_SESSION_MS: u64 = 9_000;
 
 /// Each shard derives this from the images that it applies.
-#[doc(hidden)]
 pub struct RecentlyFenced {
     /// How long a broker stays listed after it was fenced.
     listed_ms: u64,
@@ -43,9 +42,9 @@ impl RecentlyFenced {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::levels::{LEVEL_13, LEVEL_14};
-    use crate::metadata::fixture::Cluster;
-    use crate::metadata::{METADATA_LEVEL, Record};
+    use crate::base::levels::{LEVEL_13, LEVEL_14};
+    use crate::cluster::metadata::fixture::Cluster;
+    use crate::cluster::metadata::{METADATA_LEVEL, Record};
 
     /// Broker 2 has failed, and broker 3 has shut down.
     fn after_failure(level: i16) -> Cluster {

@@ -4,9 +4,9 @@
 //! effect once.
 
 use super::{Mutant, Refused, mutant};
-use crate::backoff::{Backoff, jitter};
-use crate::error::ErrorCode;
-use crate::metadata::{ApiError, Asked, COMMAND_BYTES_MAX, Command, OUTCOMES_MAX, Origin, Reply};
+use crate::base::backoff::{Backoff, jitter};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{ApiError, Asked, COMMAND_BYTES_MAX, Command, OUTCOMES_MAX, Origin, Reply};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -19,7 +19,7 @@ pub const WAIT_FIRST_MS: u64 = 20;
 /// The longest wait before a command is asked again, in milliseconds.
 pub const WAIT_LONGEST_MS: u64 = 500;
 /// How far a wait is moved at random, in percent of it.
-pub const JITTER_PERCENT: u64 = crate::backoff::JITTER_PERCENT;
+pub const JITTER_PERCENT: u64 = crate::base::backoff::JITTER_PERCENT;
 /// Silence for so long counts as no answer. A controller that is merely slow knows a command that comes again.
 pub const SILENCE_MS: u64 = 1_000;
 /// How long what this node's own controller wants (fencing a broker, say) is asked for, in milliseconds.
@@ -390,5 +390,4 @@ fn random(seed: u64, sequence: u64, failures: u32) -> u64 {
 }
 
 #[cfg(test)]
-#[path = "requester_tests.rs"]
 mod tests;

@@ -5,8 +5,8 @@
 
 use super::life::REST_MS;
 use super::{Beaten, BrokerLoad, Heartbeat, Mutant, Wants, mutant};
-use crate::metadata::balancing::StoredMode;
-use crate::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
+use crate::cluster::metadata::balancing::StoredMode;
+use crate::cluster::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -449,5 +449,4 @@ fn has_online_replica(image: &Image, id: i32, matches: impl Fn(&Partition) -> bo
 }
 
 #[cfg(test)]
-#[path = "sessions_tests.rs"]
 mod tests;

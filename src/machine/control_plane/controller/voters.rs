@@ -1,10 +1,10 @@
 //! Wishes to change the members: the leader keeps them, takes one step after the other to the oldest, and says when it
 //! is done, refused, or late. What a step is, consensus decides (`consensus::membership`).
 
-use crate::consensus::membership::{Change, Refused, Step, VOTERS_MAX};
-use crate::consensus::{Members, Peer, Refusal};
-use crate::error::ErrorCode;
-use crate::metadata::{ApiError, id_text};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{ApiError, id_text};
+use crate::control_plane::consensus::membership::{Change, Refused, Step, VOTERS_MAX};
+use crate::control_plane::consensus::{Members, Peer, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 

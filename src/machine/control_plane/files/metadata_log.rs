@@ -12,7 +12,7 @@
 //! being made only if nothing follows it.
 
 use super::log_file::{bodies, damaged};
-use crate::metadata::{Batch, Image};
+use crate::cluster::metadata::{Batch, Image};
 use ringlog_storage::disk::{BLOCK, Disk, read_file};
 use ringlog_storage::wal::format::FileUse;
 use std::io;

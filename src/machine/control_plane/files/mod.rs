@@ -9,12 +9,9 @@
 //! | `recovery` | offline: writes a quorum recovery to a data directory |
 //! | `version_file` | `VERSION`: the format and identity of a data directory |
 
-#[doc(hidden)]
 pub mod directories;
 pub mod log_file;
 pub mod metadata_log;
 pub mod raft_log;
-#[doc(hidden)]
 pub mod recovery;
-#[doc(hidden)]
 pub mod version_file;

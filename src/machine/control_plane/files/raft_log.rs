@@ -11,13 +11,12 @@
 //! together or not at all. Every start switches to a new log: what a torn tail left behind is gone with the old one.
 //! Where the disk is too full for a snapshot of the node's own, the log goes on in its old file.
 
-#[doc(hidden)]
 pub mod mutant;
 
 use super::log_file::{Draw, bodies, damaged};
 use super::metadata_log;
-use crate::consensus::log::{Snapshot, Stored};
-use crate::consensus::{Persist, Write};
+use crate::control_plane::consensus::log::{Snapshot, Stored};
+use crate::control_plane::consensus::{Persist, Write};
 use bytes::Bytes;
 use mutant::Mutant;
 use ringlog_storage::chunk::AlignedBuffer;

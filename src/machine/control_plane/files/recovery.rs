@@ -1,4 +1,4 @@
-//! Writes a [quorum recovery](crate::control::recovery) to a stopped broker's data directory. Blocking.
+//! Writes a [quorum recovery](crate::control_plane::control::recovery) to a stopped broker's data directory. Blocking.
 //!
 //! | interrupted | the directory |
 //! |---|---|
@@ -9,8 +9,8 @@
 use super::log_file::Draw;
 use super::raft_log::{self, RaftLog, Read, SNAPSHOT_MAGIC};
 use super::version_file::{self, VersionFile};
-use crate::consensus::Peer;
-use crate::consensus::log::{Snapshot, Stored};
+use crate::control_plane::consensus::Peer;
+use crate::control_plane::consensus::log::{Snapshot, Stored};
 use ringlog_storage::disk::{Disk, replace_file};
 use std::io;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! `VERSION` in the data folder: whose data these are, and in which format.
 
-use crate::cold::ColdSort;
+use crate::base::cold::ColdSort;
 use ringlog_storage::disk::{Disk, read_file, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -16,7 +16,6 @@ use uuid::Uuid;
 /// frames of several batches.
 pub const FORMAT: u32 = 10;
 /// From this format on, a direct frame may hold several batches.
-#[doc(hidden)]
 pub const RUNS_FORMAT: u32 = 10;
 /// The lowest format of each directory of a broker that has several. Older versions would take one for the whole broker.
 pub const DIRECTORIES_FORMAT: u32 = 9;

@@ -373,5 +373,4 @@ pub fn judge_answer(own: &Identity, expected: Option<i32>, answer: &Identity) ->
 }
 
 #[cfg(test)]
-#[path = "admit_tests.rs"]
 mod tests;

@@ -5,12 +5,12 @@ pub const FIRST_MS: u64 = 100;
 /// The longest wait, in milliseconds.
 pub const LONGEST_MS: u64 = 30_000;
 /// How far a wait is moved at random, in percent of it.
-pub const JITTER_PERCENT: u64 = crate::backoff::JITTER_PERCENT;
+pub const JITTER_PERCENT: u64 = crate::base::backoff::JITTER_PERCENT;
 
 const _: () = assert!(FIRST_MS < LONGEST_MS && JITTER_PERCENT < 100);
 
 /// How long to wait between attempts that fail.
-pub type Backoff = crate::backoff::Backoff<FIRST_MS, LONGEST_MS>;
+pub type Backoff = crate::base::backoff::Backoff<FIRST_MS, LONGEST_MS>;
 
 #[cfg(test)]
 mod tests {

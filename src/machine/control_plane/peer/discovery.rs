@@ -14,7 +14,7 @@
 
 use super::backoff::{Backoff, FIRST_MS};
 use super::line::Level;
-use crate::cold::{ColdCollect, ColdSort};
+use crate::base::cold::{ColdCollect, ColdSort};
 use core::net::{IpAddr, SocketAddr};
 use ringlog_storage::random::SplitMix;
 use std::collections::{BTreeMap, BTreeSet};
@@ -301,7 +301,6 @@ impl Discovery {
     }
 
     /// A node that this broker has no connection to has connected from this address.
-    #[doc(hidden)]
     pub fn on_inbound(&mut self, node_id: i32, source: IpAddr, out: &mut Vec<Action>) {
         let before = self.addresses_of(node_id);
         if self.sources.len() >= PLACES_MAX {
@@ -315,7 +314,6 @@ impl Discovery {
 
     /// A node has responded at this address. Another source address is forgotten: it may be that of a NAT gateway, whose
     /// silence would hide that the node refuses connections.
-    #[doc(hidden)]
     pub fn on_reached(&mut self, node_id: i32, address: SocketAddr, out: &mut Vec<Action>) {
         if self.sources.get(&node_id).is_some_and(|source| *source != address.ip()) {
             self.sources.remove(&node_id);
@@ -532,5 +530,4 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 #[cfg(test)]
-#[path = "discovery_tests.rs"]
 mod tests;

@@ -96,7 +96,6 @@ impl Line {
     }
 
     /// The cause, if the event is a failure.
-    #[doc(hidden)]
     pub fn failure(self) -> Option<Failure> {
         match self {
             Line::Gone(failure)

@@ -492,8 +492,6 @@ impl Link {
 }
 
 #[cfg(test)]
-#[path = "link_model_tests.rs"]
 mod model_tests;
 #[cfg(test)]
-#[path = "link_tests.rs"]
 mod tests;

@@ -16,13 +16,13 @@ use super::Stream;
 use super::discovery::{Discovery, Host, Place, Source};
 use super::mutant::{self, Mutant};
 use super::table::{PEERS_MAX, Peer, Wanted};
-use crate::cold::{ColdCollect, ColdSort};
-use crate::metadata::{Broker, BrokerState, Image};
+use crate::base::cold::{ColdCollect, ColdSort};
+use crate::cluster::metadata::{Broker, BrokerState, Image};
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use crate::config::peers::LISTENER;
+pub use crate::cluster::config::peers::LISTENER;
 
 /// What a plan is made from.
 #[derive(Clone, Copy, Debug)]
@@ -129,5 +129,4 @@ fn nodes(situation: &Situation<'_>, discovery: &Discovery) -> BTreeMap<i32, (BTr
 }
 
 #[cfg(test)]
-#[path = "plan_tests.rs"]
 mod tests;

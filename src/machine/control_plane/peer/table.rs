@@ -14,7 +14,7 @@ use super::limiter::Limiter;
 use super::line::Failure;
 use super::link::{Link, Purpose};
 use super::{Identity, Stream};
-use crate::cold::ColdSort;
+use crate::base::cold::ColdSort;
 use core::net::SocketAddr;
 use ringlog_storage::random::SplitMix;
 use std::collections::BTreeMap;
@@ -404,5 +404,4 @@ impl Table {
 }
 
 #[cfg(test)]
-#[path = "table_tests.rs"]
 mod tests;

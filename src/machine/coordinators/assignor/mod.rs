@@ -13,9 +13,9 @@ pub(crate) mod sticky;
 #[cfg(test)]
 mod tests;
 
-pub use crate::pattern::{PATTERN_BYTES_MAX, Pattern, PatternError};
+pub use crate::base::pattern::{PATTERN_BYTES_MAX, Pattern, PatternError};
 
-use crate::cold::ColdSort;
+use crate::base::cold::ColdSort;
 use pool::Pool;
 use ringlog_storage::PartitionKey;
 use spread::Spread;

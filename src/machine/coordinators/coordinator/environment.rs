@@ -1,8 +1,8 @@
 //! What a state machine knows of its partition and its broker.
 
-use crate::call::Address;
-use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
-use crate::metadata::Image;
+use crate::cluster::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
+use crate::cluster::metadata::Image;
+use crate::data_plane::call::Address;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Environment {
     /// A healthy, empty partition on broker 1, with default settings.
     #[must_use]
     pub fn fixture(image: Arc<Image>) -> Environment {
-        let settings = crate::config::Settings::default();
+        let settings = crate::cluster::config::Settings::default();
         Environment {
             config: Rc::new(image.resolve_broker_config(1, &settings)),
             address: Address { node: 1, shard: 0 },

@@ -6,12 +6,12 @@ use super::snapshot::{Snapshots, batches};
 use super::{
     CoordinatorEffect, Environment, Job, JobResult, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine,
 };
-use crate::call::Call;
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
-use crate::metadata::Delta;
-use crate::replica::repair::is_damaged;
-use crate::replica::{
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Delta;
+use crate::coordinators::group::StateRecord;
+use crate::data_plane::call::Call;
+use crate::data_plane::replica::repair::is_damaged;
+use crate::data_plane::replica::{
     Acks, AppendOptions, AppendTiming, Host, Origin, PartitionTable, Records, ReplicaManager, SegmentRead,
     Time,
 };

@@ -1,8 +1,8 @@
 //! Numbers a state machine's appends, and holds each response back until the records that it depends on are committed.
 
 use super::Output;
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
+use crate::base::error::ErrorCode;
+use crate::coordinators::group::StateRecord;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 

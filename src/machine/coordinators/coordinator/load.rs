@@ -2,8 +2,8 @@
 
 use super::hosted::Context;
 use super::{CoordinatorEffect, StateMachine};
-use crate::partition::is_whole_at;
-use crate::replica::{Host, SegmentRead};
+use crate::data_plane::partition::is_whole_at;
+use crate::data_plane::replica::{Host, SegmentRead};
 use bytes::{Buf, Bytes};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, records_of};

@@ -23,7 +23,6 @@ mod hosted;
 mod job;
 mod journal;
 mod load;
-#[doc(hidden)]
 pub mod mutant;
 mod runtime;
 mod snapshot;
@@ -37,13 +36,13 @@ pub use load::{LoadId, LoadStep};
 pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
-use crate::call::{Address, Call};
-use crate::config::BrokerConfig;
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
-use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
-use crate::metadata::Delta;
-use crate::replica::{AppendTiming, InTransaction, Time};
+use crate::base::error::ErrorCode;
+use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::cluster::config::BrokerConfig;
+use crate::cluster::metadata::Delta;
+use crate::coordinators::group::StateRecord;
+use crate::data_plane::call::{Address, Call};
+use crate::data_plane::replica::{AppendTiming, InTransaction, Time};
 use ringlog_storage::transactions::{Outcome, Producer};
 
 /// The most bytes of keys and values in one append. The rest of the batch is left for the records' framing.

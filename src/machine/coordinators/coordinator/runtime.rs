@@ -2,10 +2,12 @@
 
 use super::hosted::{Context, Effects, Hosted};
 use super::{CoordinatorEffect, Job, JobResult, LoadId, LoadStep, SnapshotPolicy, StateMachine};
-use crate::call::Call;
-use crate::error::ErrorCode;
-use crate::metadata::Delta;
-use crate::replica::{CoordinatorEvent, Host, PartitionTable, Place, ReplicaManager, SegmentRead, Time};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Delta;
+use crate::data_plane::call::Call;
+use crate::data_plane::replica::{
+    CoordinatorEvent, Host, PartitionTable, Place, ReplicaManager, SegmentRead, Time,
+};
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

@@ -8,7 +8,7 @@
 //!
 //! Requests are held back because a change between reading the state and appending it would be lost.
 
-use crate::group::StateRecord;
+use crate::coordinators::group::StateRecord;
 use bytes::Bytes;
 
 /// With this many requests held back, the appends in flight seem stuck, and all requests are released.

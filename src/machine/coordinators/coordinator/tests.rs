@@ -1,8 +1,8 @@
 //! Applied appends, reloads and jobs, with a state machine that emits whatever a request lists.
 
 use super::*;
-use crate::metadata::OFFSETS_TOPIC;
-use crate::replica::fixture::{Broker, TestHost};
+use crate::cluster::metadata::OFFSETS_TOPIC;
+use crate::data_plane::replica::fixture::{Broker, TestHost};
 use bytes::Bytes;
 use ringlog_storage::store::VolumeIx;
 use std::collections::VecDeque;

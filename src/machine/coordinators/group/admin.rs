@@ -1,6 +1,6 @@
 //! DescribeGroups and ListGroups.
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::reply::{DescribedMember, GroupDescription, ListedGroup};
 use super::request::ListRequest;

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use crate::cold::ColdSort;
-use crate::error::ErrorCode;
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
 
 use super::coordinator::Cx;
 use super::limit;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::admin::describe_unknown;
 use super::commit::fetch_topic;
@@ -140,7 +140,6 @@ impl Coordinator {
     }
 
     /// The first group id that sorts after `after`. `None` after the last group, and while the coordinator is not active.
-    #[doc(hidden)]
     pub fn next_group(&self, after: Option<&str>) -> Option<&str> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (id, _) = self.groups.range::<str, _>((from, Bound::Unbounded)).next()?;
@@ -148,7 +147,6 @@ impl Coordinator {
     }
 
     /// A group's durable offsets, by topic and partition.
-    #[doc(hidden)]
     pub fn durable_offsets(
         &self,
         group: &str,

@@ -11,11 +11,11 @@ use super::request::OffsetDeleteRequest;
 use super::settings::GroupSettings;
 use super::state::GroupState;
 use super::timers::TimerKey;
-use crate::cold::ColdCollect;
-use crate::config::BrokerConfig;
-use crate::error::ErrorCode;
-use crate::metadata::{Delta, Image};
-use crate::time::Time;
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
+use crate::base::time::Time;
+use crate::cluster::config::BrokerConfig;
+use crate::cluster::metadata::{Delta, Image};
 use std::collections::BTreeMap;
 
 /// Within this time every shard has applied an image. A commit may come from a shard that knows its topic earlier.
@@ -32,7 +32,6 @@ pub(crate) struct Generation<'a> {
     pub is_appending: bool,
 }
 
-#[doc(hidden)]
 impl From<Time> for Now {
     fn from(now: Time) -> Now {
         Now { monotonic_ms: now.ms(), wall_ms: now.wall_ms }

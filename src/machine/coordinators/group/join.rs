@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::coordinator::Cx;
 use super::limit;

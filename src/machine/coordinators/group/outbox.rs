@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::member::Member;
 use super::offsets::CommittedOffset;

@@ -134,7 +134,6 @@ impl PendingOffsets {
 
 impl FetchedPartition {
     /// Whether the response is UNSTABLE_OFFSET_COMMIT.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unstable(&self) -> bool {
         self.leader_epoch == UNSTABLE_EPOCH
@@ -143,7 +142,6 @@ impl FetchedPartition {
 
 impl Coordinator {
     /// As [`load`](Self::load), for a record of a transaction.
-    #[doc(hidden)]
     pub fn load_pending(&mut self, key: &[u8], value: &[u8], producer_id: i64) -> Result<(), LoadError> {
         if let RecordKey::Offset { group, topic, partition } = decode_key(key).map_err(LoadError::Key)? {
             self.pending.insert(
@@ -156,7 +154,6 @@ impl Coordinator {
     }
 
     /// A marker was loaded or is committed.
-    #[doc(hidden)]
     pub fn end_transaction(&mut self, now: Now, producer_id: i64, outcome: Outcome) {
         if let Phase::Resigned(_) = self.phase {
             return;
@@ -167,7 +164,6 @@ impl Coordinator {
     }
 
     /// Whether a group has members. Their generation is committed, which proves that this coordinator led at that time.
-    #[doc(hidden)]
     pub fn has_members(&self, group: &str) -> bool {
         self.groups.get(group).is_some_and(|group| !group.members.is_empty())
     }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 pub use super::codec::CodecError;
 use super::codec::{Reader, Writer};
 use super::offsets::{CommittedOffset, NO_TOPIC_ID};
-use crate::cold::ColdCollect;
+use crate::base::cold::ColdCollect;
 
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;

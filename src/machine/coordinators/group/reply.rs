@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 /// The answer to a [`Request`](super::Request) of the same name.
 #[derive(Clone, PartialEq, Eq, Debug)]

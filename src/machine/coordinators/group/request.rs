@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::reply::{
     CommitReply, FetchReply, FetchedGroup, GroupDescription, JoinReply, LeaveReply, ListReply,

@@ -1,6 +1,6 @@
 //! What a coordinator is configured with, and the limits on what it holds.
 
-use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// Longest string that a record of `__consumer_offsets` can hold: their strings carry a 16-bit length.
 pub(crate) const RECORD_STRING_BYTES_MAX: usize = i16::MAX as usize;
@@ -76,7 +76,7 @@ impl Default for GroupSettings {
             offsets_commit_timeout_ms: 5_000,
             initial_rebalance_delay_ms: 3_000,
             new_member_join_timeout_ms: 5 * 60_000,
-            offset_metadata_max: crate::limits::OFFSET_METADATA_BYTES_MAX,
+            offset_metadata_max: crate::base::limits::OFFSET_METADATA_BYTES_MAX,
             offsets_retention_ms: 7 * 24 * 3_600_000,
             offsets_retention_check_interval_ms: 600_000,
         }

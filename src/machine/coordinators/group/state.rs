@@ -16,8 +16,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::cold::ColdCollect;
-use crate::error::ErrorCode;
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
 
 use super::consumer_protocol::{CONSUMER_PROTOCOL_TYPE, add_subscribed_topics};
 use super::coordinator::Cx;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::cold::ColdCollect;
-use crate::error::ErrorCode;
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
 
 use super::coordinator::Cx;
 use super::limit;

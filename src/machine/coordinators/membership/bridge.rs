@@ -6,15 +6,15 @@
 use super::context::{Cx, Shared, Timer};
 use super::groups::Groups;
 use super::{FetchingMember, GroupType, classic, describe, downgrade, fencing};
-use crate::cold::ColdSort;
-use crate::coordinator::Output;
-use crate::error::ErrorCode;
-use crate::group::{
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::coordinators::coordinator::Output;
+use crate::coordinators::group::{
     Action, CommitRequest, Coordinator, FetchRequest, FetchedGroup, GroupDescription, ListedGroup, Reply,
     Request, describe_unknown,
 };
-use crate::share::state::ShareStates;
-use crate::transaction::Producer;
+use crate::coordinators::share::state::ShareStates;
+use crate::coordinators::transaction::Producer;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::BTreeMap;
 

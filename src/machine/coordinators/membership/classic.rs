@@ -8,13 +8,13 @@ use super::group::Group;
 use super::member::{ClassicProfile, Member, MemberState, Profile};
 use super::subscriptions::names;
 use super::{Partitions, limit, reconcile, target};
-use crate::error::ErrorCode;
-use crate::group::consumer_protocol::{Assignment, CONSUMER_PROTOCOL_TYPE, Subscription};
-use crate::group::{
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Image;
+use crate::coordinators::group::consumer_protocol::{Assignment, CONSUMER_PROTOCOL_TYPE, Subscription};
+use crate::coordinators::group::{
     HeartbeatRequest, JoinReply, JoinRequest, LeaveReply, LeaveRequest, LeavingMember, LeftMember, SyncReply,
     SyncRequest,
 };
-use crate::metadata::Image;
 use bytes::Bytes;
 use std::sync::Arc;
 

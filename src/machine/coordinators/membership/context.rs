@@ -1,11 +1,11 @@
 //! What all consumer and share groups of a coordinator share: the journal, the timers and the memory budget.
 
 use super::{GroupReply, GroupType, limit};
-use crate::config::groups::{GroupConfig, MembershipConfig, TaskConfig};
-use crate::coordinator::{Environment, Journal, Output};
-use crate::error::ErrorCode;
-use crate::group::{MemberBytes, StateRecord, Timers};
-use crate::replica::Time;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::{GroupConfig, MembershipConfig, TaskConfig};
+use crate::coordinators::coordinator::{Environment, Journal, Output};
+use crate::coordinators::group::{MemberBytes, StateRecord, Timers};
+use crate::data_plane::replica::Time;
 use std::sync::Arc;
 
 /// The classic coordinator numbers its appends below this.

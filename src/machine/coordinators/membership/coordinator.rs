@@ -13,17 +13,17 @@ use super::{
     Description, GroupError, GroupReply, GroupRequest, GroupType, JOIN_EPOCH, Summary, describe, fencing,
     limit, validate,
 };
-use crate::assignor::Assignor;
-use crate::cold::ColdSort;
-use crate::config::BrokerConfig;
-use crate::coordinator::{Environment, JobOutput, Output, StateMachine};
-use crate::error::ErrorCode;
-use crate::group::{AppendId, CommittedOffset, Coordinator, Request, StateRecord};
-use crate::metadata::{Delta, OFFSETS_TOPIC, Topic};
-use crate::replica::{InTransaction, Time};
-use crate::security::acl::Acls;
-use crate::share::state::{OffsetsAction, OffsetsReply, OffsetsRequest, ShareStates};
-use crate::transaction::{Call, Outcome, Producer};
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::BrokerConfig;
+use crate::cluster::metadata::{Delta, OFFSETS_TOPIC, Topic};
+use crate::cluster::security::acl::Acls;
+use crate::coordinators::assignor::Assignor;
+use crate::coordinators::coordinator::{Environment, JobOutput, Output, StateMachine};
+use crate::coordinators::group::{AppendId, CommittedOffset, Coordinator, Request, StateRecord};
+use crate::coordinators::share::state::{OffsetsAction, OffsetsReply, OffsetsRequest, ShareStates};
+use crate::coordinators::transaction::{Call, Outcome, Producer};
+use crate::data_plane::replica::{InTransaction, Time};
 use std::ops::Bound;
 use std::sync::Arc;
 

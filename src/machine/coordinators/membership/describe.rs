@@ -6,8 +6,8 @@ use super::member::Member;
 use super::streams::task::{Role, unpack};
 use super::streams::{StreamsMemberDescription, assign};
 use super::{Description, GroupType, MemberDescription, Partitions, Summary, target};
-use crate::assignor::Assignor;
-use crate::group::{ListRequest, ListedGroup};
+use crate::coordinators::assignor::Assignor;
+use crate::coordinators::group::{ListRequest, ListedGroup};
 use std::sync::Arc;
 
 fn state(group: &Group) -> &'static str {

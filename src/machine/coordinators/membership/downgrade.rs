@@ -9,9 +9,9 @@ use super::group::Group;
 use super::groups::Groups;
 use super::member::Member;
 use super::{GroupType, limit};
-use crate::group::{ClassicMember, Coordinator, Handover, Reply, Request, StateRecord};
-use crate::metadata::Image;
-use crate::metadata::features::LEVEL_13;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::features::LEVEL_13;
+use crate::coordinators::group::{ClassicMember, Coordinator, Handover, Reply, Request, StateRecord};
 use std::rc::Rc;
 use std::sync::Arc;
 

@@ -4,9 +4,9 @@ use super::group::Group;
 use super::member::Member;
 use super::mutant::{self, Mutant};
 use super::{FetchingMember, GroupType};
-use crate::error::ErrorCode;
-use crate::group::{CommitRequest, CommitTopic, NO_TOPIC_ID};
-use crate::metadata::Image;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Image;
+use crate::coordinators::group::{CommitRequest, CommitTopic, NO_TOPIC_ID};
 use uuid::Uuid;
 
 pub(super) fn check_commit(

@@ -10,8 +10,8 @@ use super::streams::application::Application;
 use super::subscriptions::{Resolution, Subscriptions};
 use super::target::Progress;
 use super::{GroupError, GroupType, JOIN_EPOCH, Partitions, limit};
-use crate::error::ErrorCode;
-use crate::group::{MemberBytes, StateRecord};
+use crate::base::error::ErrorCode;
+use crate::coordinators::group::{MemberBytes, StateRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -10,8 +10,8 @@ use super::{
     GroupError, GroupReply, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, downgrade,
     heartbeat, limit, migrate, streams, target, validate,
 };
-use crate::error::ErrorCode;
-use crate::group::Coordinator;
+use crate::base::error::ErrorCode;
+use crate::coordinators::group::Coordinator;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

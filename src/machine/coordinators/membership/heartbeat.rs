@@ -11,7 +11,7 @@ use super::{
     GroupError, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH, reconcile,
     target,
 };
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use std::sync::Arc;
 
 /// The heartbeat interval of a member that waits for partitions, and for how many normal intervals it gets it.

@@ -4,7 +4,7 @@ use super::member::{MemberState, Profile};
 use super::records::{Key, Part, Value};
 use super::streams::{InternalTopic, Subtopology, TaskIds, task};
 use super::{GroupType, Partitions};
-use crate::metadata::id_text;
+use crate::cluster::metadata::id_text;
 use serde_json::{Value as Json, json};
 
 /// `None` for an invalid record, and for one of another kind. A tombstone's `value` is null.

@@ -1,7 +1,7 @@
 //! The limits of consumer, share and streams groups, and their log messages.
 
-pub(super) use crate::group::limit::{GROUPS, IN_FLIGHT_BYTES, MEMBER_BYTES};
-pub(super) use crate::group::settings::{
+pub(super) use crate::coordinators::group::limit::{GROUPS, IN_FLIGHT_BYTES, MEMBER_BYTES};
+pub(super) use crate::coordinators::group::settings::{
     APPEND_BYTES_MAX, GROUPS_MAX, MEMBERS_STAY_TIMES, RECORD_STRING_BYTES_MAX,
 };
 

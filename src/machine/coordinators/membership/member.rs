@@ -4,7 +4,7 @@ use super::streams::task::Role;
 use super::streams::{StreamsProfile, TaskOffset};
 use super::subscriptions::{Names, encoded_bytes};
 use super::{GroupType, Partitions, TopicPartition};
-use crate::group::protocol_bytes;
+use crate::coordinators::group::protocol_bytes;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! The requests and replies of a [`GroupCoordinator`](super::GroupCoordinator), for all group types.
 
 use super::{Description, FetchingMember, GroupError, GroupType, Heartbeat, HeartbeatReply};
-use crate::error::ErrorCode;
-use crate::group::{CommitRequest, FetchRequest, Reply, Request};
-use crate::replica::InTransaction;
-use crate::share::state::{OffsetsReply, OffsetsRequest};
-use crate::transaction::Producer;
+use crate::base::error::ErrorCode;
+use crate::coordinators::group::{CommitRequest, FetchRequest, Reply, Request};
+use crate::coordinators::share::state::{OffsetsReply, OffsetsRequest};
+use crate::coordinators::transaction::Producer;
+use crate::data_plane::replica::InTransaction;
 
 /// A request to a group coordinator.
 #[derive(Clone, Debug)]

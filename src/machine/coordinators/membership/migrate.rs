@@ -9,10 +9,10 @@ use super::mutant::{self, Mutant};
 use super::reconcile::Taken;
 use super::subscriptions::names;
 use super::{GroupError, GroupType, Heartbeat, Partitions, heartbeat, limit};
-use crate::error::ErrorCode;
-use crate::group::consumer_protocol::{Assignment, Subscription};
-use crate::group::{ClassicMember, Coordinator, Generation, StateRecord, encode_group_key};
-use crate::metadata::Image;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Image;
+use crate::coordinators::group::consumer_protocol::{Assignment, Subscription};
+use crate::coordinators::group::{ClassicMember, Coordinator, Generation, StateRecord, encode_group_key};
 use bytes::Bytes;
 
 /// The size of a record in a batch without its key and value, at most.

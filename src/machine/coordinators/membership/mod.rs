@@ -38,7 +38,6 @@ mod limit;
 mod member;
 mod message;
 mod migrate;
-#[doc(hidden)]
 pub mod mutant;
 mod partitions;
 mod patterns;

@@ -8,10 +8,10 @@ use super::coordinator::Computed;
 use super::group::Group;
 use super::subscriptions::{Names, Resolution, encoded_bytes, names};
 use super::{GroupError, GroupReply, Heartbeat, Rights, limit, target};
-use crate::assignor::{Pattern, PatternError};
-use crate::coordinator::{Output, Work};
-use crate::error::ErrorCode;
-use crate::metadata::Image;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Image;
+use crate::coordinators::assignor::{Pattern, PatternError};
+use crate::coordinators::coordinator::{Output, Work};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use super::member::{Current, Member, MemberState, Owned};
 use super::mutant::{self, Mutant};
 use super::streams::task::Role;
 use super::{GroupType, Partitions, TopicPartition};
-use crate::metadata::Image;
+use crate::cluster::metadata::Image;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use super::group::Group;
 use super::member::Current;
 use super::records::{Key, Part, Value};
 use super::subscriptions::{Names, Resolution};
-use crate::group::{CodecError, MemberBytes, StateRecord};
+use crate::coordinators::group::{CodecError, MemberBytes, StateRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

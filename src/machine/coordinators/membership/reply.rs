@@ -2,7 +2,7 @@
 
 use super::streams::{StreamsMemberDescription, StreamsReply, Topology};
 use super::{GroupType, Partitions};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use std::sync::Arc;
 
 /// An error, with a message if the code alone does not explain it.

@@ -2,11 +2,11 @@
 
 use super::streams::StreamsHeartbeat;
 use super::{GroupType, Partitions};
-use crate::config::security::AclConfig;
-use crate::metadata::Image;
-use crate::security::acl::{Operation, ResourceType};
-use crate::security::authorizer::{Action, Authorizer};
-use crate::security::{Groups, Principal};
+use crate::cluster::config::security::AclConfig;
+use crate::cluster::metadata::Image;
+use crate::cluster::security::acl::{Operation, ResourceType};
+use crate::cluster::security::authorizer::{Action, Authorizer};
+use crate::cluster::security::{Groups, Principal};
 use core::net::IpAddr;
 
 /// The member epoch that joins a group.

@@ -1,8 +1,8 @@
 //! The topics that a group's members subscribe to, by name or by pattern.
 
 use super::member::Profile;
-use crate::group::MemberBytes;
-use crate::metadata::Image;
+use crate::cluster::metadata::Image;
+use crate::coordinators::group::MemberBytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

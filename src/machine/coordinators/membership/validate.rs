@@ -3,8 +3,8 @@
 use super::limit::RECORD_STRING_BYTES_MAX;
 use super::streams::validate as streams;
 use super::{GroupError, GroupType, Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH};
-use crate::coordinator::Environment;
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
+use crate::coordinators::coordinator::Environment;
 
 pub(super) fn level(env: &Environment, group_type: GroupType) -> Result<(), GroupError> {
     let result = match group_type {

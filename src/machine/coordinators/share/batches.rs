@@ -1,7 +1,7 @@
 //! The batches of one read, indexed by their headers. Records are neither decoded nor copied.
 
 use super::mutant::{self, Mutant};
-use crate::replica::{PartitionRead, RecordHandle};
+use crate::data_plane::replica::{PartitionRead, RecordHandle};
 use ringlog_storage::batch::{BatchInfo, HEADER_BYTES, peek};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -96,7 +96,7 @@ impl Batches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ErrorCode;
+    use crate::base::error::ErrorCode;
     use ringlog_storage::batch::{BatchBuilder, filler};
     use ringlog_storage::chunk::Chunk;
     use ringlog_storage::compression::Codec;

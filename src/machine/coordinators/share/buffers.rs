@@ -3,7 +3,7 @@
 
 use super::PartitionId;
 use super::batches::Batches;
-use crate::config::BrokerConfig;
+use crate::cluster::config::BrokerConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

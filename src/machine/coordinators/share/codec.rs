@@ -15,13 +15,13 @@
 //! snapshot  start offset i64, a byte string of ranges: first i64, last i64, state u8, delivery count i16
 //! ```
 
-use crate::call::share::{
+use crate::base::error::ErrorCode;
+use crate::coordinators::group::codec::{CodecError, Reader, Writer};
+use crate::data_plane::call::share::{
     DeadLetter, Load, Loaded, Route, ShareCall, Snapshot, Stored, StoredRange, StoredState, Version, Write,
     Written,
 };
-use crate::call::{Address, Stamp};
-use crate::error::ErrorCode;
-use crate::group::codec::{CodecError, Reader, Writer};
+use crate::data_plane::call::{Address, Stamp};
 use bytes::{Buf, Bytes};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;

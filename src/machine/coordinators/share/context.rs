@@ -4,10 +4,12 @@ use super::buffers::Buffers;
 use super::persistence::Outgoing;
 use super::waits::Waits;
 use super::{PartitionId, ShareEffect, ShareRead, ShareStats};
-use crate::config::groups::GroupConfig;
-use crate::error::ErrorCode;
-use crate::fetch_session::FetchParams;
-use crate::replica::{Consumer, FetchBudget, Host, PartitionFetch, ReplicaManager, ReplicaView, Time};
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::GroupConfig;
+use crate::data_plane::fetch_session::FetchParams;
+use crate::data_plane::replica::{
+    Consumer, FetchBudget, Host, PartitionFetch, ReplicaManager, ReplicaView, Time,
+};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,12 +11,12 @@ use super::call::{DeadLetter, ShareCall};
 use super::context::{Context, RETRY_MS};
 use super::mutant::{self, Mutant};
 use super::partition::{Failed, SharePartition};
-use crate::backoff::Backoff;
-use crate::call::{Address, Call};
-use crate::config::groups::{DEAD_LETTERS_ENABLE, DeadLetterConfig, DeadLetterProblem};
-use crate::error::ErrorCode;
-use crate::metadata::NewTopic;
-use crate::replica::Host;
+use crate::base::backoff::Backoff;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::{DEAD_LETTERS_ENABLE, DeadLetterConfig, DeadLetterProblem};
+use crate::cluster::metadata::NewTopic;
+use crate::data_plane::call::{Address, Call};
+use crate::data_plane::replica::Host;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

@@ -12,9 +12,9 @@ use super::reader::{Fetch, Reader};
 use super::validation::Validation;
 use super::waits::{AckPart, POLL_MS_MAX, Waits};
 use super::{Acknowledgement, Delivery, Holder, ShareEffect};
-use crate::config::groups::OffsetReset;
-use crate::error::ErrorCode;
-use crate::replica::Host;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::OffsetReset;
+use crate::data_plane::replica::Host;
 
 /// A partition without requests, locks or pending work is dropped after this time.
 const IDLE_MS: u64 = 60_000;

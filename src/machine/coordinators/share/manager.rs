@@ -10,9 +10,9 @@ use super::{
     Acquisition, DeadLetterBatch, Delivery, Holder, Member, PartitionAcks, PartitionId, PartitionView, Poll,
     Quota, ShareEffect, ShareRead, ShareSessions, ShareStats, buffers,
 };
-use crate::config::groups::GroupConfig;
-use crate::error::ErrorCode;
-use crate::replica::{Host, PartitionTable, ReplicaManager, ReplicaView, Time};
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::GroupConfig;
+use crate::data_plane::replica::{Host, PartitionTable, ReplicaManager, ReplicaView, Time};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,10 +1,10 @@
 //! The inputs and effects of a [`ShareManager`](super::ShareManager).
 
 use super::DeadLetterJob;
-use crate::call::Stamp;
-use crate::error::ErrorCode;
-use crate::metadata::NewTopic;
-use crate::replica::{Consumer, PartitionRead, RecordHandle};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::NewTopic;
+use crate::data_plane::call::Stamp;
+use crate::data_plane::replica::{Consumer, PartitionRead, RecordHandle};
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
 use std::sync::Arc;
@@ -131,7 +131,7 @@ pub struct ShareRead {
     pub key: PartitionKey,
     /// The first offset.
     pub offset: i64,
-    /// For [`SegmentRead::reading`](crate::replica::SegmentRead::reading).
+    /// For [`SegmentRead::reading`](crate::data_plane::replica::SegmentRead::reading).
     pub consumer: Consumer,
     /// If it has no records afterwards, the read is planned again later.
     pub read: PartitionRead,

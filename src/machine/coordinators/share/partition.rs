@@ -13,8 +13,8 @@
 use super::call::{Snapshot, StoredRange, StoredState};
 use super::mutant::{self, Mutant};
 use super::{AckKind, Acknowledgement, Acquired, Holder, Quota, ShareStats};
-use crate::config::groups::GroupConfig;
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::GroupConfig;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -6,11 +6,11 @@ use super::call::{CALL_PARTITIONS_MAX, CALL_RANGES_MAX, Load, Route, ShareCall, 
 use super::context::{Context, RETRY_MS};
 use super::partition::SharePartition;
 use super::waits::{AckPart, Waits};
-use crate::call::{Address, Call};
-use crate::error::ErrorCode;
-use crate::metadata::OFFSETS_TOPIC;
-use crate::replica::{Host, ReplicaManager};
-use crate::topics::coordinator_partition;
+use crate::base::error::ErrorCode;
+use crate::base::topics::coordinator_partition;
+use crate::cluster::metadata::OFFSETS_TOPIC;
+use crate::data_plane::call::{Address, Call};
+use crate::data_plane::replica::{Host, ReplicaManager};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use super::batches::Batches;
 use super::context::{Context, RETRY_MS};
 use super::partition::{Lock, SharePartition};
 use super::{Delivery, Quota, ShareEffect, ShareRead};
-use crate::error::ErrorCode;
-use crate::replica::Host;
+use crate::base::error::ErrorCode;
+use crate::data_plane::replica::Host;
 use std::ops::Range;
 use std::rc::Rc;
 

@@ -3,8 +3,8 @@
 //! The principal is part of a session's key. Another client that uses the same member id gets a session and locks of its own.
 
 use super::{Holder, Member};
-use crate::error::ErrorCode;
-use crate::security::Principal;
+use crate::base::error::ErrorCode;
+use crate::cluster::security::Principal;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::random::SplitMix;
 use std::borrow::Cow;

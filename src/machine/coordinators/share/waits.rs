@@ -1,7 +1,7 @@
 //! The requests that wait for share partitions: long polls, and acknowledgements whose writes are not committed yet.
 
 use super::{Poll, ShareEffect};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A poll is woken after this time, so that those which have ended need no message.

@@ -11,9 +11,9 @@ use super::{
     HOLD_MS, Outcome, Producer, Reply, Request, Stamp, Status, TRANSACTIONAL_ID_BYTES_MAX, Transaction,
     Verify,
 };
-use crate::coordinator::{Environment, Output};
-use crate::error::ErrorCode;
-use crate::replica::Time;
+use crate::base::error::ErrorCode;
+use crate::coordinators::coordinator::{Environment, Output};
+use crate::data_plane::replica::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -5,11 +5,11 @@
 
 use super::journal::{Caller, Journal};
 use super::{Reply, Request};
-use crate::cold::ColdCollect;
-use crate::coordinator::Output;
-use crate::error::ErrorCode;
-use crate::export::mutant::{self, Mutant};
-use crate::export::{HOLD_MS_MAX, HoldStamp};
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
+use crate::coordinators::coordinator::Output;
+use crate::data_plane::export::mutant::{self, Mutant};
+use crate::data_plane::export::{HOLD_MS_MAX, HoldStamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! What the transaction coordinator adds to a [`coordinator::Journal`]: deferred requests, and the ids of failed appends.
 
 use super::{Call, Reply, Request, Stamp, Transaction, Verify, records};
-use crate::coordinator::{self, Output};
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
+use crate::base::error::ErrorCode;
+use crate::coordinators::coordinator::{self, Output};
+use crate::coordinators::group::StateRecord;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 

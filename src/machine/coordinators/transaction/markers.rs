@@ -2,7 +2,7 @@
 
 use super::journal::Journal;
 use super::{Address, Call, Marker, Stamp, Status, Transaction};
-use crate::coordinator::{Environment, Output};
+use crate::coordinators::coordinator::{Environment, Output};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -34,8 +34,8 @@ mod state;
 mod tests;
 mod usage;
 
-pub use crate::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
-pub use crate::topics::{TRANSACTION_TOPIC, coordinator_partition};
+pub use crate::base::topics::{TRANSACTION_TOPIC, coordinator_partition};
+pub use crate::data_plane::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
 pub use coordinator::TransactionCoordinator;
 pub use request::{Input, Reply, Request};
 pub use ringlog_storage::transactions::{Outcome, Producer};

@@ -3,7 +3,7 @@
 //! Two tagged fields are Ringlog's own, and Kafka's tools skip them: the previous producer epoch, and each topic's id.
 
 use super::{Producer, Status, Transaction};
-use crate::group::codec::{CodecError, Reader, Writer};
+use crate::coordinators::group::codec::{CodecError, Reader, Writer};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Clients' requests to a transaction coordinator, and their replies.
 
 use super::{Outcome, Producer};
-use crate::error::ErrorCode;
-use crate::export::HoldStamp;
+use crate::base::error::ErrorCode;
+use crate::data_plane::export::HoldStamp;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use std::sync::Arc;
 pub enum Input {
     /// From a producer.
     Producer(Request),
-    /// [`Alter::Hold`](crate::export::Alter::Hold), with its id.
+    /// [`Alter::Hold`](crate::data_plane::export::Alter::Hold), with its id.
     Hold(u64),
-    /// [`Alter::Release`](crate::export::Alter::Release), with its id.
+    /// [`Alter::Release`](crate::data_plane::export::Alter::Release), with its id.
     Release(u64),
 }
 

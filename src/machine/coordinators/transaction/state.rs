@@ -7,8 +7,8 @@
 //! ```
 
 use super::{Outcome, Producer, TRANSACTION_PARTITIONS_MAX};
-use crate::error::ErrorCode;
-use crate::metadata::Image;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

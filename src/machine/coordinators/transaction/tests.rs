@@ -2,12 +2,12 @@
 
 use super::coordinator::{IN_FLIGHT_BYTES_MAX, WAITING_MAX};
 use super::*;
-use crate::config::{CoordinatorMemory, Settings, TransactionConfig};
-use crate::coordinator::{Environment, Output, StateMachine};
-use crate::error::ErrorCode;
-use crate::export::HOLD_MS_MAX;
-use crate::metadata::{Image, Partition, Record};
-use crate::replica::Time;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::{CoordinatorMemory, Settings, TransactionConfig};
+use crate::cluster::metadata::{Image, Partition, Record};
+use crate::coordinators::coordinator::{Environment, Output, StateMachine};
+use crate::data_plane::export::HOLD_MS_MAX;
+use crate::data_plane::replica::Time;
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
 use std::sync::Arc;

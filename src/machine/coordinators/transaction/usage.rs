@@ -1,7 +1,7 @@
 //! The memory of one coordinator's transactional ids, and the order in which they expire.
 
 use super::Transaction;
-use crate::coordinator::Environment;
+use crate::coordinators::coordinator::Environment;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,13 +1,12 @@
 //! The messages between coordinators and partition leaders, and those of repairs. They go one way from shard to shard, and may be
 //! lost, repeated, reordered or late. A response repeats its request, so neither side needs a connection's state.
 
-#[doc(hidden)]
 pub mod repair;
 pub mod share;
 
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::sharding::Sharding;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::sharding::Sharding;
 use repair::{RepairCall, Response};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::transactions::{Outcome, Producer};

@@ -8,8 +8,8 @@
 //! | GROUP_ID_NOT_FOUND | fails the fetch: there is no state, and no share group with this id subscribes to the topic |
 //! | any other | retries |
 
-use crate::call::{Address, Call, Stamp};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
+use crate::data_plane::call::{Address, Call, Stamp};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! What a restore point keeps of the cluster's metadata.
 
 use super::{Leader, Metadata, TopicMetadata};
-use crate::cold::ColdCollect;
-use crate::config::describe::{self, Source};
-use crate::config::{Layers, Settings};
-use crate::metadata::{Image, Topic, id_text};
-use crate::security::request::{CredentialChange, QuotaChange};
+use crate::base::cold::ColdCollect;
+use crate::cluster::config::describe::{self, Source};
+use crate::cluster::config::{Layers, Settings};
+use crate::cluster::metadata::{Image, Topic, id_text};
+use crate::cluster::security::request::{CredentialChange, QuotaChange};
 
 /// These decide which records a topic keeps, so another cluster's defaults must not replace them.
 const ALWAYS_KEPT: [&str; 5] =

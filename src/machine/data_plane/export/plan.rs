@@ -1,11 +1,11 @@
 //! Validates the requests of a backup, and plans them.
 
 use super::{PARTITIONS_MAX, Position};
-use crate::error::ErrorCode;
-use crate::fetch_session::FetchParams;
-use crate::metadata::{ApiError, Image};
-use crate::security::credential::{ITERATIONS_MAX, ITERATIONS_MIN};
-use crate::security::request::{CredentialChange, NAME_BYTES_MAX};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{ApiError, Image};
+use crate::cluster::security::credential::{ITERATIONS_MAX, ITERATIONS_MIN};
+use crate::cluster::security::request::{CredentialChange, NAME_BYTES_MAX};
+use crate::data_plane::fetch_session::FetchParams;
 
 /// The checks for every request. `partitions` is the number that it names.
 pub fn check(image: &Image, partitions: usize) -> Result<(), ApiError> {
@@ -55,8 +55,8 @@ fn is_valid(CredentialChange { user, hash, credential }: &CredentialChange) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::security::credential_record;
-    use crate::security::credential::{Credential, ScramHash};
+    use crate::cluster::metadata::security::credential_record;
+    use crate::cluster::security::credential::{Credential, ScramHash};
 
     #[test]
     fn a_restore_neither_replaces_nor_deletes_users_and_stores_no_malformed_key() {

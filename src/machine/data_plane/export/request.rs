@@ -1,10 +1,10 @@
 //! The requests of a backup, and their responses. Their names are part of the wire format.
 
-use crate::config::Settings;
-use crate::error::ErrorCode;
-use crate::security::acl::Acl;
-use crate::security::request::{CredentialChange, QuotaChange};
-use crate::security::role::Members;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::Settings;
+use crate::cluster::security::acl::Acl;
+use crate::cluster::security::request::{CredentialChange, QuotaChange};
+use crate::cluster::security::role::Members;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ pub enum Alter {
     /// To any broker: creates the credentials of users that have none. Existing users keep their passwords, so a restore
     /// cannot lock itself out. Returns [`Response::Done`]. See [`Request::credentials`].
     Credentials(Vec<CredentialChange>),
-    /// To any broker: renews a lost [claim](crate::archive::owner) to the archives. Returns [`Response::Done`].
+    /// To any broker: renews a lost [claim](crate::tiered::archive::owner) to the archives. Returns [`Response::Done`].
     TakeOver,
 }
 

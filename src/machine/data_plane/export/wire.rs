@@ -7,10 +7,10 @@
 //! The functions that only commands call are `#[inline]`, so their JSON code is not compiled with the broker.
 
 use super::{Alter, Exported, HoldStamp, LogState, Request, Response};
-use crate::cold::ColdSort;
-use crate::error::ErrorCode;
-use crate::metadata::ApiError;
-use crate::security::request::CredentialChange;
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
+use crate::cluster::security::request::CredentialChange;
 use bytes::{Buf, Bytes};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -150,8 +150,8 @@ fn counted<T>(items: Vec<T>, expected: usize) -> Result<Vec<T>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::export::{Action, Export, PARTITIONS_MAX, Position};
-    use crate::security::credential::{Credential, ScramHash};
+    use crate::cluster::security::credential::{Credential, ScramHash};
+    use crate::data_plane::export::{Action, Export, PARTITIONS_MAX, Position};
 
     fn longest(partitions: usize) -> Request {
         let [partition, leader_epoch, last_epoch] = [i32::MAX; 3];

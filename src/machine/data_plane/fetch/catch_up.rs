@@ -4,7 +4,7 @@
 //! producers of its partitions. One that is slow by itself, or that gains anyway, does not count: producers would pay for
 //! nothing.
 
-use crate::io::Debt;
+use crate::base::io::Debt;
 use ringlog_storage::PartitionKey;
 
 /// A consumer is judged after this long.

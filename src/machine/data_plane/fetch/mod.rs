@@ -24,14 +24,13 @@
 //! - [`check`](Fetch::check) asserts the invariants.
 
 mod catch_up;
-#[doc(hidden)]
 pub mod mutant;
 
 pub use catch_up::{CatchUp, Position};
 
-use crate::error::ErrorCode;
-use crate::replica::{PartitionFetch, PartitionRead, ResumedReads};
-use crate::security::throttle::must_read_again;
+use crate::base::error::ErrorCode;
+use crate::cluster::security::throttle::must_read_again;
+use crate::data_plane::replica::{PartitionFetch, PartitionRead, ResumedReads};
 use mutant::Mutant;
 
 /// A response does not shrink below this size. It waits for memory instead.
@@ -322,7 +321,7 @@ impl Fetch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::Tier;
+    use crate::data_plane::replica::Tier;
 
     const REQUEST: Request =
         Request { max_wait_ms: 500, min_bytes: 1, max_bytes: 8 << 20, archive_wait_ms: 2_000 };

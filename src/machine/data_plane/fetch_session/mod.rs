@@ -23,8 +23,8 @@ use std::hash::{BuildHasher, Hash};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use crate::error::ErrorCode;
-use crate::security::Principal;
+use crate::base::error::ErrorCode;
+use crate::cluster::security::Principal;
 use cache::Cache;
 use session::Session;
 
@@ -40,7 +40,7 @@ pub const EVICT_AFTER_MS: u64 = 120_000;
 /// session that would grow beyond it is closed, and its client starts over with a full fetch.
 pub const PARTITIONS_MAX: usize = 200_000;
 
-const _: () = assert!(PARTITIONS_MAX >= 2 * crate::limits::PARTITIONS_PER_TOPIC_MAX as usize);
+const _: () = assert!(PARTITIONS_MAX >= 2 * crate::base::limits::PARTITIONS_PER_TOPIC_MAX as usize);
 
 /// Key of a topic in a fetch request: its name before version 13, its id from then on.
 pub trait TopicKey: Clone + Eq + Hash + Debug {}
@@ -222,7 +222,6 @@ impl<K: TopicKey> FetchSessions<K> {
     }
 
     /// [`close`](Self::close) for a client that may have authenticated.
-    #[doc(hidden)]
     pub fn close_as(&mut self, principal: &Principal, session_id: i32) {
         if self.cache.get_mut(session_id).is_some_and(|session| session.principal == *principal) {
             self.cache.remove(session_id);
@@ -241,7 +240,6 @@ impl<K: TopicKey> FetchSessions<K> {
     }
 
     /// [`begin`](Self::begin) for a client that may have authenticated. The session of another principal is not found.
-    #[doc(hidden)]
     pub fn begin_as(
         &mut self,
         principal: Principal,
@@ -253,7 +251,6 @@ impl<K: TopicKey> FetchSessions<K> {
 
     /// [`begin_as`](Self::begin_as). With `active`, an incremental plan has only those partitions and the ones that the request
     /// names. The caller may append other partitions of the session to it.
-    #[doc(hidden)]
     pub fn begin_only(
         &mut self,
         principal: Principal,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 
 use super::{FetchParams, FetchPartition, INITIAL_EPOCH, PartitionResult, TopicKey, next_epoch};
-use crate::security::Principal;
+use crate::cluster::security::Principal;
 
 /// No offset: a partition of which nothing was answered yet, or whose last answer was an error.
 const UNKNOWN_OFFSET: i64 = -1;

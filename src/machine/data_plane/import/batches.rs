@@ -5,9 +5,9 @@
 
 use super::mutant::{self, Mutant};
 use super::request::Append;
-use crate::error::ErrorCode;
-use crate::limits::MESSAGE_BYTES_MAX;
-use crate::metadata::ApiError;
+use crate::base::error::ErrorCode;
+use crate::base::limits::MESSAGE_BYTES_MAX;
+use crate::cluster::metadata::ApiError;
 use ringlog_storage::batch::{self, BatchInfo, Checked, HEADER_BYTES, MAGIC};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::transactions::{OPEN_TRANSACTIONS_MAX, Outcome, Transactions};

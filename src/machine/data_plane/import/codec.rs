@@ -10,8 +10,8 @@
 use super::request::{
     Action, Append, ImportPartition, ImportRequest, ImportResponse, Imported, PARTITIONS_MAX,
 };
-use crate::error::ErrorCode;
-use crate::metadata::ApiError;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
 use bytes::{Buf, BufMut, Bytes};
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;

@@ -12,8 +12,8 @@ pub mod codec;
 pub mod mutant;
 pub mod request;
 
-use crate::error::ErrorCode;
-use crate::metadata::ApiError;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
 use request::{ImportState, Phase};
 use std::ops::RangeBounds;
 

@@ -8,7 +8,7 @@
 //!
 //! Every request can be repeated after a lost response.
 
-use crate::metadata::{ApiError, GivenSettings, NewTopic};
+use crate::cluster::metadata::{ApiError, GivenSettings, NewTopic};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};

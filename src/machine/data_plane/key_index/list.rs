@@ -9,7 +9,7 @@
 
 use super::mutant::{self, Mutant};
 use super::{DIRECTORY, FileInfo};
-use crate::cold::ColdCollect;
+use crate::base::cold::ColdCollect;
 use bytes::{Buf, BufMut};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, Open, read_file, remove_tree};

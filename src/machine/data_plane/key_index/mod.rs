@@ -6,7 +6,7 @@
 //! | `session` | [`Session`]: the lookups and builds of one request, on a search thread |
 //! | `builder`, `sort` | collects and sorts the entries of one file |
 //! | `file` | the file format |
-//! | `catalog` | the valid files of a shard; [`KeyIndex`](crate::replica::KeyIndex) applies it to the logs |
+//! | `catalog` | the valid files of a shard; [`KeyIndex`](crate::data_plane::replica::KeyIndex) applies it to the logs |
 //! | `list` | the catalog between a clean stop and the next start |
 
 mod builder;

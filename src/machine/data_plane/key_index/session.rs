@@ -34,7 +34,7 @@ pub enum Step {
 }
 
 /// # Contract
-/// - It comes from [`KeyIndex::begin`](crate::replica::KeyIndex::begin), and returns to `KeyIndex::end` however the request
+/// - It comes from [`KeyIndex::begin`](crate::data_plane::replica::KeyIndex::begin), and returns to `KeyIndex::end` however the request
 ///   ends. Otherwise its files stay on disk until the next start.
 /// - [`step`](Self::step) may run ahead of the scan.
 /// - For each batch with a valid checksum the scan calls [`begin_batch`](Self::begin_batch). If that returns true, it

@@ -2,7 +2,7 @@
 
 use super::catalog::Catalog;
 use super::*;
-use crate::replica::fixture::MemoryDisk;
+use crate::data_plane::replica::fixture::MemoryDisk;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Open, read_file};
 use ringlog_storage::store::VolumeIx;

@@ -4,7 +4,7 @@ use super::message::{Ask, Head, Tell};
 use super::purge::PurgeOffset;
 use super::receipts::Receipt;
 use super::seed::SeedResponse;
-use crate::metadata::{IsrChange, Partition as PartitionRecord};
+use crate::cluster::metadata::{IsrChange, Partition as PartitionRecord};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::PartitionIx;

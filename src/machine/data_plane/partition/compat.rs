@@ -4,7 +4,7 @@ use super::{
     Ask, Broken, Delays, Head, Lags, Leader, Leadership, Quotas, Replication as Current, Role, Settings,
     Tell, ThrottleRates,
 };
-use crate::metadata::IsrChange;
+use crate::cluster::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::store::{ColdRead, Event, PartitionIx, Store, VolumeIx};
@@ -377,25 +377,21 @@ impl Replication {
     }
 
     /// See [`set_throttle_rates`](Current::set_throttle_rates).
-    #[doc(hidden)]
     pub fn set_throttle_rates(&mut self, rates: ThrottleRates) {
         self.0.set_throttle_rates(rates);
     }
 
     /// See [`set_throttled`](Current::set_throttled).
-    #[doc(hidden)]
     pub fn set_throttled(&mut self, ix: PartitionIx, as_leader: bool, as_follower: bool) {
         self.0.set_throttled(ix, as_leader, as_follower);
     }
 
     /// See [`settle_quotas`](Current::settle_quotas).
-    #[doc(hidden)]
     pub fn settle_quotas(&mut self, now_ms: u64, quotas: &mut Quotas) {
         self.0.settle_quotas(now_ms, quotas);
     }
 
     /// See [`resume_throttled`](Current::resume_throttled).
-    #[doc(hidden)]
     pub fn resume_throttled<B: CommitBuffer>(
         &mut self,
         (store, wall_ms): (&mut Store<B>, i64),
@@ -408,7 +404,7 @@ impl Replication {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::{self, Lane, PurgeOffset, fixture};
+    use crate::data_plane::partition::{self, Lane, PurgeOffset, fixture};
 
     #[test]
     fn the_released_machine_emits_released_actions_in_order() {

@@ -643,5 +643,4 @@ fn comes_next(info: &BatchInfo, offset: i64, begins: bool, epoch: i32) -> bool {
 }
 
 #[cfg(test)]
-#[path = "following_tests.rs"]
 mod tests;

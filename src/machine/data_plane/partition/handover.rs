@@ -7,8 +7,8 @@
 use super::action::{Action, Actions, Role};
 use super::following::Stage;
 use super::replication::{Place, Replication};
-use crate::metadata::Image;
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
 use ringlog_storage::store::PartitionIx;
 use std::collections::BTreeMap;
 

@@ -68,7 +68,6 @@ impl Replication {
     }
 
     /// The partitions that this shard follows, and in which it has reached the leader's high watermark.
-    #[doc(hidden)]
     #[must_use]
     pub fn caught_up<B: CommitBuffer>(&self, store: &Store<B>) -> Vec<PartitionKey> {
         let caught_up = self.replicas.iter().filter(|(ix, replica)| {

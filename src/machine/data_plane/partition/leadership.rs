@@ -31,8 +31,8 @@
 use super::mutant::{self, Mutant};
 use super::policy::Policy;
 use super::replication::LOOK_MS;
-use crate::metadata::Partition as PartitionRecord;
-use crate::rows;
+use crate::base::rows;
+use crate::cluster::metadata::Partition as PartitionRecord;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The table's name.
@@ -622,5 +622,4 @@ impl Leadership {
 }
 
 #[cfg(test)]
-#[path = "leadership_tests.rs"]
 mod tests;

@@ -443,5 +443,4 @@ impl Replication {
 }
 
 #[cfg(test)]
-#[path = "leading_tests.rs"]
 mod tests;

@@ -52,9 +52,7 @@
 //! | `mutant`, `directory_mutant`, `seed_mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
-#[doc(hidden)]
 pub mod compat;
-#[doc(hidden)]
 pub mod directory_mutant;
 #[cfg(test)]
 pub(crate) mod fixture;
@@ -66,7 +64,6 @@ mod leadership;
 mod leading;
 mod link;
 mod message;
-#[doc(hidden)]
 pub mod mutant;
 mod pacing;
 mod parting;
@@ -74,7 +71,6 @@ mod path;
 mod pending;
 mod policy;
 mod position;
-#[doc(hidden)]
 pub mod purge;
 mod quota;
 pub(crate) mod receipts;
@@ -82,7 +78,6 @@ pub(crate) mod repair;
 mod replication;
 mod roles;
 mod seed;
-#[doc(hidden)]
 pub mod seed_mutant;
 mod source;
 pub(crate) mod steps;
@@ -98,23 +93,18 @@ pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 pub(crate) use parting::Log;
 pub(crate) use policy::Policy;
 pub(crate) use position::WalPosition;
-#[doc(hidden)]
 pub use purge::PurgeOffset;
-#[doc(hidden)]
 pub use quota::Quotas;
 pub(crate) use quota::{Share, Traffic};
-#[doc(hidden)]
 pub use receipts::Receipt;
 pub use repair::is_whole_at;
 pub use replication::{LOOK_MS, Replication, Settings};
-#[doc(hidden)]
 pub use seed::SeedResponse;
 pub(crate) use seed::{Archived, Presence};
-#[doc(hidden)]
 pub use throttle_settings::ThrottleRates;
 pub(crate) use throttle_settings::ThrottledPartitions;
 
-use crate::metadata::sharding;
+use crate::cluster::metadata::sharding;
 use ringlog_storage::PartitionKey;
 
 /// The shard of a partition below metadata level 4, on a broker with so many shards: a stable hash of topic id and

@@ -17,7 +17,7 @@ use super::following::Following;
 use super::quota::Quotas;
 use super::replication::{Place, Replication};
 use super::source::{Slot, Source};
-use crate::io::{Debt, Pressure};
+use crate::base::io::{Debt, Pressure};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
@@ -277,14 +277,12 @@ impl Replication {
     }
 
     /// For metrics: the bytes of all copies so far, and their rate while they are held back.
-    #[doc(hidden)]
     pub fn copy_stats(&self) -> (u64, Option<u64>) {
         (self.pacing.copied_bytes_total, self.pacing.limited_rate)
     }
 
     /// The debt of reads for followers. It is full for a partition under min ISR, or one whose high watermark waits for the
     /// reader. Otherwise it rises as paced copies wait for files while they are behind their minimum rate.
-    #[doc(hidden)]
     #[inline]
     pub fn copy_debt(&self) -> Debt {
         let Pacing { piece, read_shortfall, refilled_ms, urgent_until_ms, .. } = &self.pacing;
@@ -349,5 +347,4 @@ impl Replication {
 }
 
 #[cfg(test)]
-#[path = "pacing_tests.rs"]
 mod tests;

@@ -9,7 +9,7 @@
 //! only for want of records that both had and one has deleted: where they part before that, all of the leader's is copied.
 
 use super::mutant::{self, Mutant};
-use crate::rows;
+use crate::base::rows;
 use ringlog_storage::batch::MAX_BASE_OFFSET;
 use ringlog_storage::epochs::Epochs;
 use ringlog_storage::store::{PartitionIx, Store};

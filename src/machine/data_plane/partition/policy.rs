@@ -1,8 +1,8 @@
 //! What the metadata mean for one replica, beyond its role.
 
-use crate::levels::{LEVEL_13, LEVEL_14};
-use crate::metadata::Image;
-use crate::metadata::durability::QUORUM_REPLICAS_MIN;
+use crate::base::levels::{LEVEL_13, LEVEL_14};
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::durability::QUORUM_REPLICAS_MIN;
 use ringlog_storage::PartitionKey;
 
 /// The default is the durability `commit` in a healthy cluster.
@@ -10,7 +10,7 @@ use ringlog_storage::PartitionKey;
 pub(crate) struct Policy {
     /// The high watermark may pass the durable end of one replica that has the records in memory.
     pub one_may_lag: bool,
-    /// The controller may [compare](crate::metadata::durability) this log, so it must know of a repair first.
+    /// The controller may [compare](crate::cluster::metadata::durability) this log, so it must know of a repair first.
     pub is_witness: bool,
     /// A damaged log is truncated only once the leader has read what that removes.
     pub verifies_repairs: bool,

@@ -10,7 +10,7 @@ use super::action::{Action, Actions, Leader};
 use super::following::Stage;
 use super::parting::Step;
 use super::replication::{Place, Replication};
-use crate::rows;
+use crate::base::rows;
 use ringlog_storage::compaction::mutant::{self, Mutant};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
@@ -92,7 +92,6 @@ impl Replication {
     }
 
     /// A leader has sent its purge offset.
-    #[doc(hidden)]
     pub fn on_purge_offset<B: CommitBuffer>(
         &mut self,
         leader: Leader,

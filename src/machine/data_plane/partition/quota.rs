@@ -9,7 +9,6 @@
 const BURST_MS: i128 = 500;
 
 /// The quotas of one broker.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Quotas {
     pub(super) leader: Bucket,

@@ -7,7 +7,7 @@ use super::following::Stage;
 use super::link::Link;
 use super::position::AppendPosition;
 use super::replication::{Place, Replica, Replication, Settings};
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! The known damage of replicated logs, and the truncation that repairs what [no patch](crate::replica::repair) can.
+//! The known damage of replicated logs, and the truncation that repairs what [no patch](crate::data_plane::replica::repair) can.
 //!
 //! A damaged replica goes on with what it can read. Once its [`Remedy`] allows that, it asks the controller to take it out of
 //! the ISR and the ELR (`metadata/decide/lost.rs`). That begins a new leader epoch, in which its earlier offsets do not count.
@@ -158,12 +158,10 @@ impl Replication {
     }
 
     /// Whether a replica has corrupt records that it has not replaced yet.
-    #[doc(hidden)]
     pub fn is_corrupt(&self, ix: PartitionIx) -> bool {
         self.lost.contains_key(&ix)
     }
 
-    #[doc(hidden)]
     pub fn corrupt_count(&self) -> usize {
         self.lost.len()
     }
@@ -284,7 +282,7 @@ impl Replication {
 mod tests {
     use super::super::{Ask, FetchFrom, Head, Lane, Mark, Role, Tell, fixture};
     use super::*;
-    use crate::metadata::Partition as PartitionRecord;
+    use crate::cluster::metadata::Partition as PartitionRecord;
     use ringlog_storage::batch::BatchBuilder;
     use ringlog_storage::compression::Codec;
     use ringlog_storage::job::Output;

@@ -7,7 +7,7 @@ use super::mutant::{self, Mutant};
 use super::parting::Log;
 use super::replication::{Led, Place, Replication};
 use super::seed::{self, Archived};
-use crate::metadata::Partition as PartitionRecord;
+use crate::cluster::metadata::Partition as PartitionRecord;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::BTreeMap;

@@ -20,7 +20,7 @@ pub struct SeedResponse {
     pub seed: Seed,
 }
 
-/// The offsets of a partition's committed [pointer](crate::archive::pointer::Pointer).
+/// The offsets of a partition's committed [pointer](crate::tiered::archive::pointer::Pointer).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Archived {
     pub log_start: i64,
@@ -190,5 +190,4 @@ pub(super) fn check_fetch(
 }
 
 #[cfg(test)]
-#[path = "seed_tests.rs"]
 mod tests;

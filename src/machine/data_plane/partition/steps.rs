@@ -4,7 +4,7 @@
 use super::action::{Action, Actions, Leader};
 use super::following::Stage;
 use super::replication::{Place, Replication};
-use crate::metadata::IsrChange;
+use crate::cluster::metadata::IsrChange;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -145,8 +145,8 @@ pub(crate) fn step<B: CommitBuffer>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::{Ask, FetchFrom};
-    use crate::replica::fixture::Broker;
+    use crate::data_plane::partition::{Ask, FetchFrom};
+    use crate::data_plane::replica::fixture::Broker;
     use ringlog_storage::PartitionKey;
 
     #[test]

@@ -14,7 +14,7 @@ use super::message::Head;
 use super::quota::{Quotas, Share, Traffic};
 use super::replication::{Place, Replication};
 use super::throttle_settings::ThrottleRates;
-use crate::rows;
+use crate::base::rows;
 use bytes::Bytes;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
@@ -68,14 +68,12 @@ impl Throttle {
 
 impl Replication {
     /// Sets the broker's rates.
-    #[doc(hidden)]
     pub fn set_throttle_rates(&mut self, rates: ThrottleRates) {
         self.throttle.leader.share.rate = rates.leader;
         self.throttle.follower.share.rate = rates.follower;
     }
 
     /// Sets whether the topic lists this broker's replica of a partition as a throttled leader and as a throttled follower.
-    #[doc(hidden)]
     pub fn set_throttled(&mut self, ix: PartitionIx, as_leader: bool, as_follower: bool) {
         let Throttle { leader, follower, .. } = &mut self.throttle;
         for (side, is_listed) in [(leader, as_leader), (follower, as_follower)] {
@@ -94,14 +92,12 @@ impl Replication {
 
     /// Draws new credit from the broker's quotas. Call it after every [`look`](Self::look), and then
     /// [`resume_throttled`](Self::resume_throttled).
-    #[doc(hidden)]
     pub fn settle_quotas(&mut self, now_ms: u64, quotas: &mut Quotas) {
         quotas.leader.settle(now_ms, &mut self.throttle.leader.share);
         quotas.follower.settle(now_ms, &mut self.throttle.follower.share);
     }
 
     /// Continues the replicas that wait, as far as there is credit or they are no longer throttled.
-    #[doc(hidden)]
     pub fn resume_throttled<B: CommitBuffer>(
         &mut self,
         (store, wall_ms): (&mut Store<B>, i64),
@@ -265,5 +261,4 @@ impl Replication {
 }
 
 #[cfg(test)]
-#[path = "throttle_tests.rs"]
 mod tests;

@@ -1,10 +1,9 @@
 //! The resolved replication throttles of a broker and of a topic.
 
-use crate::config::{BrokerConfig, Settings};
+use crate::cluster::config::{BrokerConfig, Settings};
 use std::collections::BTreeSet;
 
 /// A broker's rates in bytes a second; none for no limit.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ThrottleRates {
     /// `leader.replication.throttled.rate`
@@ -28,7 +27,6 @@ pub(crate) enum ThrottledPartitions {
 
 impl ThrottledPartitions {
     /// Returns the leader's list and the follower's.
-    #[doc(hidden)]
     pub fn resolve(topic: &Settings, id: i32) -> [ThrottledPartitions; 2] {
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"]
             .map(|name| ThrottledPartitions::parse(topic.get(name).map_or("", String::as_str), id))
@@ -46,7 +44,6 @@ impl ThrottledPartitions {
         ThrottledPartitions::Listed(list.split(',').filter_map(pair).collect())
     }
 
-    #[doc(hidden)]
     pub fn contains(&self, partition: i32) -> bool {
         match self {
             ThrottledPartitions::All => true,
@@ -58,7 +55,7 @@ impl ThrottledPartitions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Layers;
+    use crate::cluster::config::Layers;
 
     #[test]
     fn a_list_selects_the_partitions_that_are_paired_with_this_broker() {

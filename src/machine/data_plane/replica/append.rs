@@ -16,12 +16,12 @@ use super::{
     Ack, AppendError, AppendTiming, Effect, Host, Partition, PendingRequests, ReplicaManager, ReplicaView,
     Time, Until, Validation, hangs, import,
 };
-use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
-use crate::call::share::{DeadLetter, ShareCall};
-use crate::call::{Call, Marker};
-use crate::error::ErrorCode;
-use crate::latency::Appended;
-use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::base::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
+use crate::base::error::ErrorCode;
+use crate::base::latency::Appended;
+use crate::base::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::data_plane::call::share::{DeadLetter, ShareCall};
+use crate::data_plane::call::{Call, Marker};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};
@@ -561,7 +561,7 @@ fn is_within_flush_ms(now: Time, partition: &mut Partition, base_offset: i64) ->
 #[inline]
 fn check_contact<H: Host>(
     host: &H,
-    replication: &crate::partition::Replication,
+    replication: &crate::data_plane::partition::Replication,
     ix: PartitionIx,
     request: &AppendRequest<H>,
 ) -> Result<(), Failure> {

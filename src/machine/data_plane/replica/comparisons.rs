@@ -1,14 +1,14 @@
-//! A shard's side of [comparing logs after a crash](crate::metadata::durability), and of
-//! [unclean elections](crate::metadata::leaderless).
+//! A shard's side of [comparing logs after a crash](crate::cluster::metadata::durability), and of
+//! [unclean elections](crate::cluster::metadata::leaderless).
 
 use super::PartitionTable;
 use super::logs::Logs;
 use super::metadata::Metadata;
 use super::schedule::Schedule;
-use crate::metadata::durability::{Finding, LogEnd, LogReport};
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::metadata::{Command, leaderless};
-use crate::partition::Log;
+use crate::cluster::metadata::durability::{Finding, LogEnd, LogReport};
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::{Command, leaderless};
+use crate::data_plane::partition::Log;
 use ringlog_storage::store::Store;
 use ringlog_storage::wal::writer::CommitBuffer;
 

@@ -4,7 +4,7 @@ use super::effect::Outbox;
 use super::logs::Logs;
 use super::metadata::Metadata;
 use super::{Effect, FileCheck, Host, PartitionTable};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::PartitionIx;

@@ -4,10 +4,10 @@
 //! neither opens nor deletes a copy before its registration is in the image.
 
 use super::metadata::Metadata;
-use crate::metadata::Topic;
-use crate::metadata::directories::{DirectoryChange, DirectoryState};
-use crate::metadata::features::LEVEL_9;
-use crate::partition::directory_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::Topic;
+use crate::cluster::metadata::directories::{DirectoryChange, DirectoryState};
+use crate::cluster::metadata::features::LEVEL_9;
+use crate::data_plane::partition::directory_mutant::{self as mutant, Mutant};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;

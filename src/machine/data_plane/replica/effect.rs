@@ -2,13 +2,13 @@
 
 use super::archive::ArchiveJob;
 use super::{CompactionEvent, Host, Origin, Partition, Until, import};
-use crate::call::share::ShareCall;
-use crate::call::{Address, Call};
-use crate::error::ErrorCode;
-use crate::import::request::Imported;
-use crate::latency::Appended;
-use crate::metadata::{ApiError, Command};
-use crate::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
+use crate::base::error::ErrorCode;
+use crate::base::latency::Appended;
+use crate::cluster::metadata::{ApiError, Command};
+use crate::data_plane::call::share::ShareCall;
+use crate::data_plane::call::{Address, Call};
+use crate::data_plane::import::request::Imported;
+use crate::data_plane::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
 use bytes::Bytes;
 use ringlog_storage::batch::{BatchInfo, Rules};
 use ringlog_storage::chunk::ChunkSlice;
@@ -126,7 +126,7 @@ pub struct Validation {
 
 /// I/O for replication. Connections from followers are identified by the number that the host gave them.
 pub enum PeerEffect {
-    /// Connect to a leader, and reconnect for as long as [`Replication::wants`](crate::partition::Replication::wants) it.
+    /// Connect to a leader, and reconnect for as long as [`Replication::wants`](crate::data_plane::partition::Replication::wants) it.
     Connect(Leader),
     /// Close the connection to a leader.
     Disconnect(Leader),

@@ -2,9 +2,9 @@
 
 use super::cleaner::leases::Bounds;
 use super::{Host, Partition, ReplicaManager, ReplicaView, Time};
-use crate::error::ErrorCode;
-use crate::export::{Action, LEASE_MS_MAX, LogState, Position};
-use crate::fetch_session::FetchParams;
+use crate::base::error::ErrorCode;
+use crate::data_plane::export::{Action, LEASE_MS_MAX, LogState, Position};
+use crate::data_plane::fetch_session::FetchParams;
 use std::ops::Range;
 
 /// Serves an action that reads no records, for a partition of this shard.
@@ -69,8 +69,8 @@ fn bytes_in(bytes: u64, all: Range<i64>, wanted: Range<i64>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, ConfigResource};
-    use crate::replica::fixture::{A, B, Broker};
+    use crate::cluster::metadata::{Command, ConfigResource};
+    use crate::data_plane::replica::fixture::{A, B, Broker};
     use ringlog_storage::PartitionKey;
     use ringlog_storage::batch::BatchBuilder;
     use ringlog_storage::compression::Codec;

@@ -11,8 +11,8 @@
 use super::effect::Outbox;
 use super::waits::{Waiter, Waits};
 use super::{Host, Origin, ReplicaView, Until};
-use crate::config::BrokerConfig;
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::BrokerConfig;
 use ringlog_storage::store::{Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -79,7 +79,7 @@ pub(super) fn release_appends<H: Host>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::fixture::Broker;
+    use crate::data_plane::replica::fixture::Broker;
     use ringlog_storage::batch::BatchBuilder;
     use ringlog_storage::compression::Codec;
     use std::rc::Rc;

@@ -2,10 +2,10 @@
 
 use super::CleanerLimits;
 use super::archive::{ArchiveOptions, ArchiveRates};
-use crate::awaited::Awaited;
-use crate::metadata::sharding::Holders;
-use crate::partition::{Quotas, Settings};
-use crate::time::Time;
+use crate::base::awaited::Awaited;
+use crate::base::time::Time;
+use crate::cluster::metadata::sharding::Holders;
+use crate::data_plane::partition::{Quotas, Settings};
 use ringlog_storage::store::{LogSettings, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -82,7 +82,6 @@ pub trait Host {
 
     /// Whether the broker may have been fenced without learning it. A leader that has also lost all its followers then
     /// refuses records, because another broker probably leads.
-    #[doc(hidden)]
     fn lacks_controller(&self) -> bool {
         false
     }

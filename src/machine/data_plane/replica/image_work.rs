@@ -9,8 +9,8 @@ use super::metadata::Metadata;
 use super::retention::reuse_policy;
 use super::table::log_settings;
 use super::{Effect, Host, PartitionTable, Place, TopicView};
-use crate::config::TopicConfig;
-use crate::metadata::{ImageChange, PartitionDelta};
+use crate::cluster::config::TopicConfig;
+use crate::cluster::metadata::{ImageChange, PartitionDelta};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::collections::VecDeque;
@@ -203,8 +203,8 @@ impl<H: Host> Context<'_, H> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::ReplicaManager;
-    use crate::replica::fixture::Broker;
+    use crate::data_plane::replica::ReplicaManager;
+    use crate::data_plane::replica::fixture::Broker;
 
     #[test]
     fn a_failover_takes_several_steps() {

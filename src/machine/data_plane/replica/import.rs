@@ -1,4 +1,4 @@
-//! How a leader appends and acknowledges an [import](crate::import).
+//! How a leader appends and acknowledges an [import](crate::data_plane::import).
 //!
 //! ```text
 //! import -> [queue] -> write batch by batch -> high watermark -> advance the log start -> low watermark -> Effect::Imported
@@ -18,11 +18,11 @@ use super::moves::Moves;
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
 use super::{AppendError, Effect, Host, Partition, PartitionTable, ReplicaManager, Time, Until};
-use crate::error::ErrorCode;
-use crate::import::batches::{self, Step};
-use crate::import::mutant::{self, Mutant};
-use crate::import::request::{Action, ImportPartition, Imported, Phase};
-use crate::metadata::{ApiError, Image};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{ApiError, Image};
+use crate::data_plane::import::batches::{self, Step};
+use crate::data_plane::import::mutant::{self, Mutant};
+use crate::data_plane::import::request::{Action, ImportPartition, Imported, Phase};
 use bytes::Buf;
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::PartitionIx;

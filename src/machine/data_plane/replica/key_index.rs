@@ -1,13 +1,13 @@
-//! Applies the [key index](crate::key_index) to the logs of a shard: what may be indexed, and which files are dropped.
+//! Applies the [key index](crate::data_plane::key_index) to the logs of a shard: what may be indexed, and which files are dropped.
 
 use super::logs::Logs;
 use super::metadata::Metadata;
 use super::{Host, Partition, PartitionTable, Until};
-use crate::config::IndexMode;
-use crate::key_index::catalog::{FILES_MAX, overlapping};
-use crate::key_index::list::List;
-use crate::key_index::{FileInfo, Scope, Session, Tuning};
-use crate::metadata::features::LEVEL_11;
+use crate::cluster::config::IndexMode;
+use crate::cluster::metadata::features::LEVEL_11;
+use crate::data_plane::key_index::catalog::{FILES_MAX, overlapping};
+use crate::data_plane::key_index::list::List;
+use crate::data_plane::key_index::{FileInfo, Scope, Session, Tuning};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::VolumeIx;
 use std::io;

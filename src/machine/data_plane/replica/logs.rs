@@ -5,14 +5,14 @@
 
 use super::metadata::Metadata;
 use super::{Ack, Host, Map, Partition, PartitionTable, Time, Until};
-use crate::archive::pointer::Pointer;
-use crate::config::{BrokerConfig, IndexMode};
-use crate::key_index::catalog::Catalog;
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::partition::{
+use crate::cluster::config::{BrokerConfig, IndexMode};
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::data_plane::key_index::catalog::Catalog;
+use crate::data_plane::partition::{
     Action, Actions, Archived, Handovers, Leadership, Log, Policy, Presence, Replication, ReserveUse, Role,
     Settings,
 };
+use crate::tiered::archive::pointer::Pointer;
 use ringlog_storage::batch::Checked;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::{
@@ -180,7 +180,7 @@ impl<B: CommitBuffer> Logs<B> {
     /// Sets up a log that the store has just opened.
     pub fn open(&mut self, ix: PartitionIx, topic: &str, reuse: Option<ReusePolicy>) {
         self.store.set_reuse_policy(ix, reuse);
-        if crate::metadata::is_internal(topic) {
+        if crate::cluster::metadata::is_internal(topic) {
             self.store.exempt_from_gathering(ix);
         }
     }
@@ -397,10 +397,10 @@ impl<B: CommitBuffer> Logs<B> {
 mod tests {
     use super::super::fixture::{A, B, Broker, Reach};
     use super::*;
-    use crate::metadata::features::{LEVEL_12, METADATA_LEVEL};
-    use crate::metadata::{ArchiveRecord, Record};
-    use crate::objects::{ManifestRef, ObjectId};
-    use crate::partition::fixture::batch;
+    use crate::cluster::metadata::features::{LEVEL_12, METADATA_LEVEL};
+    use crate::cluster::metadata::{ArchiveRecord, Record};
+    use crate::data_plane::partition::fixture::batch;
+    use crate::tiered::objects::{ManifestRef, ObjectId};
     use ringlog_storage::PartitionKey;
     use uuid::Uuid;
 

@@ -2,14 +2,14 @@
 
 use super::Host;
 use super::image_work::ImageWork;
-use crate::config::{
+use crate::cluster::config::{
     BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
     TransactionConfig,
 };
-use crate::metadata::features::LEVEL_7;
-use crate::metadata::sharding::{ShardMap, Sharding};
-use crate::metadata::{Command, Image, Partition as PartitionRecord, Topic};
-use crate::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
+use crate::cluster::metadata::features::LEVEL_7;
+use crate::cluster::metadata::sharding::{ShardMap, Sharding};
+use crate::cluster::metadata::{Command, Image, Partition as PartitionRecord, Topic};
+use crate::data_plane::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -32,7 +32,6 @@
 //! | `fixture` | a broker with two data directories, for the tests |
 
 mod append;
-#[path = "../../tiered/replica/mod.rs"]
 pub mod archive;
 mod cleaner;
 mod comparisons;
@@ -76,7 +75,7 @@ mod validation;
 mod view;
 mod waits;
 
-pub use crate::time::Time;
+pub use crate::base::time::Time;
 pub use append::{Acks, AppendOptions, Origin, Records};
 pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus, cpu_slice_ns};
 pub use cleaner::{CleanerLimits, CompactionEvent};
@@ -102,9 +101,9 @@ pub use transactions::InTransaction;
 pub use view::ReplicaView;
 pub use waits::Until;
 
-use crate::config::BrokerConfig;
-use crate::metadata::Image;
-use crate::partition::{Map, Replication};
+use crate::cluster::config::BrokerConfig;
+use crate::cluster::metadata::Image;
+use crate::data_plane::partition::{Map, Replication};
 use archive::{Archive, ArchiveOutput, Uploads};
 use effect::Outbox;
 use logs::Logs;
@@ -331,7 +330,7 @@ impl<H: Host> ReplicaManager<H> {
             self.logs.on_store_event(now, partition, event);
             match event {
                 Event::Durable(_) => {
-                    if !crate::metadata::is_internal(&partition.topic) {
+                    if !crate::cluster::metadata::is_internal(&partition.topic) {
                         self.host.on_produced(now, self.logs.store.volume_of(ix));
                     }
                     self.complete_waits(now, ix);
@@ -507,7 +506,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// How far the moves from or to a volume have fallen behind the producers.
-    pub fn move_debt(&self, volume: VolumeIx) -> crate::io::Debt {
+    pub fn move_debt(&self, volume: VolumeIx) -> crate::base::io::Debt {
         self.moves.debt(volume)
     }
 

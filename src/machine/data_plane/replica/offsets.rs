@@ -2,7 +2,7 @@
 
 use super::logs::Logs;
 use super::{Host, Partition, ReplicaView};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use ringlog_storage::wal::writer::CommitBuffer;
 
 /// The special timestamps of ListOffsets.

@@ -1,4 +1,4 @@
-//! Connects [`Replication`](crate::partition::Replication) to the host's connections and files, and to the other
+//! Connects [`Replication`](crate::data_plane::partition::Replication) to the host's connections and files, and to the other
 //! parts of the manager.
 
 use super::effect::Outbox;
@@ -9,9 +9,9 @@ use super::{
     CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PartitionTable, PeerEffect, ReplicaManager,
     Time, hangs,
 };
-use crate::levels::LEVEL_15;
-use crate::metadata::BrokerState;
-use crate::partition::{
+use crate::base::levels::LEVEL_15;
+use crate::cluster::metadata::BrokerState;
+use crate::data_plane::partition::{
     Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,
     receipts, steps,
 };
@@ -168,7 +168,7 @@ impl<H: Host> Peers<'_, H> {
     }
 
     /// Lets tests drive replication without an image.
-    pub fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
+    pub fn assign(&mut self, ix: PartitionIx, role: crate::data_plane::partition::Role<'_>) {
         self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
     }
 

@@ -4,7 +4,7 @@ use super::effect::Outbox;
 use super::queue::AppendQueues;
 use super::waits::{PendingAck, Waiter, Waits};
 use super::{Acks, Effect, Host, Origin, ReplicaView, Time, Until, hangs, import};
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 

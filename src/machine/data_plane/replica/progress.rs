@@ -2,7 +2,7 @@
 
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
 use super::{CoordinatorEvent, Effect, Host, ReplicaManager, Time, Until};
-use crate::partition::WalPosition;
+use crate::data_plane::partition::WalPosition;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use ringlog_storage::wal::Lsn;
 

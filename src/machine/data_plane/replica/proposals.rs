@@ -13,9 +13,9 @@ use super::{
     Ack, AppendError, Effect, Host, Origin, PartitionTable, Peers, ReplicaManager, TIMEOUT_RESOLUTION_MS,
     Time,
 };
-use crate::error::ErrorCode;
-use crate::metadata::directories::DirectoryChange;
-use crate::metadata::{Command, IsrChange, Reply};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::directories::DirectoryChange;
+use crate::cluster::metadata::{Command, IsrChange, Reply};
 pub(super) use archive::ArchiveProposals;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;

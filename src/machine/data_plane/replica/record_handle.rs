@@ -1,6 +1,6 @@
 //! Records that a response sends without copying them.
 
-use crate::archive::cache::Extent;
+use crate::tiered::archive::cache::Extent;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::reader::ColdRecords;
 use std::ops::Range;

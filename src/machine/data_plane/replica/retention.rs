@@ -9,9 +9,9 @@ use super::waits::{Waiter, WalWaiter};
 use super::{
     Effect, Host, LogEvent, Partition, PartitionTable, ReplicaManager, ReplicaView, SECOND_MS, Time, Until,
 };
-use crate::config::{BrokerConfig, TopicConfig};
-use crate::error::ErrorCode;
-use crate::partition::WalPosition;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::{BrokerConfig, TopicConfig};
+use crate::data_plane::partition::WalPosition;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::checkpoint::SegmentState;
 use ringlog_storage::store::{PartitionIx, ReusePolicy, StartCause};

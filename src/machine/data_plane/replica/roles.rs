@@ -7,11 +7,11 @@ use super::{
     CoordinatorEvent, Effect, Host, LogEvent, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView,
     Until, image_work,
 };
-use crate::error::ErrorCode;
-use crate::metadata::features::LEVEL_9;
-use crate::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
-use crate::partition::{Lane, Leader, Role};
-use crate::topics::TRANSACTION_TOPIC;
+use crate::base::error::ErrorCode;
+use crate::base::topics::TRANSACTION_TOPIC;
+use crate::cluster::metadata::features::LEVEL_9;
+use crate::cluster::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
+use crate::data_plane::partition::{Lane, Leader, Role};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;

@@ -12,7 +12,7 @@ pub(super) use job::READ_BYTES;
 pub use job::{ScrubJob, ScrubOutput};
 
 use super::{Damage, Host, Partition, ReplicaView, Time};
-use crate::cold::ColdSort;
+use crate::base::cold::ColdSort;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::InvalidBatches;
 use ringlog_storage::disk::is_damage;

@@ -1,7 +1,7 @@
 //! Keeps the batches of an idempotent producer in order.
 
 use super::{Host, Partition, Time};
-use crate::awaited::WAIT_MS;
+use crate::base::awaited::WAIT_MS;
 use ringlog_storage::batch::{BatchInfo, NO_SEQUENCE};
 use ringlog_storage::producer::{SequenceError, Verdict};
 use ringlog_storage::store::{PartitionIx, Store};

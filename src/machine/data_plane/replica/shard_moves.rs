@@ -12,8 +12,8 @@
 use super::effect::Outbox;
 use super::metadata::Metadata;
 use super::{Effect, Host, LogEvent, PartitionTable};
-use crate::metadata::ImageChange;
-use crate::metadata::sharding::mutant::{self, Mutant};
+use crate::cluster::metadata::ImageChange;
+use crate::cluster::metadata::sharding::mutant::{self, Mutant};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{ClosedLog, MovingLogs, Store};
 use std::collections::BTreeMap;

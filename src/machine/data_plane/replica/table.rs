@@ -2,12 +2,14 @@
 
 use super::Map;
 use super::shard_moves::ShardMoves;
-use crate::config::{CleanupPolicy, CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
-use crate::error::ErrorCode;
-use crate::import::request::Kind;
-use crate::metadata::OFFSETS_TOPIC;
-use crate::topics::TRANSACTION_TOPIC;
-use crate::unsynced::Unsynced;
+use crate::base::error::ErrorCode;
+use crate::base::topics::TRANSACTION_TOPIC;
+use crate::base::unsynced::Unsynced;
+use crate::cluster::config::{
+    CleanupPolicy, CompactionConfig, Compression, Durability, TimestampType, TopicConfig,
+};
+use crate::cluster::metadata::OFFSETS_TOPIC;
+use crate::data_plane::import::request::Kind;
 use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::NO_SEQUENCE;
@@ -269,7 +271,6 @@ impl PartitionTable {
     }
 
     /// The open partitions with a higher handle than `last`, in order.
-    #[doc(hidden)]
     pub fn partitions_after(&self, last: Option<PartitionIx>) -> impl Iterator<Item = &Partition> {
         self.handles.range((last.map_or(Unbounded, Excluded), Unbounded)).map(|ix| &self.open[ix])
     }
@@ -424,7 +425,7 @@ pub(super) fn log_settings(config: &TopicConfig) -> LogSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::fixture::Broker;
+    use crate::data_plane::replica::fixture::Broker;
     use ringlog_storage::batch::BatchBuilder;
 
     const NOT_LEADER: Result<i64, ErrorCode> = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);

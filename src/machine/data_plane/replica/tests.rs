@@ -2,11 +2,11 @@
 
 use super::fixture::{A, B, Broker, Reach};
 use super::{Effect, MoveEvent};
-use crate::error::ErrorCode;
-use crate::metadata::directories::DirectoryChange;
-use crate::metadata::{Command, ConfigResource, Reassign, Reply};
-use crate::partition::fixture::batch;
-use crate::partition::{Ask, FetchFrom, Head, Leader, Mark, Tell};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::directories::DirectoryChange;
+use crate::cluster::metadata::{Command, ConfigResource, Reassign, Reply};
+use crate::data_plane::partition::fixture::batch;
+use crate::data_plane::partition::{Ask, FetchFrom, Head, Leader, Mark, Tell};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
@@ -318,8 +318,8 @@ fn moves_run_two_at_a_time_and_share_the_throttle() {
 
 #[test]
 fn a_marker_that_is_resent_while_it_replicates_is_appended_once() {
-    use crate::call::{Marker, Stamp};
-    use crate::transaction::{Outcome, Producer};
+    use crate::coordinators::transaction::{Outcome, Producer};
+    use crate::data_plane::call::{Marker, Stamp};
     let (mut broker, key) = leader(&[1, 2]);
     let (from, leader_epoch) =
         (broker.manager.view().address(), broker.manager.table.find(&key).unwrap().leader_epoch);

@@ -3,9 +3,9 @@
 use super::logs::Logs;
 use super::metadata::Metadata;
 use super::{Backlog, Cleaner, Host, Partition, PartitionTable, Until, cleaner};
-use crate::call::Address;
-use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
-use crate::metadata::{Image, Topic};
+use crate::cluster::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
+use crate::cluster::metadata::{Image, Topic};
+use crate::data_plane::call::Address;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 

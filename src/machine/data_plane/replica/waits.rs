@@ -4,9 +4,9 @@ use super::effect::{Effect, Outbox};
 use super::import::Written;
 use super::retention::Deletion;
 use super::{Ack, Acks, Host, Map, Origin, PartitionTable};
-use crate::call::Marker;
-use crate::deadlines::Deadlines;
-use crate::partition::WalPosition;
+use crate::base::deadlines::Deadlines;
+use crate::data_plane::call::Marker;
+use crate::data_plane::partition::WalPosition;
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 use std::collections::VecDeque;
 

@@ -22,7 +22,7 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-pub use crate::key_index as index;
+pub use crate::data_plane::key_index as index;
 pub use capacity::{Capacity, Limits, Turns};
 pub use decimal::Decimal;
 pub use examiner::{Examiner, Status};

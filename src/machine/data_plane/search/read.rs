@@ -2,7 +2,7 @@
 
 use super::GapCause;
 use super::examiner::{Piece, PieceKind};
-use crate::replica::{PartitionRead, RecordHandle};
+use crate::data_plane::replica::{PartitionRead, RecordHandle};
 use ringlog_storage::batch::peek;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::disk::{Disk, is_damage};

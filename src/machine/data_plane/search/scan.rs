@@ -3,10 +3,10 @@
 use super::examiner::{Piece, PieceKind};
 use super::index::{self, Io, Session, Step};
 use super::{Examiner, GapCause, Limits, MATCH_BYTES_MAX, Matcher, Read, Request, Response, Status};
-use crate::error::ErrorCode;
-use crate::fetch_session::FetchParams;
-use crate::metadata::ApiError;
-use crate::replica::{
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::ApiError;
+use crate::data_plane::fetch_session::FetchParams;
+use crate::data_plane::replica::{
     Consumer, FetchBudget, Host, Partition, PartitionFetch, PartitionRead, ReplicaManager, ReplicaView, Time,
 };
 use ringlog_storage::disk::Disk;
@@ -97,7 +97,7 @@ impl Scan {
     }
 
     /// Gets the next round's records if they are archived. While they are being loaded, it returns the high watermark
-    /// for [`await_records`](crate::replica::PendingRequests::await_records), and is then called again.
+    /// for [`await_records`](crate::data_plane::replica::PendingRequests::await_records), and is then called again.
     pub fn read_archive<H: Host>(
         &mut self,
         now: Time,

@@ -1,8 +1,8 @@
 //! Scans of a real log. The simulator compares whole searches with consumers; these tests cover limits and gaps.
 
 use super::*;
-use crate::error::ErrorCode;
-use crate::replica::fixture::{A, B, Broker};
+use crate::base::error::ErrorCode;
+use crate::data_plane::replica::fixture::{A, B, Broker};
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::{Disk, Open};

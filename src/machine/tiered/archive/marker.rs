@@ -6,8 +6,8 @@
 
 use super::names::{self, Prefix, valid};
 use super::{Remote, invalid, read};
-use crate::objects::{Manifest, ManifestRef, ObjectId, ObjectName};
-use crate::objects::{StoreError, StoreErrorKind, StoreReply, StoreRequest};
+use crate::tiered::objects::{Manifest, ManifestRef, ObjectId, ObjectName};
+use crate::tiered::objects::{StoreError, StoreErrorKind, StoreReply, StoreRequest};
 use uuid::Uuid;
 
 const CONTENTS: &[u8] =

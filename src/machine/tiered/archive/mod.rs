@@ -1,6 +1,6 @@
 //! Tiered storage, as far as it is not tied to a shard. The *archive* is the part of a log that is in the object store.
 //!
-//! The machines that upload, read and delete it are in [`replica::archive`](crate::replica::archive).
+//! The machines that upload, read and delete it are in [`replica::archive`](crate::data_plane::replica::archive).
 //! `docs/internals/tiered-storage.md` has the design.
 
 pub mod cache;
@@ -12,7 +12,7 @@ pub mod pointer;
 pub mod starts;
 pub mod status;
 
-use crate::objects::{
+use crate::tiered::objects::{
     FormatError, LIST_PAGE_MAX, Listed, ObjectName, StoreError, StoreErrorKind, StoreReply, StoreRequest,
 };
 use bytes::Bytes;

@@ -7,7 +7,7 @@
 //! A version is three directories: millions, thousands and units. A file system cannot list from a name on, so with one
 //! level every listing would read all versions.
 
-use crate::objects::{ObjectId, ObjectName, StoreRequest};
+use crate::tiered::objects::{ObjectId, ObjectName, StoreRequest};
 use std::fmt;
 use uuid::Uuid;
 
@@ -53,7 +53,7 @@ impl Prefix {
         valid(&format!("{self}/data/{millions:014}/{thousands:03}/{units:03}/{random:016x}"))
     }
 
-    /// Replaces the names that [`objects`](crate::objects) uses in a request by full ones.
+    /// Replaces the names that [`objects`](crate::tiered::objects) uses in a request by full ones.
     pub fn request(self, mut request: StoreRequest) -> StoreRequest {
         let extend = |name: &mut ObjectName| {
             *name = match ObjectId::parse(name.as_str()) {

@@ -6,7 +6,7 @@
 
 use super::names::valid;
 use super::{Remote, delete, list, marker, put_name};
-use crate::objects::{ObjectName, StoreError};
+use crate::tiered::objects::{ObjectName, StoreError};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@
 //! [`Pointer`]. Deleting the topic or disabling tiering replaces all its pointers by one [`Tombstone`].
 
 use super::owner::Claim;
-use crate::objects::ManifestRef;
+use crate::tiered::objects::ManifestRef;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

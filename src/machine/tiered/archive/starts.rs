@@ -2,7 +2,7 @@
 
 use super::names::{self, Prefix, valid};
 use super::{Remote, delete, list, put_name};
-use crate::objects::{ObjectName, StoreError};
+use crate::tiered::objects::{ObjectName, StoreError};
 
 /// It is outside the partition's directory, so it also shows the loss of that.
 fn directory(prefix: Prefix) -> ObjectName {

@@ -5,8 +5,8 @@ use std::error::Error;
 use std::fmt;
 
 use object_store::client::{HttpError, HttpErrorKind};
-use ringlog_machine::objects::StoreError;
-use ringlog_machine::objects::StoreErrorKind::{
+use ringlog_machine::tiered::objects::StoreError;
+use ringlog_machine::tiered::objects::StoreErrorKind::{
     self, AlreadyExists, Denied, Frozen, Full, Invalid, NotFound, Unavailable,
 };
 

@@ -29,7 +29,7 @@ use object_store::gcp::GoogleCloudStorage;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
-use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
+use ringlog_machine::tiered::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
 use tokio::runtime::{self, Runtime};
 
 use super::{Access, Backend, Cloud, Pace, Retry, STEP_BYTES, invalid, read_buffer, retrying};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use hyper::Uri;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::{ClientOptions, RetryConfig};
-use ringlog_machine::config::security::PemSource;
+use ringlog_machine::cluster::config::security::PemSource;
 
 use super::credentials::{Credentials, Lookup, region_in, variable};
 use super::http::Connector;

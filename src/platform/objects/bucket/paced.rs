@@ -6,7 +6,7 @@ use futures_lite::{StreamExt, stream};
 use http_body_util::BodyExt;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody};
 use reqwest::{Body, Client, Request};
-use ringlog_machine::objects::Payload;
+use ringlog_machine::tiered::objects::Payload;
 
 use crate::objects::{Pace, STEP_BYTES};
 

@@ -4,10 +4,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::thread::JoinHandle;
 
-use ringlog_machine::objects::StoreErrorKind::{
+use ringlog_machine::tiered::objects::StoreErrorKind::{
     AlreadyExists, Denied, Frozen, Full, Invalid, NotFound, Unavailable,
 };
-use ringlog_machine::objects::{StoreReply, StoreRequest};
+use ringlog_machine::tiered::objects::{StoreReply, StoreRequest};
 use tempfile::NamedTempFile;
 
 use super::*;

@@ -9,8 +9,8 @@ mod pem;
 mod pkcs12;
 
 use crate::input;
-use ringlog_machine::config::security::{Passwords, PemSource};
-use ringlog_machine::security::Secret;
+use ringlog_machine::cluster::config::security::{Passwords, PemSource};
+use ringlog_machine::cluster::security::Secret;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fmt::Display;
 

@@ -5,7 +5,7 @@ use crate::host;
 use crate::logging;
 use crate::node::DataDir;
 use crate::shard::NodeState;
-use ringlog_machine::files::directories::Counters;
+use ringlog_machine::control_plane::files::directories::Counters;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;

@@ -1,8 +1,8 @@
 //! The configured directories, and the mistakes that show in their paths.
 
-use ringlog_machine::config::{Settings, split_list};
-use ringlog_machine::files::directories::{Location, Locations};
-use ringlog_machine::metadata::directories::DIRECTORIES_MAX;
+use ringlog_machine::cluster::config::{Settings, split_list};
+use ringlog_machine::cluster::metadata::directories::DIRECTORIES_MAX;
+use ringlog_machine::control_plane::files::directories::{Location, Locations};
 use ringlog_storage::disk::RealDisk;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};

@@ -5,8 +5,8 @@ use super::Warning;
 use crate::config::keys::{self, VOTERS};
 use crate::config::listeners::{ADVERTISED, LISTENERS};
 use crate::config::source::{Entries, Entry, Origin};
-use ringlog_machine::config::security::{Protocol, is_loopback};
-use ringlog_machine::config::split_list;
+use ringlog_machine::cluster::config::security::{Protocol, is_loopback};
+use ringlog_machine::cluster::config::split_list;
 
 const ALLOW_PLAINTEXT: &str = "ringlog.sasl.allow.plaintext";
 

@@ -3,8 +3,8 @@
 use super::defaults::{listeners, set_default};
 use super::{Files, Warning};
 use crate::config::source::{Entries, Origin, Problem};
-use ringlog_machine::config::security::jaas::{self, FileEntry};
-use ringlog_machine::config::security::kerberos;
+use ringlog_machine::cluster::config::security::jaas::{self, FileEntry};
+use ringlog_machine::cluster::config::security::kerberos;
 use std::ffi::OsString;
 
 const OPTIONS: &str = "KAFKA_OPTS";

@@ -93,13 +93,14 @@ fn oauthbearer_needs_an_expected_issuer() {
     ];
     let entries = translate(&variables, &[]).entries;
     let settings = entries.iter().map(|it| (it.name.clone(), it.value.clone())).collect();
-    let errors = ringlog_machine::config::security::SecurityConfig::resolve(&settings, false).unwrap_err();
+    let errors =
+        ringlog_machine::cluster::config::security::SecurityConfig::resolve(&settings, false).unwrap_err();
     assert!(errors[0].reason.ends_with("set sasl.oauthbearer.expected.issuer"), "{errors:?}");
 }
 
 #[test]
 fn a_listeners_jaas_section_overrides_the_shared_one() {
-    let module = ringlog_machine::config::security::kerberos::LOGIN_MODULE;
+    let module = ringlog_machine::cluster::config::security::kerberos::LOGIN_MODULE;
     let text = format!(
         "KafkaServer {{ {module} required n=1; {PLAIN} required n=2; {PLAIN} required; }};\n\
          b.KafkaServer {{ {module} required n=3; }};\nClient {{ a.B required; }};"

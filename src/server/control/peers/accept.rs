@@ -13,13 +13,13 @@ use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::task;
 use crate::runtime::timer::sleep;
 use futures_lite::FutureExt;
-use ringlog_machine::consensus;
-use ringlog_machine::metadata::{BrokerState, Image};
-use ringlog_machine::peer::admit::{self, Known, Own, Refusal, Service};
-use ringlog_machine::peer::keepalive::{Due, Keepalive};
-use ringlog_machine::peer::link::HANDSHAKE_MS;
-use ringlog_machine::peer::table::Peer;
-use ringlog_machine::peer::{Identity, Stream};
+use ringlog_machine::cluster::metadata::{BrokerState, Image};
+use ringlog_machine::control_plane::consensus;
+use ringlog_machine::control_plane::peer::admit::{self, Known, Own, Refusal, Service};
+use ringlog_machine::control_plane::peer::keepalive::{Due, Keepalive};
+use ringlog_machine::control_plane::peer::link::HANDSHAKE_MS;
+use ringlog_machine::control_plane::peer::table::Peer;
+use ringlog_machine::control_plane::peer::{Identity, Stream};
 use ringlog_net::peer as wire;
 use ringlog_net::peer::{Expect, Message, Welcome};
 use ringlog_platform::address::unmapped;
@@ -163,7 +163,7 @@ async fn talk(shell: &Rc<Shell>, accepted: &Rc<Accepted>) -> End {
     let mut reader = Reader::new(wire, Expect::Hello, &shell.scratch);
     let late = async {
         sleep(Duration::from_millis(HANDSHAKE_MS)).await;
-        Err(End::Failed(ringlog_machine::peer::line::Failure::TimedOut))
+        Err(End::Failed(ringlog_machine::control_plane::peer::line::Failure::TimedOut))
     };
     let first = async {
         shell.tls.accept(wire, &shell.pulse).await?;

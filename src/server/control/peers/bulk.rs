@@ -3,7 +3,7 @@
 use super::BULK_QUEUE_BYTES_MAX;
 use super::dial::Dialled;
 use bytes::Bytes;
-use ringlog_machine::consensus::Peer;
+use ringlog_machine::control_plane::consensus::Peer;
 use ringlog_net::peer::Message;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

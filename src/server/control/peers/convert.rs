@@ -1,7 +1,7 @@
 //! What the frames and the machine call the same things.
 
-use ringlog_machine::peer::admit::{self, Refusal};
-use ringlog_machine::peer::{Identity, Stream};
+use ringlog_machine::control_plane::peer::admit::{self, Refusal};
+use ringlog_machine::control_plane::peer::{Identity, Stream};
 use ringlog_net::peer::{self as wire, RefusalReason, VersionRange};
 
 pub(super) fn identity_to_wire(identity: &Identity) -> wire::Identity {

@@ -41,10 +41,10 @@ use crate::tls::PeerTls;
 use bytes::Bytes;
 use dial::Dialled;
 use futures_lite::FutureExt;
-use ringlog_machine::consensus;
-use ringlog_machine::metadata::Image;
-use ringlog_machine::peer::discovery::Place;
-use ringlog_machine::peer::{Identity, Stream};
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::control_plane::consensus;
+use ringlog_machine::control_plane::peer::discovery::Place;
+use ringlog_machine::control_plane::peer::{Identity, Stream};
 use ringlog_net::peer::{Answer, Message, RAFT_BYTES_MAX, REQUEST_BYTES_MAX, Request, VersionRange};
 use shell::Shell;
 use std::collections::BTreeSet;
@@ -173,7 +173,9 @@ impl Peers {
         if shell.route(to.node, Stream::Bulk).is_some() {
             self.send(to, Stream::Bulk, frame, BULK_QUEUE_BYTES_MAX);
         } else if !shell.bulk.hold(to, frame) {
-            shell.book(ringlog_machine::peer::table::Peer::Node(to.node), Stream::Bulk).drop_frame();
+            shell
+                .book(ringlog_machine::control_plane::peer::table::Peer::Node(to.node), Stream::Bulk)
+                .drop_frame();
         }
         if is_new {
             shell.replan();
@@ -275,9 +277,9 @@ impl Peers {
         let shell = &self.0;
         shell.stopping.set(true);
         let wires = shell.wires();
-        wires
-            .iter()
-            .for_each(|wire| accept::refuse(shell, wire, ringlog_machine::peer::admit::Refusal::Stopping));
+        wires.iter().for_each(|wire| {
+            accept::refuse(shell, wire, ringlog_machine::control_plane::peer::admit::Refusal::Stopping)
+        });
         let deadline_ms = monotonic_ms() + STOP_MS;
         while wires.iter().any(|wire| !wire.is_closed()) && monotonic_ms() < deadline_ms {
             sleep(Duration::from_millis(1)).await;

@@ -2,7 +2,7 @@
 
 use nix::sys::socket::getsockopt;
 use nix::{getsockopt_impl, sockopt_impl};
-use ringlog_machine::peer::line::Failure;
+use ringlog_machine::control_plane::peer::line::Failure;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};

@@ -2,9 +2,9 @@
 
 use super::shell::Shell;
 use crate::telemetry::peers::{PeerFigures, StreamFigures};
-use ringlog_machine::controller::LinkFigures;
-use ringlog_machine::peer::table::{Peer, Standing};
-use ringlog_machine::peer::{Identity, Stream};
+use ringlog_machine::control_plane::controller::LinkFigures;
+use ringlog_machine::control_plane::peer::table::{Peer, Standing};
+use ringlog_machine::control_plane::peer::{Identity, Stream};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

@@ -7,7 +7,7 @@
 use super::wire::{End, Wire};
 use crate::runtime::watchdog::Pulse;
 use crate::tls::{FailureLog, HandshakeError, PeerTls};
-use ringlog_machine::peer::line::Failure;
+use ringlog_machine::control_plane::peer::line::Failure;
 use ringlog_net::peer::Message;
 use std::io;
 use std::net::TcpStream;

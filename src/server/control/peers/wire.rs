@@ -13,7 +13,7 @@ use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
-use ringlog_machine::peer::line::Failure;
+use ringlog_machine::control_plane::peer::line::Failure;
 use ringlog_net::peer::{Decoder, Expect, Frame, FrameError, Message, VERSION_HIGHEST};
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -1,6 +1,6 @@
 //! The lines of the audit log, and the aggregation of logins and denials.
 
-use ringlog_machine::security::authorizer::Match;
+use ringlog_machine::cluster::security::authorizer::Match;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};

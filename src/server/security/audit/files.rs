@@ -4,7 +4,7 @@
 
 use super::DIRECTORY;
 use crate::logging;
-use ringlog_machine::config::security::AuditConfig;
+use ringlog_machine::cluster::config::security::AuditConfig;
 use ringlog_storage::disk::{Disk, Open, RealDisk};
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write};

@@ -2,7 +2,7 @@
 
 use super::*;
 use futures_lite::future::block_on;
-use ringlog_machine::config::security::AuditConfig;
+use ringlog_machine::cluster::config::security::AuditConfig;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt;

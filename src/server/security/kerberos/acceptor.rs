@@ -3,8 +3,10 @@
 use super::rules::Rules;
 use super::ticket::with_any_key_version;
 use crate::security::admission::Problem;
-use ringlog_machine::config::security::kerberos::{KerberosConfig, RULES};
-use ringlog_machine::security::sasl::{Failure, KerberosStep, NO_SECURITY_LAYER, allows_no_security_layer};
+use ringlog_machine::cluster::config::security::kerberos::{KerberosConfig, RULES};
+use ringlog_machine::cluster::security::sasl::{
+    Failure, KerberosStep, NO_SECURITY_LAYER, allows_no_security_layer,
+};
 use ringlog_platform::kerberos::check_readable;
 use ringlog_platform::kerberos::gssapi::{self, Context, Credential, Name, Usage};
 

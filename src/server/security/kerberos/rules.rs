@@ -4,7 +4,7 @@
 
 use crate::java_regex;
 use regex_lite::Regex;
-use ringlog_machine::config::split_list;
+use ringlog_machine::cluster::config::split_list;
 
 const FORM: &str =
     "write DEFAULT or RULE:[COUNT:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L, with commas between rules";

@@ -1,6 +1,6 @@
 //! Reads a token's groups. The size of a SASL message limits their number.
 
-use ringlog_machine::security::Groups;
+use ringlog_machine::cluster::security::Groups;
 use serde_json::Value;
 
 /// Keeps the work linear for a long list such as `team=a,team=b`.

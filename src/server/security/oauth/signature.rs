@@ -5,7 +5,6 @@ use serde_json::Value;
 use super::{KEYS_TRIED_MAX, Source};
 
 /// The claims of a token that a key of the JWKS document has signed. No claim is checked.
-#[doc(hidden)]
 pub fn signed_claims(agent: &ureq::Agent, jwks_url: &str, token: &str) -> Result<Option<Value>, String> {
     let keys = Source::Http(agent.clone(), jwks_url.to_owned()).load()?;
     let header = jsonwebtoken::decode_header(token).ok();

@@ -10,8 +10,8 @@ use crate::shard::{Shard, dispatch, quotas};
 use crate::tls;
 use crate::transport::{IoError, SHORT_READ_BYTES};
 use bytes::{Buf, Bytes};
-use ringlog_machine::budget::{Class, Reservation};
-use ringlog_machine::connection::CloseReason;
+use ringlog_machine::base::budget::{Class, Reservation};
+use ringlog_machine::base::connection::CloseReason;
 use ringlog_net::frame::{self, Scan};
 use std::rc::Rc;
 

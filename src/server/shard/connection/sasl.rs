@@ -12,11 +12,11 @@ use crate::shard::{Shard, access, audit};
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_api::sasl::{self as api, Reply};
-use ringlog_machine::config::security::{Mechanism, SaslConfig};
-use ringlog_machine::connection::CloseReason;
-use ringlog_machine::security::admission::{Progress, Ticket};
-use ringlog_machine::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Token, Users};
-use ringlog_machine::security::{Groups, Principal, Secret};
+use ringlog_machine::base::connection::CloseReason;
+use ringlog_machine::cluster::config::security::{Mechanism, SaslConfig};
+use ringlog_machine::cluster::security::admission::{Progress, Ticket};
+use ringlog_machine::cluster::security::sasl::{Context, Failure, KerberosStep, Sasl, Step, Token, Users};
+use ringlog_machine::cluster::security::{Groups, Principal, Secret};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 

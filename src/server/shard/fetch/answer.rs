@@ -5,10 +5,10 @@ use crate::shard::connection::Response;
 use crate::shard::memory::Held;
 use crate::shard::quotas;
 use ringlog_api::leaders::Leaders;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch_session::NO_SESSION;
-use ringlog_machine::metadata::Image;
-use ringlog_machine::replica::{PartitionRead, RecordHandle};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::data_plane::fetch_session::NO_SESSION;
+use ringlog_machine::data_plane::replica::{PartitionRead, RecordHandle};
 use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData};
 
 /// From this version on, a response has the addresses of the leaders that it names (KIP-951).

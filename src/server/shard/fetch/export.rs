@@ -7,10 +7,10 @@ use crate::shard::connection::Conn;
 use crate::shard::handlers::Call;
 use crate::shard::memory::Held;
 use crate::shard::{Shard, file_reads, quotas};
-use ringlog_machine::export::Position;
-use ringlog_machine::fetch::Request;
-use ringlog_machine::fetch_session::FetchPartition;
-use ringlog_machine::replica::{Consumer, PartitionRead};
+use ringlog_machine::data_plane::export::Position;
+use ringlog_machine::data_plane::fetch::Request;
+use ringlog_machine::data_plane::fetch_session::FetchPartition;
+use ringlog_machine::data_plane::replica::{Consumer, PartitionRead};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

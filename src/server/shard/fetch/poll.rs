@@ -4,7 +4,7 @@ use super::Fetch;
 use super::subscriber::Waiter;
 use crate::shard::Shard;
 use crate::shard::watch::Signal;
-use ringlog_machine::replica::{PartitionFetch, PartitionRead};
+use ringlog_machine::data_plane::replica::{PartitionFetch, PartitionRead};
 use std::cell::Cell;
 use std::rc::Rc;
 

@@ -15,10 +15,12 @@ use crate::shard::{Shard, watch};
 use futures_lite::FutureExt;
 use ringlog_api::context::RequestContext;
 use ringlog_api::table::ApiId;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch::Fetch as FetchMachine;
-use ringlog_machine::fetch_session::FetchPartition;
-use ringlog_machine::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, TopicView};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::fetch::Fetch as FetchMachine;
+use ringlog_machine::data_plane::fetch_session::FetchPartition;
+use ringlog_machine::data_plane::replica::{
+    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, TopicView,
+};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};

@@ -6,11 +6,11 @@ use crate::clock::monotonic_ms;
 use crate::runtime::task;
 use crate::shard::memory::Held;
 use crate::shard::{queries, quotas};
-use ringlog_machine::budget::Class;
-use ringlog_machine::fetch::{Fetch as FetchMachine, Request, Status, Step};
-use ringlog_machine::fetch_session::{FetchPartition, Plan};
-use ringlog_machine::latency::Stage;
-use ringlog_machine::replica::{PartitionFetch, PartitionRead, ResumedReads};
+use ringlog_machine::base::budget::Class;
+use ringlog_machine::base::latency::Stage;
+use ringlog_machine::data_plane::fetch::{Fetch as FetchMachine, Request, Status, Step};
+use ringlog_machine::data_plane::fetch_session::{FetchPartition, Plan};
+use ringlog_machine::data_plane::replica::{PartitionFetch, PartitionRead, ResumedReads};
 
 /// The partitions that a request reads.
 pub(super) enum Partitions<'a> {

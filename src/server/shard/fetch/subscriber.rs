@@ -8,8 +8,12 @@ use super::read::Planner;
 use super::{Fetch, TopicKey};
 use crate::shard::{Message, Shard, access};
 use crossbeam_queue::{ArrayQueue, SegQueue};
-use ringlog_machine::fetch_session::{FetchPartition, FetchRequest, INITIAL_EPOCH, Plan, next_epoch};
-use ringlog_machine::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead, Subscription};
+use ringlog_machine::data_plane::fetch_session::{
+    FetchPartition, FetchRequest, INITIAL_EPOCH, Plan, next_epoch,
+};
+use ringlog_machine::data_plane::replica::{
+    Consumer, FetchBudget, PartitionFetch, PartitionRead, Subscription,
+};
 use ringlog_storage::PartitionKey;
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};

@@ -24,10 +24,10 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::config::Durability;
-use ringlog_machine::coordinator::SnapshotPolicy;
-use ringlog_machine::group::{CommitPartition, CommitRequest, CommitTopic, Request};
-use ringlog_machine::metadata::{Partition as PartitionRecord, Record};
+use ringlog_machine::cluster::config::Durability;
+use ringlog_machine::cluster::metadata::{Partition as PartitionRecord, Record};
+use ringlog_machine::coordinators::coordinator::SnapshotPolicy;
+use ringlog_machine::coordinators::group::{CommitPartition, CommitRequest, CommitTopic, Request};
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{LONG_MS, Resource, topic};

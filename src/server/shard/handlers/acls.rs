@@ -12,9 +12,11 @@ use ringlog_api::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
     describe_client_quotas, describe_user_scram_credentials,
 };
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::security::credential::LoginSecret;
-use ringlog_machine::security::request::{ItemResult, Request, check_access_level, check_role_level};
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::credential::LoginSecret;
+use ringlog_machine::cluster::security::request::{
+    ItemResult, Request, check_access_level, check_role_level,
+};
 
 pub(super) async fn describe_acls(
     call: &Call,

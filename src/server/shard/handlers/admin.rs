@@ -14,9 +14,9 @@ use ringlog_api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::directories::DirectoryState;
-use ringlog_machine::metadata::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::directories::DirectoryState;
+use ringlog_machine::cluster::metadata::{
     AlterOp, ApiError, Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply,
 };
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,7 @@ use ringlog_api::access::Authorized;
 use ringlog_api::describe_archive::{
     DescribeArchiveRequest, DescribeArchiveResponse, Described, PAGE_PARTITIONS, StoreInfo,
 };
-use ringlog_machine::archive::status::{LeaderStatus, Summary};
+use ringlog_machine::tiered::archive::status::{LeaderStatus, Summary};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 

@@ -12,10 +12,10 @@ use ringlog_api::{
     list_partition_reassignments, remove_raft_voter, unregister_broker, unregister_controller,
     update_features,
 };
-use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply, leaderless};
-use ringlog_machine::security::acl::{Operation, ResourceType};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command, PartitionResult, Reply, leaderless};
+use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
+use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold, VoterChange};
 use ringlog_net::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
 };

@@ -6,7 +6,7 @@ use crate::shard::{Context, Shard};
 use bytes::Bytes;
 use ringlog_api::context::Session;
 use ringlog_api::table::{ApiId, Kind};
-use ringlog_machine::latency::Done;
+use ringlog_machine::base::latency::Done;
 use std::cell::Cell;
 use std::net::Ipv4Addr;
 use std::rc::{Rc, Weak};

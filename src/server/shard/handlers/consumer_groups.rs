@@ -8,11 +8,11 @@ use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::groups::{check_assigned, check_level, limit_descriptions, once};
 use ringlog_api::{Client, consumer_group_describe, consumer_group_heartbeat};
-use ringlog_machine::membership::{
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::membership::{
     Description, GroupError, GroupReply, GroupRequest, GroupType, Heartbeat, HeartbeatReply,
     MemberDescription, Rights,
 };
-use ringlog_machine::metadata::Image;
 use std::collections::HashSet;
 
 pub(super) async fn heartbeat(

@@ -16,10 +16,10 @@ use ringlog_api::{
     Client, delete_groups, describe_groups, find_coordinator, heartbeat, join_group, leave_group,
     list_groups, sync_group,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{ListReply, Reply, Request};
-use ringlog_machine::membership::{GroupReply, GroupRequest};
-use ringlog_machine::metadata::NewTopic;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::NewTopic;
+use ringlog_machine::coordinators::group::{ListReply, Reply, Request};
+use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest};
 use ringlog_net::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 /// Calls the coordinator of a partition. There is no partition before the topic exists.

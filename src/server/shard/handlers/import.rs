@@ -10,9 +10,11 @@ use ringlog_api::import::{
     AlterImportsRequest, AlterImportsResponse, DescribeImportsRequest, DescribeImportsResponse,
     ImportMessage, ImportReply,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::{Change, Changed, ImportPartition, ImportRequest, ImportResponse};
-use ringlog_machine::metadata::{ApiError, Command, Reply};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, Command, Reply};
+use ringlog_machine::data_plane::import::request::{
+    Change, Changed, ImportPartition, ImportRequest, ImportResponse,
+};
 use std::rc::Rc;
 
 /// Every partition is passed to its shard before the first wait, which keeps the order of the connection.

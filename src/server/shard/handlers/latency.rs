@@ -9,7 +9,7 @@ use crate::telemetry::sample::Sample;
 use ringlog_api::access::Authorized;
 use ringlog_api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
 use ringlog_api::table::slot_name;
-use ringlog_machine::security::acl::{Operation, ResourceType};
+use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

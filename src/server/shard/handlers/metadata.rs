@@ -15,8 +15,8 @@ use ringlog_api::metadata::Wanted;
 use ringlog_api::{
     Api, ClientView, Outcomes, View, api_versions, describe_cluster, describe_topic_partitions, metadata,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Image, Topic};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Image, Topic};
 use ringlog_net::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_net::response;
 use std::sync::Arc;

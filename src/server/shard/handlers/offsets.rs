@@ -6,8 +6,8 @@ use crate::shard::{access, transactions};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::{Api, offset_commit, offset_delete, offset_fetch, txn_offset_commit};
-use ringlog_machine::group::{Reply, Request};
-use ringlog_machine::membership::GroupReply;
+use ringlog_machine::coordinators::group::{Reply, Request};
+use ringlog_machine::coordinators::membership::GroupReply;
 use ringlog_net::messages::{
     OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };

@@ -10,8 +10,8 @@ use ringlog_api::access::Authorized;
 use ringlog_api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use ringlog_api::partitions::About;
 use ringlog_api::{delete_records, describe_producers, list_offsets, offset_for_leader_epoch};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::replica::CompactionStatus;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::replica::CompactionStatus;
 use ringlog_net::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use std::rc::Rc;
 

@@ -8,8 +8,8 @@ use crate::shard::{PROPOSAL_MS, Shard, controller};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::init_producer_id;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Command, Reply};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Command, Reply};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -89,7 +89,7 @@ mod tests {
     use crate::runtime::perturb::{Perturbation, Step};
     use crate::shard::tests::lab::Lab;
     use kafka_protocol::messages::InitProducerIdRequest;
-    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::base::error::ErrorCode;
 
     #[test]
     fn a_producer_that_gets_no_id_in_time_asks_again_and_no_block_is_lost() {

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
 };
 use ringlog_api::access::Authorized;
 use ringlog_api::sasl as api;
-use ringlog_machine::security::sasl::Failure;
+use ringlog_machine::cluster::security::sasl::Failure;
 
 const NO_CONNECTION: &str = "the connection is closed";
 

@@ -12,11 +12,13 @@ use crate::shard::{Shard, access, quotas};
 use futures_lite::FutureExt;
 use ringlog_api::access::Authorized;
 use ringlog_api::search_records::{SearchRecordsRequest, SearchRecordsResponse};
-use ringlog_machine::budget::Class;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::search::{Conditions, Gap, GapCause, Matcher, REQUEST_MS_MAX, Request, Response};
-use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::base::budget::Class;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::data_plane::search::{
+    Conditions, Gap, GapCause, Matcher, REQUEST_MS_MAX, Request, Response,
+};
 use ringlog_net::fetch::Part;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;

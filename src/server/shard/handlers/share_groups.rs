@@ -13,8 +13,8 @@ use ringlog_api::{
     Client, alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
     share_group_describe, share_group_heartbeat,
 };
-use ringlog_machine::membership::{GroupError, GroupReply, GroupRequest, GroupType};
-use ringlog_machine::share::state::{OffsetsRequest, TopicOffsets};
+use ringlog_machine::coordinators::membership::{GroupError, GroupReply, GroupRequest, GroupType};
+use ringlog_machine::coordinators::share::state::{OffsetsRequest, TopicOffsets};
 use ringlog_net::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
 /// How many groups of one request are described concurrently.

@@ -10,8 +10,8 @@ use crate::shard::access;
 use ringlog_api::access::Authorized;
 use ringlog_api::streams_group_heartbeat::internal_topics;
 use ringlog_api::{Client, streams_group_describe, streams_group_heartbeat};
-use ringlog_machine::membership::streams::InternalTopic;
-use ringlog_machine::membership::{GroupType, HeartbeatReply};
+use ringlog_machine::coordinators::membership::streams::InternalTopic;
+use ringlog_machine::coordinators::membership::{GroupType, HeartbeatReply};
 use ringlog_net::messages::streams::{
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,

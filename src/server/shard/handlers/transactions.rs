@@ -15,8 +15,8 @@ use ringlog_api::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, list_transactions,
     write_txn_markers,
 };
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transaction::{Producer, Reply, Request, TransactionCoordinator};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::transaction::{Producer, Reply, Request, TransactionCoordinator};
 use ringlog_net::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use std::rc::Rc;
 use std::sync::Arc;

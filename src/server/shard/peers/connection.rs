@@ -9,7 +9,7 @@ use crate::shard::timing::{self, Doing};
 use crate::transport::tcp_info::SegmentCounts;
 use crate::transport::{IoError, QueuedTransport, SHORT_READ_BYTES, Transport};
 use bytes::Bytes;
-use ringlog_machine::partition::Broken;
+use ringlog_machine::data_plane::partition::Broken;
 use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -173,7 +173,7 @@ mod tests {
     use super::super::frame::ask;
     use super::*;
     use crate::transport::tests::{pair, run};
-    use ringlog_machine::partition::Ask;
+    use ringlog_machine::data_plane::partition::Ask;
     use std::io::Write;
 
     #[test]

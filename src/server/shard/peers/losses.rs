@@ -8,7 +8,7 @@ use super::offsets;
 use crate::runtime::task;
 use crate::shard::Shard;
 use crate::transport::tcp_info::SegmentCounts;
-use ringlog_machine::control::LinkSample;
+use ringlog_machine::control_plane::control::LinkSample;
 use ringlog_storage::PartitionKey;
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};

@@ -10,7 +10,7 @@ use super::frame::{self, ENTRIES_MAX, Message};
 use crate::runtime::join;
 use crate::shard::Shard;
 use crate::telemetry::consumer_lag::{OffsetRange, Ranges};
-use ringlog_machine::partition::{Broken, Lane, Leader};
+use ringlog_machine::data_plane::partition::{Broken, Lane, Leader};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -10,9 +10,9 @@ use crate::shard::memory::Held;
 use crate::shard::storage_io::hold_unless_hung;
 use crate::shard::{PROPOSAL_MS, Shard, controller, coordinators, fetch, file_reads, handlers, queries};
 use ringlog_api::partitions::About;
-use ringlog_machine::budget::Class;
-use ringlog_machine::metadata::{Command, NewTopic, Reply};
-use ringlog_machine::share::{DeadLetterJob, PartitionId, Poll, ShareEffect, ShareRead};
+use ringlog_machine::base::budget::Class;
+use ringlog_machine::cluster::metadata::{Command, NewTopic, Reply};
+use ringlog_machine::coordinators::share::{DeadLetterJob, PartitionId, Poll, ShareEffect, ShareRead};
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 

@@ -3,8 +3,10 @@
 use super::{Client, input};
 use crate::shard::{Shard, coordinators};
 use ringlog_api::share_acknowledge::Plan;
-use ringlog_machine::metadata::ApiError;
-use ringlog_machine::share::{Member, OPEN_EPOCH, SessionError, SessionPlan, SessionRequest, session_shard};
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::coordinators::share::{
+    Member, OPEN_EPOCH, SessionError, SessionPlan, SessionRequest, session_shard,
+};
 use std::mem::take;
 use std::rc::Rc;
 use std::sync::Arc;

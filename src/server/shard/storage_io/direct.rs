@@ -8,7 +8,7 @@ use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor::{self, VectoredWrite};
 use crate::shard::Shard;
-use ringlog_machine::metadata::features::LEVEL_9;
+use ringlog_machine::cluster::metadata::features::LEVEL_9;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::disk::{File, is_full};
 use ringlog_storage::job::{self, Job, JobId, Output};

@@ -5,8 +5,10 @@ use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::blocking::Lane;
 use crate::runtime::task;
-use ringlog_machine::files::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, RUNS_FORMAT, raise_format};
-use ringlog_machine::metadata::features::{LEVEL_4, LEVEL_14};
+use ringlog_machine::cluster::metadata::features::{LEVEL_4, LEVEL_14};
+use ringlog_machine::control_plane::files::version_file::{
+    COMPACTION_FORMAT, DIRECT_FORMAT, RUNS_FORMAT, raise_format,
+};
 use ringlog_storage::store::{DIRECT_RUN_BYTES, VolumeIx};
 use std::rc::Rc;
 use std::sync::Arc;

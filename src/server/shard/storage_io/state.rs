@@ -4,7 +4,7 @@ use super::turns::Turns;
 use crate::node::DataDirs;
 use crate::runtime::file::DirectFile;
 use crate::runtime::signal::Signal;
-use ringlog_machine::io::{Class, Debt};
+use ringlog_machine::base::io::{Class, Debt};
 use ringlog_storage::store::VolumeIx;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::shard::Message;
-use ringlog_machine::io::{self, Exchange};
+use ringlog_machine::base::io::{self, Exchange};
 use ringlog_storage::store::{AppendTotals, Pace, VolumeIx};
 use std::cell::{Cell, RefCell};
 

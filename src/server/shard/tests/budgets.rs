@@ -16,9 +16,9 @@ use kafka_protocol::messages::{
     ProduceRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::budget::Class;
-use ringlog_machine::connection::CloseReason;
-use ringlog_machine::replica::Until;
+use ringlog_machine::base::budget::Class;
+use ringlog_machine::base::connection::CloseReason;
+use ringlog_machine::data_plane::replica::Until;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::client::{Client, frame};

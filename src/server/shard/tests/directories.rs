@@ -8,7 +8,7 @@ use crate::shard::COLD_READS_MAX;
 use crate::shard::file_reads::{SEARCHES_MAX, volume_of};
 use crate::shard::storage_io::thread_set;
 use kafka_protocol::messages::FetchRequest;
-use ringlog_machine::budget::Class;
+use ringlog_machine::base::budget::Class;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_lite::future::{block_on, poll_once};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, FetchRequest, FetchResponse, ProduceRequest};
-use ringlog_machine::budget::Class;
+use ringlog_machine::base::budget::Class;
 use ringlog_tests::client::{Client, frame};
 use ringlog_tests::requests::{
     FETCH, KEPT_FROM, LONG_MS, PRODUCE, batch, batches, fetch, fetched, produce, produced, record, topic,

@@ -14,8 +14,8 @@ use kafka_protocol::messages::{
     BrokerId, DescribeLogDirsRequest, FetchRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::metadata::{Batch, Broker, Image, Partition, Record};
-use ringlog_machine::replica::Until;
+use ringlog_machine::cluster::metadata::{Batch, Broker, Image, Partition, Record};
+use ringlog_machine::data_plane::replica::Until;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::client::Client;

@@ -6,7 +6,7 @@ use crate::shard::connection::Conn;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{FetchRequest, JoinGroupRequest, ProduceRequest};
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::budget::Class;
+use ringlog_machine::base::budget::Class;
 use ringlog_tests::client::{Client, frame};
 use ringlog_tests::requests::{FETCH, LONG_MS, PRODUCE, create_topic, fetch, produce, produced, record};
 use std::cell::RefCell;

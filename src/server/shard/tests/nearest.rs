@@ -5,9 +5,9 @@ use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::{ME, OTHER, publish, replicate};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::protocol::StrBytes;
-use ringlog_machine::budget::Class;
-use ringlog_machine::metadata::{Broker, Record};
-use ringlog_machine::partition::{Ask, FetchFrom};
+use ringlog_machine::base::budget::Class;
+use ringlog_machine::cluster::metadata::{Broker, Record};
+use ringlog_machine::data_plane::partition::{Ask, FetchFrom};
 use ringlog_tests::requests::{FETCH, fetch, fetched, record};
 
 /// A broker that leads the topic `t`, of which another one in the rack `near` has everything, and the topic `alone`.

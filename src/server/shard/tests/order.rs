@@ -6,7 +6,7 @@
 use super::lab::{Lab, wait};
 use super::peer::{Peer, Record, TOPICS};
 use crate::runtime::perturb::{Perturbation, Rule};
-use ringlog_machine::budget::Class;
+use ringlog_machine::base::budget::Class;
 use ringlog_storage::batch::{peek, records_of};
 use ringlog_tests::client::Client;
 use ringlog_tests::rng::Rng;

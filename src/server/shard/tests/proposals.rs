@@ -5,8 +5,8 @@ use crate::node::ControlMessage;
 use crate::runtime::oneshot::{self, Receiver};
 use crate::runtime::perturb::Perturbation;
 use crate::shard::Message;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Command, NewTopic, Reply};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Command, NewTopic, Reply};
 use std::sync::mpsc;
 
 type Outcome = Result<Reply, ErrorCode>;

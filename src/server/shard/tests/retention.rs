@@ -4,9 +4,9 @@
 use super::lab::{Lab, wait};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::runtime::perturb::Perturbation;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::replica::FIRST_RETENTION_MS;
-use ringlog_machine::replica::Time;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::replica::FIRST_RETENTION_MS;
+use ringlog_machine::data_plane::replica::Time;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{Resource, batch};

@@ -6,7 +6,7 @@ use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, D
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, MetadataRequest, ProduceRequest,
 };
-use ringlog_machine::replica::Until;
+use ringlog_machine::data_plane::replica::Until;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{
     FETCH, LONG_MS, PRODUCE, create_topic, fetch, fetched, produce, produced, record, topic,

@@ -5,7 +5,7 @@ use crate::telemetry::histogram::{bucket_at, bucket_of};
 use crate::telemetry::io::{ClassReport, SLOW_REQUEST_MS};
 use crate::telemetry::requests::ALIKE_BUCKETS;
 use crate::telemetry::sample::{BUDGET_WAITS, SampledRequest};
-use ringlog_machine::latency::{Evidence, Stage, TICK_NS};
+use ringlog_machine::base::latency::{Evidence, Stage, TICK_NS};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

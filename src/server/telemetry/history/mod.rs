@@ -18,7 +18,7 @@ use super::io::ClassReport;
 use super::report::{ApiReport, Counts, ticks_us};
 use super::requests::{ALIKE_BUCKETS, SECONDS_KEPT_MS};
 use super::sample::{Sample, SampledRequest, SampledStall};
-use ringlog_machine::latency::{KEPT_MINUTES, Stage};
+use ringlog_machine::base::latency::{KEPT_MINUTES, Stage};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

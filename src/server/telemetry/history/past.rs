@@ -2,7 +2,7 @@
 
 use super::{BANDS, History, Interval, Track};
 use crate::telemetry::sample::{Sample, SampledRequest};
-use ringlog_machine::latency::Stage;
+use ringlog_machine::base::latency::Stage;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::VecDeque;
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::telemetry::report::{SlowRequest, Stall};
 use crate::telemetry::requests::RequestTimes;
-use ringlog_machine::latency::Trace;
+use ringlog_machine::base::latency::Trace;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

@@ -3,8 +3,8 @@
 use super::file::{self, Commit, Root, commit_name};
 use super::{Catalog, Partition, Parts, Point, PointInfo, StoreQueue};
 use crate::backup::mutant::{self, Mutant};
-use crate::transfer::{CallError, CallId, CallResult, Calls, Failure};
-use ringlog_machine::objects::{IdSource, ObjectId, StoreErrorKind, StoreRequest};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure};
+use ringlog_machine::tiered::objects::{IdSource, ObjectId, StoreErrorKind, StoreRequest};
 use std::mem::take;
 
 /// Commits stay forever, so they list only this many points themselves.

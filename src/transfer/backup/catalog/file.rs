@@ -6,7 +6,7 @@
 
 use super::PointInfo;
 use aws_lc_rs::digest;
-use ringlog_machine::objects::{FormatError, ObjectId, ObjectName};
+use ringlog_machine::tiered::objects::{FormatError, ObjectId, ObjectName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

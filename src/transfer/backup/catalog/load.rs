@@ -3,8 +3,8 @@
 use super::file::{self, Commit, Root, commit_name};
 use super::queue::unreadable;
 use super::{Catalog, Partition, Parts, Point, StoreQueue};
-use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
-use ringlog_machine::objects::{FormatError, ObjectId, StoreErrorKind, StoreReply, StoreRequest};
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
+use ringlog_machine::tiered::objects::{FormatError, ObjectId, StoreErrorKind, StoreReply, StoreRequest};
 use ringlog_storage::batch::MAX_BASE_OFFSET;
 use std::mem::take;
 

@@ -26,7 +26,7 @@ pub use load::{LoadCatalog, LoadPoint};
 pub use point::{Partition, Point, Settings, StoredAcl, StoredCredential, StoredQuota, Topic};
 pub(crate) use queue::StoreQueue;
 
-use ringlog_machine::objects::ObjectId;
+use ringlog_machine::tiered::objects::ObjectId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

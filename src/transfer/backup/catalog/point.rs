@@ -2,12 +2,12 @@
 
 use crate::backup::outcomes::Outcomes;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ringlog_machine::objects::ManifestRef;
-use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
-use ringlog_machine::security::credential::{Credential, ScramHash};
-use ringlog_machine::security::quota::{Entity, QuotaKey};
-use ringlog_machine::security::request::{CredentialChange, QuotaChange};
-use ringlog_machine::security::role::Members;
+use ringlog_machine::cluster::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::cluster::security::credential::{Credential, ScramHash};
+use ringlog_machine::cluster::security::quota::{Entity, QuotaKey};
+use ringlog_machine::cluster::security::request::{CredentialChange, QuotaChange};
+use ringlog_machine::cluster::security::role::Members;
+use ringlog_machine::tiered::objects::ManifestRef;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -1,7 +1,7 @@
 //! Small requests to the store, with a limit on those in flight.
 
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Reply};
-use ringlog_machine::objects::{FormatError, ObjectName, StoreReply, StoreRequest};
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Reply};
+use ringlog_machine::tiered::objects::{FormatError, ObjectName, StoreReply, StoreRequest};
 use std::collections::{BTreeMap, VecDeque};
 
 const IN_FLIGHT_MAX: usize = 32;

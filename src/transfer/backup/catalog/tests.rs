@@ -1,8 +1,8 @@
 //! The catalog in a store in memory.
 
 use super::*;
-use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Time};
-use ringlog_machine::objects::{FormatError, IdSource, MemoryStore, StoreRequest};
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Time};
+use ringlog_machine::tiered::objects::{FormatError, IdSource, MemoryStore, StoreRequest};
 
 const NOW: Time = Time { monotonic_ns: 0, wall_ms: 0 };
 

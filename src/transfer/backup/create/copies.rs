@@ -2,14 +2,14 @@
 
 use super::copy::PartitionCopy;
 use crate::backup::catalog::{Point, StoredAcl, StoredCredential, StoredQuota, Topic};
-use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Request};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export::{
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Request};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{OFFSETS_TOPIC, is_internal};
+use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::data_plane::export::{
     self, Action, Export, Exported, Leader, Metadata, PARTITIONS_MAX, Response, TopicMetadata,
 };
-use ringlog_machine::metadata::{OFFSETS_TOPIC, is_internal};
-use ringlog_machine::objects::Source;
-use ringlog_machine::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::tiered::objects::Source;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::mem::take;

@@ -3,9 +3,9 @@
 use crate::backup::catalog::Partition;
 use crate::backup::mutant::{self, Mutant};
 use bytes::{Buf, Bytes};
-use ringlog_machine::export::{Exported, Leader, LogState, Position};
-use ringlog_machine::objects::Entry;
-use ringlog_machine::partition::purge::{Change, reconcile};
+use ringlog_machine::data_plane::export::{Exported, Leader, LogState, Position};
+use ringlog_machine::data_plane::partition::purge::{Change, reconcile};
+use ringlog_machine::tiered::objects::Entry;
 use ringlog_storage::batch::{self, BatchInfo};
 use uuid::Uuid;
 

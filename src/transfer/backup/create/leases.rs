@@ -3,8 +3,8 @@
 //! They only provide progress, so the responses to renewals are ignored: `copy` detects what a lost lease lets happen.
 
 use super::copies::Copies;
-use crate::transfer::{CallId, Calls, Time};
-use ringlog_machine::export::Action;
+use crate::contract::{CallId, Calls, Time};
+use ringlog_machine::data_plane::export::Action;
 use std::collections::BTreeMap;
 
 const RENEWALS_PER_LEASE: u64 = 4;

@@ -21,10 +21,10 @@ mod tests;
 
 use super::catalog::PointInfo;
 use super::prune::Prune;
-use crate::transfer::{
+use crate::contract::{
     Call, CallId, CallResult, Calls, Failure, Machine, Progress, Request, Selection, Time,
 };
-use ringlog_machine::export::{self, Alter};
+use ringlog_machine::data_plane::export::{self, Alter};
 use round::{Abort, Round};
 use std::collections::VecDeque;
 

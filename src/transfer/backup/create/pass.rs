@@ -6,10 +6,10 @@
 
 use super::Limits;
 use super::copies::Copies;
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure};
+use crate::contract::{Call, CallId, CallResult, Calls, Failure};
 use bytes::Bytes;
-use ringlog_machine::export::{Action, PARTITIONS_MAX};
-use ringlog_machine::objects::{FormatError, IdSource, ObjectWriter, StoreRequest};
+use ringlog_machine::data_plane::export::{Action, PARTITIONS_MAX};
+use ringlog_machine::tiered::objects::{FormatError, IdSource, ObjectWriter, StoreRequest};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// More concurrent reads would compete with the broker's clients.

@@ -13,11 +13,11 @@ use super::pass::Pass;
 use super::save::{Base, Save, abort_for};
 use super::{Created, Options};
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
-use crate::transfer::{
+use crate::contract::{
     Call, CallId, CallResult, Calls, Failure, Progress, Reply, Request, RetryTimer, Time, Unit,
 };
-use ringlog_machine::export::{self, Action, Metadata, Response};
-use ringlog_machine::metadata::is_internal;
+use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::data_plane::export::{self, Action, Metadata, Response};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A progress commit drains the uploads, so the interval doubles this many times.

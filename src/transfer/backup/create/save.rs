@@ -3,9 +3,9 @@
 use super::copies::Copies;
 use super::round::Abort;
 use crate::backup::catalog::{Catalog, CommitCatalog, Outcome, Parts, Point, PointInfo, StoreQueue};
-use crate::transfer::{CallError, CallId, CallResult, Calls};
-use ringlog_machine::metadata::is_internal;
-use ringlog_machine::objects::{IdSource, Manifest, ObjectId, StoreErrorKind, StoreRequest};
+use crate::contract::{CallError, CallId, CallResult, Calls};
+use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::tiered::objects::{IdSource, Manifest, ObjectId, StoreErrorKind, StoreRequest};
 
 /// The commit that the next one replaces.
 #[derive(Debug, Default)]
@@ -107,7 +107,7 @@ impl Save {
 }
 
 /// Classifies the failure that a result may cause: either the store has failed, or a file is missing or damaged.
-pub(super) fn abort_for(result: &CallResult) -> fn(crate::transfer::Failure) -> Abort {
+pub(super) fn abort_for(result: &CallResult) -> fn(crate::contract::Failure) -> Abort {
     match result {
         Err(CallError::Store(error)) if error.kind != StoreErrorKind::NotFound => Abort::Failed,
         _ => Abort::Unreadable,

@@ -3,13 +3,13 @@
 use super::*;
 use crate::backup::catalog::tests::Host;
 use crate::backup::catalog::{Partition, commit_name};
-use crate::transfer::{CallError, Reply};
-use ringlog_machine::export::{
+use crate::contract::{CallError, Reply};
+use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::data_plane::export::{
     Action, Export, Exported, HoldStamp, Leader, LogState, Metadata, Response, TopicMetadata,
 };
-use ringlog_machine::metadata::OFFSETS_TOPIC;
-use ringlog_machine::objects::{Step, StoreRequest, Walk, check_batches, read_object};
-use ringlog_machine::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::tiered::objects::{Step, StoreRequest, Walk, check_batches, read_object};
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use uuid::Uuid;
@@ -73,7 +73,7 @@ impl World {
         let results = request.partitions.iter().map(|position| {
             let mut log = if position.topic.is_nil() { self.log } else { LogState::default() };
             if position.topic.is_nil() && position.leader_epoch != self.leader().epoch {
-                return Err(ringlog_machine::error::ErrorCode::FENCED_LEADER_EPOCH);
+                return Err(ringlog_machine::base::error::ErrorCode::FENCED_LEADER_EPOCH);
             }
             log.is_diverged &= (0..position.leader_epoch).contains(&position.last_epoch);
             log.remaining_bytes = log.high_watermark.abs_diff(position.offset) * BATCH_BYTES;

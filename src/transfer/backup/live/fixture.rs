@@ -5,8 +5,8 @@ use uuid::Uuid;
 
 use crate::backup::catalog::{CommitCatalog, Outcome, Partition, Parts, Point, PointInfo, Topic};
 use crate::backup::list::List;
-use crate::transfer::{Call, CallError, Calls, Failure, Machine, Reply, Time};
-use ringlog_machine::objects::{
+use crate::contract::{Call, CallError, Calls, Failure, Machine, Reply, Time};
+use ringlog_machine::tiered::objects::{
     IdSource, Manifest, MemoryStore, ObjectId, ObjectWriter, Source, StoreError, StoreReply, StoreRequest,
 };
 

@@ -12,9 +12,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalog::{Catalog, Point};
-use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Progress, Reply, Unit};
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Progress, Reply, Unit};
 pub(super) use reads::{CopyId, Item, PointReads, Reads, Target};
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::objects::{
     LIST_PAGE_MAX, Listed, ManifestRef, ObjectId, ObjectName, StoreReply, StoreRequest,
 };
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use crate::backup::catalog::{Catalog, LoadPoint, Parts, Point, StoreQueue, Topic};
+use crate::contract::{CallId, CallResult, Calls, Failure};
 use crate::sink::InvalidWarnings;
-use crate::transfer::{CallId, CallResult, Calls, Failure};
-use ringlog_machine::archive::names::Prefix;
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::archive::names::Prefix;
+use ringlog_machine::tiered::objects::{
     Entry, Footer, FormatError, Manifest, ManifestRef, OBJECT_BYTES, ObjectId, ObjectName, Source,
     StoreRequest, check_batches,
 };

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::fixture::{Backup, NOW, Served};
 use crate::backup::prune::Prune;
 use crate::backup::verify::Verify;
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::objects::{
     LIST_PAGE_MAX, ObjectId, ObjectName, StoreError, StoreErrorKind, StoreReply, StoreRequest,
 };
 

@@ -1,10 +1,10 @@
 //! Sources that are slow, compact during the copy, run from a snapshot, or have lost a marker.
 
 use super::*;
+use crate::contract::Cluster;
+use crate::contract::kafka::{PartitionMetadata, TopicMetadata, TopicPartition};
 use crate::migrate::batches::tests::batch;
 use crate::migrate::cursor::unread;
-use crate::transfer::Cluster;
-use crate::transfer::kafka::{PartitionMetadata, TopicMetadata, TopicPartition};
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use uuid::Uuid;

@@ -2,9 +2,9 @@
 
 use super::*;
 use bytes::Bytes;
-use ringlog_machine::archive::names::Prefix;
-use ringlog_machine::archive::starts;
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::archive::names::Prefix;
+use ringlog_machine::tiered::archive::starts;
+use ringlog_machine::tiered::objects::{
     ArchiveInfo, IdSource, Manifest, ObjectName, ObjectWriter, Source, StoreRequest,
 };
 use std::ops::Range;

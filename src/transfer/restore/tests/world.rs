@@ -1,14 +1,14 @@
 //! A backup in memory, and a model of the destination. The simulator runs restores against the real brokers.
 
 use crate::backup::catalog::{Catalog, CommitCatalog, Outcome, Partition, Parts, Point, PointInfo, Topic};
+use crate::contract::kafka::{Metadata, PartitionMetadata, TopicMetadata};
+use crate::contract::{Call, CallError, CallResult, Calls, Failure, Machine, Reply, Request, Time};
 use crate::restore::{Options, Restore, Restored};
-use crate::transfer::kafka::{Metadata, PartitionMetadata, TopicMetadata};
-use crate::transfer::{Call, CallError, CallResult, Calls, Failure, Machine, Reply, Request, Time};
 use bytes::Bytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::import::request::*;
-use ringlog_machine::metadata::{ApiError, GivenSettings};
-use ringlog_machine::objects::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, GivenSettings};
+use ringlog_machine::data_plane::import::request::*;
+use ringlog_machine::tiered::objects::{
     self, IdSource, Manifest, MemoryStore, ObjectName, ObjectWriter, StoreRequest,
 };
 use ringlog_storage::batch;

@@ -1,8 +1,8 @@
 //! The administrator. It sends one command at a time, through any broker, and retries it until the controller replies.
 
 use super::{CALM_US, Event, Promise, Proposer, World};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{
     AlterOp, Command, ConfigResource, FeatureUpdate, LEVEL_MAX, METADATA_LEVEL, MorePartitions, NewTopic,
     OFFSETS_TOPIC, Reassign, Reply, SettingChange, TopicRef, UpgradeType,
 };

@@ -4,8 +4,8 @@
 use super::World;
 use super::elastic::REST_MS;
 use super::loads::{modelled, percent_of_disk};
-use ringlog_machine::balance::{BrokerMode, Change, PlanSummary, Request, Response};
-use ringlog_machine::metadata::Partition;
+use ringlog_machine::cluster::metadata::Partition;
+use ringlog_machine::control_plane::balance::{BrokerMode, Change, PlanSummary, Request, Response};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 

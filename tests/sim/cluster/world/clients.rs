@@ -7,10 +7,10 @@ use super::tiering::Reader;
 use super::transfers::Part;
 use super::{Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::records;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch::{self, Fetch, Status, Step};
-use ringlog_machine::fetch_session::FetchParams;
-use ringlog_machine::replica::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::fetch::{self, Fetch, Status, Step};
+use ringlog_machine::data_plane::fetch_session::FetchParams;
+use ringlog_machine::data_plane::replica::{
     Consumer, FetchBudget, OffsetLookup, PartitionFetch, PartitionRead, RecordHandle, ResumedReads,
 };
 use ringlog_storage::PartitionKey;

@@ -3,7 +3,7 @@
 use super::{CALM_US, Promise, ShardId, World};
 use crate::cluster::broker::Replica;
 use crate::cluster::originals::{Record, scan};
-use ringlog_machine::replica::CompactionEvent;
+use ringlog_machine::data_plane::replica::CompactionEvent;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compaction::{Budget, Failure, Pass, PassStatus};

@@ -5,11 +5,11 @@ use super::moves::MoveChecker;
 use super::{CALM_US, Event, Fault, Promise, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
-use ringlog_machine::balance::Response;
-use ringlog_machine::consensus::Members;
-use ringlog_machine::control::Token;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, NewTopic, OFFSETS_TOPIC, Reply};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{ApiError, NewTopic, OFFSETS_TOPIC, Reply};
+use ringlog_machine::control_plane::balance::Response;
+use ringlog_machine::control_plane::consensus::Members;
+use ringlog_machine::control_plane::control::Token;
 
 /// Everything that a run of the default size meets.
 pub const ELASTIC_EXPECTED: &[&str] = &[

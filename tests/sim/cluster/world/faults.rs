@@ -5,7 +5,7 @@ use super::{Event, Node, Promise, Proposer, World};
 use crate::cluster::broker::Replica;
 use crate::disk::Survives;
 use crate::rng::Rng;
-use ringlog_machine::metadata::Command;
+use ringlog_machine::cluster::metadata::Command;
 use ringlog_storage::PartitionKey;
 
 /// What may go wrong, and that it is well again.

@@ -2,12 +2,12 @@
 
 use super::{Request, ShardId, World};
 use crate::cluster::history::Batch;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::coordinators::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply,
 };
-use ringlog_machine::membership::GroupReply;
-use ringlog_machine::metadata::OFFSETS_TOPIC;
+use ringlog_machine::coordinators::membership::GroupReply;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

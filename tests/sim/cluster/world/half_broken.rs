@@ -6,9 +6,9 @@ use super::wires::LinkFault;
 use super::{Promise, ShardEvent, ShardId, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
-use ringlog_machine::io::RunningReads;
-use ringlog_machine::metadata::Command;
-use ringlog_machine::metadata::degraded::Symptom;
+use ringlog_machine::base::io::RunningReads;
+use ringlog_machine::cluster::metadata::Command;
+use ringlog_machine::cluster::metadata::degraded::Symptom;
 
 const DEADLINE_MS: u64 = 10_000;
 /// Longer than a first probation.

@@ -7,20 +7,20 @@ use crate::cluster::broker::{Replica, SimHost, Volume};
 use crate::seeds::is_repeated;
 use crate::trace::Trace;
 use bytes::Bytes;
-use ringlog_machine::coordinator::{CoordinatorEffect, JobResult, LoadId, LoadStep};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::ImageChange;
-use ringlog_machine::metadata::{Command, Image, IsrChange, Reply};
-use ringlog_machine::partition::Leader;
-use ringlog_machine::replica::archive::{ArchiveJob, ArchiveOutput};
-use ringlog_machine::replica::repair::{RepairJob, RepairOutput};
-use ringlog_machine::replica::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::ImageChange;
+use ringlog_machine::cluster::metadata::{Command, Image, IsrChange, Reply};
+use ringlog_machine::coordinators::coordinator::{CoordinatorEffect, JobResult, LoadId, LoadStep};
+use ringlog_machine::coordinators::share::ShareEffect;
+use ringlog_machine::coordinators::transaction::Call;
+use ringlog_machine::data_plane::partition::Leader;
+use ringlog_machine::data_plane::replica::archive::{ArchiveJob, ArchiveOutput};
+use ringlog_machine::data_plane::replica::repair::{RepairJob, RepairOutput};
+use ringlog_machine::data_plane::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
     shard_moves,
 };
 use ringlog_machine::shard::ShardEffect;
-use ringlog_machine::share::ShareEffect;
-use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Checked};
 use ringlog_storage::compaction::{Budget, Pass};

@@ -3,7 +3,7 @@
 use super::World;
 use super::wires::pair;
 use crate::disk::Survives;
-use ringlog_machine::metadata::Partition;
+use ringlog_machine::cluster::metadata::Partition;
 use ringlog_storage::PartitionKey;
 
 /// Until every partition does what it is asked for again: a session or a lag time, and what was under way then.

@@ -4,8 +4,8 @@
 use super::World;
 use crate::cluster::broker::Replica;
 use crate::rng::Rng;
-use ringlog_machine::balance::LogSample;
-use ringlog_machine::control::Usage;
+use ringlog_machine::control_plane::balance::LogSample;
+use ringlog_machine::control_plane::control::Usage;
 use ringlog_storage::PartitionKey;
 
 /// The size of every disk. No partition takes more than 5 % of it.

@@ -4,10 +4,10 @@ use super::elastic::{MANUAL_TOPIC, RESIZED_TOPIC};
 use super::wires::pair;
 use super::{Event, Proposer, World};
 use crate::disk::Survives;
-use ringlog_machine::balance::{BrokerMode, Change, Query, Request, Response};
-use ringlog_machine::control::Token;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Command, TopicRef};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Command, TopicRef};
+use ringlog_machine::control_plane::balance::{BrokerMode, Change, Query, Request, Response};
+use ringlog_machine::control_plane::control::Token;
 use ringlog_storage::PartitionKey;
 
 const TIMEOUT_MS: u64 = 1_000;

@@ -4,8 +4,8 @@
 use super::producer_budget::BUDGET;
 use super::{Event, Request, ShardId, World};
 use crate::cluster::history::{Batch, batches, placed};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::replica::{Ack, Acks, AppendError, AppendOptions, Origin, Records, rules};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::data_plane::replica::{Ack, Acks, AppendError, AppendOptions, Origin, Records, rules};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchBuilder};
 use ringlog_storage::compression::Codec;

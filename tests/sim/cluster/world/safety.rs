@@ -3,9 +3,9 @@
 use super::{Promise, ShardId, World};
 use crate::cluster::broker::{Observed, Replica};
 use crate::cluster::history::Batch;
-use ringlog_machine::latency::{Stage, TICK_NS, Trace};
-use ringlog_machine::metadata::{BrokerState, Image, Partition};
-use ringlog_machine::replica::AppendTiming;
+use ringlog_machine::base::latency::{Stage, TICK_NS, Trace};
+use ringlog_machine::cluster::metadata::{BrokerState, Image, Partition};
+use ringlog_machine::data_plane::replica::AppendTiming;
 use ringlog_storage::PartitionKey;
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::{CALM_US, Event, Promise, Request, World};
 use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
-use ringlog_machine::metadata::{Command, NewTopic};
+use ringlog_machine::cluster::metadata::{Command, NewTopic};
 use ringlog_storage::PartitionKey;
 
 /// Until something is noticed, decided and heard of.

@@ -3,12 +3,14 @@
 
 use super::directed::{A, B};
 use super::{Proposer, World};
-use ringlog_machine::control::Token;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Command, Image, LEVEL_MAX, METADATA_LEVEL, Reply};
-use ringlog_machine::security::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use ringlog_machine::security::request::Request;
-use ringlog_machine::security::role::RoleChange;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{Command, Image, LEVEL_MAX, METADATA_LEVEL, Reply};
+use ringlog_machine::cluster::security::acl::{
+    Acl, AclFilter, Operation, PatternType, Permission, ResourceType,
+};
+use ringlog_machine::cluster::security::request::Request;
+use ringlog_machine::cluster::security::role::RoleChange;
+use ringlog_machine::control_plane::control::Token;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 
@@ -212,7 +214,7 @@ pub fn an_acl_is_recreated_before_a_retry(world: &mut World, _: PartitionKey) {
 /// node that has missed the raise of the level.
 #[test]
 fn changes_are_forwarded_below_level_9() {
-    use ringlog_machine::balance::{Change, Request, Response};
+    use ringlog_machine::control_plane::balance::{Change, Request, Response};
 
     super::directed::run(1, |world, _| {
         let acl = new_acl(0);

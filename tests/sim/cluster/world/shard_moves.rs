@@ -5,9 +5,9 @@ use super::{Event, Promise, ShardId, World, directories, members, tiering};
 use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
-use ringlog_machine::metadata::sharding::ShardMove;
-use ringlog_machine::metadata::{Command, Image};
-use ringlog_machine::replica::shard_moves::{Stage, stages};
+use ringlog_machine::cluster::metadata::sharding::ShardMove;
+use ringlog_machine::cluster::metadata::{Command, Image};
+use ringlog_machine::data_plane::replica::shard_moves::{Stage, stages};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Checks which shards hold each partition.
 
 use super::World;
-use ringlog_machine::metadata::Image;
-use ringlog_machine::metadata::sharding::Sharding;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_storage::PartitionKey;
 
 impl World {

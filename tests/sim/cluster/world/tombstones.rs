@@ -3,7 +3,7 @@
 use super::directed::{A, B, C};
 use super::wires::pair;
 use super::{CALM_US, Promise, World};
-use ringlog_machine::metadata::{AlterOp, Command, ConfigResource, SettingChange};
+use ringlog_machine::cluster::metadata::{AlterOp, Command, ConfigResource, SettingChange};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;

@@ -2,8 +2,8 @@
 
 use super::{Event, ShardEvent, ShardId, World};
 
-use ringlog_machine::control::LinkSample;
-use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
+use ringlog_machine::control_plane::control::LinkSample;
+use ringlog_machine::data_plane::partition::{Ask, Head, Leader, PurgeOffset, Receipt, SeedResponse, Tell};
 use std::collections::BTreeSet;
 
 /// The time between two attempts to connect.

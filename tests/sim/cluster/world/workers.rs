@@ -3,14 +3,16 @@
 
 use super::transactions::{Attempt, INPUT_TOPIC, OUTPUT_TOPIC};
 use super::{Event, Request, ShardId, World};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest};
-use ringlog_machine::membership::GroupRequest;
-use ringlog_machine::metadata::OFFSETS_TOPIC;
-use ringlog_machine::replica::{Acks, AppendOptions, InTransaction, Records};
-use ringlog_machine::transaction::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::coordinators::group::{
+    self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest,
+};
+use ringlog_machine::coordinators::membership::GroupRequest;
+use ringlog_machine::coordinators::transaction::{
     self, Outcome, Producer, Reply, TRANSACTION_TOPIC, coordinator_partition,
 };
+use ringlog_machine::data_plane::replica::{Acks, AppendOptions, InTransaction, Records};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, peek};
 use ringlog_storage::compression::Codec;

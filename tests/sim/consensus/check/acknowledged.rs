@@ -2,7 +2,7 @@
 //! all that was acknowledged before it.
 
 use bytes::Bytes;
-use ringlog_machine::metadata::{Batch, Origin, Record, Reply};
+use ringlog_machine::cluster::metadata::{Batch, Origin, Record, Reply};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

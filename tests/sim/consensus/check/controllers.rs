@@ -1,7 +1,7 @@
 //! At most one controller decides in a term, and what it concludes of brokers is done by no other one.
 
-use ringlog_machine::consensus::Peer;
-use ringlog_machine::metadata::Command;
+use ringlog_machine::cluster::metadata::Command;
+use ringlog_machine::control_plane::consensus::Peer;
 use std::collections::BTreeMap;
 
 /// Who decided in each term.

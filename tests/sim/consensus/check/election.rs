@@ -1,6 +1,6 @@
 //! Election safety: at most one leader in a term.
 
-use ringlog_machine::consensus::Peer;
+use ringlog_machine::control_plane::consensus::Peer;
 use std::collections::BTreeMap;
 
 /// Who led in each term.

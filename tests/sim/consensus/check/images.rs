@@ -3,7 +3,7 @@
 
 use crate::seeds::is_repeated;
 use bytes::Bytes;
-use ringlog_machine::metadata::{Batch, Image, Record, Topic};
+use ringlog_machine::cluster::metadata::{Batch, Image, Record, Topic};
 use std::collections::BTreeMap;
 
 /// The reference: one image that applies each entry once and is never restored from a snapshot.

@@ -3,7 +3,7 @@
 
 use super::history::History;
 use bytes::Bytes;
-use ringlog_machine::consensus::Consensus;
+use ringlog_machine::control_plane::consensus::Consensus;
 use std::collections::BTreeMap;
 
 /// Every entry ever seen in a log, by index and term: its content, and the term before it.

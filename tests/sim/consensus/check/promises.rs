@@ -3,8 +3,8 @@
 //! before a crash it still knows after it.
 
 use bytes::Bytes;
-use ringlog_machine::consensus::log::HardState;
-use ringlog_machine::consensus::{Peek, Peer, peek};
+use ringlog_machine::control_plane::consensus::log::HardState;
+use ringlog_machine::control_plane::consensus::{Peek, Peer, peek};
 use std::collections::BTreeMap;
 
 /// What a process' disk holds.

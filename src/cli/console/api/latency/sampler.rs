@@ -10,14 +10,14 @@ use std::thread;
 use std::time::Duration;
 
 use ringlog_api::describe_latency::DescribeLatencyRequest;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::latency::Query;
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::latency::Query;
 
 use super::{ApiError, Result, Session};
 use crate::console::lock;
 use crate::latency::describe;
-use ringlog_client::client::Client;
-use ringlog_client::client::error::ClientError;
+use ringlog_client::kafka::Client;
+use ringlog_client::kafka::error::ClientError;
 use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use ringlog_server::telemetry::history::{History, KEPT_SECONDS};
 use ringlog_server::telemetry::sample::Sample;

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session};
-use ringlog_client::client::records::Record;
-use ringlog_client::client::{Client, TopicPartition};
+use ringlog_client::kafka::records::Record;
+use ringlog_client::kafka::{Client, TopicPartition};
 use ringlog_client::record_json;
 use ringlog_client::search::fetch_record;
 use ringlog_platform::clock::monotonic_ms;

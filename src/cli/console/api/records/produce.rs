@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Session, existing, query};
-use ringlog_client::client::records::Record;
+use ringlog_client::kafka::records::Record;
 use ringlog_client::produce::{encoded_parts, recent_record, send_one};
 use ringlog_client::record_json::{self, Line};
 use ringlog_client::schema::{Decoder, Encoder, Part};

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use ringlog_client::client::TopicPartition;
-use ringlog_client::client::records::Record;
+use ringlog_client::kafka::TopicPartition;
+use ringlog_client::kafka::records::Record;
 use ringlog_client::schema::{DecodeError, Decoded, Decoder, Part};
 
 #[derive(Clone, Copy)]

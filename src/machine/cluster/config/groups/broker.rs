@@ -3,10 +3,10 @@
 //! The bounds apply only to a group's own settings. Kafka also refuses a default outside them, but earlier releases of Ringlog
 //! started with such a file.
 
-use crate::config::Kind::{Boolean, Int, List};
-use crate::config::Unit::Milliseconds;
-use crate::config::table::{Value, settings};
-use crate::config::{Kind, Layers, OptionDef, split_list};
+use crate::cluster::config::Kind::{Boolean, Int, List};
+use crate::cluster::config::Unit::Milliseconds;
+use crate::cluster::config::table::{Value, settings};
+use crate::cluster::config::{Kind, Layers, OptionDef, split_list};
 
 const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
 const SHARE_ASSIGNORS: &str = "group.share.assignors";

@@ -2,13 +2,13 @@
 
 use super::OffsetReset;
 use super::broker::RACK_TAGS_DOC;
-use crate::config::Kind::{Boolean, Int, List, Long};
-use crate::config::Unit::Milliseconds;
-use crate::config::lookup::nearest;
-use crate::config::no_effect::OFFLOAD;
-use crate::config::{BrokerConfig, Kind, OptionDef, Settings, split_list};
-use crate::levels::{LEVEL_10, LEVEL_13};
-use crate::topics::check_topic_name;
+use crate::base::levels::{LEVEL_10, LEVEL_13};
+use crate::base::topics::check_topic_name;
+use crate::cluster::config::Kind::{Boolean, Int, List, Long};
+use crate::cluster::config::Unit::Milliseconds;
+use crate::cluster::config::lookup::nearest;
+use crate::cluster::config::no_effect::OFFLOAD;
+use crate::cluster::config::{BrokerConfig, Kind, OptionDef, Settings, split_list};
 use std::collections::BTreeSet;
 
 const CONSUMER_SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";

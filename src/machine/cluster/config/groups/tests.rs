@@ -1,9 +1,9 @@
 //! Resolution and validation of group settings.
 
 use super::*;
-use crate::config::{Layers, broker_option, canonical, check_static_settings};
-use crate::metadata::Record;
-use crate::metadata::fixture::Cluster;
+use crate::cluster::config::{Layers, broker_option, canonical, check_static_settings};
+use crate::cluster::metadata::Record;
+use crate::cluster::metadata::fixture::Cluster;
 
 /// Parses `name=value` pairs that are separated by spaces.
 fn settings(text: &str) -> Settings {

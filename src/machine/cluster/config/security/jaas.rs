@@ -1,7 +1,7 @@
 //! The value of `sasl.jaas.config`, `MODULE FLAG NAME=VALUE ... ;`, and files of such entries. Errors never quote them,
 //! since they hold passwords.
 
-use crate::security::Secret;
+use crate::cluster::security::Secret;
 use std::collections::BTreeMap;
 use std::str::Chars;
 
@@ -17,7 +17,6 @@ pub struct Jaas {
 }
 
 /// One login module in a JAAS file.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileEntry {
     pub section: String,
@@ -70,7 +69,6 @@ pub fn parse(text: &str) -> Result<Jaas, String> {
 ///
 /// # Errors
 /// The line of the first mistake, what is wrong, and the fix.
-#[doc(hidden)]
 pub fn parse_file(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {
     let (tokens, places) = tokens(text, Syntax::File)?;
     let index = |rest: &[Token]| tokens.len() - rest.len();

@@ -2,8 +2,8 @@
 
 use super::sasl::{JAAS, MECHANISMS};
 use super::scope::{Invalid, Scope};
-use crate::config::option::{Kind, OptionDef};
-use crate::security::Secret;
+use crate::cluster::config::option::{Kind, OptionDef};
+use crate::cluster::security::Secret;
 use std::collections::BTreeMap;
 
 pub const LOGIN_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
@@ -101,7 +101,7 @@ pub(super) fn listener(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::security::jaas;
+    use crate::cluster::config::security::jaas;
 
     #[test]
     fn only_unknown_options_are_left() {

@@ -2,8 +2,8 @@
 
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Protocol, sasl, tls};
-use crate::config::peers;
-use crate::config::{Settings, split_list};
+use crate::cluster::config::peers;
+use crate::cluster::config::{Settings, split_list};
 use core::net::SocketAddr;
 
 pub(super) const LISTENERS: &str = "listeners";

@@ -25,10 +25,10 @@ pub use options::{ACL_MODE, SECURITY_OPTIONS, is_sensitive};
 pub use resolve::OPEN_PEER_PORT;
 pub use scope::Invalid;
 
-use crate::security::Secret;
-use crate::security::acl::AclMode;
-use crate::security::credential::ScramHash;
-use crate::security::throttle::Windows;
+use crate::cluster::security::Secret;
+use crate::cluster::security::acl::AclMode;
+use crate::cluster::security::credential::ScramHash;
+use crate::cluster::security::throttle::Windows;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! The security settings. All but `ringlog.acl.mode` are static, so that no client can set a path, a URL, a listener or a
 //! super user.
 
-use crate::config::option::{Kind, OptionDef, Unit};
+use crate::cluster::config::option::{Kind, OptionDef, Unit};
 use Kind::{Boolean, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
 

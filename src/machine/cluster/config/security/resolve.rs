@@ -6,12 +6,12 @@ use super::options::ACL_MODE;
 use super::scope::{Invalid, Scope};
 use super::tls::{self, PEER_TLS};
 use super::{AclConfig, AuditConfig, ListenerConfig, PeerTlsMode, Protocol, SecurityConfig};
-use crate::config::listener::{listener_of, listener_option};
-use crate::config::option::parse_bool;
-use crate::config::validate::check_broker_value;
-use crate::config::{Settings, broker_setting};
-use crate::security::acl::AclMode;
-use crate::security::throttle::{Window, Windows};
+use crate::cluster::config::listener::{listener_of, listener_option};
+use crate::cluster::config::option::parse_bool;
+use crate::cluster::config::validate::check_broker_value;
+use crate::cluster::config::{Settings, broker_setting};
+use crate::cluster::security::acl::AclMode;
+use crate::cluster::security::throttle::{Window, Windows};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
@@ -209,8 +209,9 @@ fn quota_windows(scope: &Scope<'_>) -> Windows {
 
 fn super_users(scope: &Scope<'_>) -> Result<Vec<String>, Invalid> {
     // A name can be a certificate's subject, with commas in it.
-    let is_list =
-        |name: &str| name.split([',', ' ']).skip(1).any(|part| crate::security::Subject::of(part).is_some());
+    let is_list = |name: &str| {
+        name.split([',', ' ']).skip(1).any(|part| crate::cluster::security::Subject::of(part).is_some())
+    };
     let name = |item: &str| match item.strip_prefix("User:") {
         Some(name) if !name.is_empty() && name == name.trim_start() && !is_list(name) => Ok(name.to_owned()),
         _ => {
@@ -223,5 +224,4 @@ fn super_users(scope: &Scope<'_>) -> Result<Vec<String>, Invalid> {
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

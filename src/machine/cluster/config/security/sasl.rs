@@ -3,9 +3,9 @@
 use super::jaas::{self, Jaas};
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig, kerberos};
-use crate::cold::ColdCollect;
-use crate::config::{Settings, split_list};
-use crate::security::credential::ScramHash;
+use crate::base::cold::ColdCollect;
+use crate::cluster::config::{Settings, split_list};
+use crate::cluster::security::credential::ScramHash;
 use std::collections::BTreeMap;
 
 const GROUPS_CLAIM: &str = "ringlog.oauth.groups.claim.name";

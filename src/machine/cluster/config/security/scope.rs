@@ -1,9 +1,9 @@
 //! Reads settings as one listener sees them: with its prefixes first, then without.
 
 use super::{Passwords, PemSource};
-use crate::config::option::parse_bool;
-use crate::config::{Settings, broker_option};
-use crate::security::Secret;
+use crate::cluster::config::option::parse_bool;
+use crate::cluster::config::{Settings, broker_option};
+use crate::cluster::security::Secret;
 
 /// A setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use super::listeners::{LISTENERS, Names, PROTOCOL_MAP};
 use super::scope::{Invalid, Scope};
 use super::{ClientAuth, PeerTlsConfig, PeerTlsMode, Protocol, TlsConfig};
-use crate::config::{Settings, split_list};
+use crate::cluster::config::{Settings, split_list};
 
 pub(super) const PEER_TLS: &str = "ringlog.peer.tls";
 pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";

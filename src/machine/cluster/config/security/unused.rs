@@ -4,9 +4,9 @@ use super::kerberos::RULES;
 use super::listeners::Names;
 use super::scope::{Invalid, Scope};
 use super::{ACL_MODE, ListenerConfig, Mechanism, SecurityConfig};
-use crate::config::listener::listener_of;
-use crate::config::{Settings, broker_setting, has_effect};
-use crate::security::acl::AclMode;
+use crate::cluster::config::listener::listener_of;
+use crate::cluster::config::{Settings, broker_setting, has_effect};
+use crate::cluster::security::acl::AclMode;
 
 impl SecurityConfig {
     /// The settings for a listener, a mechanism or the peer port that does not use them.

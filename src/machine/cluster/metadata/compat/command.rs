@@ -1,8 +1,8 @@
 //! Legacy: the released commands and replies. They are frozen views of the types that the broker uses.
 
 use super::{Batch, Record, Registration};
-use crate::error::ErrorCode;
-use crate::metadata::{
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{
     self as current, ApiError, ConfigResource, Context, CreatedTopic, DecodeError, DeletedTopic,
     FeatureUpdate, GivenSettings, Image, IsrChange, MorePartitions, NewTopic, Origin, PartitionResult,
     Reassign, SettingChange, TopicRef,
@@ -164,7 +164,6 @@ impl Command {
     }
 
     /// The view of a command that a released function has made.
-    #[doc(hidden)]
     #[must_use]
     pub fn view(command: current::Command) -> Command {
         command.try_into().expect("a released function makes only released commands")
@@ -314,7 +313,6 @@ impl Reply {
     }
 
     /// The view of any reply. A newer kind becomes an error.
-    #[doc(hidden)]
     #[must_use]
     pub fn view(reply: current::Reply) -> Reply {
         reply.try_into().unwrap_or_else(|_| Reply::Refused(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)))

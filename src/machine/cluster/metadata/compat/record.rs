@@ -1,7 +1,7 @@
 //! Legacy: the released records, batches and registrations, and the methods that take or return them.
 
-use crate::metadata::sharding::Sharding;
-use crate::metadata::{
+use crate::cluster::metadata::sharding::Sharding;
+use crate::cluster::metadata::{
     self, Broker, BrokerFeatures, Capacity, DecodeError, Endpoint, Image, Origin, Partition,
     Record as Current, reserved,
 };
@@ -332,9 +332,9 @@ impl Sharding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::fixture::registration;
-    use crate::metadata::record::tests::{encoded, record};
-    use crate::metadata::reserved::tests::all_features;
+    use crate::cluster::metadata::fixture::registration;
+    use crate::cluster::metadata::record::tests::{encoded, record};
+    use crate::cluster::metadata::reserved::tests::all_features;
     use proptest::prelude::*;
 
     proptest! {

@@ -2,13 +2,13 @@
 //! before is answered again and does nothing.
 
 use super::{Context, decide};
-use crate::error::ErrorCode;
-use crate::metadata::batch::Batch;
-use crate::metadata::command::{ApiError, Command, Reply};
-use crate::metadata::image::Image;
-use crate::metadata::origin::{Asked, OUTCOMES_MAX, Origin, Standing};
-use crate::metadata::record::Record;
-use crate::security::mutant::{self, Mutant};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::batch::Batch;
+use crate::cluster::metadata::command::{ApiError, Command, Reply};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::origin::{Asked, OUTCOMES_MAX, Origin, Standing};
+use crate::cluster::metadata::record::Record;
+use crate::cluster::security::mutant::{self, Mutant};
 
 /// No command is decided any more in a batch whose commands have made so many records, kept or not, or took as long: while the
 /// leader makes them, and encodes them for each follower, it says nothing, and must not be taken for gone. One command may make
@@ -122,11 +122,11 @@ fn answered(reply: &[u8]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::Change;
-    use crate::metadata::decide::fixture::{Cluster, registration, topic};
-    use crate::metadata::{METADATA_LEVEL, Registration};
-    use crate::security::acl::{Acl, AclFilter, PatternType};
-    use crate::security::request::Request;
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
+    use crate::cluster::metadata::{METADATA_LEVEL, Registration};
+    use crate::cluster::security::acl::{Acl, AclFilter, PatternType};
+    use crate::cluster::security::request::Request;
+    use crate::control_plane::balance::Change;
     use bytes::Bytes;
     use uuid::Uuid;
 

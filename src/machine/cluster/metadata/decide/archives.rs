@@ -4,11 +4,11 @@
 mod tests;
 
 use super::Context;
-use crate::archive::pointer::{ArchiveChange, Pointer, PointerChange, Tombstone};
-use crate::config::{REMOTE_STORAGE, Settings, TopicConfig, is_tiered, split_list};
-use crate::error::ErrorCode;
-use crate::metadata::features::{LEVEL_12, LEVEL_13};
-use crate::metadata::{ApiError, ArchiveRecord, Archives, Image, Partition, Record, is_internal};
+use crate::base::error::ErrorCode;
+use crate::cluster::config::{REMOTE_STORAGE, Settings, TopicConfig, is_tiered, split_list};
+use crate::cluster::metadata::features::{LEVEL_12, LEVEL_13};
+use crate::cluster::metadata::{ApiError, ArchiveRecord, Archives, Image, Partition, Record, is_internal};
+use crate::tiered::archive::pointer::{ArchiveChange, Pointer, PointerChange, Tombstone};
 use ringlog_storage::PartitionKey;
 
 /// Decides each change on the result of those before it.

@@ -11,19 +11,19 @@ use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
 use super::settings::agree;
-use crate::cold::ColdCollect;
-use crate::config::Durability;
-use crate::error::ErrorCode;
-use crate::metadata::balancing::{StoredMode, founded_record, mode_record};
-use crate::metadata::command::{ApiError, Registration};
-use crate::metadata::copies;
-use crate::metadata::election::{Departure, depart};
-use crate::metadata::features::{LEVEL_5, LEVEL_13};
-use crate::metadata::id_text;
-use crate::metadata::image::Image;
-use crate::metadata::mutant::{self, Mutant};
-use crate::metadata::record::{Broker, BrokerState, DurabilityRecord, Record};
-use crate::metadata::replaced::Claims;
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::Durability;
+use crate::cluster::metadata::balancing::{StoredMode, founded_record, mode_record};
+use crate::cluster::metadata::command::{ApiError, Registration};
+use crate::cluster::metadata::copies;
+use crate::cluster::metadata::election::{Departure, depart};
+use crate::cluster::metadata::features::{LEVEL_5, LEVEL_13};
+use crate::cluster::metadata::id_text;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::mutant::{self, Mutant};
+use crate::cluster::metadata::record::{Broker, BrokerState, DurabilityRecord, Record};
+use crate::cluster::metadata::replaced::Claims;
 
 /// Registers a broker. A new process (incarnation) gives up everything that the one before led, in new leader
 /// epochs, in the same batch, so that no broker leads twice in one epoch; where it may, it is elected again at once.
@@ -216,8 +216,8 @@ fn broker(registration: &Registration, epoch: i64, lost: BTreeSet<(Uuid, i32)>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Reassign, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Reassign, Reply};
 
     fn restarted(id: i32, incarnation: u128) -> Registration {
         Registration { incarnation: Uuid::from_u128(incarnation), ..registration(id) }

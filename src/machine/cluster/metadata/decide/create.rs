@@ -6,21 +6,21 @@ use std::sync::Arc;
 use super::settings::check_level;
 use super::shard_keys::KeyChooser;
 use super::{Context, archives, partitions, repeated};
-use crate::cold::{ColdCollect, ColdSort};
-use crate::config::{
+use crate::base::cold::{ColdCollect, ColdSort};
+use crate::base::error::ErrorCode;
+use crate::base::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
+use crate::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, check_topic_name};
+use crate::cluster::config::{
     BrokerConfig, Settings, TransactionLogConfig, canonical, check_topic_settings, topic_option,
 };
-use crate::error::ErrorCode;
-use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
-use crate::metadata::LeaderRacks;
-use crate::metadata::balancing::manual_record;
-use crate::metadata::command::{ApiError, CreatedTopic, NewTopic};
-use crate::metadata::image::Image;
-use crate::metadata::names::fold;
-use crate::metadata::policy::{Policy, Shape};
-use crate::metadata::record::{Partition, Record};
-use crate::placement::Candidate;
-use crate::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, check_topic_name};
+use crate::cluster::metadata::LeaderRacks;
+use crate::cluster::metadata::balancing::manual_record;
+use crate::cluster::metadata::command::{ApiError, CreatedTopic, NewTopic};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::names::fold;
+use crate::cluster::metadata::policy::{Policy, Shape};
+use crate::cluster::metadata::record::{Partition, Record};
+use crate::cluster::placement::Candidate;
 
 /// What holds for the whole command, and what its topics before this one took up.
 struct Progress<'a> {
@@ -252,8 +252,8 @@ fn assigned(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<i32>>, ApiError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration, topic};
-    use crate::metadata::{Command, Registration, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
+    use crate::cluster::metadata::{Command, Registration, Reply};
 
     type Results = Vec<(String, Result<CreatedTopic, ApiError>)>;
 

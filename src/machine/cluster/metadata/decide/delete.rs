@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::{Context, repeated};
-use crate::error::ErrorCode;
-use crate::metadata::command::{ApiError, DeletedTopic, TopicRef};
-use crate::metadata::image::Image;
-use crate::metadata::policy::Policy;
-use crate::metadata::record::Record;
-use crate::topics::is_internal;
+use crate::base::error::ErrorCode;
+use crate::base::topics::is_internal;
+use crate::cluster::metadata::command::{ApiError, DeletedTopic, TopicRef};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::policy::Policy;
+use crate::cluster::metadata::record::Record;
 
 pub(super) fn delete_topics(
     image: &Image,
@@ -86,8 +86,8 @@ fn delete(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::{Command, Reply};
+    use crate::cluster::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::{Command, Reply};
 
     fn by_name(name: &str) -> TopicRef {
         TopicRef { name: Some(name.into()), id: None }

@@ -1,15 +1,15 @@
-//! Marks replicas as unverified or emptied, and decides their comparisons: see [`crate::metadata::durability`].
+//! Marks replicas as unverified or emptied, and decides their comparisons: see [`crate::cluster::metadata::durability`].
 
 use super::Context;
 use super::held::{Held, partition_record};
 use super::life::registered;
-use crate::metadata::command::ApiError;
-use crate::metadata::durability::{Finding, LogReport};
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::metadata::image::Image;
-use crate::metadata::leaderless;
-use crate::metadata::record::{DurabilityRecord, Partition, Record};
-use crate::rows;
+use crate::base::rows;
+use crate::cluster::metadata::command::ApiError;
+use crate::cluster::metadata::durability::{Finding, LogReport};
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::leaderless;
+use crate::cluster::metadata::record::{DurabilityRecord, Partition, Record};
 use ringlog_storage::PartitionKey;
 
 /// The mark of a replica that has lost durable records. `after` is the partition once that is decided.
@@ -86,9 +86,9 @@ pub(super) fn compare(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::fixture::Cluster;
-    use crate::metadata::survivors::for_survivors;
-    use crate::metadata::{Batch, Command, Reassign, Registration};
+    use crate::cluster::metadata::fixture::Cluster;
+    use crate::cluster::metadata::survivors::for_survivors;
+    use crate::cluster::metadata::{Batch, Command, Reassign, Registration};
     use uuid::Uuid;
 
     fn cluster() -> (Cluster, PartitionKey) {

@@ -6,13 +6,13 @@ use super::Context;
 use super::held::{has_lost, partition_record};
 use super::reassign::complete;
 use super::unclean::UncleanElection;
-use crate::error::ErrorCode;
-use crate::metadata::LeaderRacks;
-use crate::metadata::balance::may_lead;
-use crate::metadata::command::{ApiError, PartitionResult};
-use crate::metadata::image::Image;
-use crate::metadata::policy::Policy;
-use crate::metadata::record::{Partition, Record, Topic};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::LeaderRacks;
+use crate::cluster::metadata::balance::may_lead;
+use crate::cluster::metadata::command::{ApiError, PartitionResult};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::policy::Policy;
+use crate::cluster::metadata::record::{Partition, Record, Topic};
 use ringlog_storage::PartitionKey;
 
 /// Elects leaders for some partitions, or for all that need one.
@@ -116,8 +116,8 @@ fn elect_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Registration, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     fn run(

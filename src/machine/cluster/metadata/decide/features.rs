@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::{Context, repeated};
-use crate::error::ErrorCode;
-use crate::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::metadata::features::{IMPLIED_FEATURES, METADATA_LEVEL, supported_features};
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
+use crate::cluster::metadata::features::{IMPLIED_FEATURES, METADATA_LEVEL, supported_features};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
 
 /// Changes the levels of features, all or none.
 pub(super) fn update(
@@ -147,8 +147,8 @@ pub(super) fn check_supported(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{BrokerFeatures, Command, LEVEL_MAX, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{BrokerFeatures, Command, LEVEL_MAX, Reply};
     use uuid::Uuid;
 
     const F: &str = "example.version";

@@ -1,8 +1,8 @@
 //! A small cluster to decide on, for tests.
 
 use super::*;
-use crate::metadata::directories::{DirectoryReport, DirectoryState};
-use crate::metadata::{
+use crate::cluster::metadata::directories::{DirectoryReport, DirectoryState};
+use crate::cluster::metadata::{
     Asked, Batch, Capacity, ConfigResource, Endpoint, IsrChange, LEVEL_MAX, METADATA_LEVEL, Registration,
     supported_features,
 };
@@ -110,8 +110,17 @@ impl Cluster {
     }
 }
 
-pub(crate) fn topic(name: &str, partitions: i32, replication_factor: i16) -> crate::metadata::NewTopic {
-    crate::metadata::NewTopic { name: name.into(), partitions, replication_factor, ..Default::default() }
+pub(crate) fn topic(
+    name: &str,
+    partitions: i32,
+    replication_factor: i16,
+) -> crate::cluster::metadata::NewTopic {
+    crate::cluster::metadata::NewTopic {
+        name: name.into(),
+        partitions,
+        replication_factor,
+        ..Default::default()
+    }
 }
 
 pub(crate) fn registration(id: i32) -> Registration {
@@ -177,7 +186,7 @@ impl Cluster {
     /// A partition on these brokers, all in service.
     pub(crate) fn on(&mut self, name: &str, replicas: &[i32]) -> Uuid {
         let assignments = vec![(0, replicas.to_vec())];
-        let topic = crate::metadata::NewTopic { assignments, ..topic(name, -1, -1) };
+        let topic = crate::cluster::metadata::NewTopic { assignments, ..topic(name, -1, -1) };
         let Reply::Created(results) =
             self.run(&Command::CreateTopics { topics: vec![topic], validate_only: false })
         else {

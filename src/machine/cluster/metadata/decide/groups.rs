@@ -2,13 +2,13 @@
 
 use super::settings::{apply_change, check_changes, difference, invalid_request};
 use super::{Context, repeated};
-use crate::config::groups::{check_group_settings, group_option};
-use crate::config::{BrokerConfig, Settings};
-use crate::error::ErrorCode;
-use crate::metadata::command::{ApiError, SettingChange};
-use crate::metadata::groups::stored_bytes;
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::groups::{check_group_settings, group_option};
+use crate::cluster::config::{BrokerConfig, Settings};
+use crate::cluster::metadata::command::{ApiError, SettingChange};
+use crate::cluster::metadata::groups::stored_bytes;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
 
 /// The group ids, names and values of all group settings: about 400,000 settings.
 const STORED_BYTES_MAX: usize = 32 << 20;
@@ -89,9 +89,9 @@ fn check_limits(stored_bytes: usize, changed_bytes: usize) -> Result<(), ApiErro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::features::{LEVEL_9, LEVEL_10, LEVEL_12, LEVEL_13};
-    use crate::metadata::{AlterOp, Command, METADATA_LEVEL, Reply};
+    use crate::cluster::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::features::{LEVEL_9, LEVEL_10, LEVEL_12, LEVEL_13};
+    use crate::cluster::metadata::{AlterOp, Command, METADATA_LEVEL, Reply};
 
     const LIMIT: &str = "share.delivery.count.limit";
     const RENEW: &str = "share.renew.acknowledge.enable";

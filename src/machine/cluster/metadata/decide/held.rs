@@ -3,10 +3,10 @@
 use super::Context;
 use super::reassign::complete;
 use super::unclean::UncleanElection;
-use crate::config::{Settings, TopicConfig};
-use crate::metadata::election::{elect, trim_eligible, with_epochs};
-use crate::metadata::image::Image;
-use crate::metadata::record::{Partition, Record, Topic};
+use crate::cluster::config::{Settings, TopicConfig};
+use crate::cluster::metadata::election::{elect, trim_eligible, with_epochs};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::{Partition, Record, Topic};
 use ringlog_storage::PartitionKey;
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -5,17 +5,17 @@ mod tests;
 
 use super::settings::invalid_request;
 use super::{Context, create, delete, partitions, repeated, settings};
-use crate::error::ErrorCode;
-use crate::import::request::{
+use crate::base::error::ErrorCode;
+use crate::base::topics::is_internal;
+use crate::cluster::metadata::command::{
+    AlterOp, ApiError, ConfigResource, GivenSettings, MorePartitions, NewTopic, SettingChange, TopicRef,
+};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::{Partition, Record, Topic, TransferRecord};
+use crate::data_plane::import::request::{
     CHECKPOINTS_MAX, Change, Changed, ImportState, MARKS_MAX, Phase, Progress, Run, Source, TEXT_BYTES_MAX,
     TOPICS_MAX,
 };
-use crate::metadata::command::{
-    AlterOp, ApiError, ConfigResource, GivenSettings, MorePartitions, NewTopic, SettingChange, TopicRef,
-};
-use crate::metadata::image::Image;
-use crate::metadata::record::{Partition, Record, Topic, TransferRecord};
-use crate::topics::is_internal;
 use uuid::Uuid;
 
 /// The highest leader epoch of a source. It leaves as many for the destination's elections.

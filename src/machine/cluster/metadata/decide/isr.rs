@@ -14,12 +14,12 @@ use super::Context;
 use super::held::partition_record;
 use super::life::registered;
 use super::reassign::complete_synced;
-use crate::error::ErrorCode;
-use crate::metadata::command::{ApiError, IsrChange};
-use crate::metadata::image::Image;
-use crate::metadata::mutant::{self, Mutant};
-use crate::metadata::record::{Broker, BrokerState, Record};
-use crate::rows;
+use crate::base::error::ErrorCode;
+use crate::base::rows;
+use crate::cluster::metadata::command::{ApiError, IsrChange};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::mutant::{self, Mutant};
+use crate::cluster::metadata::record::{Broker, BrokerState, Record};
 use ringlog_storage::PartitionKey;
 
 /// The table's name.
@@ -90,8 +90,8 @@ fn change_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::{Command, Reassign, Reply};
+    use crate::cluster::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::{Command, Reassign, Reply};
     use uuid::Uuid;
 
     fn ask(cluster: &mut Cluster, topic: Uuid, isr: &[i32], alter: fn(&mut IsrChange)) -> Option<ErrorCode> {

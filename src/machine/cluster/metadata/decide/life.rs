@@ -2,16 +2,16 @@
 
 use super::Context;
 use super::held::{each_held, each_where};
-use crate::error::ErrorCode;
-use crate::metadata::balancing::{BrokerMode, StoredMode, mode_record};
-use crate::metadata::command::ApiError;
-use crate::metadata::degraded::HealthChange;
-use crate::metadata::directories::Directory;
-use crate::metadata::election::{Departure, depart, elect, trim_eligible};
-use crate::metadata::image::{CORDONED, Image};
-use crate::metadata::mutant::{self, Mutant};
-use crate::metadata::record::{Broker, BrokerState, Record};
-use crate::topics::is_internal;
+use crate::base::error::ErrorCode;
+use crate::base::topics::is_internal;
+use crate::cluster::metadata::balancing::{BrokerMode, StoredMode, mode_record};
+use crate::cluster::metadata::command::ApiError;
+use crate::cluster::metadata::degraded::HealthChange;
+use crate::cluster::metadata::directories::Directory;
+use crate::cluster::metadata::election::{Departure, depart, elect, trim_eligible};
+use crate::cluster::metadata::image::{CORDONED, Image};
+use crate::cluster::metadata::mutant::{self, Mutant};
+use crate::cluster::metadata::record::{Broker, BrokerState, Record};
 
 /// Takes a broker out of service: out of every leadership and every ISR. One that is heard of stays: whoever asks had not
 /// heard of it yet.
@@ -276,8 +276,8 @@ fn enter(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Registration, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     #[test]

@@ -16,12 +16,12 @@ use super::Context;
 use super::durability;
 use super::held::partition_record;
 use super::life::registered;
-use crate::error::ErrorCode;
-use crate::metadata::command::ApiError;
-use crate::metadata::election::{Departure, depart, elect};
-use crate::metadata::image::Image;
-use crate::metadata::mutant::{self, Mutant};
-use crate::metadata::record::Record;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::command::ApiError;
+use crate::cluster::metadata::election::{Departure, depart, elect};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::mutant::{self, Mutant};
+use crate::cluster::metadata::record::Record;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
@@ -81,8 +81,8 @@ pub(super) fn lose(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::{AlterOp, Command, ConfigResource, IsrChange, Reply, SettingChange};
+    use crate::cluster::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::{AlterOp, Command, ConfigResource, IsrChange, Reply, SettingChange};
 
     /// So many replicas must have what is acknowledged from now on.
     fn set_min_isr(cluster: &mut Cluster, to: &str) {

@@ -32,12 +32,12 @@ use super::directories::DirectoryChange;
 use super::directories::choice::assign_new_replicas;
 use super::image::Image;
 use super::record::{Record, Topic};
-use crate::balance::admin as balance;
-use crate::cold::ColdCollect;
-use crate::config::{Settings, TopicConfig};
-use crate::error::ErrorCode;
-use crate::limits::PRODUCER_ID_BLOCK;
-use crate::security::request as security;
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
+use crate::base::limits::PRODUCER_ID_BLOCK;
+use crate::cluster::config::{Settings, TopicConfig};
+use crate::cluster::security::request as security;
+use crate::control_plane::balance::admin as balance;
 
 pub use all::{Decided, decide_all};
 pub(crate) use directories::alter_directories;
@@ -250,7 +250,7 @@ fn repeated<'a, T: Ord + ?Sized + 'a>(items: impl Iterator<Item = &'a T>) -> BTr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::decide::fixture::Cluster;
 
     #[test]
     fn a_cluster_is_formed_once() {

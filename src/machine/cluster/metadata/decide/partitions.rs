@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use super::create::new_partition;
 use super::shard_keys::KeyChooser;
 use super::{Context, repeated};
-use crate::cold::ColdSort;
-use crate::error::ErrorCode;
-use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
-use crate::metadata::LeaderRacks;
-use crate::metadata::balancing::manual_record;
-use crate::metadata::command::{ApiError, MorePartitions};
-use crate::metadata::image::Image;
-use crate::metadata::policy::{Policy, Shape};
-use crate::metadata::record::{Broker, BrokerState, Record};
-use crate::placement::{self, Candidate};
-use crate::topics::is_internal;
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::base::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
+use crate::base::topics::is_internal;
+use crate::cluster::metadata::LeaderRacks;
+use crate::cluster::metadata::balancing::manual_record;
+use crate::cluster::metadata::command::{ApiError, MorePartitions};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::policy::{Policy, Shape};
+use crate::cluster::metadata::record::{Broker, BrokerState, Record};
+use crate::cluster::placement::{self, Candidate};
 
 /// Brokers in service that may get new replicas, with what they carry.
 pub(super) fn candidates(image: &Image) -> Vec<Candidate> {
@@ -264,8 +264,8 @@ fn check_count(name: &str, have: usize, count: i32) -> Result<usize, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::{Command, Reply};
+    use crate::cluster::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::{Command, Reply};
 
     fn more(name: &str, count: i32, assignments: Option<&[&[i32]]>) -> MorePartitions {
         let assignments = assignments.map(|lists| lists.iter().map(|list| list.to_vec()).collect());

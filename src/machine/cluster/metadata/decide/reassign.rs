@@ -10,16 +10,16 @@ use super::elect::find;
 use super::held::partition_record;
 use super::partitions::check_cordoned;
 use super::repeated;
-use crate::balance::mutant::{self, Mutant};
-use crate::error::ErrorCode;
-use crate::levels::LEVEL_13;
-use crate::metadata::balancing::{Move, Reason, manual_record, move_record};
-use crate::metadata::command::{ApiError, PartitionResult, Reassign};
-use crate::metadata::durability_mutant;
-use crate::metadata::election::elect;
-use crate::metadata::image::Image;
-use crate::metadata::policy::Policy;
-use crate::metadata::record::{Partition, Record, Topic};
+use crate::base::error::ErrorCode;
+use crate::base::levels::LEVEL_13;
+use crate::cluster::metadata::balancing::{Move, Reason, manual_record, move_record};
+use crate::cluster::metadata::command::{ApiError, PartitionResult, Reassign};
+use crate::cluster::metadata::durability_mutant;
+use crate::cluster::metadata::election::elect;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::policy::Policy;
+use crate::cluster::metadata::record::{Partition, Record, Topic};
+use crate::control_plane::balance::mutant::{self, Mutant};
 
 /// Starts, changes or gives up reassignments, each for itself.
 pub(super) fn reassign(
@@ -212,8 +212,8 @@ fn is_stranded(before: &Partition, after: &Partition) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Registration, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     fn run(cluster: &mut Cluster, replicas: Option<&[i32]>, allow_factor_change: bool) -> Option<ErrorCode> {

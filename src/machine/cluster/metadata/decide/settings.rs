@@ -2,19 +2,19 @@
 
 use super::held::each_where;
 use super::{Context, archives, repeated};
-use crate::cold::ColdCollect;
-use crate::config::policy::{self, UNPROTECTED_TOPICS};
-use crate::config::{
+use crate::base::cold::ColdCollect;
+use crate::base::error::ErrorCode;
+use crate::cluster::config::policy::{self, UNPROTECTED_TOPICS};
+use crate::cluster::config::{
     Kind, Layers, OptionDef, Settings, Update, broker_option, broker_options, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
 };
-use crate::error::ErrorCode;
-use crate::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::metadata::features::METADATA_LEVEL;
-use crate::metadata::image::Image;
-use crate::metadata::policy::{Policy, Shape};
-use crate::metadata::record::{Partition, Record, Topic};
-use crate::security::acl::AclMode;
+use crate::cluster::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
+use crate::cluster::metadata::features::METADATA_LEVEL;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::policy::{Policy, Shape};
+use crate::cluster::metadata::record::{Partition, Record, Topic};
+use crate::cluster::security::acl::AclMode;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -235,7 +235,7 @@ fn alter(
             for id in image.brokers().map(|it| it.id).filter(|id| broker.is_none_or(|only| only == *id)) {
                 let mut layers = image.layers(id, context.settings);
                 *(if broker.is_some() { &mut layers.broker } else { &mut layers.cluster }) = after;
-                crate::config::check_resolved_lockout(layers, &names)
+                crate::cluster::config::check_resolved_lockout(layers, &names)
                     .map_err(|message| ApiError::new(ErrorCode::INVALID_CONFIG, message))?;
             }
             archives::check_defaults(image, before, after)?;
@@ -371,8 +371,8 @@ fn agree_on_levels(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Registration, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     fn change(name: &str, op: AlterOp, value: &str) -> SettingChange {

@@ -11,10 +11,10 @@
 //! totals spread small topics. Remaining ties, and the key within the interval, follow a low-discrepancy sequence, so that
 //! the partitions are still spread when a broker restarts with another number of shards.
 
-use crate::metadata::features::LEVEL_4;
-use crate::metadata::image::{Image, Load};
-use crate::metadata::record::Record;
-use crate::metadata::sharding::{POSITIONS, ShardKey, Sharding, keys};
+use crate::cluster::metadata::features::LEVEL_4;
+use crate::cluster::metadata::image::{Image, Load};
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::sharding::{POSITIONS, ShardKey, Sharding, keys};
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
 use uuid::Uuid;

@@ -1,11 +1,11 @@
-//! An election that may choose an incomplete replica: see [`crate::metadata::leaderless`].
+//! An election that may choose an incomplete replica: see [`crate::cluster::metadata::leaderless`].
 
-use crate::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::metadata::election;
-use crate::metadata::features::LEVEL_14;
-use crate::metadata::image::Image;
-use crate::metadata::leaderless::reported_end;
-use crate::metadata::record::Partition;
+use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
+use crate::cluster::metadata::election;
+use crate::cluster::metadata::features::LEVEL_14;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::leaderless::reported_end;
+use crate::cluster::metadata::record::Partition;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -49,9 +49,9 @@ impl UncleanElection<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::decide::fixture::Cluster;
-    use crate::metadata::durability::{Finding, LogEnd, LogReport};
-    use crate::metadata::{Command, METADATA_LEVEL, Record, leaderless};
+    use crate::cluster::metadata::decide::fixture::Cluster;
+    use crate::cluster::metadata::durability::{Finding, LogEnd, LogReport};
+    use crate::cluster::metadata::{Command, METADATA_LEVEL, Record, leaderless};
     use uuid::Uuid;
 
     /// Broker 1 was the only replica in sync, and has failed.

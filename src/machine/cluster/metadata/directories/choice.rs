@@ -14,9 +14,9 @@
 
 use super::Directory;
 use super::table::assignments;
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
-use crate::metadata::sharding::{ShardKey, Sharding};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::sharding::{ShardKey, Sharding};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::ops::Range;

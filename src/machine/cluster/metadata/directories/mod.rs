@@ -17,7 +17,6 @@
 //! Registrations and changes are decided in `decide/directories/`.
 
 pub(super) mod choice;
-#[doc(hidden)]
 pub mod mutant;
 pub(super) mod record;
 pub(super) mod table;
@@ -26,7 +25,7 @@ pub use choice::choose;
 pub use record::DirectoryRecord;
 
 use super::image::{CORDONED, Image};
-use crate::config::split_list;
+use crate::cluster::config::split_list;
 use mutant::Mutant;
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
@@ -146,31 +145,26 @@ pub fn changed_topics(before: &Image, after: &Image, node: i32) -> Vec<Uuid> {
 
 impl Image {
     /// A node's directories, including the dropped ones. Empty without a table.
-    #[doc(hidden)]
     pub fn directories(&self, node: i32) -> &[Directory] {
         self.directories.of(node).map_or(&[], |table| &table.directories)
     }
 
     /// One directory of a node's table.
-    #[doc(hidden)]
     pub fn directory(&self, node: i32, id: Uuid) -> Option<&Directory> {
         self.directories(node).iter().find(|directory| directory.id == id)
     }
 
     /// The directory of a replica. `None` only without a table.
-    #[doc(hidden)]
     pub fn directory_of(&self, node: i32, key: &PartitionKey) -> Option<Uuid> {
         Some(self.directories.of(node)?.directory_of(key))
     }
 
     /// A replica's move, if one is in progress.
-    #[doc(hidden)]
     pub fn directory_move(&self, node: i32, key: &PartitionKey) -> Option<DirectoryMove> {
         self.directories.of(node)?.moves.get(key).copied()
     }
 
     /// All moves in progress, sorted by node and partition.
-    #[doc(hidden)]
     pub fn directory_moves(&self) -> impl Iterator<Item = (i32, PartitionKey, DirectoryMove)> {
         self.directories
             .iter()
@@ -178,31 +172,26 @@ impl Image {
     }
 
     /// Whether a replica is in an offline directory. The node must be a replica of the partition.
-    #[doc(hidden)]
     pub fn is_replica_offline(&self, node: i32, key: &PartitionKey) -> bool {
         self.directories.of(node).is_some_and(|table| table.is_in(key, |it| !it.is_online()))
     }
 
     /// Whether a replica is in a full directory. It then leads only as a last resort.
-    #[doc(hidden)]
     pub fn is_replica_full(&self, node: i32, key: &PartitionKey) -> bool {
         self.directories.of(node).is_some_and(|table| table.is_in(key, |it| it.is_full))
     }
 
     /// Whether a directory is online, and neither full, draining nor cordoned.
-    #[doc(hidden)]
     pub fn accepts_replicas(&self, node: i32, directory: Uuid) -> bool {
         self.directory(node, directory).is_some_and(|it| self.is_directory_open(node, it) && !it.is_full)
     }
 
     /// How many replicas are assigned to a directory of a table.
-    #[doc(hidden)]
     pub fn directory_replicas(&self, node: i32, directory: Uuid) -> u64 {
         self.directories.of(node).map_or(0, |table| table.replicas(directory, self.load(node).replicas))
     }
 
     /// Whether `cordoned.log.dirs` covers a directory.
-    #[doc(hidden)]
     pub fn is_directory_cordoned(&self, node: i32, directory: &Directory) -> bool {
         let covers = |entry: &str| entry == "*" || Path::new(entry) == Path::new(&directory.path);
         self.broker_settings(node).get(CORDONED).is_some_and(|entries| split_list(entries).any(covers))

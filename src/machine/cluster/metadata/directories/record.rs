@@ -8,8 +8,8 @@
 //! ```
 
 use super::{Directory, DirectoryMove, DirectoryState};
-use crate::metadata::codec::{DecodeError, Reader, Writer};
-use crate::metadata::record::{Record, index};
+use crate::cluster::metadata::codec::{DecodeError, Reader, Writer};
+use crate::cluster::metadata::record::{Record, index};
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -175,7 +175,7 @@ fn directory_json(it: &Directory) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::record::tests::encoded;
+    use crate::cluster::metadata::record::tests::encoded;
 
     #[test]
     fn directory_records_have_these_bytes() {

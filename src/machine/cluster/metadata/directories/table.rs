@@ -4,10 +4,10 @@
 //! an ISR copies nothing.
 
 use super::{Directory, DirectoryMove, DirectoryRecord, DirectoryState};
-use crate::cold::ColdCollect;
-use crate::metadata::cow::CowMap;
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
+use crate::base::cold::ColdCollect;
+use crate::cluster::metadata::cow::CowMap;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -9,9 +9,9 @@
 //! Values in effect are compared, so it does not matter whether a request sets one, removes one, or changes a default.
 
 use super::Shape;
-use crate::config::policy::{PolicyConfig, Protection, UNPROTECTED_TOPICS};
-use crate::metadata::image::Image;
-use crate::metadata::record::Topic;
+use crate::cluster::config::policy::{PolicyConfig, Protection, UNPROTECTED_TOPICS};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Topic;
 
 /// An unopened copy of a restore or mirror is exempt: it follows its source, which still has the records.
 pub(crate) fn protection_of<'a>(

@@ -1,15 +1,15 @@
 //! Each rule against each command that it binds.
 
 use super::*;
-use crate::balance::Change;
-use crate::config::Durability;
-use crate::config::policy::*;
-use crate::import::request as import;
-use crate::metadata::fixture::{Cluster, topic};
-use crate::metadata::{
+use crate::cluster::config::Durability;
+use crate::cluster::config::policy::*;
+use crate::cluster::metadata::fixture::{Cluster, topic};
+use crate::cluster::metadata::{
     AlterOp, Command, ConfigResource, FeatureUpdate, GivenSettings, LEVEL_MAX, METADATA_LEVEL,
     MorePartitions, NewTopic, OFFSETS_TOPIC, Reassign, Reply, SettingChange, TopicRef, UpgradeType,
 };
+use crate::control_plane::balance::Change;
+use crate::data_plane::import::request as import;
 
 type Outcome = Result<(), ApiError>;
 
@@ -364,7 +364,7 @@ fn an_invalid_rule_is_refused() {
     {
         let error = set(&mut cluster, &format!("{rule}={value}")).unwrap_err();
         assert!(error.code == ErrorCode::INVALID_CONFIG && error.message.contains(rule), "{error:?}");
-        assert!(crate::config::check_static_setting(rule, value).is_err());
+        assert!(crate::cluster::config::check_static_setting(rule, value).is_err());
     }
     assert!(alter(&mut cluster, ConfigResource::Broker(1), &format!("{MAX_TOPICS}=1")).is_err());
 }

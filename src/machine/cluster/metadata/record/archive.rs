@@ -13,10 +13,10 @@
 //! ```
 
 use super::{Record, index};
-use crate::archive::owner::{Claim, ClaimState};
-use crate::archive::pointer::{Pointer, Tombstone};
-use crate::metadata::codec::{DecodeError, Reader, Writer};
-use crate::objects::{ManifestRef, ObjectId};
+use crate::cluster::metadata::codec::{DecodeError, Reader, Writer};
+use crate::tiered::archive::owner::{Claim, ClaimState};
+use crate::tiered::archive::pointer::{Pointer, Tombstone};
+use crate::tiered::objects::{ManifestRef, ObjectId};
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -29,7 +29,6 @@ const MARKER: u8 = 25;
 pub(super) const CLAIM: u8 = 26;
 
 /// A change to the archives.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArchiveRecord {
     /// A topic is tiered, and has no pointers yet.

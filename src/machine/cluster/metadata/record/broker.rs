@@ -1,8 +1,8 @@
 //! A registered broker, and its encoding in a record.
 
 use super::{BROKER_WITH_START, index};
-use crate::capacity::Capacity;
-use crate::metadata::codec::{DecodeError, Reader, Writer};
+use crate::base::capacity::Capacity;
+use crate::cluster::metadata::codec::{DecodeError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

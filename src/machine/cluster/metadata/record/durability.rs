@@ -1,4 +1,4 @@
-//! The records of [`durability`](crate::metadata::durability).
+//! The records of [`durability`](crate::cluster::metadata::durability).
 //!
 //! ```text
 //! 27 defaults to quorum
@@ -9,8 +9,8 @@
 //! ```
 
 use super::{FIRST, index};
-use crate::metadata::codec::{DecodeError, Reader, Writer};
-use crate::metadata::durability::LogEnd;
+use crate::cluster::metadata::codec::{DecodeError, Reader, Writer};
+use crate::cluster::metadata::durability::LogEnd;
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
@@ -21,7 +21,6 @@ pub(super) const EMPTIED: u8 = 30;
 pub(super) const LOG_END: u8 = 33;
 
 /// A replica's record follows that of its partition.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DurabilityRecord {
     DefaultsToQuorum,

@@ -18,7 +18,7 @@ pub(super) mod tests;
 mod topic;
 mod transfer;
 
-pub use crate::capacity::Capacity;
+pub use crate::base::capacity::Capacity;
 pub use archive::ArchiveRecord;
 pub use broker::{Broker, BrokerState, Endpoint};
 pub use durability::DurabilityRecord;
@@ -34,9 +34,9 @@ use super::replaced::Claims;
 use super::reserved::{self, stored_as_setting};
 use super::security::QuotaValue;
 use super::sharding::ShardKey;
-use crate::security::acl::Acl;
-use crate::security::credential::{Credential, LoginSecret, ScramHash};
-use crate::security::quota::{Entity, QuotaKey};
+use crate::cluster::security::acl::Acl;
+use crate::cluster::security::credential::{Credential, LoginSecret, ScramHash};
+use crate::cluster::security::quota::{Entity, QuotaKey};
 use broker::{broker_json, has_start, read_broker, write_broker};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
@@ -119,7 +119,7 @@ pub enum Record {
     Outcome {
         /// Who asked, and which of its commands it was.
         origin: Origin,
-        /// The answer, as [`crate::metadata::Reply::encode`] makes it.
+        /// The answer, as [`crate::cluster::metadata::Reply::encode`] makes it.
         reply: Bytes,
     },
     /// The shard keys of a topic's next partitions. It precedes their records. Level 4.

@@ -1,7 +1,7 @@
 //! Records round-trip, and their bytes do not change.
 
 use super::*;
-use crate::metadata::reserved::tests::examples;
+use crate::cluster::metadata::reserved::tests::examples;
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -163,7 +163,7 @@ fn the_bytes_of_a_group_setting() {
 #[test]
 fn the_bytes_of_a_log_end() {
     let key = ringlog_storage::PartitionKey { topic: Uuid::from_bytes([7; 16]), partition: 1 };
-    let end = crate::metadata::durability::LogEnd { offset: 3, last_epoch: 4 };
+    let end = crate::cluster::metadata::durability::LogEnd { offset: 3, last_epoch: 4 };
     let record = Record::Durability(DurabilityRecord::LogEnd { key, node: 2, end });
     let bytes = [&[33, 0][..], &[7; 16], &[2, 4, 6, 8]].concat();
     assert_eq!(encoded(&record), bytes);
@@ -191,7 +191,7 @@ fn the_bytes_of_a_role() {
         assert_eq!(encoded(&record), bytes);
         assert_eq!(Record::decode(bytes), Ok(record.clone()));
         assert!(
-            crate::metadata::compat::Record::try_from(record).is_err(),
+            crate::cluster::metadata::compat::Record::try_from(record).is_err(),
             "the released view has no such kind"
         );
     }

@@ -1,8 +1,8 @@
 //! Topics and partitions, and a partition's encoding in a record.
 
 use super::PARTITION_REASSIGNED;
-use crate::config::Settings;
-use crate::metadata::codec::{DecodeError, Reader, Writer};
+use crate::cluster::config::Settings;
+use crate::cluster::metadata::codec::{DecodeError, Reader, Writer};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use uuid::Uuid;

@@ -8,8 +8,8 @@
 //! ```
 
 use super::index;
-use crate::import::request::{Checkpoint, ImportState, Kind, Phase, Source};
-use crate::metadata::codec::{DecodeError, Reader, Writer};
+use crate::cluster::metadata::codec::{DecodeError, Reader, Writer};
+use crate::data_plane::import::request::{Checkpoint, ImportState, Kind, Phase, Source};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -23,7 +23,6 @@ const KINDS: [Kind; 2] = [Kind::Mirror, Kind::Restore];
 const PHASES: [Phase; 4] = [Phase::Copying, Phase::Stopped, Phase::Sealed, Phase::Open];
 
 /// A change to an import, or the report of a backup.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferRecord {
     /// The first one is in the batch that creates the topic.
@@ -137,7 +136,7 @@ fn read_checkpoint(r: &mut Reader<'_>) -> Result<(i32, Checkpoint), DecodeError>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Record;
+    use crate::cluster::metadata::Record;
 
     #[test]
     fn the_bytes_of_each_kind() {

@@ -15,9 +15,9 @@
 //! A controller stores the entries that it does not know unchanged. It cannot finalize one whose range is 0 to 0, so such an
 //! entry is safe at every metadata level.
 
-use crate::metadata::copies::FileId;
-use crate::metadata::features::{BrokerFeatures, LEVEL_8, METADATA_LEVEL};
-use crate::metadata::record::Broker;
+use crate::cluster::metadata::copies::FileId;
+use crate::cluster::metadata::features::{BrokerFeatures, LEVEL_8, METADATA_LEVEL};
+use crate::cluster::metadata::record::Broker;
 use std::collections::BTreeMap;
 
 const FOUNDER_LEVEL: &str = "ringlog.founder.level";
@@ -99,7 +99,6 @@ impl From<BTreeMap<String, (i16, i16)>> for BrokerFeatures {
 }
 
 /// The fields of the broker's [`BrokerFeatures`], read without allocating.
-#[doc(hidden)]
 impl Broker {
     /// The features that it supports, each with its lowest and highest level.
     pub fn feature_levels(&self) -> impl Iterator<Item = (&str, (i16, i16))> {

@@ -16,13 +16,13 @@
 //!
 //! The keys in security names are JSON arrays. A claim is `<partition>:<leader epoch>:<e if eligible><l if it led last>`.
 
-use crate::metadata::balancing::{Reason, StoredMode};
-use crate::metadata::codec::DecodeError;
-use crate::metadata::record::Record;
-use crate::metadata::replaced::{Claim, Claims};
-use crate::metadata::security::QuotaValue;
-use crate::security::acl::Acl;
-use crate::security::credential::{Credential, LoginSecret};
+use crate::cluster::metadata::balancing::{Reason, StoredMode};
+use crate::cluster::metadata::codec::DecodeError;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::replaced::{Claim, Claims};
+use crate::cluster::metadata::security::QuotaValue;
+use crate::cluster::security::acl::Acl;
+use crate::cluster::security::credential::{Credential, LoginSecret};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;

@@ -1,15 +1,15 @@
 //! The names and values here are on disks, and released brokers read them.
 
-use crate::metadata::balancing::{Reason, StoredMode, factor_record, manual_record, mode_record};
-use crate::metadata::copies::FileId;
-use crate::metadata::fixture::{Cluster, registration};
-use crate::metadata::record::tests::encoded;
-use crate::metadata::replaced::{Claim, Claims};
-use crate::metadata::security::{acl_record, credential_record, quota_record};
-use crate::metadata::{BrokerFeatures, Command, DecodeError, METADATA_LEVEL, Record, Registration};
-use crate::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
-use crate::security::credential::{Credential, LoginSecret, ScramHash};
-use crate::security::quota::{Entity, QuotaKey, Selector};
+use crate::cluster::metadata::balancing::{Reason, StoredMode, factor_record, manual_record, mode_record};
+use crate::cluster::metadata::copies::FileId;
+use crate::cluster::metadata::fixture::{Cluster, registration};
+use crate::cluster::metadata::record::tests::encoded;
+use crate::cluster::metadata::replaced::{Claim, Claims};
+use crate::cluster::metadata::security::{acl_record, credential_record, quota_record};
+use crate::cluster::metadata::{BrokerFeatures, Command, DecodeError, METADATA_LEVEL, Record, Registration};
+use crate::cluster::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+use crate::cluster::security::credential::{Credential, LoginSecret, ScramHash};
+use crate::cluster::security::quota::{Entity, QuotaKey, Selector};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

@@ -5,8 +5,8 @@
 
 use super::ShardState;
 use super::mutant::{self, Mutant};
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -4,8 +4,8 @@
 //! because a shard key outlasts any failover.
 
 use super::{ShardState, Sharding};
-use crate::metadata::image::{Image, Load};
-use crate::metadata::record::Broker;
+use crate::cluster::metadata::image::{Image, Load};
+use crate::cluster::metadata::record::Broker;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

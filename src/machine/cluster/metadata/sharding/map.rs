@@ -8,9 +8,9 @@
 
 use super::Sharding;
 use super::mutant::{self, Mutant};
-use crate::cold::ColdCollect;
-use crate::metadata::features::LEVEL_13;
-use crate::metadata::image::Image;
+use crate::base::cold::ColdCollect;
+use crate::cluster::metadata::features::LEVEL_13;
+use crate::cluster::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use uuid::Uuid;

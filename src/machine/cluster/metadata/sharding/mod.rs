@@ -33,7 +33,6 @@ pub(super) mod keys;
 pub(super) mod loads;
 mod map;
 pub(crate) mod moves;
-#[doc(hidden)]
 pub mod mutant;
 #[cfg(test)]
 mod tests;
@@ -55,7 +54,6 @@ use uuid::Uuid;
 /// The number of distinct positions.
 pub(super) const POSITIONS: usize = 1 << ShardKey::BITS;
 /// The most shards that a broker can have. A registration states the hash base as an `i16`.
-#[doc(hidden)]
 pub const SHARDS_MAX: usize = i16::MAX as usize;
 
 const _: () = assert!(SHARDS_MAX <= POSITIONS, "every shard has a shard key");

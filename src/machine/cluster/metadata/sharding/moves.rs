@@ -1,8 +1,8 @@
 //! Changes of shard keys. `replica/shard_moves.rs` carries them out.
 
 use super::ShardKey;
-use crate::metadata::features::LEVEL_13;
-use crate::metadata::{Image, Partition, Record, is_internal};
+use crate::cluster::metadata::features::LEVEL_13;
+use crate::cluster::metadata::{Image, Partition, Record, is_internal};
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

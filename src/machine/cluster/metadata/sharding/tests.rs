@@ -1,12 +1,12 @@
 //! How keys spread partitions, and what they outlast, on a small cluster of decided commands.
 
 use super::*;
-use crate::metadata::decide::fixture::{Cluster, registration, topic};
-use crate::metadata::{
+use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
+use crate::cluster::metadata::{
     Batch, BrokerFeatures, Capacity, Command, ConfigResource, FeatureUpdate, METADATA_LEVEL, MorePartitions,
     NewTopic, Reassign, Registration, Reply, TopicRef, UpgradeType, supported_features,
 };
-use crate::partition::shard_of;
+use crate::data_plane::partition::shard_of;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -57,7 +57,7 @@ fn shard(image: &Image, id: i32, topic: Uuid, partition: i32) -> usize {
 
 /// The largest difference between two shards of a broker: in preferred leaders, and in replicas.
 fn imbalance(image: &Image) -> (u64, u64) {
-    let of = |count: fn(&crate::metadata::Load) -> u64| {
+    let of = |count: fn(&crate::cluster::metadata::Load) -> u64| {
         let spreads = image.shards.loads.values().map(|broker| {
             let counts = broker.loads.iter().map(count);
             counts.clone().max().unwrap() - counts.min().unwrap()
@@ -69,7 +69,7 @@ fn imbalance(image: &Image) -> (u64, u64) {
 
 /// The number of pairs of shards of two brokers that share a partition.
 fn pairs(image: &Image, a: i32, b: i32) -> usize {
-    let pair = |(topic, index, _): (&std::sync::Arc<crate::metadata::Topic>, i32, _)| {
+    let pair = |(topic, index, _): (&std::sync::Arc<crate::cluster::metadata::Topic>, i32, _)| {
         [a, b].map(|id| shard(image, id, topic.id, index))
     };
     image.partitions().map(pair).collect::<BTreeSet<_>>().len()

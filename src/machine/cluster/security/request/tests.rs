@@ -1,13 +1,13 @@
 //! The controller's decisions, and their limits.
 
 use super::*;
-use crate::metadata::features::BrokerFeatures;
-use crate::metadata::fixture::{Cluster, registration};
-use crate::metadata::{
+use crate::cluster::metadata::features::BrokerFeatures;
+use crate::cluster::metadata::fixture::{Cluster, registration};
+use crate::cluster::metadata::{
     Batch, Command, ConfigResource, LEVEL_MAX, METADATA_LEVEL, Registration, Reply, supported_features,
 };
-use crate::security::acl::PatternType;
-use crate::security::quota::Selector;
+use crate::cluster::security::acl::PatternType;
+use crate::cluster::security::quota::Selector;
 use std::sync::Arc;
 
 fn at_level(level: i16) -> Image {
@@ -46,8 +46,8 @@ fn quotas_by_ip_address_need_level_14() {
     run(&mut image, &request).unwrap();
     assert_eq!(image.quotas().connection_rate("::1".parse().unwrap()), Some(5.0));
     let mut sent = Vec::new();
-    crate::msgpack::encode(&mut sent, &request);
-    assert_eq!(crate::msgpack::decode(&sent), Some(request));
+    crate::base::msgpack::encode(&mut sent, &request);
+    assert_eq!(crate::base::msgpack::decode(&sent), Some(request));
 }
 
 #[test]
@@ -122,8 +122,8 @@ fn role_changes_are_atomic_and_idempotent() {
         assert!(!Arc::ptr_eq(&before, image.acls()), "caches of decisions see the change");
         assert_eq!(decide(&image, &request).unwrap().0, []);
         let mut sent = Vec::new();
-        crate::msgpack::encode(&mut sent, &request);
-        assert_eq!(crate::msgpack::decode(&sent), Some(request));
+        crate::base::msgpack::encode(&mut sent, &request);
+        assert_eq!(crate::base::msgpack::decode(&sent), Some(request));
     }
     assert_eq!(image.acls().roles().to_members(), [(role(), ["Group:a".to_owned()].into())].into());
     run(&mut image, &Request::CreateAcls(vec![acl_of("Role:ops")])).unwrap();
@@ -146,8 +146,8 @@ fn roles_and_acls_change_together_or_not_at_all() {
     let mut image = at_level(LEVEL_15);
     run(&mut image, &create).unwrap();
     let mut sent = Vec::new();
-    crate::msgpack::encode(&mut sent, &create);
-    assert_eq!(crate::msgpack::decode(&sent), Some(create));
+    crate::base::msgpack::encode(&mut sent, &create);
+    assert_eq!(crate::base::msgpack::decode(&sent), Some(create));
 
     let delete = [RoleChange::Delete { role: "ops".to_owned() }];
     for (refused, code) in [

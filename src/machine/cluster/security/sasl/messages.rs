@@ -1,6 +1,6 @@
 //! The messages of PLAIN (RFC 4616), OAUTHBEARER (RFC 7628) and GSSAPI (RFC 4752).
 
-use crate::security::scram;
+use crate::cluster::security::scram;
 
 /// The authorization id, which may be empty, the user name and the password.
 pub(super) fn parse_plain(message: &[u8]) -> Option<(&str, &str, &str)> {

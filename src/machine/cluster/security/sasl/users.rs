@@ -1,9 +1,9 @@
 //! The credentials that logins are checked against. An unknown user gets a decoy, so that its exchange looks like that of
 //! a known user with a wrong password.
 
-use crate::config::security::SaslConfig;
-use crate::security::credential::{Credential, Credentials, ScramHash};
-use crate::security::{Secret, scram};
+use crate::cluster::config::security::SaslConfig;
+use crate::cluster::security::credential::{Credential, Credentials, ScramHash};
+use crate::cluster::security::{Secret, scram};
 
 /// The salt length and the iteration count of decoys while no user exists.
 const DEFAULT_SHAPE: (usize, u32) = (32, 4_096);

@@ -1,9 +1,9 @@
 //! Turns the operator's changes to a directory, and the planned moves between directories, into records.
 
-use crate::balance::{DirectoryAction, PlannedMoves};
-use crate::error::ErrorCode;
-use crate::metadata::directories::DirectoryChange;
-use crate::metadata::{ApiError, Context, Image, Record, alter_directories};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::directories::DirectoryChange;
+use crate::cluster::metadata::{ApiError, Context, Image, Record, alter_directories};
+use crate::control_plane::balance::{DirectoryAction, PlannedMoves};
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 

@@ -1,10 +1,10 @@
 //! What the active controller remembers about directories. It is not stored: a new controller starts the timers again.
 
-use crate::backoff::Backoff;
-use crate::cold::ColdCollect;
-use crate::config::BalanceConfig;
-use crate::metadata::Image;
-use crate::metadata::balancing::BrokerMode;
+use crate::base::backoff::Backoff;
+use crate::base::cold::ColdCollect;
+use crate::cluster::config::BalanceConfig;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::balancing::BrokerMode;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;

@@ -14,8 +14,8 @@ pub(crate) use history::{History, Timeouts};
 pub(crate) use planner::DirectoryStep;
 pub(super) use planner::plan;
 
-use crate::metadata::Image;
-use crate::metadata::directories::{Directory, DirectoryState};
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::directories::{Directory, DirectoryState};
 
 /// Whether a replica has anywhere to move: to another broker, or to another directory.
 pub(crate) fn can_move_replicas(image: &Image) -> bool {

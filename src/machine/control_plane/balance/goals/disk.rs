@@ -1,9 +1,9 @@
 //! The disk goal: a disk over its limit loses replicas until it is [`DISK_MARGIN`] lower, or no other disk has room.
 
 use super::repair::best_target;
-use crate::balance::Reason;
-use crate::balance::model::{DISK_MARGIN, Freedom, Model};
-use crate::balance::plan::Overloaded;
+use crate::control_plane::balance::Reason;
+use crate::control_plane::balance::model::{DISK_MARGIN, Freedom, Model};
+use crate::control_plane::balance::plan::Overloaded;
 use std::cmp::Reverse;
 
 pub(in crate::control_plane::balance) fn relieve(model: &mut Model<'_>, overloaded: &mut Overloaded) {

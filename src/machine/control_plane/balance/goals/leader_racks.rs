@@ -3,8 +3,8 @@
 use super::leaders::may_lead;
 use super::lowest;
 use super::repair::best_target;
-use crate::balance::Reason;
-use crate::balance::model::{Freedom, LEADERS, Model};
+use crate::control_plane::balance::Reason;
+use crate::control_plane::balance::model::{Freedom, LEADERS, Model};
 
 /// The partitions that may change, and whose first replica is outside their leader racks.
 fn misplaced(model: &Model<'_>) -> Vec<usize> {

@@ -2,9 +2,9 @@
 //! changes and no topic becomes less even. It swaps leaderships if that helps, and otherwise replicas.
 
 use super::lowest;
-use crate::balance::Reason;
-use crate::balance::model::{Freedom, LEADERS, Model, Part, REPLICAS};
-use crate::balance::plan::Overloaded;
+use crate::control_plane::balance::Reason;
+use crate::control_plane::balance::model::{Freedom, LEADERS, Model, Part, REPLICAS};
+use crate::control_plane::balance::plan::Overloaded;
 use std::collections::BTreeMap;
 
 /// A broker is overloaded from this multiple of its share on...

@@ -2,10 +2,10 @@
 //! as many racks as possible.
 
 use super::lowest;
-use crate::balance::model::{Freedom, Model, Node, REPLICAS};
-use crate::balance::presence::Presence;
-use crate::balance::{BrokerMode, Reason, directories, topology};
-use crate::metadata::is_internal;
+use crate::cluster::metadata::is_internal;
+use crate::control_plane::balance::model::{Freedom, Model, Node, REPLICAS};
+use crate::control_plane::balance::presence::Presence;
+use crate::control_plane::balance::{BrokerMode, Reason, directories, topology};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

@@ -4,8 +4,8 @@
 
 use super::leaders::SAMPLE;
 use super::lowest;
-use crate::balance::Reason;
-use crate::balance::model::{Freedom, LEADERS, Model};
+use crate::control_plane::balance::Reason;
+use crate::control_plane::balance::model::{Freedom, LEADERS, Model};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 

@@ -1,9 +1,9 @@
 //! Moves between a broker's directories, and the repair of offline ones.
 
 use super::*;
-use crate::balance::directories::History;
-use crate::metadata::Reply;
-use crate::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
+use crate::cluster::metadata::Reply;
+use crate::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
+use crate::control_plane::balance::directories::History;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
@@ -54,7 +54,7 @@ impl Drives {
             misplaced: Vec::new(),
         });
         let reply = self.lab.cluster.run(&Command::RegisterBroker(Registration {
-            features: BrokerFeatures::from(crate::metadata::supported_features()),
+            features: BrokerFeatures::from(crate::cluster::metadata::supported_features()),
             start,
             incarnation: Uuid::from_u64_pair(start, 1),
             directories: reports.collect(),

@@ -1,8 +1,8 @@
 //! `ringlog.leader.racks`. Broker `id` is in the rack `id % racks`.
 
 use super::*;
-use crate::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
-use crate::metadata::{NewTopic, fixture, restore_preferred_leaders};
+use crate::cluster::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
+use crate::cluster::metadata::{NewTopic, fixture, restore_preferred_leaders};
 use uuid::Uuid;
 
 fn setting(racks: &str) -> Vec<(String, Option<String>)> {

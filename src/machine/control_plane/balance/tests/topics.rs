@@ -20,7 +20,7 @@ impl Lab {
 
     /// Creates a topic with these replicas, which the balancer may move.
     fn assigned(&mut self, name: &str, replicas: impl IntoIterator<Item = Vec<i32>>) -> Uuid {
-        let topics = vec![crate::metadata::NewTopic {
+        let topics = vec![crate::cluster::metadata::NewTopic {
             name: name.to_owned(),
             partitions: -1,
             replication_factor: -1,

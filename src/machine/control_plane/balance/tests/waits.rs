@@ -1,13 +1,13 @@
 //! Temporary states move nothing, and a blocked plan names its cause.
 
 use super::*;
-use crate::config::Settings;
-use crate::controller::Sessions;
+use crate::cluster::config::Settings;
+use crate::control_plane::controller::Sessions;
 
 const MINUTE_MS: u64 = 60_000;
 
 impl Lab {
-    fn config(&self) -> crate::config::BalanceConfig {
+    fn config(&self) -> crate::cluster::config::BalanceConfig {
         let mut config = self.image().balance_config(1, &Settings::new());
         config.mode = BalanceMode::Full;
         config

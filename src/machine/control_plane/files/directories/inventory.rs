@@ -2,9 +2,9 @@
 
 use super::counters::{CounterFile, Counters};
 use super::membership::Membership;
-use crate::cold::{ColdCollect, ColdSort};
-use crate::files::version_file::{self, VersionFile};
-use crate::metadata::directories::mutant::{self, Mutant};
+use crate::base::cold::{ColdCollect, ColdSort};
+use crate::cluster::metadata::directories::mutant::{self, Mutant};
+use crate::control_plane::files::version_file::{self, VersionFile};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
 use std::collections::{BTreeMap, BTreeSet};

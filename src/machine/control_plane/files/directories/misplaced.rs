@@ -5,9 +5,9 @@
 //!
 //! After a quorum recovery, a log that no online directory has may be in an offline one, and is reported there.
 
-use crate::metadata::Image;
-use crate::metadata::directories::DirectoryReport;
-use crate::metadata::survivors::EPOCH_GAP;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::directories::DirectoryReport;
+use crate::cluster::metadata::survivors::EPOCH_GAP;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::recovery::Recovered;
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,12 +12,12 @@
 use super::counters::Counters;
 use super::inventory::{Formatted, Found, Home, Inventory, Locations, new_version, write_both};
 use super::membership::{Membership, Sibling, mark_failed};
-use crate::cold::ColdSort;
-use crate::escape::CommandLine;
-use crate::files::version_file::{self, VersionFile};
-use crate::metadata::Image;
-use crate::metadata::directories::{DirectoryReport, DirectoryState};
-use crate::metadata::features::{LEVEL_9, METADATA_LEVEL};
+use crate::base::cold::ColdSort;
+use crate::base::escape::CommandLine;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::directories::{DirectoryReport, DirectoryState};
+use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL};
+use crate::control_plane::files::version_file::{self, VersionFile};
 use uuid::Uuid;
 
 /// Whether a failure is ENFILE or EMFILE, which no directory is to blame for. It takes the message, because an error

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::super::*;
 use super::lab::*;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use ringlog_storage::transactions::Producer;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::super::*;
 

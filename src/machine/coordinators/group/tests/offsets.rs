@@ -4,8 +4,8 @@ use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::transactions::{Outcome, Producer};
 
-use crate::error::ErrorCode;
-use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::error::ErrorCode;
+use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 use super::super::settings::{APPEND_BYTES_MAX, OFFSET_RECORD_BYTES, RECORD_STRING_BYTES_MAX};
 use super::super::*;

@@ -1,6 +1,6 @@
 //! SyncGroup, Heartbeat, LeaveGroup and silence.
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::super::*;
 use super::lab::*;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::super::*;
 

@@ -1,6 +1,6 @@
 //! Static membership (KIP-345, KIP-814).
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 
 use super::super::*;
 use super::lab::*;

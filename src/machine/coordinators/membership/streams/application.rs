@@ -3,8 +3,8 @@
 use super::layout::Layout;
 use super::task::Role;
 use super::{EndpointPartitions, InternalTopic, StreamsProfile, Subtopology, Topology};
-use crate::membership::context::Cx;
-use crate::membership::subscriptions::{Names, hash_topics, mix, names};
+use crate::coordinators::membership::context::Cx;
+use crate::coordinators::membership::subscriptions::{Names, hash_topics, mix, names};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -2,10 +2,10 @@
 
 use super::layout::Layout;
 use super::task::Role;
-use crate::assignor::sticky::{self, TaskSpec};
-use crate::cold::{ColdCollect, ColdSort};
-use crate::membership::target::Input;
-use crate::membership::{Partitions, TopicPartition};
+use crate::base::cold::{ColdCollect, ColdSort};
+use crate::coordinators::assignor::sticky::{self, TaskSpec};
+use crate::coordinators::membership::target::Input;
+use crate::coordinators::membership::{Partitions, TopicPartition};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;

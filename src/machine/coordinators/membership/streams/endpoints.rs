@@ -3,10 +3,10 @@
 use super::layout::Layout;
 use super::task::Role;
 use super::{Endpoint, EndpointPartitions};
-use crate::membership::TopicPartition;
-use crate::membership::member::Member;
-use crate::membership::subscriptions::mix;
-use crate::metadata::Image;
+use crate::cluster::metadata::Image;
+use crate::coordinators::membership::TopicPartition;
+use crate::coordinators::membership::member::Member;
+use crate::coordinators::membership::subscriptions::mix;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

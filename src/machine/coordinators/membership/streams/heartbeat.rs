@@ -4,11 +4,11 @@ use super::task::{self, Role};
 use super::{
     Status, StatusCode, StreamsHeartbeat, StreamsProfile, StreamsReply, Topology, endpoints, validate,
 };
-use crate::error::ErrorCode;
-use crate::membership::context::Cx;
-use crate::membership::group::Group;
-use crate::membership::member::Member;
-use crate::membership::{GroupError, Partitions, STATIC_LEAVE_EPOCH};
+use crate::base::error::ErrorCode;
+use crate::coordinators::membership::context::Cx;
+use crate::coordinators::membership::group::Group;
+use crate::coordinators::membership::member::Member;
+use crate::coordinators::membership::{GroupError, Partitions, STATIC_LEAVE_EPOCH};
 use std::sync::Arc;
 
 /// The heartbeat interval while internal topics are created. Each heartbeat tries the creation again.

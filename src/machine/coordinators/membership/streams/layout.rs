@@ -7,9 +7,9 @@
 
 use super::task::Role;
 use super::{CopartitionGroup, InternalTopic, Status, StatusCode, Subtopology, Topology};
-use crate::cold::{ColdCollect, ColdSort};
-use crate::membership::{Partitions, TopicPartition, limit};
-use crate::metadata::Image;
+use crate::base::cold::{ColdCollect, ColdSort};
+use crate::cluster::metadata::Image;
+use crate::coordinators::membership::{Partitions, TopicPartition, limit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;

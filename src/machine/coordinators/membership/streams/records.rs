@@ -2,10 +2,10 @@
 
 use super::task::{Role, subtopology_id};
 use super::{CopartitionGroup, Endpoint, InternalTopic, StreamsProfile, Subtopology, Topology, validate};
-use crate::group::codec::{CodecError, Reader, Writer};
-use crate::membership::Partitions;
-use crate::membership::member::{Current, MemberState, Owned, Profile};
-use crate::membership::records::{end_struct, field, read_tagged};
+use crate::coordinators::group::codec::{CodecError, Reader, Writer};
+use crate::coordinators::membership::Partitions;
+use crate::coordinators::membership::member::{Current, MemberState, Owned, Profile};
+use crate::coordinators::membership::records::{end_struct, field, read_tagged};
 use std::collections::BTreeMap;
 
 /// The byte before a nullable struct.

@@ -7,8 +7,8 @@
 //! So decimal ids sort numerically. Keys exist only in memory: messages and records have the ids.
 
 use super::{TaskIds, Tasks};
-use crate::membership::limit::SUBTOPOLOGY_ID_BYTES_MAX;
-use crate::membership::{Partitions, TopicPartition};
+use crate::coordinators::membership::limit::SUBTOPOLOGY_ID_BYTES_MAX;
+use crate::coordinators::membership::{Partitions, TopicPartition};
 use uuid::Uuid;
 
 const STANDBY_BIT: u128 = 1 << 127;

@@ -1,9 +1,9 @@
 //! The checks of a streams heartbeat and its topology that depend neither on the group nor on the topics.
 
 use super::{StreamsHeartbeat, Subtopology, Topology, layout};
-use crate::error::ErrorCode;
-use crate::membership::{GroupError, limit};
-use crate::topics::{check_topic_name, is_internal};
+use crate::base::error::ErrorCode;
+use crate::base::topics::{check_topic_name, is_internal};
+use crate::coordinators::membership::{GroupError, limit};
 use std::collections::BTreeSet;
 
 /// The message for INVALID_REQUEST.

@@ -1,9 +1,9 @@
 //! Joining, reconciliation, static members and patterns.
 
 use super::*;
-use crate::config::security::AclConfig;
-use crate::security::Principal;
-use crate::security::acl::{Acl, AclMode, PatternType};
+use crate::cluster::config::security::AclConfig;
+use crate::cluster::security::Principal;
+use crate::cluster::security::acl::{Acl, AclMode, PatternType};
 
 #[test]
 fn a_partition_moves_only_after_its_revocation_even_across_a_failover() {

@@ -2,9 +2,11 @@
 
 use super::migration::{OLD, assignment, classic_join, join_error, rejoin, sync};
 use super::*;
-use crate::group::{HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, SyncRequest};
-use crate::metadata::features::LEVEL_12;
-use crate::transaction::Outcome;
+use crate::cluster::metadata::features::LEVEL_12;
+use crate::coordinators::group::{
+    HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, SyncRequest,
+};
+use crate::coordinators::transaction::Outcome;
 use bytes::Bytes;
 
 const POLICY: &str = "group.consumer.migration.policy";
@@ -218,7 +220,7 @@ fn owners_survive_a_conversion_there_and_back() {
 fn a_pending_transactional_offset_survives() {
     let (mut lab, epoch) = mixed();
     lab.commit(OLD, epoch, 0);
-    let offset = lab.log.remove(&crate::group::encode_offset_key("g", "t", 0)).unwrap();
+    let offset = lab.log.remove(&crate::coordinators::group::encode_offset_key("g", "t", 0)).unwrap();
     lab.machine = lab.replayed();
     lab.machine.replay(&offset.key, offset.value.as_deref(), offset.timestamp_ms, Some(5)).unwrap();
     lab.machine.activate(lab.now(), &lab.env);

@@ -1,9 +1,9 @@
 //! The conversion of a classic group, and classic members of a consumer group.
 
 use super::*;
-use crate::group::codec::Writer;
-use crate::group::consumer_protocol::Assignment;
-use crate::group::{HeartbeatRequest, JoinRequest, LeaveRequest, LeavingMember, SyncRequest};
+use crate::coordinators::group::codec::Writer;
+use crate::coordinators::group::consumer_protocol::Assignment;
+use crate::coordinators::group::{HeartbeatRequest, JoinRequest, LeaveRequest, LeavingMember, SyncRequest};
 use bytes::Bytes;
 
 /// The member id that `classic_join` gets.

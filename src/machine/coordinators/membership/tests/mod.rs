@@ -10,11 +10,13 @@ mod streams;
 mod topologies;
 
 use super::*;
-use crate::coordinator::{Environment, Output, StateMachine, Work};
-use crate::error::ErrorCode;
-use crate::group::{CommitPartition, CommitRequest, CommitTopic, NO_TOPIC_ID, Reply, Request, StateRecord};
-use crate::metadata::{Delta, Image, LEVEL_MAX, METADATA_LEVEL, Partition, Record};
-use crate::replica::Time;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{Delta, Image, LEVEL_MAX, METADATA_LEVEL, Partition, Record};
+use crate::coordinators::coordinator::{Environment, Output, StateMachine, Work};
+use crate::coordinators::group::{
+    CommitPartition, CommitRequest, CommitTopic, NO_TOPIC_ID, Reply, Request, StateRecord,
+};
+use crate::data_plane::replica::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Committed offsets, and the admin requests for all group types.
 
 use super::*;
-use crate::group::{FetchGroup, FetchRequest, ListRequest, OffsetDeleteRequest};
-use crate::share::state::{OffsetsAction, OffsetsRequest};
+use crate::coordinators::group::{FetchGroup, FetchRequest, ListRequest, OffsetDeleteRequest};
+use crate::coordinators::share::state::{OffsetsAction, OffsetsRequest};
 
 /// The member `a` has committed an offset.
 fn committed() -> Lab {

@@ -1,10 +1,10 @@
 //! The records against the bytes of Kafka 4.4's generated classes.
 
 use super::*;
-use crate::membership::member::{ClassicProfile, Current, MemberState, Owned, Profile};
-use crate::membership::records::{Key, Value};
-use crate::membership::streams::task::Role;
-use crate::membership::streams::{
+use crate::coordinators::membership::member::{ClassicProfile, Current, MemberState, Owned, Profile};
+use crate::coordinators::membership::records::{Key, Value};
+use crate::coordinators::membership::streams::task::Role;
+use crate::coordinators::membership::streams::{
     CopartitionGroup, Endpoint, InternalTopic, StreamsProfile, Subtopology, Topology,
 };
 

@@ -1,7 +1,7 @@
 //! The members of streams groups.
 
 use super::*;
-use crate::membership::streams::*;
+use crate::coordinators::membership::streams::*;
 
 pub(super) fn internal(name: &str, partitions: i32) -> InternalTopic {
     InternalTopic { name: name.into(), partitions, ..InternalTopic::default() }

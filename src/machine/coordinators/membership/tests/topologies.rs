@@ -2,7 +2,7 @@
 
 use super::streams::{counting, internal, join_with, with};
 use super::*;
-use crate::membership::streams::*;
+use crate::coordinators::membership::streams::*;
 
 /// Topics whose names start with `r` are repartition topics.
 fn part(id: usize, inputs: &[&str], sinks: &[&str]) -> Subtopology {

@@ -1,7 +1,7 @@
 //! Builds one batch of dead letters.
 
-use crate::replica::RecordHandle;
-use crate::share::partition::{Cause, Failed};
+use crate::coordinators::share::partition::{Cause, Failed};
+use crate::data_plane::replica::RecordHandle;
 use bytes::Bytes;
 use ringlog_storage::batch::{BatchBuilder, HEADER_BYTES, RecordStream, peek};
 use ringlog_storage::compression::{Codec, DecodeLimits};

@@ -1,9 +1,9 @@
 //! Record states: single rules, and a comparison with a model that tracks each offset.
 
 use super::*;
-use crate::config::Settings;
-use crate::config::groups::DeadLetterConfig;
-use crate::metadata::Image;
+use crate::cluster::config::Settings;
+use crate::cluster::config::groups::DeadLetterConfig;
+use crate::cluster::metadata::Image;
 use proptest::prelude::*;
 
 const A: Lock = Lock { holder: Holder(1), deadline_ms: 100 };

@@ -3,12 +3,12 @@
 use super::mutant::{self, Mutant};
 use super::record::record;
 use super::table::Table;
-use crate::coordinator::Environment;
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
-use crate::metadata::Topic;
-use crate::replica::Time;
-use crate::share::call::{Load, Snapshot, Stored, Version, Write};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::Topic;
+use crate::coordinators::coordinator::Environment;
+use crate::coordinators::group::StateRecord;
+use crate::coordinators::share::call::{Load, Snapshot, Stored, Version, Write};
+use crate::data_plane::replica::Time;
 use ringlog_storage::PartitionKey;
 
 /// The changes of one request. Each is applied at once.

@@ -10,7 +10,6 @@
 //! | `mutant` | deliberate bugs for the simulator |
 
 mod change;
-#[doc(hidden)]
 pub mod mutant;
 mod offsets;
 mod record;
@@ -24,12 +23,12 @@ pub use record::decode_record;
 pub use request::{OffsetsAction, OffsetsReply, OffsetsRequest, PartitionOffsets, TopicOffsets};
 
 use super::call::{Loaded, ShareCall, Stored, Written};
-use crate::call::Call;
-use crate::coordinator::{Environment, Journal, Output};
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
-use crate::metadata::{Delta, Topic};
-use crate::replica::Time;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{Delta, Topic};
+use crate::coordinators::coordinator::{Environment, Journal, Output};
+use crate::coordinators::group::StateRecord;
+use crate::data_plane::call::Call;
+use crate::data_plane::replica::Time;
 use change::Change;
 use mutant::Mutant;
 use record::record;

@@ -2,8 +2,8 @@
 
 use super::change::Change;
 use super::{OffsetsAction, OffsetsReply, PartitionOffsets, TopicOffsets};
-use crate::error::ErrorCode;
-use crate::share::call::Stored;
+use crate::base::error::ErrorCode;
+use crate::coordinators::share::call::Stored;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

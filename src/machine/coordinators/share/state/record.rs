@@ -5,11 +5,11 @@
 //! value  0 i16, then `stored` as in `share::codec`
 //! ```
 
-use crate::group::StateRecord;
-use crate::group::codec::{CodecError, Reader, Writer};
-use crate::replica::Time;
-use crate::share::call::Stored;
-use crate::share::codec::Field;
+use crate::coordinators::group::StateRecord;
+use crate::coordinators::group::codec::{CodecError, Reader, Writer};
+use crate::coordinators::share::call::Stored;
+use crate::coordinators::share::codec::Field;
+use crate::data_plane::replica::Time;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 
@@ -58,8 +58,8 @@ fn reader(bytes: &[u8], expected: i16) -> Result<Reader, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::Stamp;
-    use crate::share::call::{Snapshot, StoredRange, StoredState, Version};
+    use crate::coordinators::share::call::{Snapshot, StoredRange, StoredState, Version};
+    use crate::data_plane::call::Stamp;
     use uuid::Uuid;
 
     #[test]

@@ -1,6 +1,6 @@
 //! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets, for one group.
 
-use crate::error::ErrorCode;
+use crate::base::error::ErrorCode;
 use uuid::Uuid;
 
 /// A request about the start offsets of a share group.

@@ -1,10 +1,10 @@
 //! The states in memory, and their limits.
 
 use super::record::FIXED_BYTES;
-use crate::call::Stamp;
-use crate::coordinator::{APPEND_BYTES_MAX, Environment};
-use crate::metadata::Topic;
-use crate::share::call::{Stored, StoredRange};
+use crate::cluster::metadata::Topic;
+use crate::coordinators::coordinator::{APPEND_BYTES_MAX, Environment};
+use crate::coordinators::share::call::{Stored, StoredRange};
+use crate::data_plane::call::Stamp;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

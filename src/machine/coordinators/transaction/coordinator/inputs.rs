@@ -1,18 +1,18 @@
 //! The inputs that the runtime gives a transaction coordinator: loading, requests, results of appends, and time.
 
 use super::{Entry, TransactionCoordinator};
-use crate::config::BrokerConfig;
-use crate::coordinator::{Environment, Output, StateMachine};
-use crate::error::ErrorCode;
-use crate::group::StateRecord;
-use crate::metadata::Delta;
-use crate::replica::Time;
-use crate::topics::TRANSACTION_TOPIC;
-use crate::transaction::hold::Hold;
-use crate::transaction::journal::{Caller, Journal, record};
-use crate::transaction::markers::Markers;
-use crate::transaction::usage::Usage;
-use crate::transaction::{Call, Input, Reply, Request, Status, records};
+use crate::base::error::ErrorCode;
+use crate::base::topics::TRANSACTION_TOPIC;
+use crate::cluster::config::BrokerConfig;
+use crate::cluster::metadata::Delta;
+use crate::coordinators::coordinator::{Environment, Output, StateMachine};
+use crate::coordinators::group::StateRecord;
+use crate::coordinators::transaction::hold::Hold;
+use crate::coordinators::transaction::journal::{Caller, Journal, record};
+use crate::coordinators::transaction::markers::Markers;
+use crate::coordinators::transaction::usage::Usage;
+use crate::coordinators::transaction::{Call, Input, Reply, Request, Status, records};
+use crate::data_plane::replica::Time;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! They only provide progress. A backup checks every response, so a lease may be lost or ignored at any time.
 
-use crate::replica::Partition;
+use crate::data_plane::replica::Partition;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

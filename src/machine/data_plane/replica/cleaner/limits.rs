@@ -1,6 +1,6 @@
 //! The limits that the cleaners of all shards share: the number of passes, and the I/O rate.
 
-use crate::replica::rate::Rate;
+use crate::data_plane::replica::rate::Rate;
 use std::collections::VecDeque;
 
 /// One broker's state of `log.cleaner.threads` and `log.cleaner.io.max.bytes.per.second`.

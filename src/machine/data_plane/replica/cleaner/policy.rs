@@ -1,6 +1,6 @@
 //! How much of a log may be compacted, and when that is worth a pass.
 
-use crate::config::CompactionConfig;
+use crate::cluster::config::CompactionConfig;
 use ringlog_storage::checkpoint::SegmentState;
 use ringlog_storage::disk::BLOCK;
 

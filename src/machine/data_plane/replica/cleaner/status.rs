@@ -1,6 +1,6 @@
 //! How the compaction of one replica is doing, for metrics and `topic describe`.
 
-use crate::replica::{Host, Partition, ReplicaView};
+use crate::data_plane::replica::{Host, Partition, ReplicaView};
 use serde::{Deserialize, Serialize};
 
 /// The field names are keys of DescribeCompaction and of `topic describe --json`.

@@ -1,11 +1,11 @@
 //! The arguments and the result of a planned read.
 
-use crate::error::ErrorCode;
-use crate::export::LogState;
-use crate::export::wire::PartitionHead;
-use crate::export::wire::ReadState;
-use crate::fetch_session::{FetchParams, PartitionResult};
-use crate::replica::{RecordHandle, resume};
+use crate::base::error::ErrorCode;
+use crate::data_plane::export::LogState;
+use crate::data_plane::export::wire::PartitionHead;
+use crate::data_plane::export::wire::ReadState;
+use crate::data_plane::fetch_session::{FetchParams, PartitionResult};
+use crate::data_plane::replica::{RecordHandle, resume};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::read_plan::ColdRead;
@@ -179,7 +179,7 @@ pub struct PartitionRead {
     pub memory: usize,
     /// The partition has more records than fit, so waiting would not fill the response.
     pub has_more: bool,
-    /// The read has found no records, and continues here: see [`ResumedReads`](crate::replica::ResumedReads).
+    /// The read has found no records, and continues here: see [`ResumedReads`](crate::data_plane::replica::ResumedReads).
     pub resume_offset: Option<i64>,
     /// For a backup: the log when the read was planned. A later purge offset would not hold for these records.
     pub log: Option<Box<LogState>>,
@@ -237,7 +237,7 @@ impl PartitionRead {
         if self.tier == Tier::Cached { self.memory } else { 0 }
     }
 
-    /// Whether it lacks archived records: see [`ReplicaManager::read_archive`](crate::replica::ReplicaManager::read_archive).
+    /// Whether it lacks archived records: see [`ReplicaManager::read_archive`](crate::data_plane::replica::ReplicaManager::read_archive).
     #[inline]
     pub fn is_loading(&self) -> bool {
         self.tier == Tier::Loading

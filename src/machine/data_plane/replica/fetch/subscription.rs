@@ -4,8 +4,8 @@
 //! It must not do so between planning a read and passing its result to [`Subscription::on_read`].
 
 use super::{Consumer, PartitionFetch, PartitionRead};
-use crate::error::ErrorCode;
-use crate::fetch_session::{FetchParams, FetchPartition};
+use crate::base::error::ErrorCode;
+use crate::data_plane::fetch_session::{FetchParams, FetchPartition};
 use ringlog_storage::PartitionKey;
 
 /// A fetch of `wanted` finds no records, and these offsets.
@@ -81,9 +81,9 @@ impl<K: Clone> Subscription<K> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::fixture::batch;
-    use crate::replica::FetchBudget;
-    use crate::replica::fixture::Broker;
+    use crate::data_plane::partition::fixture::batch;
+    use crate::data_plane::replica::FetchBudget;
+    use crate::data_plane::replica::fixture::Broker;
 
     #[test]
     fn only_a_fetch_at_the_end_of_a_complete_read_is_known_to_be_empty() {

@@ -1,15 +1,15 @@
 //! Imports on one leader with a real store.
 
 use super::*;
-use crate::call::{Call, Marker, Stamp};
-use crate::fetch_session::FetchParams;
-use crate::import::batches::OFFSET_MAX;
-use crate::import::request::{Append, Change, Kind, Run, Source};
-use crate::metadata::features::LEVEL_11;
-use crate::metadata::{Command, METADATA_LEVEL, NewTopic, Record, Reply, fixture};
-use crate::partition::{Ask, DurableEnd, FetchFrom};
-use crate::replica::fixture::{A, B, Broker, Reach};
-use crate::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead};
+use crate::cluster::metadata::features::LEVEL_11;
+use crate::cluster::metadata::{Command, METADATA_LEVEL, NewTopic, Record, Reply, fixture};
+use crate::data_plane::call::{Call, Marker, Stamp};
+use crate::data_plane::fetch_session::FetchParams;
+use crate::data_plane::import::batches::OFFSET_MAX;
+use crate::data_plane::import::request::{Append, Change, Kind, Run, Source};
+use crate::data_plane::partition::{Ask, DurableEnd, FetchFrom};
+use crate::data_plane::replica::fixture::{A, B, Broker, Reach};
+use crate::data_plane::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchBuilder, HEADER_BYTES, IMPORTED_PRODUCER_BIT, filler};
 use ringlog_storage::compression::Codec;

@@ -1,8 +1,8 @@
 //! Batches a shard's changes to archives, and repeats them until the controller has decided them.
 
-use crate::archive::pointer::ArchiveChange;
-use crate::error::ErrorCode;
-use crate::metadata::{Command, Reply};
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::{Command, Reply};
+use crate::tiered::archive::pointer::ArchiveChange;
 use std::collections::VecDeque;
 
 /// Every shard of the cluster applies a command's pointers in one turn.

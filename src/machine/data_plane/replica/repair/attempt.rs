@@ -8,9 +8,9 @@
 
 use super::job::{Step, Work};
 use super::{Context, RepairEvent};
-use crate::call::repair::{Purpose, RepairCall, Request, Response};
-use crate::partition::repair::{Remedy, truncation_start};
-use crate::replica::Host;
+use crate::data_plane::call::repair::{Purpose, RepairCall, Request, Response};
+use crate::data_plane::partition::repair::{Remedy, truncation_start};
+use crate::data_plane::replica::Host;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::repair::mutant::{self, Mutant};
 use ringlog_storage::repair::{Patch, PatchStatus};

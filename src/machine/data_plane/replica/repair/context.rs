@@ -2,15 +2,15 @@
 
 use super::RepairEvent;
 use super::job::{RepairJob, Work};
-use crate::call::repair::{Purpose, RepairCall, Request};
-use crate::call::{Address, Call};
-use crate::levels::LEVEL_14;
-use crate::metadata::Partition as PartitionRecord;
-use crate::partition::repair::{self, Remedy};
-use crate::replica::effect::Outbox;
-use crate::replica::logs::Logs;
-use crate::replica::metadata::Metadata;
-use crate::replica::{Damage, Effect, Host, LogEvent, PartitionTable, Time};
+use crate::base::levels::LEVEL_14;
+use crate::cluster::metadata::Partition as PartitionRecord;
+use crate::data_plane::call::repair::{Purpose, RepairCall, Request};
+use crate::data_plane::call::{Address, Call};
+use crate::data_plane::partition::repair::{self, Remedy};
+use crate::data_plane::replica::effect::Outbox;
+use crate::data_plane::replica::logs::Logs;
+use crate::data_plane::replica::metadata::Metadata;
+use crate::data_plane::replica::{Damage, Effect, Host, LogEvent, PartitionTable, Time};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 

@@ -2,9 +2,9 @@
 
 use super::Context;
 use super::job::Work;
-use crate::call::repair::{Purpose, RepairCall, Request, Response};
-use crate::replica::Host;
-use crate::replica::scrub::{READ_BYTES, ScrubJob, ScrubOutput};
+use crate::data_plane::call::repair::{Purpose, RepairCall, Request, Response};
+use crate::data_plane::replica::Host;
+use crate::data_plane::replica::scrub::{READ_BYTES, ScrubJob, ScrubOutput};
 use bytes::Bytes;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::disk::is_damage;

@@ -1,7 +1,7 @@
 //! The blocking work of repairs. It runs on worker threads, and changes no log.
 
-use crate::call::repair::Request;
-use crate::replica::scrub::{ScrubJob, ScrubOutput};
+use crate::data_plane::call::repair::Request;
+use crate::data_plane::replica::scrub::{ScrubJob, ScrubOutput};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::read_plan::ColdRead;

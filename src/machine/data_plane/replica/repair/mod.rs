@@ -12,7 +12,7 @@ mod context;
 mod donor;
 mod job;
 
-pub use crate::call::repair::RepairCall;
+pub use crate::data_plane::call::repair::RepairCall;
 pub(crate) use context::Context;
 pub use job::{RepairJob, RepairOutput};
 

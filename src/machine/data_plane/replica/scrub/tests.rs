@@ -1,9 +1,9 @@
 //! Damage in the files of a single replica.
 
 use super::*;
-use crate::partition::fixture::batch;
-use crate::replica::MoveEvent;
-use crate::replica::fixture::{A, B, Broker};
+use crate::data_plane::partition::fixture::batch;
+use crate::data_plane::replica::MoveEvent;
+use crate::data_plane::replica::fixture::{A, B, Broker};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout::segment_file;
 use ringlog_storage::reader::Segments;

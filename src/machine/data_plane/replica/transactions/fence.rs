@@ -12,7 +12,7 @@
 //! A transaction from an earlier leadership has no verification here. No older marker can reach it, because a marker names
 //! one leader epoch, and a coordinator that knows that epoch verifies for no earlier one.
 
-use crate::call::{Stamp, Verify};
+use crate::data_plane::call::{Stamp, Verify};
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::Producer;
 use ringlog_storage::transactions::mutant::{self, Mutant};

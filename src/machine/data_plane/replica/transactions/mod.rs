@@ -12,11 +12,11 @@ use super::{
     Acks, AppendError, AppendOptions, CoordinatorEvent, Effect, Host, Origin, Partition, Records,
     ReplicaManager, Time,
 };
-use crate::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
-use crate::error::ErrorCode;
-use crate::metadata::Image;
-use crate::metadata::features::LEVEL_8;
-use crate::topics::{TRANSACTION_TOPIC, coordinator_partition};
+use crate::base::error::ErrorCode;
+use crate::base::topics::{TRANSACTION_TOPIC, coordinator_partition};
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::features::LEVEL_8;
+use crate::data_plane::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
 use bytes::Bytes;
 use fence::Asked;
 use ringlog_storage::PartitionKey;

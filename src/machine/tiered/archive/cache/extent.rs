@@ -1,6 +1,6 @@
 //! Archived records in memory.
 
-use crate::objects::{Block, FormatError};
+use crate::tiered::objects::{Block, FormatError};
 use bytes::Bytes;
 use ringlog_storage::batch::{self, BatchInfo, HEADER_BYTES};
 use std::ops::Range;

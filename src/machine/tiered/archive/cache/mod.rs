@@ -8,7 +8,7 @@ mod extent;
 pub use extent::Extent;
 
 use super::names::Prefix;
-use crate::objects::{Block, Entry, Footer};
+use crate::tiered::objects::{Block, Entry, Footer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub prefix: Prefix,
-    /// A repair replaces objects, and gives the manifest another [`copy`](crate::objects::ManifestRef::copy).
+    /// A repair replaces objects, and gives the manifest another [`copy`](crate::tiered::objects::ManifestRef::copy).
     pub copy: u64,
     pub kind: Kind,
     /// The first offset that the item covers.

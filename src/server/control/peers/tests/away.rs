@@ -2,8 +2,8 @@
 
 use super::lab::*;
 use super::strangers::{Proxy, dial, receive, send, skip_until_heard};
-use ringlog_machine::peer::Stream;
-use ringlog_machine::peer::action::{Hint, Proof};
+use ringlog_machine::control_plane::peer::Stream;
+use ringlog_machine::control_plane::peer::action::{Hint, Proof};
 use ringlog_net::peer as net;
 use ringlog_net::peer::{Expect, Message};
 

@@ -3,8 +3,8 @@
 use super::lab::*;
 use crate::control::peers::HANDSHAKES_MAX;
 use crate::control::peers::convert::identity_to_wire;
-use ringlog_machine::peer::Identity;
-use ringlog_machine::peer::admit::Refusal;
+use ringlog_machine::control_plane::peer::Identity;
+use ringlog_machine::control_plane::peer::admit::Refusal;
 use ringlog_net::peer as net;
 use ringlog_net::peer::{Decoder, Expect, Hello, Message, RefusalReason, VERSIONS, VersionRange};
 use std::io::{Read, Write};

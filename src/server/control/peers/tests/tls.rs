@@ -3,8 +3,8 @@
 use super::lab::*;
 use crate::tls::PeerTls;
 use crate::tls::testing::file;
-use ringlog_machine::config::security::{PeerTlsConfig, PeerTlsMode};
-use ringlog_machine::peer::action::Hint;
+use ringlog_machine::cluster::config::security::{PeerTlsConfig, PeerTlsMode};
+use ringlog_machine::control_plane::peer::action::Hint;
 use ringlog_tests::tls::Ca;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@
 //! | stamp: coordinator epoch i32, append u64 | transactional id, to the end of the frame
 //! ```
 
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transaction::{Address, Call, Marker, Outcome, Producer, Stamp, Verify};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::transaction::{Address, Call, Marker, Outcome, Producer, Stamp, Verify};
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 use zerocopy::little_endian::{I16, I32, I64, U32, U64};

@@ -2,7 +2,7 @@
 
 use crate::cluster::world::{CALM_US, Event, ShardId, World};
 use crate::disk::{Rot, SimDisk};
-use ringlog_machine::replica::repair::RepairEvent;
+use ringlog_machine::data_plane::replica::repair::RepairEvent;
 use ringlog_storage::batch::{HEADER_BYTES, MAGIC, crc_is_right, peek, split};
 use ringlog_storage::job::Job;
 use ringlog_storage::{PartitionKey, layout};

@@ -6,8 +6,8 @@ use crate::cluster::world::wires::pair;
 use crate::cluster::world::{CALM_US, Promise, World};
 use crate::disk::{SimDisk, Survives};
 use crate::rng::Rng;
-use ringlog_machine::metadata::directories::{DirectoryChange, DirectoryState};
-use ringlog_machine::metadata::{Command, Reassign};
+use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryState};
+use ringlog_machine::cluster::metadata::{Command, Reassign};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::MovePhase;
 

@@ -1,9 +1,9 @@
 //! What must happen after the last fault.
 
 use crate::cluster::world::{CALM_US, World};
-use ringlog_machine::balance::{Change, DirectoryAction};
-use ringlog_machine::metadata::Command;
-use ringlog_machine::metadata::directories::{DirectoryChange, DirectoryState};
+use ringlog_machine::cluster::metadata::Command;
+use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryState};
+use ringlog_machine::control_plane::balance::{Change, DirectoryAction};
 use ringlog_storage::{PartitionKey, layout};
 
 const POLL_US: u64 = 100_000;

@@ -21,7 +21,7 @@ use crate::disk::SimDisk;
 use crate::rng::Rng;
 use actions::Action;
 use checks::WatchedMove;
-use ringlog_machine::metadata::directories::{Directory, DirectoryState};
+use ringlog_machine::cluster::metadata::directories::{Directory, DirectoryState};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

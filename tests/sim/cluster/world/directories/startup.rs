@@ -1,15 +1,15 @@
-//! Starts a broker through the rules in [`ringlog_machine::files::directories`].
+//! Starts a broker through the rules in [`ringlog_machine::control_plane::files::directories`].
 
 use crate::cluster::drive::{Absence, Drive};
 use crate::cluster::world::node::random_id;
 use crate::cluster::world::{ControlEvent, Event, Node, World};
 use crate::disk::{SimDisk, Survives};
-use ringlog_machine::files::directories::{
+use ringlog_machine::cluster::metadata::directories::DirectoryState;
+use ringlog_machine::cluster::metadata::{Image, LEVEL_MAX};
+use ringlog_machine::control_plane::files::directories::{
     Home, Location, Locations, Membership, Plan, inspect, report_misplaced,
 };
-use ringlog_machine::files::version_file::{self, BASE_FORMAT, VersionFile};
-use ringlog_machine::metadata::directories::DirectoryState;
-use ringlog_machine::metadata::{Image, LEVEL_MAX};
+use ringlog_machine::control_plane::files::version_file::{self, BASE_FORMAT, VersionFile};
 use ringlog_storage::disk::{make_dirs_durably, replace_file};
 use uuid::Uuid;
 

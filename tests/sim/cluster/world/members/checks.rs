@@ -4,9 +4,9 @@ use super::member::Member;
 use super::{GROUPS, SETTLE_US, World};
 use crate::cluster::broker::Replica;
 use bytes::Bytes;
-use ringlog_machine::coordinator::StateMachine;
-use ringlog_machine::group::StateRecord;
-use ringlog_machine::membership::{GroupCoordinator, GroupType};
+use ringlog_machine::coordinators::coordinator::StateMachine;
+use ringlog_machine::coordinators::group::StateRecord;
+use ringlog_machine::coordinators::membership::{GroupCoordinator, GroupType};
 use ringlog_storage::batch::records_of;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,8 @@ use super::heartbeat::{self, Heartbeats};
 use super::member::{Client, Member, Protocol, Subscription};
 use super::network::Caller;
 use super::{DEAD_LETTER_TOPIC, GROUPS, MemberEvent, World};
-use ringlog_machine::config::groups::DEAD_LETTERS_ENABLE;
-use ringlog_machine::membership::{GroupRequest, GroupType};
+use ringlog_machine::cluster::config::groups::DEAD_LETTERS_ENABLE;
+use ringlog_machine::coordinators::membership::{GroupRequest, GroupType};
 use ringlog_storage::PartitionKey;
 
 /// The most running members of a group.

@@ -7,8 +7,8 @@ use super::member::{Member, keys_of};
 use super::network::{RETRIABLE, RETRY_US, Sent};
 use super::{GROUPS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, World};
 use bytes::Bytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{
     HeartbeatRequest, JoinMember, JoinRequest, LeaveRequest, LeavingMember, Reply, Request, SyncRequest,
 };
 use ringlog_storage::PartitionKey;

@@ -4,13 +4,13 @@
 use super::member::{Client, Protocol};
 use super::network::Caller;
 use super::{GROUPS, World};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{
     CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply, Request,
 };
-use ringlog_machine::membership::{GroupReply, GroupRequest, GroupType};
-use ringlog_machine::replica::InTransaction;
-use ringlog_machine::transaction::Producer;
+use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest, GroupType};
+use ringlog_machine::coordinators::transaction::Producer;
+use ringlog_machine::data_plane::replica::InTransaction;
 use ringlog_storage::PartitionKey;
 
 /// A transaction's commit can take effect after later plain ones. With this offset it never looks like a lost commit.

@@ -2,7 +2,7 @@
 
 use crate::cluster::broker::{Shard, Volume};
 use crate::cluster::world::{Request, ShardEvent, ShardId, World};
-use ringlog_machine::share::{ShareEffect, ShareRead};
+use ringlog_machine::coordinators::share::{ShareEffect, ShareRead};
 
 /// Reads the files of a planned read. Returns `None` if they are gone.
 fn read_files(shard: &Shard, ShareRead { key, consumer, read, .. }: &mut ShareRead) -> Option<()> {

@@ -4,11 +4,11 @@ use super::commits::OldCommit;
 use super::member::{Member, PATTERN};
 use super::network::{RETRIABLE, RETRY_US, Sent};
 use super::{GROUPS, SESSION_TIMEOUT_MS, World, streams};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::Image;
+use ringlog_machine::coordinators::membership::{
     GroupError, GroupType, Heartbeat, HeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
 };
-use ringlog_machine::metadata::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 
 use super::sessions::SessionId;
 use super::{LOCK_DURATION_MS, surely_within_us};
-use ringlog_machine::share::{AckKind, Acknowledgement};
+use ringlog_machine::coordinators::share::{AckKind, Acknowledgement};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

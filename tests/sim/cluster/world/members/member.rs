@@ -4,7 +4,7 @@ use super::classic::Classic;
 use super::commits::OldCommit;
 use super::heartbeat::Heartbeats;
 use super::{SESSION_TIMEOUT_MS, surely_within_us};
-use ringlog_machine::metadata::{Image, Topic};
+use ringlog_machine::cluster::metadata::{Image, Topic};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 

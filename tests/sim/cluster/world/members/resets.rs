@@ -2,10 +2,10 @@
 
 use super::network::{Caller, REQUEST_TIMEOUT_US, RETRIABLE, RETRY_US};
 use super::{GROUPS, MemberEvent, World};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{Reply, Request};
-use ringlog_machine::membership::{GroupReply, GroupRequest};
-use ringlog_machine::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::coordinators::group::{Reply, Request};
+use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest};
+use ringlog_machine::coordinators::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

@@ -5,9 +5,9 @@ use super::ledger::Access;
 use super::network::{REQUEST_TIMEOUT_US, RETRY_US};
 use super::{GROUPS, LOCK_DURATION_MS, MemberEvent};
 use crate::cluster::world::{Request, ShardId, World};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::security::Principal;
-use ringlog_machine::share::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::Principal;
+use ringlog_machine::coordinators::share::{
     self, AckKind, Acknowledgement, CLOSE_EPOCH, OPEN_EPOCH, PartitionAcks, Poll, Quota, SessionPlan,
     SessionRequest, session_shard,
 };

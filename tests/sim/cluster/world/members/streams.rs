@@ -5,10 +5,12 @@
 use super::member::{Member, keys_of};
 use super::{GROUPS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS, World, churn_with_faults};
 use crate::counts::Counts;
-use ringlog_machine::config::groups::GroupConfig;
-use ringlog_machine::membership::streams::{InternalTopic, StreamsReply, Subtopology, TaskIds, Topology};
-use ringlog_machine::membership::{GroupType, Heartbeat, JOIN_EPOCH, Partitions};
-use ringlog_machine::metadata::{AlterOp, Command, Image, NewTopic, SettingChange};
+use ringlog_machine::cluster::config::groups::GroupConfig;
+use ringlog_machine::cluster::metadata::{AlterOp, Command, Image, NewTopic, SettingChange};
+use ringlog_machine::coordinators::membership::streams::{
+    InternalTopic, StreamsReply, Subtopology, TaskIds, Topology,
+};
+use ringlog_machine::coordinators::membership::{GroupType, Heartbeat, JOIN_EPOCH, Partitions};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use uuid::Uuid;

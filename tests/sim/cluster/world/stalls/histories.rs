@@ -7,7 +7,7 @@ use crate::cluster::world::{Promise, World};
 use crate::disk::Survives;
 use crate::rng::Rng;
 use crate::seeds::env;
-use ringlog_machine::metadata::{Command, Reassign};
+use ringlog_machine::cluster::metadata::{Command, Reassign};
 use ringlog_storage::PartitionKey;
 
 /// Until the broker crashes.

@@ -6,7 +6,7 @@ use super::{Event, Promise, ShardId, World, directories, tiering};
 use crate::cluster::history::Batch;
 use crate::counts::Counts;
 use crate::rng::Rng;
-use ringlog_machine::metadata::Command;
+use ringlog_machine::cluster::metadata::Command;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::ReadPlan;
 

@@ -4,7 +4,7 @@ use super::store::unavailable;
 use crate::cluster::world::{Fault, ShardEvent, ShardId, World};
 use crate::disk::SimDisk;
 use bytes::Bytes;
-use ringlog_machine::replica::archive::{ArchiveJob, LogReader};
+use ringlog_machine::data_plane::replica::archive::{ArchiveJob, LogReader};
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::Segments;
 use ringlog_storage::transactions::AbortedLookup;

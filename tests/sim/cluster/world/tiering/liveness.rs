@@ -2,7 +2,7 @@
 
 use crate::cluster::broker::Replica;
 use crate::cluster::world::World;
-use ringlog_machine::metadata::{Command, TopicRef};
+use ringlog_machine::cluster::metadata::{Command, TopicRef};
 use ringlog_storage::PartitionKey;
 
 /// Whether local retention has yet to delete a segment of a log that is fully archived. Local ages are all short.

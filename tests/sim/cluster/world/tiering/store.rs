@@ -4,9 +4,9 @@ use super::TieringEvent;
 use crate::cluster::world::{Event, World};
 use crate::rng::Rng;
 use bytes::Bytes;
-use ringlog_machine::archive::names::{self, Prefix};
-use ringlog_machine::archive::{owner, starts};
-use ringlog_machine::objects::{
+use ringlog_machine::tiered::archive::names::{self, Prefix};
+use ringlog_machine::tiered::archive::{owner, starts};
+use ringlog_machine::tiered::objects::{
     MemoryStore, ObjectId, ObjectName, StoreError, StoreErrorKind, StoreReply, StoreRequest,
 };
 use std::collections::BTreeSet;

@@ -5,14 +5,14 @@ use crate::cluster::world::directed::{A, B, C};
 use crate::cluster::world::transactions::OUTPUT_TOPIC;
 use crate::cluster::world::workers::LOOPS;
 use crate::cluster::world::{Promise, World};
-use ringlog_machine::export::{self, Action, Alter};
-use ringlog_machine::metadata::{Command, OFFSETS_TOPIC, Reassign, TopicRef};
-use ringlog_machine::objects::StoreRequest;
+use ringlog_machine::cluster::metadata::{Command, OFFSETS_TOPIC, Reassign, TopicRef};
+use ringlog_machine::data_plane::export::{self, Action, Alter};
+use ringlog_machine::tiered::objects::StoreRequest;
 use ringlog_storage::PartitionKey;
 use ringlog_transfer::backup::create::{Create, Limits, Options};
 use ringlog_transfer::backup::prune::Prune;
+use ringlog_transfer::contract::{Call, Request};
 use ringlog_transfer::migrate::{self, Cutover};
-use ringlog_transfer::transfer::{Call, Request};
 
 const VALUE: Option<&[u8]> = Some(&[7; 100]);
 const OTHER_VALUE: Option<&[u8]> = Some(&[8; 100]);

@@ -6,7 +6,7 @@ use crate::cluster::world::node::EPOCH_MS;
 use crate::cluster::world::{CALM_US, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
-use ringlog_transfer::transfer::{
+use ringlog_transfer::contract::{
     Call, CallId, CallResult, Calls, Cluster, Failure, Machine, Reply, Request, Time,
 };
 use std::any::Any;

@@ -5,7 +5,7 @@ use crate::cluster::broker::Replica;
 use crate::cluster::originals::{Record, scan};
 use crate::cluster::world::World;
 use crate::cluster::world::transactions::Attempt;
-use ringlog_machine::metadata::{AlterOp, Command, ConfigResource, SettingChange, is_internal};
+use ringlog_machine::cluster::metadata::{AlterOp, Command, ConfigResource, SettingChange, is_internal};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchInfo, HEADER_BYTES, IMPORTED_PRODUCER_BIT};
 use ringlog_storage::transactions::Outcome;

@@ -2,21 +2,21 @@
 
 use super::server::{Part, bytes_of, refused};
 use crate::cluster::world::{Request as Pending, ShardId, World};
-use ringlog_machine::config::describe::{self, Source};
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch_session::FetchParams;
-use ringlog_machine::group::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::describe::{self, Source};
+use ringlog_machine::cluster::metadata::{ApiError, Image, OFFSETS_TOPIC, id_text, is_internal};
+use ringlog_machine::coordinators::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, FetchedGroup, ListRequest,
 };
-use ringlog_machine::membership::GroupRequest;
-use ringlog_machine::metadata::{ApiError, Image, OFFSETS_TOPIC, id_text, is_internal};
-use ringlog_machine::replica::OffsetLookup;
+use ringlog_machine::coordinators::membership::GroupRequest;
+use ringlog_machine::data_plane::fetch_session::FetchParams;
+use ringlog_machine::data_plane::replica::OffsetLookup;
 use ringlog_storage::PartitionKey;
-use ringlog_transfer::transfer::kafka::{
+use ringlog_transfer::contract::kafka::{
     ConfigEntry, EpochEnd, Fetch, Fetched, GroupOffset, ListOffsets, ListedGroup, Metadata,
     PartitionMetadata, Position, Resource, TopicMetadata, TopicPartition,
 };
-use ringlog_transfer::transfer::{Reply, Request};
+use ringlog_transfer::contract::{Reply, Request};
 
 fn metadata(image: &Image, names: Option<Vec<String>>) -> Metadata {
     let names =

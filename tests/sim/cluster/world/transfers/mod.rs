@@ -23,11 +23,11 @@ use super::transactions::INPUT_TOPIC;
 use super::{Event, Fault, Promise, World};
 use crate::rng::Rng;
 use host::Host;
-use ringlog_machine::metadata::NewTopic;
+use ringlog_machine::cluster::metadata::NewTopic;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
-use ringlog_transfer::transfer::Request;
-use ringlog_transfer::transfer::kafka::{GroupOffset, TopicPartition};
+use ringlog_transfer::contract::Request;
+use ringlog_transfer::contract::kafka::{GroupOffset, TopicPartition};
 pub use server::{Part, Server};
 
 /// How often the operator acts.

@@ -3,17 +3,19 @@
 use super::imported::preserved;
 use crate::cluster::world::{ControlEvent, Proposer, Request as Pending, ShardEvent, ShardId, World};
 use bytes::Bytes;
-use ringlog_machine::error::ErrorCode;
-use ringlog_machine::export::{self, Action, Alter, Exported, Position, Response};
-use ringlog_machine::fetch_session::FetchParams;
-use ringlog_machine::import::request::{self as import, ImportPartition, ImportResponse, Imported};
-use ringlog_machine::metadata::{self, ApiError, Command, OFFSETS_TOPIC};
-use ringlog_machine::replica::{
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::{self, ApiError, Command, OFFSETS_TOPIC};
+use ringlog_machine::coordinators::transaction::{self, Input, TRANSACTION_TOPIC};
+use ringlog_machine::data_plane::export::{self, Action, Alter, Exported, Position, Response};
+use ringlog_machine::data_plane::fetch_session::FetchParams;
+use ringlog_machine::data_plane::import::request::{
+    self as import, ImportPartition, ImportResponse, Imported,
+};
+use ringlog_machine::data_plane::replica::{
     self, Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, ResumedReads,
 };
-use ringlog_machine::transaction::{self, Input, TRANSACTION_TOPIC};
 use ringlog_storage::PartitionKey;
-use ringlog_transfer::transfer::{CallError, CallResult, Reply, Request};
+use ringlog_transfer::contract::{CallError, CallResult, Reply, Request};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -1,8 +1,8 @@
 //! Round trips of the released commands and replies.
 
 use super::*;
-use crate::balance::Change;
-use crate::metadata::fixture::{Cluster, registration, topic};
+use crate::cluster::metadata::fixture::{Cluster, registration, topic};
+use crate::control_plane::balance::Change;
 
 fn every_command() -> Vec<Command> {
     let (id, epoch, validate_only) = (2, 1, true);

@@ -1,11 +1,11 @@
 //! Tests of pointers, tombstones and the settings of tiered topics.
 
 use super::*;
-use crate::metadata::fixture::{Cluster, registration, topic};
-use crate::metadata::{
+use crate::cluster::metadata::fixture::{Cluster, registration, topic};
+use crate::cluster::metadata::{
     AlterOp, Batch, Command, ConfigResource, Delta, METADATA_LEVEL, NewTopic, Reply, SettingChange, TopicRef,
 };
-use crate::objects::{ManifestRef, ObjectId};
+use crate::tiered::objects::{ManifestRef, ObjectId};
 use std::ops::Range;
 use uuid::Uuid;
 

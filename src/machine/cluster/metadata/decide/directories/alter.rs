@@ -2,19 +2,19 @@
 
 use super::drop::drop_directory;
 use super::{Draft, invalid};
-use crate::error::ErrorCode;
-use crate::metadata::command::ApiError;
-use crate::metadata::decide::Context;
-use crate::metadata::decide::life::hand_over;
-use crate::metadata::decide::life::registered;
-use crate::metadata::directories::mutant::{self, Mutant};
-use crate::metadata::directories::{
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::command::ApiError;
+use crate::cluster::metadata::decide::Context;
+use crate::cluster::metadata::decide::life::hand_over;
+use crate::cluster::metadata::decide::life::registered;
+use crate::cluster::metadata::directories::mutant::{self, Mutant};
+use crate::cluster::metadata::directories::{
     Directory, DirectoryChange, DirectoryMove, DirectoryRecord, DirectoryState,
 };
-use crate::metadata::features::{LEVEL_9, METADATA_LEVEL};
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
-use crate::metadata::sharding;
+use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::sharding;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 

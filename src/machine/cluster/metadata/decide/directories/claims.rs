@@ -1,11 +1,11 @@
 //! What a registration does to the claims of a node's replaced data directories ([`replaced`]).
 
-use crate::cold::ColdCollect;
-use crate::metadata::command::Registration;
-use crate::metadata::directories::DirectoryState;
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
-use crate::metadata::replaced::{self, Claim, Claims};
+use crate::base::cold::ColdCollect;
+use crate::cluster::metadata::command::Registration;
+use crate::cluster::metadata::directories::DirectoryState;
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::replaced::{self, Claim, Claims};
 use uuid::Uuid;
 
 /// Whether a registration replaces the node's only directory. The directories of a table go offline instead.
@@ -73,8 +73,8 @@ fn holding(image: &Image, claims: &Claims) -> Claims {
 
 #[cfg(test)]
 mod tests {
-    use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, Image, Registration, Reply};
+    use crate::cluster::metadata::decide::fixture::{Cluster, registration};
+    use crate::cluster::metadata::{Command, Image, Registration, Reply};
     use uuid::Uuid;
 
     const WRONG: Uuid = Uuid::from_u128(7);

@@ -11,21 +11,21 @@
 //! | the dropped one | nothing else is left |
 
 use super::{Draft, invalid, replicas_in};
-use crate::cold::ColdSort;
-use crate::config::Durability;
-use crate::escape::CommandLine;
-use crate::metadata::command::ApiError;
-use crate::metadata::decide::Context;
-use crate::metadata::decide::durability;
-use crate::metadata::decide::held::{Held, each_held, has_lost};
-use crate::metadata::directories::mutant::{self, Mutant};
-use crate::metadata::directories::{Directory, DirectoryState};
-use crate::metadata::durability::QUORUM_REPLICAS_MIN;
-use crate::metadata::election::{Departure, depart};
-use crate::metadata::image::Image;
-use crate::metadata::record::{Broker, Partition, Record};
-use crate::metadata::replaced::has_sole_copy;
-use crate::topics::is_internal;
+use crate::base::cold::ColdSort;
+use crate::base::escape::CommandLine;
+use crate::base::topics::is_internal;
+use crate::cluster::config::Durability;
+use crate::cluster::metadata::command::ApiError;
+use crate::cluster::metadata::decide::Context;
+use crate::cluster::metadata::decide::durability;
+use crate::cluster::metadata::decide::held::{Held, each_held, has_lost};
+use crate::cluster::metadata::directories::mutant::{self, Mutant};
+use crate::cluster::metadata::directories::{Directory, DirectoryState};
+use crate::cluster::metadata::durability::QUORUM_REPLICAS_MIN;
+use crate::cluster::metadata::election::{Departure, depart};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::{Broker, Partition, Record};
+use crate::cluster::metadata::replaced::has_sole_copy;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 

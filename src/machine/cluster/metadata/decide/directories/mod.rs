@@ -16,12 +16,12 @@ mod tests;
 
 pub(crate) use alter::alter_directories;
 
-use crate::error::ErrorCode;
-use crate::metadata::command::ApiError;
-use crate::metadata::directories::{Directory, DirectoryRecord, DirectoryState, choice};
-use crate::metadata::image::Image;
-use crate::metadata::record::Record;
-use crate::metadata::survivors::EPOCH_GAP;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::command::ApiError;
+use crate::cluster::metadata::directories::{Directory, DirectoryRecord, DirectoryState, choice};
+use crate::cluster::metadata::image::Image;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::survivors::EPOCH_GAP;
 use ringlog_storage::PartitionKey;
 use std::borrow::Cow;
 use uuid::Uuid;

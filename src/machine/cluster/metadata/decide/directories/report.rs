@@ -10,16 +10,16 @@
 //! assigned to the directory that has it.
 
 use super::{Draft, claims, invalid};
-use crate::cold::ColdSort;
-use crate::error::ErrorCode;
-use crate::escape::CommandLine;
-use crate::metadata::command::{ApiError, Registration};
-use crate::metadata::decide::repeated;
-use crate::metadata::directories::{
+use crate::base::cold::ColdSort;
+use crate::base::error::ErrorCode;
+use crate::base::escape::CommandLine;
+use crate::cluster::metadata::command::{ApiError, Registration};
+use crate::cluster::metadata::decide::repeated;
+use crate::cluster::metadata::directories::{
     DIRECTORIES_MAX, Directory, DirectoryRecord, DirectoryReport, DirectoryState,
 };
-use crate::metadata::features::{LEVEL_9, METADATA_LEVEL};
-use crate::metadata::image::Image;
+use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL};
+use crate::cluster::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 
 /// Checks the reported directories, and brings the broker's table up to date if it needs one.

@@ -1,11 +1,11 @@
 //! Brokers with several data directories.
 
-use crate::controller::is_awaited;
-use crate::error::ErrorCode;
-use crate::metadata::directories::{self, DirectoryChange as Change, DirectoryState as State};
-use crate::metadata::fixture::{Cluster, dir, registration};
-use crate::metadata::survivors::{EPOCH_GAP, for_survivors};
-use crate::metadata::*;
+use crate::base::error::ErrorCode;
+use crate::cluster::metadata::directories::{self, DirectoryChange as Change, DirectoryState as State};
+use crate::cluster::metadata::fixture::{Cluster, dir, registration};
+use crate::cluster::metadata::survivors::{EPOCH_GAP, for_survivors};
+use crate::cluster::metadata::*;
+use crate::control_plane::controller::is_awaited;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -370,9 +370,12 @@ fn a_replica_that_was_dropped_while_its_broker_was_down_does_not_open_empty() {
     for offline in [0, 2] {
         process.directories[offline].state = State::Missing;
     }
-    let empty = crate::replica::fixture::recovered(crate::replica::fixture::MemoryDisk::empty(), 1);
+    let empty = crate::data_plane::replica::fixture::recovered(
+        crate::data_plane::replica::fixture::MemoryDisk::empty(),
+        1,
+    );
     let online = [1, 3].map(|number| (dir(1, number), &empty));
-    crate::files::directories::report_misplaced(
+    crate::control_plane::files::directories::report_misplaced(
         &mut process.directories,
         online.into_iter(),
         &local_image,

@@ -1,10 +1,10 @@
 //! The phases of an import, and its stored progress.
 
 use super::*;
-use crate::import::request::{Checkpoint, DescribeImports, Kind};
-use crate::metadata::features::{LEVEL_11, LEVEL_15};
-use crate::metadata::fixture::{Cluster, topic};
-use crate::metadata::{Command, METADATA_LEVEL, OFFSETS_TOPIC, Reply};
+use crate::cluster::metadata::features::{LEVEL_11, LEVEL_15};
+use crate::cluster::metadata::fixture::{Cluster, topic};
+use crate::cluster::metadata::{Command, METADATA_LEVEL, OFFSETS_TOPIC, Reply};
+use crate::data_plane::import::request::{Checkpoint, DescribeImports, Kind};
 
 const FENCED: Result<Run, ErrorCode> = Err(ErrorCode::PRODUCER_FENCED);
 
