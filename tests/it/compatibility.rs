@@ -11,7 +11,6 @@ use ringlog_tests::released::contents::{Contents, Lines};
 use ringlog_tests::released::fixture::{CLUSTER, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch};
 use ringlog_tests::released::state::State;
 use ringlog_tests::released::{RELEASES, V0_2, V0_3, V0_4, V0_5, gathered, interface, teams};
-use std::os::unix::fs::MetadataExt;
 
 /// Where a record batch has its producer id.
 const PRODUCER_ID: std::ops::Range<usize> = 43..51;

@@ -9,7 +9,7 @@ use ringlog_tests::old_metadata::{log_path, to_format_3};
 use ringlog_tests::requests::{KEPT_FROM, record};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;

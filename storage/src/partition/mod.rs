@@ -12,6 +12,7 @@ mod cleaning;
 mod coverage;
 mod direct;
 mod flush;
+mod frames;
 pub(crate) mod gathered;
 mod reuse;
 mod segment;
@@ -38,6 +39,7 @@ use std::collections::VecDeque;
 pub(crate) use coverage::Capture;
 pub(crate) use direct::{DIRECT_BATCH_BYTES_MIN, DirectLimits};
 pub(crate) use flush::{FlushStep, Piece};
+pub(crate) use frames::FrameSink;
 pub use reuse::ReusePolicy;
 pub(crate) use reuse::{SpareFile, SpareFiles};
 pub(crate) use segment::OpenSegment;
@@ -261,36 +263,6 @@ impl PartitionLog {
         self.directory.is_paused && !disk_mutant::on(disk_mutant::Mutant::PausedLogChanges)
     }
 
-    /// Applies a frame to the state and appends it to the WAL. The caller updates the segments.
-    pub fn log_frame<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, frame: &Frame<'_>) -> Lsn {
-        self.log_frame_for(wal, frame, 0)
-    }
-
-    /// As [`log_frame`](Self::log_frame), for a frame that stands for `direct_bytes` in the segment.
-    fn log_frame_for<B: CommitBuffer>(
-        &mut self,
-        wal: &mut WalWriter<B>,
-        frame: &Frame<'_>,
-        direct_bytes: u64,
-    ) -> Lsn {
-        assert!(!self.rejects_changes(), "a paused log does not change");
-        assert!(
-            self.direct.gathered.bytes == 0
-                || matches!(frame, Frame::BlockImage { .. } | Frame::HighWatermark { .. })
-                || wal_mutant::on(wal_mutant::Mutant::FrameOvertakesGathered),
-            "gathered batches get their frames first"
-        );
-        if let Err(rule) = self.state.apply(wal.next_lsn(), frame) {
-            panic!("{}: a new frame breaks the rule that {rule}", self.key);
-        }
-        if is_left_out_by_mutant(frame) {
-            return self.coverage.last_lsn;
-        }
-        let lsn = wal.append_frame(&self.key, frame, direct_bytes);
-        self.coverage.on_frame(lsn);
-        lsn
-    }
-
     /// Whether the next batch does not belong in the active segment.
     #[inline]
     pub fn must_roll(&self, info: &BatchInfo, wall_ms: i64) -> bool {
@@ -307,24 +279,28 @@ impl PartitionLog {
     }
 
     /// Starts a new segment at the log's end. The old one is written out, cut, synced and sealed in its turn.
-    pub fn roll(&mut self) {
+    pub fn roll(&mut self, sink: &mut impl FrameSink) {
         assert!(self.active.bytes > 0, "an empty segment is not rolled");
+        // Only the active segment can have gathered batches.
+        if !wal_mutant::on(wal_mutant::Mutant::GatheredAcrossRoll) {
+            sink.write_gathered(self);
+        }
         let mut next = OpenSegment::new(self.active.end, self.random.draw());
         next.snapshot = truncate::encoded_producers(&self.state.producers);
         self.rolled.push_back(std::mem::replace(&mut self.active, next));
     }
 
     /// Starts a new segment without an append that would tell of it: a frame of its own does.
-    pub fn roll_now<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>) {
-        self.roll();
-        self.log_frame(wal, &Frame::Roll { segment: self.active.base });
+    pub fn roll_now(&mut self, sink: &mut impl FrameSink) {
+        self.roll(sink);
+        self.log_frame(sink, &Frame::Roll { segment: self.active.base });
     }
 
     /// Appends a batch to the active segment, after any [roll](Self::must_roll). Returns it and the bytes of memory newly
     /// taken.
-    pub fn append<B: CommitBuffer>(
+    pub fn append(
         &mut self,
-        wal: &mut WalWriter<B>,
+        sink: &mut impl FrameSink,
         spares: &mut Spares,
         batch: &Checked<'_>,
         leader_epoch: i32,
@@ -343,19 +319,19 @@ impl PartitionLog {
         );
         let position = self.active.bytes;
         if self.active.wants_image && self.direct.gathered.bytes == 0 {
-            self.log_block_image(wal);
+            self.log_block_image(sink.wal());
         }
         self.state.producers.set_time(wall_ms);
         let lsn = match route {
             Route::Logged => self.log_frame(
-                wal,
+                sink,
                 &Frame::Append { segment: self.active.base, position, batch: (&header, body) },
             ),
             Route::Direct => {
                 let frame = self.direct_frame(&header, body);
-                self.log_frame_for(wal, &frame, info.size as u64)
+                self.log_frame_for(sink, &frame, info.size as u64)
             }
-            Route::Gathered => self.gather(wal, &header),
+            Route::Gathered => self.gather(sink.wal(), &header),
         };
         let taken = self.tail.append(spares, self.active.base, position, &info, [&header, body]);
         let active = &mut self.active;
@@ -388,18 +364,6 @@ impl PartitionLog {
         Appended::GATHERED
     }
 
-    /// Logs the bytes of the block that the next batch's frame will cause to be written again, if they are wanted.
-    fn log_block_image<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>) {
-        if !std::mem::take(&mut self.active.wants_image) || mutant::on(Mutant::NoBlockImage) {
-            return;
-        }
-        let (segment, end) = (self.active.base, self.active.bytes - self.direct.gathered.bytes);
-        let bytes = self.tail.block_before(segment, end);
-        let lsn =
-            self.log_frame(wal, &Frame::BlockImage { segment, position: block_floor(end), bytes: &bytes });
-        self.active.direct.image_lsn = lsn;
-    }
-
     /// The commit of an append that ends at `end` and at byte `position` of `segment` is durable.
     #[inline]
     pub fn made_durable(&mut self, segment: i64, position: u64, end: i64, max_timestamp: i64) {
@@ -420,16 +384,12 @@ impl PartitionLog {
 
     /// Moves the log start and drops the segments that lie wholly below it. Returns the frame's LSN, the base
     /// offsets of sealed segments whose files may go once that frame is durable, and the memory given back.
-    pub fn advance_start<B: CommitBuffer>(
-        &mut self,
-        wal: &mut WalWriter<B>,
-        start: i64,
-    ) -> (Lsn, Vec<i64>, usize) {
+    pub fn advance_start(&mut self, sink: &mut impl FrameSink, start: i64) -> (Lsn, Vec<i64>, usize) {
         assert!(
             start > self.state.start && start <= self.end(),
             "the log start moves forward, within the log"
         );
-        let lsn = self.log_frame(wal, &Frame::LogStart { start });
+        let lsn = self.log_frame(sink, &Frame::LogStart { start });
         let gone = self.drop_below_start();
         let first = self.first_segment();
         let freed = self.tail.forget_before(first);
@@ -451,19 +411,15 @@ impl PartitionLog {
     }
 
     /// Notes that `epoch` begins at the log's end. Returns the frame that says so; none where that is known.
-    pub fn start_epoch<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, epoch: i32) -> Option<Lsn> {
+    pub fn start_epoch(&mut self, sink: &mut impl FrameSink, epoch: i32) -> Option<Lsn> {
         let latest = self.state.epochs.latest().map(|latest| latest.epoch);
         assert!(Some(epoch) >= latest, "epoch {epoch} begins after {latest:?} has");
-        (Some(epoch) > latest).then(|| self.log_frame(wal, &Frame::EpochStart { epoch, start: self.end() }))
+        (Some(epoch) > latest).then(|| self.log_frame(sink, &Frame::EpochStart { epoch, start: self.end() }))
     }
 
     /// Notes the high watermark. Returns the frame that says so; none where it is not above the one noted before.
-    pub fn note_high_watermark<B: CommitBuffer>(
-        &mut self,
-        wal: &mut WalWriter<B>,
-        offset: i64,
-    ) -> Option<Lsn> {
-        (offset > self.state.high_watermark).then(|| self.log_frame(wal, &Frame::HighWatermark { offset }))
+    pub fn note_high_watermark(&mut self, sink: &mut impl FrameSink, offset: i64) -> Option<Lsn> {
+        (offset > self.state.high_watermark).then(|| self.log_frame(sink, &Frame::HighWatermark { offset }))
     }
 
     /// Base offset of the oldest segment.
@@ -502,15 +458,6 @@ impl PartitionLog {
             "a gathered batch is not durable"
         );
         assert!(self.coverage.dirty.is_none_or(|lsn| lsn <= self.coverage.last_lsn));
-    }
-}
-
-/// Deliberate bugs: a frame takes effect in memory but never reaches the WAL.
-fn is_left_out_by_mutant(frame: &Frame<'_>) -> bool {
-    match frame {
-        Frame::Roll { .. } => mutant::on(Mutant::UnloggedRoll),
-        Frame::EpochStart { .. } => mutant::on(Mutant::UnloggedEpochStart),
-        _ => false,
     }
 }
 

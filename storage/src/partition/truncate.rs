@@ -10,7 +10,7 @@
 //!   '--- restart: nothing to find, settled -------^
 //! ```
 
-use super::{OpenSegment, PartitionLog, encoded};
+use super::{FrameSink, OpenSegment, PartitionLog, encoded};
 use crate::checkpoint::PRODUCERS_MAX;
 use crate::cut::{Aside, Before, CutFiles, CutPoint, Indexed, Keep, Rebuild, Search};
 use crate::disk::{BLOCK, block_ceil};
@@ -19,7 +19,7 @@ use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::producer::Producers;
 use crate::seed::Seed;
-use crate::wal::writer::{CommitBuffer, FRAME_BYTES_MAX, WalWriter};
+use crate::wal::writer::FRAME_BYTES_MAX;
 use crate::wal::{Frame, Lsn};
 
 /// Bytes that a producer takes in a snapshot, with all the batches that are remembered of it.
@@ -122,16 +122,12 @@ impl PartitionLog {
 
     /// Logs the cut and cuts all that is in memory. Returns the frame, the files to be cut once it is durable, and the
     /// memory given back.
-    pub fn cut<B: CommitBuffer>(
-        &mut self,
-        wal: &mut WalWriter<B>,
-        point: CutPoint,
-    ) -> (Lsn, CutFiles, usize) {
+    pub fn cut(&mut self, sink: &mut impl FrameSink, point: CutPoint) -> (Lsn, CutFiles, usize) {
         let CutPoint { segment, position, end, index, producers } = point;
         assert!(end >= self.state.start && end < self.end(), "a cut leaves the log start in the log");
         let max_timestamp = index.max_timestamp();
         let frame = Frame::Truncate { segment, position, end, max_timestamp, producers: &producers };
-        let lsn = self.log_truncation(wal, &frame);
+        let lsn = self.log_truncation(sink, &frame);
         self.damage.last_block = None;
         self.cuts += 1;
         let files = self.cut_segments(segment, position, end);
@@ -150,10 +146,10 @@ impl PartitionLog {
     }
 
     /// Logs a truncation. Three deliberate bugs each undo a part of its effect.
-    fn log_truncation<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, frame: &Frame<'_>) -> Lsn {
+    fn log_truncation(&mut self, sink: &mut impl FrameSink, frame: &Frame<'_>) -> Lsn {
         let bugs = [Mutant::ProducersNotCut, Mutant::EpochsNotCut, Mutant::WatermarkNotLowered];
         let bug = bugs.into_iter().find(|bug| mutant::on(*bug)).map(|bug| (bug, self.state.clone()));
-        let lsn = self.log_frame(wal, frame);
+        let lsn = self.log_frame(sink, frame);
         match bug {
             None => {}
             Some((Mutant::ProducersNotCut, before)) => self.state.producers = before.producers,
@@ -217,20 +213,16 @@ impl PartitionLog {
     /// What is left of the sealed segment that was cut could not be copied. Its file stays as it is: nobody reads beyond
     /// the place of the cut, and the log goes on in a new segment. Returns its base offset and the index of what is left:
     /// it is sealed again once that is written.
-    pub fn roll_uncut<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>) -> (i64, SegmentIndex) {
+    pub fn roll_uncut(&mut self, sink: &mut impl FrameSink) -> (i64, SegmentIndex) {
         assert!(self.rolled.is_empty() && self.active.bytes > 0, "the cut segment is the last one");
-        self.roll_now(wal);
+        self.roll_now(sink);
         self.flushing = true;
         let cut = &self.rolled[0];
         (cut.base, cut.index.clone())
     }
 
     /// Logs a restart or seed frame, and empties the log. Returns as [`cut`](Self::cut).
-    pub fn restart<B: CommitBuffer>(
-        &mut self,
-        wal: &mut WalWriter<B>,
-        frame: &Frame<'_>,
-    ) -> (Lsn, CutFiles, usize) {
+    pub fn restart(&mut self, sink: &mut impl FrameSink, frame: &Frame<'_>) -> (Lsn, CutFiles, usize) {
         self.damage.last_block = None;
         // New segments may get the names of those below the log start that are not removed yet.
         let sealed = self.dropped.drain(..).chain(self.sealed.drain(..)).map(|s| s.base);
@@ -245,7 +237,7 @@ impl PartitionLog {
         self.cuts += 1;
         let files = self.cut_files(None, remove);
         // Last, because the frame clears the revisions that name the files.
-        let lsn = self.log_frame(wal, frame);
+        let lsn = self.log_frame(sink, frame);
         let start = self.state.start;
         self.rolled.clear();
         self.directory.spares.clear();

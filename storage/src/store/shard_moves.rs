@@ -21,8 +21,8 @@ impl<'a, B: CommitBuffer> MovingLogs<'a, B> {
     /// Makes an open log one of the [unopened](super::VolumeRef::unopened). Its handle is dead from now on.
     pub fn close(store: &mut Store<B>, ix: PartitionIx) {
         assert!(store.move_status(ix).is_none(), "a log does not change its shard and its volume at once");
+        store.end_appends(ix);
         let (volume, log) = store.volume_and_log(ix);
-        volume.write_gathered(ix, log);
         volume.shard_moves.close(log.key, ix);
     }
 

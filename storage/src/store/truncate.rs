@@ -3,12 +3,13 @@
 use super::PartitionIx;
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
+use super::volume::Volume;
 use crate::cut::CutFiles;
 use crate::job::{Output, Work};
 use crate::layout;
 use crate::mutant::{self, Mutant};
-use crate::partition::{PartitionLog, Target, Truncation};
-use crate::wal::writer::{CommitBuffer, WalWriter};
+use crate::partition::{FrameSink, PartitionLog, Target, Truncation};
+use crate::wal::writer::CommitBuffer;
 use crate::wal::{Frame, Lsn};
 
 /// A step of a truncation that the rest of the volume has to follow.
@@ -54,13 +55,11 @@ impl Truncations {
         !self.urgent.is_empty()
     }
 
-    /// Advances every truncation as far as it can go. `is_in_use` is true of a log whose files a job reads or removes.
+    /// Advances every truncation as far as it can go.
     pub fn plan<B: CommitBuffer>(
         &mut self,
         logs: &mut Logs,
-        wal: &mut WalWriter<B>,
-        jobs: &mut Jobs,
-        is_in_use: impl Fn(PartitionIx) -> bool,
+        volume: &mut Volume<B>,
     ) -> Vec<(PartitionIx, Progress)> {
         let is_pending = |ix: &PartitionIx| logs.live(*ix).is_some_and(|log| log.truncation.is_some());
         self.queue.retain(is_pending);
@@ -68,16 +67,18 @@ impl Truncations {
         let mut progress = Vec::new();
         for &ix in &self.queue {
             let log = &mut logs[ix];
-            let is_busy = log.flushing || log.has_direct_batches() || is_in_use(ix);
+            let is_in_use = volume.last_blocks.is_loading(ix) || volume.removals.has_segments_of(ix);
+            let is_busy = log.flushing || log.has_direct_batches() || is_in_use;
             let is_settled =
                 (log.coverage.capture.is_none() && !is_busy) || mutant::on(Mutant::TruncateUnsettled);
             match log.truncation {
                 Some(Truncation::Asked(ref target)) if is_settled => {
                     let target = target.clone();
-                    progress.extend(begin(ix, log, target, wal, jobs).map(|step| (ix, step)));
+                    progress.extend(begin(ix, log, target, volume).map(|step| (ix, step)));
                 }
                 Some(Truncation::Logged(lsn, ref files)) => {
-                    let is_durable = lsn <= wal.durable() || mutant::on(Mutant::TruncateEarly);
+                    let is_durable = lsn <= volume.wal.durable() || mutant::on(Mutant::TruncateEarly);
+                    let jobs = &mut volume.jobs;
                     if is_durable && !jobs.is_disk_full() && jobs.free_flush_slots() > 0 {
                         let files = files.clone();
                         truncate_files(ix, log, lsn, files, jobs);
@@ -91,10 +92,10 @@ impl Truncations {
 }
 
 /// The search for the position to truncate at has ended.
-pub(super) fn on_search_done<B: CommitBuffer>(
+pub(super) fn on_search_done(
     log: &mut PartitionLog,
     output: Output,
-    wal: &mut WalWriter<B>,
+    sink: &mut impl FrameSink,
 ) -> Option<Progress> {
     assert!(matches!(log.truncation, Some(Truncation::Searching)), "the search was started");
     log.flushing = false;
@@ -102,10 +103,10 @@ pub(super) fn on_search_done<B: CommitBuffer>(
         return None;
     }
     Some(match output {
-        Output::Cut(point) if point.end < log.state.start => restart(log, log.state.start, wal),
+        Output::Cut(point) if point.end < log.state.start => restart(log, log.state.start, sink),
         Output::Cut(point) => {
             let end = Some(point.end);
-            let (lsn, files, freed) = log.cut(wal, point);
+            let (lsn, files, freed) = log.cut(sink, point);
             set_logged(log, lsn, files);
             Progress::Logged { end, freed }
         }
@@ -122,8 +123,7 @@ pub(super) fn on_files_done<B: CommitBuffer>(
     ix: PartitionIx,
     log: &mut PartitionLog,
     output: &Output,
-    wal: &mut WalWriter<B>,
-    jobs: &mut Jobs,
+    volume: &mut Volume<B>,
 ) -> Option<Progress> {
     log.flushing = false;
     let Some(Truncation::Cutting(lsn, files)) = log.truncation.take() else {
@@ -138,11 +138,11 @@ pub(super) fn on_files_done<B: CommitBuffer>(
     }
     let has_rolled = matches!(output, Output::Damaged(_) | Output::Uncut(_));
     if has_rolled {
-        let (base, index) = log.roll_uncut(wal);
+        let (base, index) = log.roll_uncut(&mut volume.sink(ix));
         // All else of a seal is done: its file may be mapped, and is not touched again.
         let (log, idx) = (layout::segment_file(&log.key, base), layout::index_file(&log.key, base));
         let work = Work::KeepIndex { log, idx, base, index, indexed_from: 0 };
-        jobs.start(work, Out::Seal { partition: ix, base });
+        volume.jobs.start(work, Out::Seal { partition: ix, base });
     }
     Some(Progress::Done { has_rolled })
 }
@@ -151,19 +151,18 @@ fn begin<B: CommitBuffer>(
     ix: PartitionIx,
     log: &mut PartitionLog,
     target: Target,
-    wal: &mut WalWriter<B>,
-    jobs: &mut Jobs,
+    volume: &mut Volume<B>,
 ) -> Option<Progress> {
     match target {
-        Target::Restart(start) => Some(restart(log, start, wal)),
-        Target::Seed(seed) => Some(log_restart(log, &seed.frame(), wal)),
+        Target::Restart(start) => Some(restart(log, start, &mut volume.sink(ix))),
+        Target::Seed(seed) => Some(log_restart(log, &seed.frame(), &mut volume.sink(ix))),
         // The log start may have moved meanwhile. A rewritten segment is never truncated.
         Target::Below(to) if to < log.state.start.max(log.state.compaction.rewritten_end) => {
-            Some(restart(log, log.state.start, wal))
+            Some(restart(log, log.state.start, &mut volume.sink(ix)))
         }
-        Target::Below(_) if jobs.free_flush_slots() == 0 => None,
+        Target::Below(_) if volume.jobs.free_flush_slots() == 0 => None,
         Target::Below(to) => {
-            jobs.start(Work::FindCut(log.search(to)), Out::FindCut(ix));
+            volume.jobs.start(Work::FindCut(log.search(to)), Out::FindCut(ix));
             log.flushing = true;
             log.truncation = Some(Truncation::Searching);
             None
@@ -171,16 +170,12 @@ fn begin<B: CommitBuffer>(
     }
 }
 
-fn restart<B: CommitBuffer>(log: &mut PartitionLog, start: i64, wal: &mut WalWriter<B>) -> Progress {
-    log_restart(log, &Frame::Restart { start }, wal)
+fn restart(log: &mut PartitionLog, start: i64, sink: &mut impl FrameSink) -> Progress {
+    log_restart(log, &Frame::Restart { start }, sink)
 }
 
-fn log_restart<B: CommitBuffer>(
-    log: &mut PartitionLog,
-    frame: &Frame<'_>,
-    wal: &mut WalWriter<B>,
-) -> Progress {
-    let (lsn, files, freed) = log.restart(wal, frame);
+fn log_restart(log: &mut PartitionLog, frame: &Frame<'_>, sink: &mut impl FrameSink) -> Progress {
+    let (lsn, files, freed) = log.restart(sink, frame);
     set_logged(log, lsn, files);
     Progress::Logged { end: None, freed }
 }

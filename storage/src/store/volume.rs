@@ -29,7 +29,7 @@ use crate::checkpoint::PartitionState;
 use crate::job::{Work, use_id};
 use crate::layout;
 use crate::mutant::{self, Mutant};
-use crate::partition::{Appended, DirectLimits, LogSettings, PartitionLog, Route};
+use crate::partition::{Appended, DirectLimits, FrameSink, LogSettings, PartitionLog, Route};
 use crate::random::SplitMix;
 use crate::wal::writer::{CommitBuffer, FileRequest, Submission, WalWriter};
 use crate::wal::{Frame, Lsn, mutant as wal_mutant};
@@ -150,11 +150,8 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// Applies a frame that changes no segment to a log, and appends it to the WAL.
     pub fn log_frame(&mut self, ix: PartitionIx, log: &mut PartitionLog, frame: &Frame<'_>) -> Lsn {
-        if !wal_mutant::on(wal_mutant::Mutant::FrameOvertakesGathered) {
-            self.write_gathered(ix, log);
-        }
         self.cycle.note_dirty(ix, log);
-        log.log_frame(&mut self.wal, frame)
+        log.log_frame(&mut self.sink(ix), frame)
     }
 
     pub fn append(
@@ -168,10 +165,7 @@ impl<B: CommitBuffer> Volume<B> {
     ) -> Appended {
         let (log, size) = (&mut shard.logs[ix], batch.info.size as u64);
         if log.must_roll(&batch.info, wall_ms) {
-            if !wal_mutant::on(wal_mutant::Mutant::GatheredAcrossRoll) {
-                self.write_gathered(ix, log);
-            }
-            log.roll();
+            log.roll(&mut self.sink(ix));
         }
         if log.active.bytes == 0 {
             log.directory.spares.on_first_batch(shard.now_ms);
@@ -179,7 +173,7 @@ impl<B: CommitBuffer> Volume<B> {
         let route = self.route(ix, log, &batch.info, may_gather);
         let is_direct = route == Route::Direct;
         let (appended, taken) =
-            log.append(&mut self.wal, &mut shard.memory.spares, batch, leader_epoch, wall_ms, route);
+            log.append(&mut self.sink(ix), &mut shard.memory.spares, batch, leader_epoch, wall_ms, route);
         self.space.appended(size);
         self.gather.totals.appended += size;
         self.gather.totals.logged += if route == Route::Logged { size } else { 0 };
@@ -224,7 +218,8 @@ impl<B: CommitBuffer> Volume<B> {
             }
             return Route::Gathered;
         }
-        self.write_gathered(ix, log);
+        // The route depends on how the batches before it are written.
+        self.sink(ix).write_gathered(log);
         let size = info.size as u64;
         if !self.direct.admit(log, size) || !self.is_ready_for_direct(ix, log, size) {
             return Route::Logged;
@@ -251,8 +246,7 @@ impl<B: CommitBuffer> Volume<B> {
 
     pub fn roll(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
         if log.active.bytes > 0 && log.truncation.is_none() && !log.rejects_changes() {
-            self.write_gathered(ix, log);
-            log.roll_now(&mut self.wal);
+            log.roll_now(&mut self.sink(ix));
             self.cycle.note_dirty(ix, log);
             self.flushes.enqueue(ix, log);
         }
@@ -266,11 +260,10 @@ impl<B: CommitBuffer> Volume<B> {
         cause: StartCause,
     ) -> Lsn {
         let log = &mut shard.logs[ix];
-        self.write_gathered(ix, log);
         if start >= log.end() && (log.active.bytes >= ROOM_AT_ONCE || log.is_offline()) {
             self.roll(ix, log);
         }
-        let (lsn, gone, freed) = log.advance_start(&mut self.wal, start);
+        let (lsn, gone, freed) = log.advance_start(&mut self.sink(ix), start);
         shard.memory.release(freed);
         self.cycle.note_dirty(ix, log);
         if self.has_room_for_spare_files() {
@@ -326,10 +319,17 @@ impl<B: CommitBuffer> Volume<B> {
             self.jobs.start(Work::RemoveWal { path: self.wal_path(file), file }, Out::RemoveWal(file));
         }
         self.plan_removals(&mut shard.logs);
-        let is_in_use = |ix| self.last_blocks.is_loading(ix) || self.removals.has_segments_of(ix);
-        for (ix, progress) in self.truncations.plan(&mut shard.logs, &mut self.wal, &mut self.jobs, is_in_use)
-        {
-            self.on_truncation(shard, ix, progress);
+        if !self.truncations.partitions().is_empty() {
+            self.plan_truncations(shard);
+        }
+    }
+
+    fn plan_truncations(&mut self, shard: &mut ShardState) {
+        let mut truncations = std::mem::take(&mut self.truncations);
+        let progress = truncations.plan(&mut shard.logs, self);
+        self.truncations = truncations;
+        for (ix, step) in progress {
+            self.on_truncation(shard, ix, step);
         }
     }
 

@@ -4,7 +4,7 @@
 use super::Event;
 use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, StartCause, Store, VolumeIx};
 use crate::batch::{BatchInfo, Checked};
-use crate::partition::{Target, gathered};
+use crate::partition::{FrameSink, Target};
 use crate::prefetch;
 use crate::seed::Seed;
 use crate::wal::writer::CommitBuffer;
@@ -144,8 +144,7 @@ impl<B: CommitBuffer> Store<B> {
     pub fn start_epoch(&mut self, ix: PartitionIx, epoch: i32) -> Option<Lsn> {
         assert!(self.log(ix).truncation.is_none(), "a log that is being cut has no leader here");
         let (volume, log) = self.volume_and_log(ix);
-        volume.write_gathered(ix, log);
-        let lsn = log.start_epoch(&mut volume.wal, epoch)?;
+        let lsn = log.start_epoch(&mut volume.sink(ix), epoch)?;
         volume.cycle.note_dirty(ix, log);
         Some(lsn)
     }
@@ -158,11 +157,7 @@ impl<B: CommitBuffer> Store<B> {
         if log.rejects_changes() {
             return None;
         }
-        // The frame may overtake gathered batches above the watermark, unless a checkpoint will cover theirs.
-        if offset > log.durable_end.max(log.state.high_watermark) || gathered::is_captured(log) {
-            volume.write_gathered(ix, log);
-        }
-        let lsn = log.note_high_watermark(&mut volume.wal, offset)?;
+        let lsn = log.note_high_watermark(&mut volume.sink(ix), offset)?;
         volume.cycle.note_dirty(ix, log);
         Some(lsn)
     }
@@ -262,9 +257,15 @@ impl<B: CommitBuffer> Store<B> {
 
     fn request_truncation(&mut self, ix: PartitionIx, target: Target, is_urgent: bool) {
         self.moves.restart(&mut self.shard, ix);
+        self.end_appends(ix);
         let (volume, log) = self.volume_and_log(ix);
-        volume.write_gathered(ix, log);
         volume.truncations.request(ix, log, target, is_urgent);
+    }
+
+    /// A truncation or a move begins. It waits for the log's writes, so those must not wait for a turn.
+    pub(super) fn end_appends(&mut self, ix: PartitionIx) {
+        let (volume, log) = self.volume_and_log(ix);
+        volume.sink(ix).write_gathered(log);
     }
 
     /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept
@@ -287,8 +288,7 @@ impl<B: CommitBuffer> Store<B> {
 
     /// [Pauses](Self::is_paused) a log whose move has caught up.
     pub fn pause_move(&mut self, ix: PartitionIx) {
-        let (volume, log) = self.volume_and_log(ix);
-        volume.write_gathered(ix, log);
+        self.end_appends(ix);
         self.moves.pause(&mut self.shard, ix);
     }
 

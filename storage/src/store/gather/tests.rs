@@ -7,6 +7,8 @@ use crate::layout;
 use crate::store::fixture::{batch, commit_all, open, store};
 use crate::store::life::Life;
 use crate::store::{Appended, LogSettings, PartitionIx, Store, VolumeIx};
+use crate::wal::Frame;
+use crate::wal::format::{COMMIT_HEAD, open_own_commit};
 use crate::wal::mutant::{self, Mutant};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -91,6 +93,44 @@ fn a_commit_waits_for_its_turn_only_on_a_crowded_drive() {
     assert!(store.next_commit().is_none());
     store.volume_mut(VolumeIx::FIRST).set_pace(Pace::default());
     assert!(store.next_commit().is_some());
+}
+
+/// The frames that a change writes for a log with one durable and one gathered batch. `true` is an append.
+fn frames_after(change: fn(&mut Store<Vec<u8>>, PartitionIx)) -> Vec<bool> {
+    let mut store = store();
+    let ix = open(&mut store, 0, LogSettings::default());
+    store.append(ix, &batch(1, 10), 0, 1);
+    commit_all(&mut store);
+    gather(&mut store);
+    assert!(is_gathered(&mut store, ix, 20 << 10));
+    change(&mut store, ix);
+    let mut frames = Vec::new();
+    while let Some(commit) = store.next_commit() {
+        let info = open_own_commit(&commit.buffer, 1, commit.position).unwrap();
+        let body = &commit.buffer[COMMIT_HEAD..][..info.body_len as usize];
+        frames.extend(Frame::decode_all(body).map(|(_, frame)| matches!(frame, Frame::Append { .. })));
+    }
+    frames
+}
+
+#[test]
+fn no_frame_overtakes_gathered_batches() {
+    let changes: [fn(&mut Store<Vec<u8>>, PartitionIx); 7] = [
+        |store, ix| _ = store.start_epoch(ix, 1),
+        |store, ix| _ = store.note_high_watermark(ix, 2),
+        |store, ix| store.note_in_memory(ix, true),
+        |store, ix| store.set_quorum_durability(ix, true),
+        |store, ix| store.roll(ix),
+        |store, ix| _ = store.advance_start(ix, 1),
+        |store, ix| _ = store.delete(ix),
+    ];
+    for (at, change) in changes.into_iter().enumerate() {
+        assert_eq!(frames_after(change), [true, false], "change {at}");
+    }
+    let below_them = frames_after(|store, ix| _ = store.note_high_watermark(ix, 1));
+    assert_eq!(below_them, [false], "a high watermark of durable batches costs no run");
+    mutant::set(Some(Mutant::FrameOvertakesGathered));
+    assert_eq!(frames_after(changes[0]), [false], "the test sees an overtaking frame");
 }
 
 const KEY: PartitionKey = PartitionKey { topic: Uuid::from_u128(1), partition: 0 };

@@ -97,14 +97,13 @@ impl<B: CommitBuffer> Volume<B> {
             Out::Remove(step) => self.on_removal_done(logs, step, output),
             Out::ReadBlock { partition, base } => self.on_block_read(shard, partition, base, output),
             Out::FindCut(ix) => {
-                if let Some(progress) = truncate::on_search_done(&mut logs[ix], output, &mut self.wal) {
+                let progress = truncate::on_search_done(&mut logs[ix], output, &mut self.sink(ix));
+                if let Some(progress) = progress {
                     self.on_truncation(shard, ix, progress);
                 }
             }
             Out::Cut(ix) => {
-                if let Some(progress) =
-                    truncate::on_files_done(ix, &mut logs[ix], &output, &mut self.wal, &mut self.jobs)
-                {
+                if let Some(progress) = truncate::on_files_done(ix, &mut logs[ix], &output, self) {
                     self.on_truncation(shard, ix, progress);
                 }
             }

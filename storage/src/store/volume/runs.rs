@@ -3,13 +3,13 @@
 use super::{Pending, Volume};
 use crate::batch::BatchInfo;
 use crate::disk::BLOCK;
-use crate::partition::PartitionLog;
 use crate::partition::gathered::{self, Run};
+use crate::partition::{FrameSink, PartitionLog};
 use crate::store::gather::{Pace, TURN_RUNS_MAX};
 use crate::store::logs::Logs;
 use crate::store::{DIRECT_RUN_BYTES, PartitionIx};
 use crate::wal::mutant::{self, Mutant};
-use crate::wal::writer::{COMMIT_BYTES, CommitBuffer};
+use crate::wal::writer::{COMMIT_BYTES, CommitBuffer, WalWriter};
 
 /// What a run has cost the drive.
 struct Written {
@@ -17,7 +17,34 @@ struct Written {
     is_direct: bool,
 }
 
+struct Sink<'a, B> {
+    volume: &'a mut Volume<B>,
+    ix: PartitionIx,
+}
+
+impl<B: CommitBuffer> FrameSink for Sink<'_, B> {
+    type Buffer = B;
+
+    #[inline]
+    fn wal(&mut self) -> &mut WalWriter<B> {
+        &mut self.volume.wal
+    }
+
+    #[inline]
+    fn write_gathered(&mut self, log: &mut PartitionLog) {
+        while log.direct.gathered.bytes > 0 {
+            self.volume.write_run(self.ix, log, COMMIT_BYTES as u64, true);
+        }
+    }
+}
+
 impl<B: CommitBuffer> Volume<B> {
+    /// What a log needs to write a frame.
+    #[inline]
+    pub fn sink(&mut self, ix: PartitionIx) -> impl FrameSink {
+        Sink { volume: self, ix }
+    }
+
     pub fn set_pace(&mut self, logs: &mut Logs, pace: Pace) {
         self.gather.set_pace(pace, &mut self.wal);
         if pace.gathering.is_none() {
@@ -80,18 +107,10 @@ impl<B: CommitBuffer> Volume<B> {
         Some((ix, &mut logs[ix]))
     }
 
-    /// Gives all gathered batches of a log their frames now.
-    #[inline]
-    pub fn write_gathered(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        while log.direct.gathered.bytes > 0 {
-            self.write_run(ix, log, COMMIT_BYTES as u64, true);
-        }
-    }
-
-    /// The same for all logs.
+    /// Gives the gathered batches of all logs their frames now.
     pub fn write_all_gathered(&mut self, logs: &mut Logs) {
         while let Some((ix, log)) = self.pop_gathering(logs) {
-            self.write_gathered(ix, log);
+            self.sink(ix).write_gathered(log);
         }
     }
 
