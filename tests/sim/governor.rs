@@ -211,7 +211,7 @@ impl Host {
         loop {
             for (at, shard) in self.shards.iter_mut().enumerate() {
                 let volume = shard.store.volume(VolumeIx::FIRST);
-                if volume.segments_lag() || volume.wal().is_stalled() {
+                if volume.segments_lag() || volume.wal().is_out_of_room() {
                     self.window.release(shard.turns.give_up().released);
                 }
                 let exchange = shard.turns.settle(volume.turns_in_flight(), volume.wants_turn());

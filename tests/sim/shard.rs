@@ -484,7 +484,7 @@ impl Shard {
         }
         self.store.check();
         let wal = self.store.wal();
-        assert!(!wal.is_stalled(), "the WAL goes on");
+        assert!(!wal.is_out_of_room(), "the WAL goes on");
         assert!(wal.is_idle() && wal.backlog_bytes() == 0, "the WAL is at rest");
         assert_eq!(wal.durable() + 1, wal.next_lsn(), "everything is durable");
         assert_eq!(self.stated, self.durable, "an idle log states how far it is durable");

@@ -419,7 +419,7 @@ impl World {
             (35..45, _) => {
                 let most = self.rng.between(1, 4) as usize;
                 self.shards[at].submit(most)?;
-                let stalled = self.shards[at].store.wal().is_stalled();
+                let stalled = self.shards[at].store.wal().is_out_of_room();
                 self.counts.add("WAL stalled", u64::from(stalled));
             }
             (45..60, _) => {
@@ -472,7 +472,7 @@ impl World {
         let shard = &mut self.shards[at];
         let ix = shard.parts[&key];
         let wal = shard.store.wal();
-        if wal.is_stalled() || wal.backlog_bytes() > self.style.backlog_max || shard.store.is_full() {
+        if wal.is_out_of_room() || wal.backlog_bytes() > self.style.backlog_max || shard.store.is_full() {
             return;
         }
         if shard.store.must_wait(ix) {

@@ -245,9 +245,9 @@ mod tests {
             .for_each(|partition| assert_eq!(other.produce("t", partition, record(&[1; 900_000])).0, 0));
         (0..3).for_each(|_| _ = paused.send(&fetch(0, 1, &parts), FETCH));
         let later = || monotonic_ms() + 60_000;
-        let is_stalled = move |conn: &Rc<Conn>| conn.machine.borrow().holds_up_requests(later());
+        let is_blocking = move |conn: &Rc<Conn>| conn.machine.borrow().holds_up_requests(later());
         wait("a response is not read", || {
-            lab.on(0, move |shard| shard.clients.connections.borrow().values().any(is_stalled))
+            lab.on(0, move |shard| shard.clients.connections.borrow().values().any(is_blocking))
         });
         let closed = |is_needed: bool| {
             lab.on(0, move |shard| {

@@ -72,13 +72,13 @@ pub(super) async fn run(shard: Rc<Shard>) {
             }
             while submit_commit(&shard, volume) {}
         }
-        if any_wal(&shard, WalWriter::is_stalled) {
+        if any_wal(&shard, WalWriter::is_out_of_room) {
             // The WAL has no room, and has asked for a new file.
-            let is_stalled = |volume: &VolumeIx| shard.store().volume(*volume).wal().is_stalled();
+            let is_out_of_room = |volume: &VolumeIx| shard.store().volume(*volume).wal().is_out_of_room();
             shard
                 .storage
                 .volumes()
-                .filter(is_stalled)
+                .filter(is_out_of_room)
                 .for_each(|volume| storage_io::turns::give_up(&shard, volume));
             drain(&shard, shard.timing.time());
         }
@@ -93,7 +93,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
 /// Carries out all effects now, but leaves the commit and direct writes to the end of the turn if they can wait.
 pub(super) fn flush(shard: &Rc<Shard>) {
     for volume in shard.storage.volumes() {
-        let is_urgent = || shard.store().volume(volume).wal().is_stalled() || task::need_preempt();
+        let is_urgent = || shard.store().volume(volume).wal().is_out_of_room() || task::need_preempt();
         while is_urgent() && submit_commit(shard, volume) {}
     }
     shard.driver.let_runs_grow(!task::need_preempt());

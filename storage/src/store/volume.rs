@@ -339,7 +339,7 @@ impl<B: CommitBuffer> Volume<B> {
         }
         // Only a checkpoint frees room in the WAL, so the frames that it waits for get room beyond the limit. They are
         // bounded by what was appended when it began.
-        let beyond_limit = self.wal.is_stalled()
+        let beyond_limit = self.wal.is_out_of_room()
             && (self.cycle.waits_for_commit(self.wal.durable())
                 || self.awaits_direct_batches(&shard.logs)
                 || self.awaits_gathered_batches(&shard.logs));
@@ -388,7 +388,7 @@ impl<B: CommitBuffer> Volume<B> {
         if self.flushes.has_waiting() {
             let pressure = Pressure {
                 debt: self.flush_debt(shard),
-                is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_stalled(),
+                is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_out_of_room(),
                 is_gathering: self.gather.turn_size().is_some(),
                 has_truncations: !self.truncations.partitions().is_empty(),
                 preallocation_max: self.space.preallocation_max(self.log_count),
@@ -409,7 +409,7 @@ impl<B: CommitBuffer> Volume<B> {
         }
         let due_bytes = self.checkpoint_due_bytes();
         let wal_debt = Debt::between(self.wal.used_bytes(), due_bytes, due_bytes.saturating_mul(2));
-        self.removals.debt(if self.wal.is_stalled() { Debt::FULL } else { wal_debt })
+        self.removals.debt(if self.wal.is_out_of_room() { Debt::FULL } else { wal_debt })
     }
 
     fn plan_removals(&mut self, logs: &mut Logs) {
@@ -418,7 +418,8 @@ impl<B: CommitBuffer> Volume<B> {
         }
         let conditions = Conditions {
             durable: self.wal.durable(),
-            wal_wants_room: self.wal.is_stalled() || self.wal.used_bytes() >= self.space.checkpoint_bytes(),
+            wal_wants_room: self.wal.is_out_of_room()
+                || self.wal.used_bytes() >= self.space.checkpoint_bytes(),
             last_blocks: &self.last_blocks,
         };
         self.removals.plan(logs, &mut self.jobs, &conditions);
@@ -473,7 +474,7 @@ impl<B: CommitBuffer> Volume<B> {
         if self.cycle.is_active() || !self.cycle.is_dirty() {
             return None;
         }
-        if self.wal.is_stalled() {
+        if self.wal.is_out_of_room() {
             return Some(now_ms);
         }
         let is_large = self.wal.used_bytes() >= self.checkpoint_due_bytes()

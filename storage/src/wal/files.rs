@@ -221,8 +221,8 @@ impl Files {
             _ => 0,
         };
         // A full file stays without a successor only if a commit has found none.
-        let is_stalled = self.current.is_none() && self.position > 0;
-        let room = if is_stalled { 0 } else { self.files.iter().map(room_in).sum::<u64>() };
+        let is_out_of_room = self.current.is_none() && self.position > 0;
+        let room = if is_out_of_room { 0 } else { self.files.iter().map(room_in).sum::<u64>() };
         Debt::between(self.unprepared_bytes, DEBT_RATIOS.0 * room, DEBT_RATIOS.1 * room)
     }
 

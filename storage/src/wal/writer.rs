@@ -250,7 +250,7 @@ impl<B: CommitBuffer> WalWriter<B> {
     /// Whether a full commit waits though not too much is under way. After a [`submit`](Self::submit) that gave nothing no file
     /// has room for it, and appending must wait.
     #[must_use]
-    pub fn is_stalled(&self) -> bool {
+    pub fn is_out_of_room(&self) -> bool {
         !self.closed.is_empty() && self.may_submit()
     }
 

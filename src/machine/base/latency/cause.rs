@@ -10,7 +10,7 @@ pub struct Evidence<'a> {
     /// The broker whose pauses explain them: their own, or a follower that they waited for.
     pub paused: Option<i32>,
     /// Whether stalls of their shards were long enough to explain them.
-    pub is_stalled: bool,
+    pub has_shard_stalls: bool,
     /// Whether a connection waited for memory meanwhile.
     pub has_budget_waits: bool,
     /// The class of background I/O that overlapped with most of them.
@@ -31,7 +31,7 @@ impl Evidence<'_> {
         }
         match (self.stage, self.background, self.last_replica) {
             // A stall extends whichever stage a request is in.
-            _ if self.is_stalled => (
+            _ if self.has_shard_stalls => (
                 "A shard was stalled: it is overloaded, or another program is using its core.".to_owned(),
                 "Check the stalls for preemptions and page faults.",
             ),
@@ -95,7 +95,7 @@ mod tests {
         let all = |stage| Evidence {
             stage,
             paused: None,
-            is_stalled: false,
+            has_shard_stalls: false,
             has_budget_waits: true,
             background: Some("compaction"),
             last_replica: Some(3),
@@ -105,8 +105,8 @@ mod tests {
             (all(Stage::Replicate), "broker 3"),
             (all(Stage::Queue), "memory budget"),
             (all(Stage::Send), "client"),
-            (Evidence { is_stalled: true, ..all(Stage::Sync) }, "stalled"),
-            (Evidence { paused: Some(2), is_stalled: true, ..all(Stage::Sync) }, "broker 2 was paused"),
+            (Evidence { has_shard_stalls: true, ..all(Stage::Sync) }, "stalled"),
+            (Evidence { paused: Some(2), has_shard_stalls: true, ..all(Stage::Sync) }, "broker 2 was paused"),
             (Evidence { last_replica: None, ..all(Stage::Replicate) }, "followers"),
             (Evidence { has_budget_waits: false, ..all(Stage::Queue) }, "pipelines"),
         ] {

@@ -275,7 +275,7 @@ impl<H: Host> ReplicaManager<H> {
                 return false;
             }
             Err(Failure::StoreBusy)
-                if request.is_client() && self.moves.stalled(now.ms()).any(|stalled| stalled == ix) =>
+                if request.is_client() && self.moves.overdue(now.ms()).any(|overdue| overdue == ix) =>
             {
                 let message = "The partition is paused until its move to another data directory has ended.";
                 let error = AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, message);

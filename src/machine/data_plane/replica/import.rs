@@ -293,8 +293,8 @@ impl<H: Host> Context<'_, H> {
             return Err(ApiError::new(error.code, error.message.unwrap_or_default()));
         }
         if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, &batch.info) {
-            let is_stalled = self.moves.stalled(now.ms()).any(|stalled| stalled == ix);
-            return if is_stalled { Err(paused_by_move()) } else { Ok(false) };
+            let is_overdue = self.moves.overdue(now.ms()).any(|overdue| overdue == ix);
+            return if is_overdue { Err(paused_by_move()) } else { Ok(false) };
         }
         self.logs.append(now, partition, batch);
         self.out.count_produced(partition, &batch.info);

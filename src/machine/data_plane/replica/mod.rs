@@ -310,8 +310,8 @@ impl<H: Host> ReplicaManager<H> {
             self.with_moves(now, Moves::start_next);
         }
         self.with_moves(now, Moves::tick);
-        let stalled: Vec<PartitionIx> = self.moves.stalled(now.ms()).collect();
-        stalled.into_iter().for_each(|ix| self.resume_queue(now, ix));
+        let overdue: Vec<PartitionIx> = self.moves.overdue(now.ms()).collect();
+        overdue.into_iter().for_each(|ix| self.resume_queue(now, ix));
         self.proposals
             .report(now, Report::Fullness, &mut self.out, || self.metadata.fullness_report(&self.host));
     }

@@ -33,7 +33,7 @@ const INTERVAL_MS: u64 = 100;
 const BARRIER_VALID_MS: u64 = 250;
 /// After a pause of this length producers get a retriable error, because their queued requests hold memory that other
 /// partitions need. The move is aborted if the copy is still incomplete.
-const STALLED_MS: u64 = 10_000;
+const PAUSE_MS_MAX: u64 = 10_000;
 
 /// What the moves can reach during one input.
 pub(super) struct Context<'a, H: Host> {
@@ -77,8 +77,8 @@ impl Move {
         }))));
     }
 
-    fn is_stalled(&self, now_ms: u64) -> bool {
-        self.paused_ms.is_some_and(|since_ms| now_ms >= since_ms + STALLED_MS)
+    fn is_overdue(&self, now_ms: u64) -> bool {
+        self.paused_ms.is_some_and(|since_ms| now_ms >= since_ms + PAUSE_MS_MAX)
     }
 
     fn find_failure<H: Host>(&self, cx: &Context<'_, H>, phase: &MovePhase) -> Option<String> {
@@ -87,7 +87,7 @@ impl Move {
             MovePhase::Failed(cause) => Some(cause.clone()),
             _ if cx.host.is_disk_low(self.target) => Some("the target directory is full".to_owned()),
             _ => {
-                self.is_stalled(cx.now_ms).then(|| "the last records could not be copied in time".to_owned())
+                self.is_overdue(cx.now_ms).then(|| "the last records could not be copied in time".to_owned())
             }
         }
     }
@@ -302,8 +302,8 @@ impl Moves {
     }
 
     /// The logs that have been paused for too long.
-    pub fn stalled(&self, now_ms: u64) -> impl Iterator<Item = PartitionIx> {
-        self.running.iter().filter(move |running| running.is_stalled(now_ms)).map(|running| running.ix)
+    pub fn overdue(&self, now_ms: u64) -> impl Iterator<Item = PartitionIx> {
+        self.running.iter().filter(move |running| running.is_overdue(now_ms)).map(|running| running.ix)
     }
 
     /// Cancels the copies, so that a shutdown does not wait for them. The next process starts them again.

@@ -23,14 +23,14 @@ const CONFIGS: [(&str, &str); 2] = [("segment.bytes", "1048576"), ("retention.by
 /// Waits until something is so while work stands still, or until the log has no room left for the work that stands
 /// still to be done: then it goes on.
 fn wait_while_held(lab: &Lab, what: &str, is_so: impl Fn() -> bool) {
-    let is_stalled = |shard: &Rc<Shard>| {
+    let is_out_of_room = |shard: &Rc<Shard>| {
         // A full commit that has not been submitted yet would look like a stall.
         shard.pump();
-        shard.store().wal().is_stalled()
+        shard.store().wal().is_out_of_room()
     };
     let mut has_stalled = false;
     wait(what, || {
-        has_stalled = lab.on_all(is_stalled).contains(&true);
+        has_stalled = lab.on_all(is_out_of_room).contains(&true);
         has_stalled || is_so()
     });
     if has_stalled {

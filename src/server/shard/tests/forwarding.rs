@@ -57,12 +57,12 @@ fn create_topic(
 
 /// Blocks a shard's thread until the returned sender is dropped.
 fn stall(lab: &Lab, shard: usize) -> mpsc::Sender<()> {
-    let ((resume, resumed), (stalls, is_stalled)) = (mpsc::channel(), mpsc::channel());
+    let ((resume, resumed), (stalls, has_stalled)) = (mpsc::channel(), mpsc::channel());
     lab.node().mailboxes[shard].send(Message::Run(Box::new(move |_| {
         stalls.send(()).unwrap();
         let _ = resumed.recv();
     })));
-    is_stalled.recv().unwrap();
+    has_stalled.recv().unwrap();
     resume
 }
 

@@ -62,7 +62,7 @@ impl Window<'_> {
         let evidence = Evidence {
             stage: all.dominant_stage(),
             paused: paused.iter().find(|(_, sum)| sum.total_us() > all.total_us() / 2.0).map(|(id, _)| *id),
-            is_stalled: stalled.total_us() > all.total_us() / 2.0,
+            has_shard_stalls: stalled.total_us() > all.total_us() / 2.0,
             has_budget_waits: events.contains_key(BUDGET_WAITS),
             background: common(requests().flat_map(|it| &it.background), slowest.len()).map(String::as_str),
             last_replica: common(requests().filter_map(|it| it.request.last_replica), slowest.len()),

@@ -122,7 +122,7 @@ fn a_commit_waits_for_its_direct_write_but_earlier_frames_do_not() {
     assert!(job.is_direct_write());
     life.commit();
     assert_eq!(life.store.durable_offset(ix), 3);
-    assert!(life.store.wal().is_held() && !life.store.wal().is_stalled() && !life.store.wal().has_due());
+    assert!(life.store.wal().is_held() && !life.store.wal().is_out_of_room() && !life.store.wal().has_due());
     assert!(life.store.wal().backlog_bytes() > LARGE as u64);
     life.run(id, job);
     life.commit();

@@ -99,7 +99,7 @@ fn prepare(wal: &mut WalWriter<Vec<u8>>, request: FileRequest) {
 fn debt_rises_as_the_room_runs_out_and_ends_with_the_new_file() {
     let mut wal = writer(4);
     let (mut request, mut debts) = (None, Vec::new());
-    while !wal.is_stalled() {
+    while !wal.is_out_of_room() {
         append(&mut wal, 30_000);
         while let Some(submission) = wal.submit() {
             wal.written(submission.commit);
@@ -214,7 +214,7 @@ fn a_full_log_stalls_until_a_checkpoint_frees_a_file() {
             prepare(&mut wal, request);
         }
         wal.check();
-        if wal.is_stalled() {
+        if wal.is_out_of_room() {
             stalled = true;
             let covered = wal.durable();
             wal.recycle(covered);
@@ -237,12 +237,12 @@ fn fill(wal: &mut WalWriter<Vec<u8>>, beyond_limit: usize) {
             wal.written(submission.commit);
         }
         let request = wal.wants_file(use_id, false).or_else(|| {
-            beyond += usize::from(wal.is_stalled());
-            wal.wants_file(use_id, wal.is_stalled() && beyond <= beyond_limit)
+            beyond += usize::from(wal.is_out_of_room());
+            wal.wants_file(use_id, wal.is_out_of_room() && beyond <= beyond_limit)
         });
         match request {
             Some(request) => prepare(wal, request),
-            None if wal.is_stalled() => break,
+            None if wal.is_out_of_room() => break,
             None => {}
         }
         wal.check();

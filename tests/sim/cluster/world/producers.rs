@@ -176,7 +176,7 @@ impl World {
     fn is_backlogged(&self, id: ShardId, key: &PartitionKey) -> bool {
         let replica = self.shard(id).replica(key).expect("the shard has it");
         let wal = replica.store.wal_of(replica.ix);
-        wal.is_stalled() || wal.backlog_bytes() > BACKLOG_MAX
+        wal.is_out_of_room() || wal.backlog_bytes() > BACKLOG_MAX
     }
 
     /// Returns whether the request was sent.

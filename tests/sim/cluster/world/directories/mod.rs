@@ -220,7 +220,7 @@ impl World {
                     "  {key} on {id} in {} (full: {}, stalled: {}): {:?}, {status:?}, {:?}",
                     replica.volume().directory,
                     volume.is_full(),
-                    volume.wal().is_stalled(),
+                    volume.wal().is_out_of_room(),
                     replica.observe(),
                     self.image.directory_move(id, &key)
                 );
