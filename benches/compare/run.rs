@@ -106,7 +106,7 @@ impl Turn<'_> {
 
     /// Records why this host cannot measure a row. The reason goes into the report.
     pub fn skip(&mut self, row: &str, reason: &str) {
-        println!("NOT RUN: {row}: {reason}");
+        ringlog_tests::runner::skip(&format!("{row}: {reason}"));
         self.found.skipped.insert(row.to_owned(), reason.to_owned());
     }
 

@@ -4,7 +4,7 @@
 use crate::records::create;
 use crate::work::Book;
 use ringlog_tests::broker::eventually;
-use ringlog_tests::runner::skip_unless_ci;
+use ringlog_tests::runner::skip;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use tempfile::NamedTempFile;
@@ -19,7 +19,7 @@ pub(crate) fn install(components: &[&str]) -> bool {
     let setup =
         Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/setup")).args(components).output().unwrap();
     if setup.status.code() == Some(MISSING) {
-        skip_unless_ci(&String::from_utf8_lossy(&setup.stdout));
+        skip(&String::from_utf8_lossy(&setup.stdout));
         return false;
     }
     assert!(setup.status.success(), "{setup:?}");

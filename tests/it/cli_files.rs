@@ -190,7 +190,8 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     assert_eq!(status, Some(1), "the findings are there, whoever reads them");
     // Only root can give files away, and only root could repair those of another user.
     let (lock, user) = (data.path().join("LOCK"), Some(ringlog::host::user()));
-    if user == Some(0) && chown(&lock, Some(65_534), None).is_ok() {
+    if ringlog_tests::runner::is_root_or_skip() {
+        chown(&lock, Some(65_534), None).unwrap();
         assert!(check(&["--repair"]).failed().contains("put `sudo -u '#65534'` before the command"));
         chown(&lock, user, None).unwrap();
         // A mount is often not the broker's own.

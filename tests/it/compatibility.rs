@@ -228,7 +228,7 @@ fn the_released_interface_is_still_there() {
         RELEASES.map(|release| std::fs::read_to_string(release.recorded(interface::FILE)).unwrap());
     let expected = recorded.iter().flat_map(|text| text.lines()).map(str::to_owned).collect();
     let current = interface::collect(&expected);
-    let is_root = std::fs::metadata("/proc/self").unwrap().uid() == 0;
+    let is_root = ringlog_tests::runner::is_root_or_skip();
     for (release, released) in RELEASES.iter().zip(&recorded) {
         assert!(!released.is_empty(), "the list was recorded");
         let required = released.lines().filter(|line| is_root || !interface::needs_locked_memory(line));

@@ -1,8 +1,5 @@
 //! A full disk: produce is refused, reading and deleting go on, and it works again when there is room; also across
 //! a kill. On a small ext4 of its own, mounted from a file.
-//!
-//! Where this user may not mount, the test fails and says so, unless `RINGLOG_NO_MOUNT=1` says that it may be left
-//! out.
 
 use crate::replication;
 use kafka_protocol::messages::offset_commit_request::{

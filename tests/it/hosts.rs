@@ -208,7 +208,7 @@ fn a_task_limit_is_named_and_a_small_one_is_enough() {
         refused(limited(tasks), "`ulimit -u`");
     }
     // The number of tasks is known only for a user of the test's own.
-    if ringlog::host::user() == 0 {
+    if ringlog_tests::runner::is_root_or_skip() {
         let broker = limited(29).ready();
         assert_serves(&broker, 16);
         broker.stop();

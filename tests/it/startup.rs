@@ -149,7 +149,7 @@ fn a_folder_that_may_not_be_written() {
     std::fs::set_permissions(place.data(), PermissionsExt::from_mode(0o555)).unwrap();
     refused(place.start(), "cannot be written: Permission denied");
     // Where root runs the tests the folder is root's, as on a disk that was just mounted.
-    if ringlog::host::user() == 0 {
+    if ringlog_tests::runner::is_root_or_skip() {
         refused(place.start(), &format!("`sudo chown -R {NOBODY} {}`", place.data().display()));
     }
 }
@@ -161,7 +161,7 @@ fn root_is_refused_the_folder_of_another_users_broker() {
     std::fs::set_permissions(place.data(), PermissionsExt::from_mode(0o777)).unwrap();
     place.start().ready().stop();
     // Where root does not run the tests, no other user ran it.
-    if std::fs::metadata(place.data().join("LOCK")).unwrap().uid() != ringlog::host::user() {
+    if ringlog_tests::runner::is_root_or_skip() {
         let by_hand = Start::with_binary(&place.binary(), &place.data());
         refused(by_hand, &format!("put `sudo -u '#{NOBODY}'` before the command"));
     }

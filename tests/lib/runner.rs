@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::Write;
 
 /// Reports that the current test cannot run on this host. The test then returns, which nextest counts as a pass, so
-/// `tests/run` subtracts the tests in the file that `SKIPPED_TESTS_FILE` names.
+/// `tests/run` subtracts the tests in the file that `SKIPPED_TESTS_FILE` names. In CI it fails them.
 ///
 /// # Panics
 /// When that file cannot be written.
@@ -19,13 +19,14 @@ pub fn skip(reason: &str) {
     }
 }
 
-/// As [`skip`], for a requirement that CI must meet.
-///
-/// # Panics
-/// With `CI=true`.
-pub fn skip_unless_ci(reason: &str) {
-    assert!(!env::var("CI").is_ok_and(|value| value == "true"), "{reason}");
-    skip(reason);
+/// Whether root runs the test. If not, the calling test is listed as skipped, and must leave out what needs root.
+#[must_use]
+pub fn is_root_or_skip() -> bool {
+    let is_root = ringlog::host::user() == 0;
+    if !is_root {
+        skip("a part of the test needs root");
+    }
+    is_root
 }
 
 /// Whether the host lacks io_uring. The calling test is then listed as skipped, and must return.

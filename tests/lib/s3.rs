@@ -52,7 +52,7 @@ impl S3 {
     #[must_use]
     pub fn start_own() -> Option<S3> {
         if weed().is_none() {
-            runner::skip_unless_ci("SeaweedFS is missing: run tests/setup s3");
+            runner::skip("SeaweedFS is missing: run tests/setup s3");
             return None;
         }
         let mut server = S3::at(ports::reserve(&[0, 1, 2, 3, 4, 5, 6, 7]));

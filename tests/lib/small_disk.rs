@@ -1,9 +1,9 @@
 //! A file system on a loop device, to be filled or to fail.
 //!
-//! Where this user may not mount, the test is skipped. In CI it fails, unless `RINGLOG_NO_MOUNT=1` is set.
+//! Where this user may not mount, the test is skipped.
 
 use crate::broker::{eventually, folder};
-use crate::runner::{skip, skip_unless_ci};
+use crate::runner::skip;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -143,25 +143,16 @@ impl Drop for SmallDisk {
 }
 
 /// Runs a test with one.
-///
-/// # Panics
-/// In CI, when this user may not mount and `RINGLOG_NO_MOUNT` is not set.
 pub fn with_small_disk(test: impl FnOnce(&SmallDisk)) {
     with_small_disks(1, |disks| test(&disks[0]));
 }
 
 /// Runs a test with some.
-///
-/// # Panics
-/// As [`with_small_disk`].
 pub fn with_small_disks(count: usize, test: impl FnOnce(&[SmallDisk])) {
     with_disks(count, false, test);
 }
 
 /// The same with disks whose images are in memory, for tests with so many that the host's disk would be the bottleneck.
-///
-/// # Panics
-/// As [`with_small_disk`].
 pub fn with_memory_disks(count: usize, test: impl FnOnce(&[SmallDisk])) {
     with_disks(count, true, test);
 }
@@ -171,8 +162,7 @@ fn with_disks(count: usize, is_in_memory: bool, test: impl FnOnce(&[SmallDisk]))
         Ok(disks) => test(&disks),
         Err(error) => {
             println!("{error}");
-            let report = if std::env::var_os("RINGLOG_NO_MOUNT").is_some() { skip } else { skip_unless_ci };
-            report("cannot mount a loop device: run the tests as root");
+            skip("cannot mount a loop device: run the tests as root");
         }
     }
 }
