@@ -8,7 +8,7 @@ use crate::{Api, quorum};
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
-use ringlog_machine::control_plane::controller::VoterChange;
+use ringlog_machine::control_plane::control::VoterChange;
 use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 

@@ -14,7 +14,7 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
-use ringlog_machine::control_plane::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
+use ringlog_machine::control_plane::control::{FIGURES_TAG, QuorumReplica, QuorumState};
 use ringlog_machine::control_plane::peer::plan::LISTENER;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -193,7 +193,8 @@ impl Api for DescribeQuorumRequest {
 mod tests {
     use super::*;
     use kafka_protocol::messages::describe_quorum_request as asked;
-    use ringlog_machine::control_plane::controller::{BrokerLoad, LogFigures, MemberFigures};
+    use ringlog_machine::control_plane::balance::BrokerLoad;
+    use ringlog_machine::control_plane::control::{LogFigures, MemberFigures};
 
     fn request(topic: &str, partitions: &[i32]) -> DescribeQuorumRequest {
         let partition = |index: &i32| asked::PartitionData::default().with_partition_index(*index);

@@ -7,7 +7,7 @@ use crate::{Api, quorum};
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
-use ringlog_machine::control_plane::controller::VoterChange;
+use ringlog_machine::control_plane::control::VoterChange;
 use serde_json::{Value, json};
 
 /// The change.

@@ -7,7 +7,7 @@ use crate::audit::Audit;
 use crate::wire::outcome;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ApiError;
-use ringlog_machine::control_plane::controller::QuorumState;
+use ringlog_machine::control_plane::control::QuorumState;
 use ringlog_net::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use serde_json::{Value, json};
 

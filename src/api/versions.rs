@@ -15,7 +15,7 @@ use ringlog_machine::cluster::metadata::{ApiError, CreatedTopic, DeletedTopic, P
 use ringlog_machine::cluster::security::acl::{Acl, PatternType};
 use ringlog_machine::cluster::security::credential::{Credential, Credentials, ScramHash};
 use ringlog_machine::cluster::security::quota::{Entity, QuotaKey, Quotas, Selector};
-use ringlog_machine::control_plane::controller::{LogFigures, MemberFigures, QuorumReplica, QuorumState};
+use ringlog_machine::control_plane::control::{LogFigures, MemberFigures, QuorumReplica, QuorumState};
 use ringlog_net::{guard, messages as latest, response};
 use ringlog_storage::producer::ActiveProducer;
 use std::collections::BTreeSet;

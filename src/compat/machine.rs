@@ -23,26 +23,6 @@ pub use ringlog_machine::control_plane::consensus;
 
 pub use ringlog_machine::control_plane::control;
 
-/// The machines above Raft: the command queue, broker sessions and the broker lifecycle.
-pub mod controller {
-    pub use ringlog_machine::control_plane::controller::compat::{Controller, Requester, Sessions};
-    pub use ringlog_machine::control_plane::controller::*;
-
-    /// Decides commands on the Raft leader.
-    pub mod decider {
-        pub use ringlog_machine::control_plane::controller::compat::{
-            Controller, ControllerAction as Action,
-        };
-        pub use ringlog_machine::control_plane::controller::decider::*;
-    }
-
-    /// Sends commands to the controller, and retries them.
-    pub mod requester {
-        pub use ringlog_machine::control_plane::controller::compat::{Requester, RequesterAction as Action};
-        pub use ringlog_machine::control_plane::controller::requester::*;
-    }
-}
-
 pub use ringlog_machine::coordinators::coordinator;
 
 pub use ringlog_machine::base::deadlines;

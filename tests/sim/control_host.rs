@@ -346,7 +346,7 @@ mod tests {
     use crate::rng::Rng;
     use ringlog_machine::cluster::metadata::{Command, Reply};
     use ringlog_machine::control_plane::consensus::TICK_MS;
-    use ringlog_machine::control_plane::controller::Stage;
+    use ringlog_machine::control_plane::control::Stage;
 
     /// Nodes with one shard each, on a network that takes a millisecond.
     struct Cluster {

@@ -14,7 +14,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     ("tiered", "objects archive"),
     ("cluster", "security config placement metadata"),
-    ("control_plane", "consensus files peer controller balance control"),
+    ("control_plane", "consensus files peer balance control"),
     ("data_plane", "fetch_session import export call key_index partition replica fetch search"),
     ("coordinators", "assignor group coordinator transaction share membership"),
 ];

@@ -21,10 +21,9 @@ use ringlog_client::kafka::error::Result as ClientResult;
 use ringlog_client::kafka::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use ringlog_client::output::{Table, counted, print_json, print_line, print_lines};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::control_plane::balance::BrokerLoad;
 use ringlog_machine::control_plane::balance::{self, BrokerMode};
-use ringlog_machine::control_plane::controller::{
-    BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures,
-};
+use ringlog_machine::control_plane::control::{FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
 
 /// Most partitions of a kind that are named to people.
 const NAMED_MAX: usize = 20;

@@ -3,6 +3,5 @@
 pub mod balance;
 pub mod consensus;
 pub mod control;
-pub mod controller;
 pub mod files;
 pub mod peer;

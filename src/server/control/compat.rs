@@ -4,7 +4,7 @@ use crate::node;
 use crate::runtime::oneshot;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::compat::{Command, Registration, Reply};
-use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse};
 use ringlog_machine::data_plane::partition::Leader;
 use std::net::TcpStream;
 
@@ -22,11 +22,11 @@ pub enum ControlMessage {
     /// Send a request to the quorum's leader, and retry until it responds.
     Quorum {
         /// The request.
-        ask: QuorumAsk,
+        ask: QuorumRequest,
         /// When the request times out, in ms of the monotonic clock.
         deadline_ms: u64,
         /// Receives the response.
-        tell: oneshot::Sender<Result<QuorumTold, ErrorCode>>,
+        tell: oneshot::Sender<Result<QuorumResponse, ErrorCode>>,
     },
     /// Log recovery has finished: register this process.
     Recovered(Box<Registration>),

@@ -24,12 +24,12 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Image, Reply};
 use ringlog_machine::control_plane::balance::{self, LogSample};
 use ringlog_machine::control_plane::consensus::{Peer, SnapshotPoint};
+use ringlog_machine::control_plane::control::QuorumResponse;
 use ringlog_machine::control_plane::control::rpc::Code;
 use ringlog_machine::control_plane::control::{
     Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, PlanJob, Planned, Rejection,
     Request, Sample, Token, Usage, encode_snapshot,
 };
-use ringlog_machine::control_plane::controller::QuorumTold;
 use ringlog_machine::control_plane::peer::action::Hint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -58,7 +58,7 @@ enum Input {
 struct Waiters {
     last_token: u64,
     proposals: BTreeMap<Token, Sender<Result<Reply, ErrorCode>>>,
-    quorum: BTreeMap<Token, Sender<Result<QuorumTold, ErrorCode>>>,
+    quorum: BTreeMap<Token, Sender<Result<QuorumResponse, ErrorCode>>>,
     balance: BTreeMap<Token, Sender<Result<balance::Response, ApiError>>>,
     requests: BTreeMap<Token, Responder>,
     current: Option<Sender<Result<Arc<Image>, String>>>,

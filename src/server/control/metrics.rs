@@ -6,7 +6,7 @@ use ringlog_api::table::{FAILOVER_SLOT, METADATA_SLOT, RAFT_SLOT};
 use ringlog_machine::base::latency::{Stage, TICK_NS, Trace};
 use ringlog_machine::control_plane::consensus::{Part, PeerStatus, Persist, Proposed, Role, Status};
 use ringlog_machine::control_plane::control::{ControlNode, Event, Token};
-use ringlog_machine::control_plane::controller::{Failover, LogFigures};
+use ringlog_machine::control_plane::control::{Failover, LogFigures};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

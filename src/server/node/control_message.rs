@@ -5,7 +5,7 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, Registration, Reply};
 use ringlog_machine::control_plane::balance;
 use ringlog_machine::control_plane::control::Instability;
-use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse};
 use ringlog_machine::data_plane::partition::Leader;
 use std::net::TcpStream;
 use std::sync::mpsc;
@@ -25,11 +25,11 @@ pub enum ControlMessage {
     /// Send a request to the quorum's leader, and retry until it responds.
     Quorum {
         /// The request.
-        ask: QuorumAsk,
+        ask: QuorumRequest,
         /// When the request times out, in ms of the monotonic clock.
         deadline_ms: u64,
         /// Receives the response.
-        tell: oneshot::Sender<Result<QuorumTold, ErrorCode>>,
+        tell: oneshot::Sender<Result<QuorumResponse, ErrorCode>>,
     },
     /// Make one attempt to query the balancer.
     QueryBalance {

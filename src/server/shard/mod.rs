@@ -109,7 +109,7 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::config::BrokerConfig;
 use ringlog_machine::cluster::metadata::sharding::ShardMap;
 use ringlog_machine::cluster::metadata::{Image, ImageChange};
-use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold, RecentlyFenced};
+use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse, RecentlyFenced};
 use ringlog_machine::control_plane::peer::Identity;
 use ringlog_machine::coordinators::coordinator::SnapshotPolicy;
 use ringlog_machine::data_plane::export::ResponseSize;
@@ -457,7 +457,7 @@ impl Shard {
     ///
     /// # Errors
     /// No leader responded in time.
-    pub async fn ask_quorum(&self, ask: QuorumAsk, timeout_ms: u64) -> Result<QuorumTold, ErrorCode> {
+    pub async fn ask_quorum(&self, ask: QuorumRequest, timeout_ms: u64) -> Result<QuorumResponse, ErrorCode> {
         let deadline_ms = monotonic_ms() + timeout_ms;
         let result = controller::call(self, |tell| ControlMessage::Quorum { ask, deadline_ms, tell }).await;
         result.unwrap_or(Err(ErrorCode::BROKER_NOT_AVAILABLE))

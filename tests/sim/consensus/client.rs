@@ -8,7 +8,7 @@ use ringlog_machine::cluster::metadata::{
     AlterOp, ApiError, Command, ConfigResource, MorePartitions, NewTopic, Reply, SettingChange, TopicRef,
 };
 use ringlog_machine::control_plane::control::Token;
-use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse};
 
 const NAMES: usize = 16;
 const IN_FLIGHT_MAX: usize = 40;
@@ -71,7 +71,7 @@ impl World {
                 return self.read(at);
             }
             let before = self.acknowledged.newest();
-            return self.request_quorum(at, QuorumAsk::Describe, Purpose::Read { before });
+            return self.request_quorum(at, QuorumRequest::Describe, Purpose::Read { before });
         }
         // Commands come in anywhere, many of them where they are decided.
         let leaders: Vec<usize> = up.iter().copied().filter(|at| self.leads(*at)).collect();
@@ -94,7 +94,7 @@ impl World {
         self.act(at);
     }
 
-    pub fn request_quorum(&mut self, at: usize, request: QuorumAsk, purpose: Purpose) {
+    pub fn request_quorum(&mut self, at: usize, request: QuorumRequest, purpose: Purpose) {
         let token = self.open(at, purpose);
         let (node, now_ms) = running(&mut self.nodes[at]).input(self.now_us);
         node.request_quorum(now_ms, token, request, now_ms + 1_000);
@@ -127,13 +127,13 @@ impl World {
         self.counts.note(if is_current { "reads answered" } else { "reads lost" });
     }
 
-    pub fn quorum_completed(&mut self, at: usize, token: Token, result: Result<QuorumTold, ErrorCode>) {
+    pub fn quorum_completed(&mut self, at: usize, token: Token, result: Result<QuorumResponse, ErrorCode>) {
         match (self.close(at, token), result) {
-            (Purpose::Read { before }, Ok(QuorumTold::Described(state))) => {
+            (Purpose::Read { before }, Ok(QuorumResponse::Described(state))) => {
                 Acknowledged::read(before, state.commit);
                 self.counts.note("quorums described");
             }
-            (Purpose::AddVoter, Ok(QuorumTold::Changed(result))) => {
+            (Purpose::AddVoter, Ok(QuorumResponse::Changed(result))) => {
                 self.counts.add("voters added by request", u64::from(result.is_ok()));
             }
             (_, Err(ErrorCode::REQUEST_TIMED_OUT)) => {}

@@ -6,7 +6,7 @@ use super::node::Node;
 use super::world::{World, running};
 use ringlog_machine::control_plane::consensus::membership::{Change, Step};
 use ringlog_machine::control_plane::consensus::{Peer, Refusal};
-use ringlog_machine::control_plane::controller::{QuorumAsk, VoterChange};
+use ringlog_machine::control_plane::control::{QuorumRequest, VoterChange};
 
 impl World {
     /// The removed node is wanted after all, with the directory that it has now.
@@ -71,7 +71,7 @@ impl World {
         let is_in_flight = processes.any(|it| it.pending.values().any(|it| matches!(it, Purpose::AddVoter)));
         if self.newcomer != Some(peer.node) && !is_in_flight {
             let at = self.rng.pick(&self.serving());
-            let request = QuorumAsk::Change { change: VoterChange::Add(peer), is_again: false };
+            let request = QuorumRequest::Change { change: VoterChange::Add(peer), is_again: false };
             self.request_quorum(at, request, Purpose::AddVoter);
         }
     }

@@ -22,7 +22,7 @@ use ringlog_machine::cluster::metadata::{BrokerState, Standing};
 use ringlog_machine::control_plane::consensus::membership::Change;
 use ringlog_machine::control_plane::consensus::mutant::{self, Mutant};
 use ringlog_machine::control_plane::consensus::{Part, Peer};
-use ringlog_machine::control_plane::controller::Stage;
+use ringlog_machine::control_plane::control::Stage;
 use std::collections::BTreeSet;
 
 /// Time that the cluster has, after the last fault, to do all that it should.

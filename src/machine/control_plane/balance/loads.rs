@@ -11,6 +11,27 @@ use uuid::Uuid;
 /// The time over which the rate of a copy is averaged.
 const COPY_WINDOW_MS: u64 = 3_000;
 
+/// A broker's disk usage and traffic, as its heartbeats report them. Unknown values are zero.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerLoad {
+    /// The size of the file system that holds its records.
+    pub disk_bytes: u64,
+    /// The free space on it.
+    pub disk_free_bytes: u64,
+    /// Record bytes received from producers.
+    pub received_bytes_per_s: u64,
+    /// Record bytes sent to consumers and followers.
+    pub sent_bytes_per_s: u64,
+}
+
+impl BrokerLoad {
+    /// Whether less than a tenth of the disk is free.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.disk_free_bytes < self.disk_bytes / 10
+    }
+}
+
 /// The state of a replica that leads, or is being added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSample {

@@ -1,5 +1,5 @@
 //! The balancer: it decides which replicas and leaderships move, and carries out the operator's commands. All of it is
-//! pure. `control::balancer` runs it on the active controller.
+//! pure. `control::controller::balancer` runs it on the active controller.
 //!
 //! ```text
 //!   image, Observations --> Situation --plan()--> Plan --admitted steps--> reassignments
@@ -22,7 +22,6 @@
 //! | `moves` | the moves in progress, and those that have just ended |
 //! | `request` | the operator's requests and their responses |
 //! | `admin` | validates and decides the operator's changes |
-//! | `retire` | takes a drained broker out of the quorum and the metadata |
 //! | `status` | the brokers' status, and what would not survive the loss of one broker |
 //! | `mutant` | deliberate bugs for the simulator |
 
@@ -37,7 +36,6 @@ mod observations;
 mod plan;
 mod presence;
 mod request;
-pub(crate) mod retire;
 mod shards;
 pub(crate) mod status;
 #[cfg(test)]
@@ -48,7 +46,7 @@ pub use crate::cluster::config::BalanceMode;
 pub use crate::cluster::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
 pub use crate::cluster::metadata::policy::Violation;
 pub(crate) use directories::can_move_replicas;
-pub use loads::LogSample;
+pub use loads::{BrokerLoad, LogSample};
 pub(crate) use observations::Observations;
 pub(crate) use plan::Overloaded;
 pub use plan::{Blocked, Plan, Situation, Step, plan};

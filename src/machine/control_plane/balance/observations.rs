@@ -6,12 +6,11 @@ use super::moves::Moves;
 use super::plan::{BrokerView, Overloaded};
 use super::presence::{Presence, Presences};
 use super::topology::Topology;
-use super::{Event, LogSample, MoveStatus, Situation};
+use super::{BrokerLoad, Event, LogSample, MoveStatus, Situation};
 use crate::cluster::config::BalanceConfig;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::sharding::ShardMove;
-use crate::control_plane::controller::Sessions;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) struct Observations {
@@ -97,9 +96,9 @@ impl Observations {
     }
 
     /// Advances the timers. Returns whether the next plan may differ because of them, or because of a disk.
-    pub fn refresh(&mut self, now_ms: u64, sessions: &Sessions) -> bool {
+    pub fn refresh(&mut self, now_ms: u64, loads: &BTreeMap<i32, BrokerLoad>) -> bool {
         let is_over_limit = |id: i32| {
-            let load = sessions.load(now_ms, id).filter(|load| load.disk_bytes > 0)?;
+            let load = loads.get(&id).filter(|load| load.disk_bytes > 0)?;
             Some(load.disk_free_bytes < load.disk_bytes / 100 * (100 - self.config.disk_percent_max))
         };
         let seen =
@@ -113,12 +112,13 @@ impl Observations {
         &self,
         now_ms: u64,
         image: &Arc<Image>,
-        sessions: &Sessions,
+        loads: &BTreeMap<i32, BrokerLoad>,
+        behind: &BTreeSet<i32>,
         overloaded: &Overloaded,
     ) -> Situation {
-        let (behind, deleting) = (sessions.reports(now_ms, image).behind, self.moves.deleting_bytes());
+        let deleting = self.moves.deleting_bytes();
         let brokers = self.presences.at(now_ms, &self.config).map(|(id, presence)| {
-            let load = sessions.load(now_ms, id).unwrap_or_default();
+            let load = loads.get(&id).copied().unwrap_or_default();
             let view = BrokerView {
                 presence,
                 is_behind: behind.contains(&id),

@@ -8,7 +8,7 @@ use crate::control_plane::balance;
 use crate::control_plane::consensus::{
     Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint,
 };
-use crate::control_plane::controller::{Failover, QuorumTold};
+use crate::control_plane::control::{Failover, QuorumResponse};
 use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -93,7 +93,7 @@ pub enum Effect {
         /// The request's token.
         token: Token,
         /// The leader's response.
-        result: Result<QuorumTold, ErrorCode>,
+        result: Result<QuorumResponse, ErrorCode>,
     },
     /// The result of `query_balance`.
     CompleteBalance {

@@ -4,14 +4,14 @@
 //! deduplicate them. A node sends them below metadata level 9. It accepts them at every level, because the sender's image may
 //! lag.
 
-use super::queries::{BalanceResult, not_controller};
+use super::controller::queries::{BalanceResult, not_controller};
 use super::rpc::{self, Code, CommandResponse};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::features::LEVEL_9;
 use crate::cluster::metadata::{ApiError, Asked, Command, Reply};
 use crate::cluster::security::request as security;
 use crate::control_plane::balance;
-use crate::control_plane::controller::Refused;
+use crate::control_plane::control::Refused;
 use bytes::Bytes;
 
 /// The encoding of a forwarded command and of its response.

@@ -2,12 +2,12 @@
 //! keep leading partitions that have moved to other brokers. It fetches the committed entries from a peer instead, for the
 //! shards alone.
 
+use super::broker::lifecycle::Lifecycle;
 use super::context::Context;
-use super::lifecycle::Lifecycle;
 use super::rpc::{self, Purpose};
 use super::{Effect, Isolation, Sample, Token};
 use crate::cluster::metadata::BrokerState;
-use crate::control_plane::controller::Stage;
+use crate::control_plane::control::Stage;
 
 /// A write to the metadata log, or the arrival of an entry, that takes this long counts as stalled.
 const STALLED_MS: u64 = 500;

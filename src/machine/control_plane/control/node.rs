@@ -1,22 +1,22 @@
 //! The node: its inputs, and the routing between its parts.
 
+use super::broker::health::HeartbeatRequest;
+use super::broker::lifecycle::Lifecycle;
+use super::broker::load_reports::{LoadReports, REPORT_TIMEOUT_MS};
+use super::broker::rejections::Rejections;
 use super::changes::Changes;
 use super::context::Context;
+use super::controller::queries::{Queries, Sender};
 use super::controller::{self, ActiveController};
 use super::forwarding;
-use super::health::HeartbeatRequest;
-use super::lifecycle::Lifecycle;
-use super::load_reports::{LoadReports, REPORT_TIMEOUT_MS};
 use super::lookahead::{self, Lookahead};
-use super::membership::Membership;
 use super::proposals::{self, Caller, Proposals};
-use super::queries::{Queries, Sender};
+use super::quorum::membership::Membership;
+use super::quorum::stability::{self, Instability};
 use super::quorum::{QuorumAdmin, ReplyTo};
 use super::reads::{Reader, Reads};
-use super::rejections::Rejections;
 use super::rpc::{self, Code, Entries, JoinRequest, Purpose};
 use super::snapshots::Snapshots;
-use super::stability::{self, Instability};
 use super::ticks::TickSchedule;
 use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
 use crate::cluster::metadata::{Command, Image, Registration};
@@ -26,7 +26,7 @@ use crate::control_plane::consensus::log::{Snapshot, Stored};
 use crate::control_plane::consensus::{
     Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS,
 };
-use crate::control_plane::controller::{QuorumAsk, Stage};
+use crate::control_plane::control::{QuorumRequest, Stage};
 use crate::control_plane::peer::Identity;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -105,7 +105,7 @@ impl ControlNode {
     }
 
     /// Sends an admin request to the Raft leader, and retries it until the deadline. Ends in [`Effect::CompleteQuorum`].
-    pub fn request_quorum(&mut self, now_ms: u64, token: Token, request: QuorumAsk, deadline_ms: u64) {
+    pub fn request_quorum(&mut self, now_ms: u64, token: Token, request: QuorumRequest, deadline_ms: u64) {
         self.cx.advance(now_ms);
         self.ticks.tick_soon(&self.cx);
         self.quorum.submit(&mut self.cx, &mut self.reads, token, request, deadline_ms);

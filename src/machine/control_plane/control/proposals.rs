@@ -5,8 +5,8 @@ use super::forwarding;
 use super::rpc::{CommandResponse, Purpose};
 use super::{Effect, Event, Token};
 use crate::cluster::metadata::{ApiError, Asked, Command, Origin, Reply};
-use crate::control_plane::controller::requester::Action;
-use crate::control_plane::controller::{Refused, Requester, Ticket};
+use crate::control_plane::control::requester::Action;
+use crate::control_plane::control::{Refused, Requester, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The source of a command.

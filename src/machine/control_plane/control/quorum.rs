@@ -1,16 +1,24 @@
 //! Admin requests that describe the quorum or change its voters. Only the Raft leader can answer them, so the node that
 //! receives one forwards it, and retries until it has a response or the request times out.
 
+pub(super) mod figures;
+pub(super) mod membership;
+pub(super) mod stability;
+pub(super) mod state;
+pub(super) mod voters;
+
 use super::context::Context;
 use super::controller::ActiveController;
-use super::membership::Membership;
+use super::quorum::membership::Membership;
 use super::reads::{Reader, Reads};
 use super::rpc::{self, Purpose};
 use super::{Effect, Token};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::ApiError;
 use crate::control_plane::consensus::{Part, Role};
-use crate::control_plane::controller::{Followers, QuorumAsk, QuorumState, QuorumTold, VoterChange, Wishes};
+use crate::control_plane::control::{
+    Followers, QuorumRequest, QuorumResponse, QuorumState, VoterChange, Wishes,
+};
 use std::collections::BTreeMap;
 
 /// The most requests of this node that wait for the leader. Any more time out at once.
@@ -41,7 +49,7 @@ pub struct Description {
 /// A request of this node that waits for the leader.
 struct Pending {
     token: Token,
-    request: QuorumAsk,
+    request: QuorumRequest,
     deadline_ms: u64,
     /// When to send it next. `None` while it is in flight.
     send_ms: Option<u64>,
@@ -51,7 +59,7 @@ impl Pending {
     fn retry_at(&mut self, at_ms: u64) {
         self.send_ms = Some(at_ms);
         // The previous attempt may have taken effect.
-        if let QuorumAsk::Change { is_again, .. } = &mut self.request {
+        if let QuorumRequest::Change { is_again, .. } = &mut self.request {
             *is_again = true;
         }
     }
@@ -73,7 +81,7 @@ impl QuorumAdmin {
         cx: &mut Context,
         reads: &mut Reads,
         token: Token,
-        request: QuorumAsk,
+        request: QuorumRequest,
         deadline_ms: u64,
     ) {
         if self.pending.len() >= PENDING_MAX {
@@ -103,10 +111,10 @@ impl QuorumAdmin {
     }
 
     /// Handles the response to a pending request. `None` if the attempt failed.
-    pub(super) fn on_response(&mut self, cx: &mut Context, number: u64, response: Option<QuorumTold>) {
+    pub(super) fn on_response(&mut self, cx: &mut Context, number: u64, response: Option<QuorumResponse>) {
         let Some(pending) = self.pending.get_mut(&number) else { return };
         match response {
-            None | Some(QuorumTold::NotLeader) => pending.retry_at(cx.now_ms + RETRY_MS),
+            None | Some(QuorumResponse::NotLeader) => pending.retry_at(cx.now_ms + RETRY_MS),
             Some(response) => {
                 cx.emit(Effect::CompleteQuorum { token: pending.token, result: Ok(response) });
                 self.pending.remove(&number);
@@ -118,7 +126,7 @@ impl QuorumAdmin {
         if role.part != Part::Leader {
             self.followers.forget();
             for reply_to in self.changes.resign().collect::<Vec<_>>() {
-                self.reply(cx, reply_to, QuorumTold::NotLeader);
+                self.reply(cx, reply_to, QuorumResponse::NotLeader);
             }
         }
         // The previous leader may be gone or paused, and never respond.
@@ -153,14 +161,14 @@ impl QuorumAdmin {
         cx: &mut Context,
         reads: &mut Reads,
         reply_to: ReplyTo,
-        request: QuorumAsk,
+        request: QuorumRequest,
         timeout_ms: u64,
     ) {
         match request {
-            _ if !cx.is_leader() => self.reply(cx, reply_to, QuorumTold::NotLeader),
+            _ if !cx.is_leader() => self.reply(cx, reply_to, QuorumResponse::NotLeader),
             // This node may have been deposed without knowing it, so a majority must confirm its leadership first.
-            QuorumAsk::Describe => reads.begin(cx, Reader::Describe(reply_to)),
-            QuorumAsk::Change { change, is_again } => {
+            QuorumRequest::Describe => reads.begin(cx, Reader::Describe(reply_to)),
+            QuorumRequest::Change { change, is_again } => {
                 // Time out a little before the sender does, so that it learns what the change was waiting for.
                 let deadline_ms = cx.now_ms + timeout_ms - timeout_ms / 10;
                 self.begin_change(cx, reply_to, change, is_again, deadline_ms);
@@ -190,7 +198,7 @@ impl QuorumAdmin {
         self.reply(
             cx,
             reply_to,
-            QuorumTold::Changed(Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))),
+            QuorumResponse::Changed(Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))),
         );
     }
 
@@ -203,7 +211,7 @@ impl QuorumAdmin {
         let step = |change| cx.consensus.change_surely(change, &mut cx.actions);
         self.changes.drive(cx.now_ms, &members, is_registered, step, &mut finished);
         for (reply_to, result) in finished {
-            self.reply(cx, reply_to, QuorumTold::Changed(result));
+            self.reply(cx, reply_to, QuorumResponse::Changed(result));
         }
     }
 
@@ -216,7 +224,7 @@ impl QuorumAdmin {
         reply_to: ReplyTo,
     ) {
         if !cx.is_leader() {
-            return self.reply(cx, reply_to, QuorumTold::NotLeader);
+            return self.reply(cx, reply_to, QuorumResponse::NotLeader);
         }
         let (members, status) = (cx.consensus.members(), cx.consensus.status());
         let mut state = self.followers.describe(cx.now_ms, cx.wall_ms(), cx.config.me, members, &status);
@@ -229,10 +237,10 @@ impl QuorumAdmin {
     }
 
     pub(super) fn on_described(&mut self, cx: &mut Context, description: Description) {
-        self.reply(cx, description.reply_to, QuorumTold::Described(description.state));
+        self.reply(cx, description.reply_to, QuorumResponse::Described(description.state));
     }
 
-    fn reply(&mut self, cx: &mut Context, reply_to: ReplyTo, response: QuorumTold) {
+    fn reply(&mut self, cx: &mut Context, reply_to: ReplyTo, response: QuorumResponse) {
         match reply_to {
             ReplyTo::Local(number) => self.on_response(cx, number, Some(response)),
             ReplyTo::Remote(token) => cx.respond(token, &response),

@@ -6,7 +6,6 @@ use super::forwarding::Format;
 use crate::base::msgpack;
 use crate::cluster::metadata::{Asked, Origin, Reply};
 use crate::control_plane::consensus::Peer;
-use crate::control_plane::controller::Refused;
 use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -24,7 +23,7 @@ pub enum Code {
     Heartbeat = 3,
     /// `JoinRequest`, answered with `JoinResponse`.
     Join = 4,
-    /// `QuorumAsk`, answered with `QuorumTold`.
+    /// `QuorumRequest`, answered with `QuorumResponse`.
     Quorum = 5,
     /// An index, answered by any node with the committed `Entries` after it.
     Fetch = 6,
@@ -106,6 +105,20 @@ impl Purpose {
 
 /// Consecutive committed entries of the metadata log, each with its index.
 pub(super) type Entries = Vec<(u64, Bytes)>;
+
+/// Why a command was not decided. The asker asks again, there or elsewhere, but for the last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refused {
+    /// This node does not lead, or not yet.
+    NotController {
+        /// Who does, as far as is known.
+        leader: Option<i32>,
+    },
+    /// Too much waits.
+    Busy,
+    /// What the command would change is more than one entry of the log may hold.
+    TooLarge,
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct CommandResponse {

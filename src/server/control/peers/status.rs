@@ -2,7 +2,7 @@
 
 use super::shell::Shell;
 use crate::telemetry::peers::{PeerFigures, StreamFigures};
-use ringlog_machine::control_plane::controller::LinkFigures;
+use ringlog_machine::control_plane::control::LinkFigures;
 use ringlog_machine::control_plane::peer::table::{Peer, Standing};
 use ringlog_machine::control_plane::peer::{Identity, Stream};
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ use ringlog_api::{
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, PartitionResult, Reply, leaderless};
 use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
-use ringlog_machine::control_plane::controller::{QuorumAsk, QuorumTold, VoterChange};
+use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse, VoterChange};
 use ringlog_net::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
 };
@@ -32,8 +32,8 @@ pub(super) async fn describe_quorum(
     if let Err(refused) = describe_quorum::plan(version, &request) {
         return refused;
     }
-    let state = call.shard.ask_quorum(QuorumAsk::Describe, QUORUM_MS).await.map(|told| match told {
-        QuorumTold::Described(state) => state,
+    let state = call.shard.ask_quorum(QuorumRequest::Describe, QUORUM_MS).await.map(|told| match told {
+        QuorumResponse::Described(state) => state,
         _ => unreachable!("{MISMATCH}"),
     });
     let image = call.shard.image();
@@ -46,9 +46,9 @@ pub(super) async fn describe_quorum(
 
 /// Changes the quorum's members.
 async fn change(call: &Call, change: VoterChange, timeout_ms: u64) -> Result<(), ApiError> {
-    let ask = QuorumAsk::Change { change, is_again: false };
+    let ask = QuorumRequest::Change { change, is_again: false };
     match call.shard.ask_quorum(ask, timeout_ms).await {
-        Ok(QuorumTold::Changed(result)) => result,
+        Ok(QuorumResponse::Changed(result)) => result,
         Ok(_) => unreachable!("{MISMATCH}"),
         Err(code) => Err(ApiError::new(code, "Request timed out waiting for a leader")),
     }
@@ -100,8 +100,8 @@ pub(super) async fn unregister_controller(
     call: &Call,
     request: Authorized<UnregisterControllerRequest>,
 ) -> UnregisterControllerResponse {
-    let result = match call.shard.ask_quorum(QuorumAsk::Describe, QUORUM_MS).await {
-        Ok(QuorumTold::Described(quorum)) => unregister_controller::check(request.controller_id, &quorum),
+    let result = match call.shard.ask_quorum(QuorumRequest::Describe, QUORUM_MS).await {
+        Ok(QuorumResponse::Described(quorum)) => unregister_controller::check(request.controller_id, &quorum),
         Ok(_) => unreachable!("{MISMATCH}"),
         Err(code) => Err(ApiError::bare(code)),
     };

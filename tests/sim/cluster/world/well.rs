@@ -3,7 +3,7 @@
 use super::{CALM_US, Node, World};
 use crate::cluster::broker::Replica;
 use crate::cluster::history::Batch;
-use ringlog_machine::control_plane::controller::Stage;
+use ringlog_machine::control_plane::control::Stage;
 use ringlog_storage::PartitionKey;
 
 impl World {

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::cluster::config::Settings;
-use crate::control_plane::controller::Sessions;
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -22,9 +21,9 @@ impl Lab {
     /// what is blocked.
     fn outlook(&self, controller: &mut Observations, minute: u64) -> (u64, String) {
         controller.on_image(minute * MINUTE_MS, self.image(), self.config());
-        let (image, sessions) = (Arc::new(self.image().clone()), Sessions::new(1));
+        let (image, loads, behind) = (Arc::new(self.image().clone()), BTreeMap::new(), Default::default());
         let summary =
-            plan(&controller.situation((minute + 1) * MINUTE_MS, &image, &sessions, &self.overloaded))
+            plan(&controller.situation((minute + 1) * MINUTE_MS, &image, &loads, &behind, &self.overloaded))
                 .summary();
         (summary.replicas_moved, summary.blocked.join("\n"))
     }

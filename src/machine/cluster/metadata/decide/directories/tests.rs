@@ -5,7 +5,7 @@ use crate::cluster::metadata::directories::{self, DirectoryChange as Change, Dir
 use crate::cluster::metadata::fixture::{Cluster, dir, registration};
 use crate::cluster::metadata::survivors::{EPOCH_GAP, for_survivors};
 use crate::cluster::metadata::*;
-use crate::control_plane::controller::is_awaited;
+use crate::control_plane::control::is_awaited;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use uuid::Uuid;

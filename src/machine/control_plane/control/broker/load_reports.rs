@@ -1,18 +1,18 @@
 //! When this broker reports the sizes of its logs to the balancer.
 
-use super::Effect;
-use super::context::Context;
 use crate::base::levels::LEVEL_13;
 use crate::control_plane::balance::can_move_replicas;
+use crate::control_plane::control::Effect;
+use crate::control_plane::control::context::Context;
 
 /// The interval for the logs that are being moved.
 const MOVING_INTERVAL_MS: u64 = 1_000;
 /// The wait after a report that no active controller has taken.
 const RETRY_MS: u64 = 250;
-pub(super) const REPORT_TIMEOUT_MS: u64 = 5_000;
+pub(crate) const REPORT_TIMEOUT_MS: u64 = 5_000;
 
 #[derive(Default)]
-pub(super) struct LoadReports {
+pub(crate) struct LoadReports {
     /// The term of the last full report. A new controller knows no loads.
     term: u64,
     next_full_ms: u64,
@@ -21,7 +21,7 @@ pub(super) struct LoadReports {
 
 impl LoadReports {
     #[inline]
-    pub(super) fn tick(&mut self, cx: &mut Context) {
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
         let (image, role, me) = (cx.image(), cx.consensus.role(), cx.node_id());
         let is_full_due = cx.now_ms >= self.next_full_ms || role.term != self.term;
         if !is_full_due && cx.now_ms < self.next_moving_ms {
@@ -44,7 +44,7 @@ impl LoadReports {
         }
     }
 
-    pub(super) fn on_response(&mut self, cx: &Context, is_taken: bool) {
+    pub(crate) fn on_response(&mut self, cx: &Context, is_taken: bool) {
         if !is_taken {
             self.next_full_ms = self.next_full_ms.min(cx.now_ms + RETRY_MS);
         }

@@ -1,5 +1,6 @@
 //! What a broker and the controller tell each other at every interval.
 
+use crate::control_plane::balance::BrokerLoad;
 use serde::{Deserialize, Serialize};
 
 /// What a broker wants.
@@ -11,27 +12,6 @@ pub enum Wants {
     Stop,
     /// To lead nothing and be in sync nowhere for now, where another replica can lead: its disk is full, or hangs.
     Rest,
-}
-
-/// What a broker carries, as it measures it; zero where it does not know.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BrokerLoad {
-    /// Bytes of the file system that holds its records...
-    pub disk_bytes: u64,
-    /// ... and how many of them are free.
-    pub disk_free_bytes: u64,
-    /// Bytes of records that producers give it, each second.
-    pub received_bytes_per_s: u64,
-    /// Bytes of records that it gives to consumers and followers, each second.
-    pub sent_bytes_per_s: u64,
-}
-
-impl BrokerLoad {
-    /// Whether less than a tenth of its disk is free.
-    #[must_use]
-    pub fn is_crowded(&self) -> bool {
-        self.disk_free_bytes < self.disk_bytes / 10
-    }
 }
 
 /// What a broker tells the controller at every interval.

@@ -1,14 +1,14 @@
 //! Moves leaderships back to the preferred replicas (`auto.leader.rebalance.enable`).
 
-use super::context::Context;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::{Command, Reply, restore_preferred_leaders};
-use crate::control_plane::controller::Sessions;
+use crate::control_plane::control::Sessions;
+use crate::control_plane::control::context::Context;
 
 /// How long replicas that have kept up may take to join their ISRs.
 const REJOIN_MS: u64 = 3_000;
 
-pub(super) struct PreferredLeaders {
+pub(crate) struct PreferredLeaders {
     next_check_ms: u64,
     /// The rest of the current elections. Each command is submitted after the previous one is applied.
     commands: Vec<Command>,
@@ -20,24 +20,24 @@ fn config(cx: &Context) -> BrokerConfig {
 
 impl PreferredLeaders {
     /// The first check is a whole interval away.
-    pub(super) fn new(cx: &Context) -> PreferredLeaders {
+    pub(crate) fn new(cx: &Context) -> PreferredLeaders {
         let next_check_ms = cx.now_ms.saturating_add(config(cx).leader_check_interval_ms);
         PreferredLeaders { next_check_ms, commands: Vec::new() }
     }
 
     /// Makes the next tick check.
-    pub(super) fn check_soon(&mut self) {
+    pub(crate) fn check_soon(&mut self) {
         self.next_check_ms = 0;
     }
 
     /// Checks once a broker that is no longer demoted has rejoined its ISRs.
-    pub(super) fn check_after_rejoin(&mut self, cx: &Context) {
+    pub(crate) fn check_after_rejoin(&mut self, cx: &Context) {
         self.next_check_ms = self.next_check_ms.min(cx.now_ms + REJOIN_MS);
     }
 
     /// Checks the leaders if that is due, and returns the first command.
     #[inline]
-    pub(super) fn tick(&mut self, cx: &Context, sessions: &Sessions) -> Option<Command> {
+    pub(crate) fn tick(&mut self, cx: &Context, sessions: &Sessions) -> Option<Command> {
         if cx.now_ms < self.next_check_ms {
             return None;
         }
@@ -52,7 +52,7 @@ impl PreferredLeaders {
     }
 
     /// Handles the reply to any command of the controller's own, and returns the next election.
-    pub(super) fn on_reply(&mut self, reply: &Reply) -> Option<Command> {
+    pub(crate) fn on_reply(&mut self, reply: &Reply) -> Option<Command> {
         matches!(reply, Reply::Elected(_)).then(|| self.commands.pop())?
     }
 }

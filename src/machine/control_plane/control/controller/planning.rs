@@ -1,12 +1,12 @@
 //! When the active controller plans, and the job that does so on a worker thread.
 
-use super::Effect;
-use super::context::Context;
 use super::queries::Sender;
 use crate::cluster::metadata::sharding::ShardMove;
 use crate::control_plane::balance::{
     self, Blocked, Overloaded, PlanSummary, PlannedMoves, Presence, Situation,
 };
+use crate::control_plane::control::Effect;
+use crate::control_plane::control::context::Context;
 
 /// The shortest pause between two plans. A plan that takes longer is followed by a pause of its own length.
 const PAUSE_MS_MIN: u64 = 100;
@@ -28,19 +28,19 @@ enum Purpose {
 /// The result of a [`PlanJob`].
 #[derive(Debug)]
 pub struct Planned {
-    pub(super) term: u64,
-    pub(super) outcome: Outcome,
+    pub(crate) term: u64,
+    pub(crate) outcome: Outcome,
 }
 
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Act(Actions, Box<Outlook>),
     DryRun(Sender, PlanSummary),
 }
 
 /// What a plan asks to be done now.
 #[derive(Debug)]
-pub(super) struct Actions {
+pub(crate) struct Actions {
     /// The plan is void once an operator has changed anything since.
     pub generation: u64,
     pub moves: PlannedMoves,
@@ -49,7 +49,7 @@ pub(super) struct Actions {
 
 /// What is kept of the last plan.
 #[derive(Debug, Default)]
-pub(super) struct Outlook {
+pub(crate) struct Outlook {
     /// The steps that have not started, and their bytes.
     pub steps: u64,
     pub bytes: u64,
@@ -105,7 +105,7 @@ impl PlanJob {
 }
 
 #[derive(Default)]
-pub(super) struct Planning {
+pub(crate) struct Planning {
     /// Counts the operator's changes.
     pub generation: u64,
     /// The generation of `outlook`, once there is one.
@@ -122,27 +122,27 @@ pub(super) struct Planning {
 
 impl Planning {
     /// Whether the next plan is due. Without a change, that is after `interval_ms`.
-    pub(super) fn is_due(&self, now_ms: u64, interval_ms: u64) -> bool {
+    pub(crate) fn is_due(&self, now_ms: u64, interval_ms: u64) -> bool {
         let wait_ms = if self.is_stale || !self.is_current() { self.pause_ms } else { interval_ms };
         self.running_since_ms.is_none() && now_ms >= self.ended_ms + wait_ms
     }
 
     /// Whether the outlook follows from the operator's last change.
-    pub(super) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.planned_generation == Some(self.generation)
     }
 
-    pub(super) fn begin(&mut self, cx: &mut Context, situation: Situation) {
+    pub(crate) fn begin(&mut self, cx: &mut Context, situation: Situation) {
         (self.is_stale, self.running_since_ms) = (false, Some(cx.now_ms));
         start(cx, situation, Purpose::Act { generation: self.generation });
     }
 
-    pub(super) fn begin_dry_run(&mut self, cx: &mut Context, situation: Situation, sender: Sender) {
+    pub(crate) fn begin_dry_run(&mut self, cx: &mut Context, situation: Situation, sender: Sender) {
         self.has_dry_run = true;
         start(cx, situation, Purpose::DryRun(sender));
     }
 
-    pub(super) fn end(&mut self, now_ms: u64, generation: u64, outlook: Outlook) {
+    pub(crate) fn end(&mut self, now_ms: u64, generation: u64, outlook: Outlook) {
         let began_ms = self.running_since_ms.take().expect("a job was running");
         (self.ended_ms, self.pause_ms) = (now_ms, (now_ms - began_ms).max(PAUSE_MS_MIN));
         (self.planned_generation, self.outlook) = (Some(generation), outlook);

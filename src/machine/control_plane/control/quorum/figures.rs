@@ -1,6 +1,6 @@
 //! What the leader of the metadata log tells people beside what Kafka's answers have fields for.
 
-use super::BrokerLoad;
+use crate::control_plane::balance::BrokerLoad;
 use serde::{Deserialize, Serialize};
 
 /// The tagged field of DescribeQuorum's answer that holds it, as JSON: [`LogFigures`] in the partition, [`MemberFigures`] in

@@ -1,16 +1,16 @@
 //! How the quorum stands, as its leader sees it, and what is asked of the leader about it.
 
 use super::voters::VoterChange;
-use super::{LogFigures, MemberFigures};
 use crate::cluster::metadata::ApiError;
 use crate::control_plane::consensus::{Members, Peer, Status};
+use crate::control_plane::control::{LogFigures, MemberFigures};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// What any broker asks of the one that leads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum QuorumAsk {
+pub enum QuorumRequest {
     /// How does the quorum stand?
     Describe,
     /// Change its voters.
@@ -24,12 +24,12 @@ pub enum QuorumAsk {
 
 /// What the leader says to that.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum QuorumTold {
+pub enum QuorumResponse {
     /// It does not lead: ask again, elsewhere.
     NotLeader,
-    /// To [`QuorumAsk::Describe`].
+    /// To [`QuorumRequest::Describe`].
     Described(QuorumState),
-    /// To [`QuorumAsk::Change`]: done, or why not.
+    /// To [`QuorumRequest::Change`]: done, or why not.
     Changed(Result<(), ApiError>),
 }
 

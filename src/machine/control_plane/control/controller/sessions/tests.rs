@@ -310,7 +310,7 @@ fn what_brokers_carry_is_known_from_their_heartbeats() {
         let (epoch, metadata_offset) = (leader.epoch(2), leader.newest());
         let heartbeat = Heartbeat { id: 2, epoch, metadata_offset, wants: Wants::Serve, disk_hangs, load };
         leader.sessions.heartbeat(0, &heartbeat, &leader.image, &mut Vec::new());
-        assert_eq!(leader.sessions.load(0, 2), Some(load));
+        assert_eq!(leader.sessions.loads(0).remove(&2), Some(load));
         let Reports { crowded, hanging, .. } = leader.sessions.reports(0, &leader.image);
         (crowded, hanging)
     };
@@ -326,7 +326,7 @@ fn what_brokers_carry_is_known_from_their_heartbeats() {
     let heartbeat = Heartbeat { id: 1, epoch, metadata_offset, wants: Wants::Serve, disk_hangs: false, load };
     leader.sessions.heartbeat(0, &heartbeat, &leader.image, &mut Vec::new());
     assert_eq!(says(&mut leader, 99, false), (it, none));
-    assert_eq!(leader.sessions.load(SESSION_MS, 2), None, "it may be gone");
+    assert_eq!(leader.sessions.loads(SESSION_MS).remove(&2), None, "it may be gone");
 }
 
 #[test]

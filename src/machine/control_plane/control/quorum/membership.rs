@@ -4,13 +4,13 @@
 //! no response from the controller, because it may have been removed or replaced. So does a node that is to vote in place of
 //! its previous directory, however often it is restarted meanwhile.
 
-use super::context::Context;
-use super::lifecycle::Lifecycle;
-use super::rpc::{self, Address, JoinRequest, JoinResponse, Purpose};
-use super::{Effect, Event, Exit, PeerView};
 use crate::cluster::metadata::Image;
 use crate::control_plane::consensus::formation::difference;
 use crate::control_plane::consensus::membership::{Refused, Step, WhenReplaced, wanted, when_replaced};
+use crate::control_plane::control::broker::lifecycle::Lifecycle;
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::rpc::{self, Address, JoinRequest, JoinResponse, Purpose};
+use crate::control_plane::control::{Effect, Event, Exit, PeerView};
 use crate::control_plane::peer::plan::LISTENER;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 const JOIN_INTERVAL_MS: u64 = 100;
 const JOIN_TIMEOUT_MS: u64 = 1_000;
 
-pub(super) struct Membership {
+pub(crate) struct Membership {
     /// The directory was fresh when the process started, and no leader has confirmed yet that it is a member.
     is_joining: bool,
     next_join_ms: u64,
@@ -32,7 +32,7 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    pub(super) fn new(cx: &Context) -> Membership {
+    pub(crate) fn new(cx: &Context) -> Membership {
         Membership {
             is_joining: cx.consensus.members().directories.is_empty(),
             next_join_ms: 0,
@@ -43,7 +43,7 @@ impl Membership {
     }
 
     #[inline]
-    pub(super) fn tick(&mut self, cx: &mut Context, lifecycle: &Lifecycle, connected: &[i32]) {
+    pub(crate) fn tick(&mut self, cx: &mut Context, lifecycle: &Lifecycle, connected: &[i32]) {
         // Without a peer listener the node would wait for the other voters for ever. By the first tick it has applied every
         // membership change that its log knows to be committed.
         if !cx.has_peer_listener() && cx.consensus.members().voting().any(|peer| peer.node != cx.node_id()) {
@@ -72,7 +72,7 @@ impl Membership {
         self.next_join_ms = cx.now_ms + interval_ms;
     }
 
-    pub(super) fn on_join_response(&mut self, cx: &mut Context, response: JoinResponse) {
+    pub(crate) fn on_join_response(&mut self, cx: &mut Context, response: JoinResponse) {
         if response.is_retired && !cx.loader.has_shards() {
             cx.emit(Effect::Exit(Exit::Retired(cx.config.me.directory)));
         } else if response.is_replaced {
@@ -92,7 +92,7 @@ impl Membership {
 
     /// On the leader, takes the next step towards making the sender a member: a learner, or a voter if its node votes with
     /// another directory. A former member keeps its role unless it was removed.
-    pub(super) fn on_join_request(&mut self, cx: &mut Context, request: JoinRequest) -> JoinResponse {
+    pub(crate) fn on_join_request(&mut self, cx: &mut Context, request: JoinRequest) -> JoinResponse {
         let JoinRequest { peer, at, was_member } = request;
         let members = cx.consensus.members();
         let change = wanted(members, peer, was_member);
@@ -125,7 +125,7 @@ impl Membership {
     }
 
     /// The voters' addresses, including this node's, from their registrations or else their join requests.
-    pub(super) fn voter_addresses(&self, cx: &Context) -> Vec<Address> {
+    pub(crate) fn voter_addresses(&self, cx: &Context) -> Vec<Address> {
         let address_of = |node: i32| {
             let own = own_address(cx).filter(|own| own.node == node);
             own.or_else(|| registered_addresses(cx.image(), node).next())
@@ -134,7 +134,7 @@ impl Membership {
         cx.consensus.members().voting().filter_map(|peer| address_of(peer.node)).collect()
     }
 
-    pub(super) fn peer_view(&mut self, cx: &Context, lifecycle: &Lifecycle) -> PeerView {
+    pub(crate) fn peer_view(&mut self, cx: &Context, lifecycle: &Lifecycle) -> PeerView {
         let (members, image) = (cx.consensus.members(), cx.image());
         self.joiners.retain(|_, at| !is_registered(image, at));
         // A serving broker finds the voters in its image.

@@ -3,9 +3,10 @@
 //! as long as it is the controller. The image remembers what was answered, so that a command that is asked twice takes
 //! effect once.
 
-use super::{Mutant, Refused, mutant};
+use super::Refused;
 use crate::base::backoff::{Backoff, jitter};
 use crate::base::error::ErrorCode;
+use crate::cluster::metadata::mutant::{self, Mutant};
 use crate::cluster::metadata::{ApiError, Asked, COMMAND_BYTES_MAX, Command, OUTCOMES_MAX, Origin, Reply};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -2,9 +2,10 @@
 //! is the next batch, or several where it is much, each decided on the image after the one before: one entry for many
 //! commands, and never two decisions on one image.
 
-use super::{Mutant, Refused, mutant};
+use crate::cluster::metadata::mutant::{self, Mutant};
 use crate::cluster::metadata::{self, Asked, Context, Image, Origin, Reply};
 use crate::control_plane::consensus::{Part, Proposed, Refusal, Role};
+use crate::control_plane::control::Refused;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;

@@ -4,11 +4,11 @@
 //! Every outlier is degraded, and so reported. A drive that hangs is always demoted, and a single lossy link never. Other
 //! outliers are demoted on a minority of the brokers at most, and not while their symptom follows the leaderships.
 
-use super::health::Health;
 use super::outliers::{self, Evidence};
 use crate::base::levels::LEVEL_14;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
+use crate::control_plane::control::broker::health::Health;
 use std::collections::{BTreeMap, BTreeSet};
 
 const PROBATION_MS_MIN: u64 = 10_000;
@@ -30,7 +30,7 @@ struct History {
 }
 
 #[derive(Default)]
-pub(super) struct Demotions {
+pub(crate) struct Demotions {
     reports: BTreeMap<i32, Health>,
     /// The subjects that are degraded, or were lately.
     history: BTreeMap<Subject, History>,
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
     use crate::cluster::metadata::Command;
     use crate::cluster::metadata::fixture::{Cluster, dir};
-    use crate::control_plane::control::health::{DriveHealth, HealthMeter};
+    use crate::control_plane::control::broker::health::{DriveHealth, HealthMeter};
     use crate::control_plane::control::{DriveSample, Sample};
 
     struct Lab {

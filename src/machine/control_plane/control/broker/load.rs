@@ -1,6 +1,6 @@
 //! The load that a broker reports in its heartbeats, measured once a second.
 
-use crate::control_plane::controller::BrokerLoad;
+use crate::control_plane::balance::BrokerLoad;
 
 /// The shortest interval over which rates are measured.
 const INTERVAL_MS: u64 = 1_000;
@@ -19,14 +19,14 @@ pub struct Usage {
 }
 
 #[derive(Default)]
-pub(super) struct LoadMeter {
+pub(crate) struct LoadMeter {
     since_ms: u64,
     before: Usage,
 }
 
 impl LoadMeter {
     /// Returns the load since the last measurement, or `None` if that was less than an interval ago.
-    pub(super) fn measure(&mut self, now_ms: u64, usage: Usage) -> Option<BrokerLoad> {
+    pub(crate) fn measure(&mut self, now_ms: u64, usage: Usage) -> Option<BrokerLoad> {
         let (elapsed_ms, before) = (now_ms - self.since_ms, self.before);
         if elapsed_ms < INTERVAL_MS {
             return None;

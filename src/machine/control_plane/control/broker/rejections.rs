@@ -7,9 +7,9 @@
 //! | either of these | is registered | warn once and go on: the peer is the one that is misconfigured |
 //! | any other | | exit |
 
-use super::context::Context;
-use super::{Effect, Event, Exit};
 use crate::control_plane::consensus::formation::Astray;
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::{Effect, Event, Exit};
 use crate::control_plane::peer::Identity;
 use crate::control_plane::peer::admit::Refusal;
 use core::net::SocketAddr;
@@ -55,7 +55,7 @@ impl IdConflict {
     }
 }
 
-pub(super) struct Rejections {
+pub(crate) struct Rejections {
     id_conflict: IdConflict,
     /// Where nodes of another cluster responded before this broker was registered.
     astray: Astray,
@@ -64,7 +64,7 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    pub(super) fn new(cx: &Context) -> Rejections {
+    pub(crate) fn new(cx: &Context) -> Rejections {
         Rejections {
             id_conflict: cx.config.id_conflict,
             astray: Astray::default(),
@@ -72,7 +72,7 @@ impl Rejections {
         }
     }
 
-    pub(super) fn on_rejected(
+    pub(crate) fn on_rejected(
         &mut self,
         cx: &mut Context,
         rejection: Rejection,

@@ -1,21 +1,22 @@
 //! How much time this broker loses to pauses and to stalling drives. Each heartbeat carries the summary.
 
 use super::links::{LinkHealth, LinkMeter};
-use super::{DriveSample, Sample};
-use crate::control_plane::controller::{BrokerLoad, Heartbeat, Wants};
+use crate::control_plane::balance::BrokerLoad;
+use crate::control_plane::control::{DriveSample, Sample};
+use crate::control_plane::control::{Heartbeat, Wants};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 const INTERVAL_MS: u64 = 1_000;
 /// A summary covers this many intervals, so it ignores a single event.
-pub(super) const INTERVALS: usize = 5;
+pub(crate) const INTERVALS: usize = 5;
 /// Stalls count if they occur in this many intervals in a row: a single one can span two.
 const SUSTAINED: usize = 3;
 
 /// All amounts are per second. A broker is judged by a low estimate of its losses, and sets the baseline for others with
 /// their mean. Otherwise the last broker to leave a shared overload would be an outlier.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Health {
+pub(crate) struct Health {
     pub paused_ms: u64,
     pub paused_ms_mean: u64,
     /// The record bytes received and sent. A shard that is busy with them sees its commits complete late.
@@ -26,7 +27,7 @@ pub(super) struct Health {
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct DriveHealth {
+pub(crate) struct DriveHealth {
     pub directory: Uuid,
     pub stalled_ms: u64,
     /// Includes the stalls that pauses have caused.
@@ -37,7 +38,7 @@ pub(super) struct DriveHealth {
 
 /// A [`Heartbeat`] on the wire. Earlier releases ignore `health`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct HeartbeatRequest {
+pub(crate) struct HeartbeatRequest {
     id: i32,
     epoch: i64,
     metadata_offset: i64,
@@ -94,7 +95,7 @@ struct DriveMeter {
 }
 
 #[derive(Default)]
-pub(super) struct HealthMeter {
+pub(crate) struct HealthMeter {
     since_ms: u64,
     paused: Rates,
     traffic: Rates,

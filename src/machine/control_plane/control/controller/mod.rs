@@ -1,26 +1,38 @@
 //! The controller. It is active on the Raft leader, where it decides the commands of all nodes, keeps the brokers'
 //! sessions and runs the balancer.
 
-use super::balancer::{self, Balancer};
-use super::context::Context;
-use super::forwarding::Format;
-use super::health::HeartbeatRequest;
-use super::outage::Outage;
-use super::queries::{BalanceResult, Sender, not_controller};
-use super::reads::{Reader, Reads};
-use super::rpc::CommandResponse;
-use super::{Effect, Event, Planned, Token};
+mod balancer;
+pub(super) mod decider;
+mod demotions;
+mod outage;
+pub(super) mod outliers;
+pub(super) mod planning;
+mod preferred;
+pub(super) mod queries;
+mod retire;
+pub(super) mod sessions;
+
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::{self, ApiError, Asked, Command, Image, Origin, Reply, is_usable_id};
+use crate::control_plane::balance::BrokerLoad;
 use crate::control_plane::balance::{LogSample, Query};
 use crate::control_plane::consensus::{Committed, Role};
-use crate::control_plane::controller::decider::Action;
-use crate::control_plane::controller::{Beaten, BrokerLoad, Controller, Refused, Sessions, VoterChange};
+use crate::control_plane::control::broker::health::HeartbeatRequest;
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::controller::decider::Action;
+use crate::control_plane::control::forwarding::Format;
+use crate::control_plane::control::reads::{Reader, Reads};
+use crate::control_plane::control::rpc::CommandResponse;
+use crate::control_plane::control::{Beaten, Controller, Refused, Sessions, VoterChange};
+use crate::control_plane::control::{Effect, Event, Planned, Token};
+use balancer::Balancer;
 use bytes::Bytes;
+use outage::Outage;
+use queries::{BalanceResult, Sender, not_controller};
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
 
-pub(super) enum Output {
+pub(crate) enum Output {
     /// Submit these commands of the controller's own.
     Submit(Vec<Command>),
     /// The result of a command from this node.
@@ -37,7 +49,7 @@ enum Waiter {
     Balancer,
 }
 
-pub(super) struct ActiveController {
+pub(crate) struct ActiveController {
     decider: Controller,
     /// The output queue of `decider`.
     actions: Vec<Action>,
@@ -63,7 +75,7 @@ fn key(origin: &Origin) -> (i32, Uuid, u64) {
 }
 
 impl ActiveController {
-    pub(super) fn new(cx: &Context) -> ActiveController {
+    pub(crate) fn new(cx: &Context) -> ActiveController {
         let (high, low) = cx.config.incarnation.as_u64_pair();
         ActiveController {
             decider: Controller::new(cx.config.limits.proposal_bytes),
@@ -80,20 +92,20 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_role(&mut self, cx: &mut Context, role: Role) {
+    pub(crate) fn on_role(&mut self, cx: &mut Context, role: Role) {
         self.outage.on_leader(cx, role.leader);
         self.decider.on_role(role, &mut self.actions);
         self.activate_or_resign(cx);
     }
 
-    pub(super) fn on_applied(&mut self, cx: &mut Context, entries: &[Committed]) {
+    pub(crate) fn on_applied(&mut self, cx: &mut Context, entries: &[Committed]) {
         for entry in entries {
             self.decider.applied(entry.index, entry.term, &mut self.actions);
         }
         self.activate_or_resign(cx);
     }
 
-    pub(super) fn on_installed(&mut self, index: u64) {
+    pub(crate) fn on_installed(&mut self, index: u64) {
         self.decider.installed(index, &mut self.actions);
     }
 
@@ -114,7 +126,7 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_image(&mut self, cx: &mut Context, before: &Image) {
+    pub(crate) fn on_image(&mut self, cx: &mut Context, before: &Image) {
         self.sessions.observe(cx.now_ms, cx.image());
         for failover in self.sessions.take_failovers() {
             cx.report(Event::Failover(failover));
@@ -124,7 +136,7 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_query(&mut self, cx: &mut Context, sender: Sender, query: Query) {
+    pub(crate) fn on_query(&mut self, cx: &mut Context, sender: Sender, query: Query) {
         match &mut self.balancer {
             Some(balancer) => balancer.on_query(cx, &self.sessions, sender, query),
             None => self.balancer_outputs.push_back(balancer::Output::Respond(sender, not_controller())),
@@ -132,16 +144,16 @@ impl ActiveController {
     }
 
     /// Returns whether the controller is active, and has taken the report.
-    pub(super) fn on_load_report(&mut self, cx: &Context, from: i32, samples: &[LogSample]) -> bool {
+    pub(crate) fn on_load_report(&mut self, cx: &Context, from: i32, samples: &[LogSample]) -> bool {
         self.balancer.as_mut().map(|balancer| balancer.on_load_report(cx, from, samples)).is_some()
     }
 
-    pub(super) fn on_planned(&mut self, cx: &mut Context, planned: Planned) {
+    pub(crate) fn on_planned(&mut self, cx: &mut Context, planned: Planned) {
         self.balancer_outputs.extend(Balancer::on_planned(self.balancer.as_mut(), cx, planned));
     }
 
     /// The outcome of the read that the controller began to confirm its leadership.
-    pub(super) fn on_read(&mut self, number: u64, is_confirmed: bool) {
+    pub(crate) fn on_read(&mut self, number: u64, is_confirmed: bool) {
         if is_confirmed {
             self.decider.confirmed(number, &mut self.actions);
         } else {
@@ -149,12 +161,12 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_local_command(&mut self, cx: &Context, asked: Asked) {
+    pub(crate) fn on_local_command(&mut self, cx: &Context, asked: Asked) {
         self.balancer.iter_mut().for_each(|balancer| balancer.on_command(cx, &asked.command));
         self.decider.on_request(asked, cx.node_id(), &mut self.actions);
     }
 
-    pub(super) fn on_remote_command(&mut self, cx: &mut Context, token: Token, asked: Asked) {
+    pub(crate) fn on_remote_command(&mut self, cx: &mut Context, token: Token, asked: Asked) {
         let waiter = Waiter::Peer(token, Format::Command);
         if let Some(Waiter::Peer(superseded, _)) = self.waiters.insert(key(&asked.origin), waiter) {
             cx.drop_request(superseded);
@@ -165,7 +177,7 @@ impl ActiveController {
     }
 
     /// A command has arrived in a request that has no origin.
-    pub(super) fn on_legacy_command(&mut self, token: Token, format: Format, command: Command) {
+    pub(crate) fn on_legacy_command(&mut self, token: Token, format: Format, command: Command) {
         self.queue_anonymous(Waiter::Peer(token, format), command);
     }
 
@@ -177,7 +189,7 @@ impl ActiveController {
     }
 
     /// The result of a command that [`Output::Submit`] returned.
-    pub(super) fn on_own_result(&mut self, cx: &mut Context, result: Result<Reply, ApiError>) {
+    pub(crate) fn on_own_result(&mut self, cx: &mut Context, result: Result<Reply, ApiError>) {
         match result {
             Ok(Reply::Refused(error)) | Err(error) => {
                 if error.code != ErrorCode::REQUEST_TIMED_OUT {
@@ -189,7 +201,7 @@ impl ActiveController {
     }
 
     /// Returns `None` unless the controller is active.
-    pub(super) fn on_heartbeat(&mut self, cx: &Context, request: HeartbeatRequest) -> Option<Beaten> {
+    pub(crate) fn on_heartbeat(&mut self, cx: &Context, request: HeartbeatRequest) -> Option<Beaten> {
         let heartbeat = request.heartbeat();
         if let Some(balancer) = &mut self.balancer {
             balancer.demotions.on_report(heartbeat.id, request.health);
@@ -198,18 +210,18 @@ impl ActiveController {
     }
 
     /// A Raft frame has arrived from this node.
-    pub(super) fn on_contact(&mut self, cx: &Context, node: i32) {
+    pub(crate) fn on_contact(&mut self, cx: &Context, node: i32) {
         if cx.image().broker(node).is_some() {
             self.sessions.heard(cx.now_ms, node);
         }
     }
 
     /// The process that registered with this broker epoch has ended.
-    pub(super) fn on_process_gone(&mut self, cx: &Context, node: i32, epoch: i64) {
+    pub(crate) fn on_process_gone(&mut self, cx: &Context, node: i32, epoch: i64) {
         self.sessions.gone(cx.now_ms, node, epoch, cx.image(), &mut self.commands);
     }
 
-    pub(super) fn tick(&mut self, cx: &mut Context) {
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
         self.decider.tick(cx.now_ms, &mut self.actions);
         self.sessions.tick(cx.now_ms, cx.image(), &mut self.commands);
         if let Some(balancer) = &mut self.balancer {
@@ -218,7 +230,7 @@ impl ActiveController {
     }
 
     /// Returns the next thing for another part to handle.
-    pub(super) fn poll(&mut self) -> Option<Output> {
+    pub(crate) fn poll(&mut self) -> Option<Output> {
         if !self.commands.is_empty() {
             return Some(Output::Submit(std::mem::take(&mut self.commands)));
         }
@@ -239,7 +251,7 @@ impl ActiveController {
 
     /// Decides the next batch if one is due, and carries out the decider's actions. Returns whether there were any. Every
     /// committed entry that consensus has handed out must be applied first.
-    pub(super) fn step(&mut self, cx: &mut Context, reads: &mut Reads) -> bool {
+    pub(crate) fn step(&mut self, cx: &mut Context, reads: &mut Reads) -> bool {
         let has_decided = self.decide(cx);
         let actions = std::mem::take(&mut self.actions);
         let has_actions = has_decided || !actions.is_empty();
@@ -314,24 +326,24 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn active_term(&self) -> Option<u64> {
+    pub(crate) fn active_term(&self) -> Option<u64> {
         self.decider.active_term()
     }
 
     /// The load in a broker's last heartbeat, while its session lasts.
-    pub(super) fn load_of(&self, cx: &Context, node: i32) -> Option<BrokerLoad> {
-        self.sessions.load(cx.now_ms, node)
+    pub(crate) fn load_of(&self, cx: &Context, node: i32) -> Option<BrokerLoad> {
+        self.sessions.loads(cx.now_ms).remove(&node)
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiters.is_empty()
     }
 
-    pub(super) fn next_deadline(&self, cx: &Context) -> Option<u64> {
+    pub(crate) fn next_deadline(&self, cx: &Context) -> Option<u64> {
         self.decider.next_deadline().into_iter().chain(self.sessions.next_deadline(cx.image())).min()
     }
 
-    pub(super) fn check(&self, cx: &Context) {
+    pub(crate) fn check(&self, cx: &Context) {
         self.decider.check();
         self.sessions.check(cx.image());
         let is_active = self.active_term().is_some();

@@ -4,24 +4,24 @@
 //! It is created when the controller becomes active and dropped when it resigns. Whatever must outlive a term is in the
 //! image.
 
-use super::Event;
-use super::context::Context;
 use super::demotions::Demotions;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
 use super::queries::{BalanceResult, Sender};
+use super::retire::{self, Retirement};
 use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::balancing::StoredMode;
 use crate::cluster::metadata::directories::DirectoryChange;
 use crate::cluster::metadata::{ApiError, Asked, Command, Image, Origin, Reply, policy};
-use crate::control_plane::balance::retire::{self, Retirement};
 use crate::control_plane::balance::{
     self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query,
-    Response, Status, Step, admin,
+    Response, Situation, Status, Step, admin,
 };
-use crate::control_plane::controller::{Sessions, VoterChange};
+use crate::control_plane::control::Event;
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::{Sessions, VoterChange};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ const CHECK_MS: u64 = 500;
 const HEALTH_TIMEOUT_MS: u64 = 5_000;
 
 /// Something for another part of the node to do.
-pub(super) enum Output {
+pub(crate) enum Output {
     Submit(Command),
     /// Queue the command once, without retries. [`Balancer::on_plan_done`] must follow.
     StartMoves(PlannedMoves),
@@ -45,7 +45,7 @@ enum Work {
     Steps(Vec<Step>),
 }
 
-pub(super) struct Balancer {
+pub(crate) struct Balancer {
     term: u64,
     observations: Observations,
     planning: Planning,
@@ -69,7 +69,7 @@ fn report(cx: &mut Context, event: balance::Event) {
 }
 
 impl Balancer {
-    pub(super) fn new(cx: &Context, term: u64) -> Balancer {
+    pub(crate) fn new(cx: &Context, term: u64) -> Balancer {
         Balancer {
             term,
             observations: Observations::new(cx.now_ms, cx.image(), config(cx)),
@@ -87,17 +87,17 @@ impl Balancer {
     }
 
     /// Ends the term, and returns the last outputs.
-    pub(super) fn resign(mut self, cx: &mut Context) -> Vec<Output> {
+    pub(crate) fn resign(mut self, cx: &mut Context) -> Vec<Output> {
         self.set_gauges(cx, Gauges::default());
         self.outputs.retain(|output| matches!(output, Output::Respond(..)));
         self.outputs
     }
 
-    pub(super) fn take_outputs(&mut self) -> Vec<Output> {
+    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    pub(super) fn on_image(&mut self, cx: &mut Context, before: &Image) {
+    pub(crate) fn on_image(&mut self, cx: &mut Context, before: &Image) {
         if cx.image().differs_only_in_archives(before) {
             return;
         }
@@ -109,12 +109,12 @@ impl Balancer {
         ended.into_iter().for_each(|event| report(cx, event));
     }
 
-    pub(super) fn on_load_report(&mut self, cx: &Context, from: i32, samples: &[LogSample]) {
+    pub(crate) fn on_load_report(&mut self, cx: &Context, from: i32, samples: &[LogSample]) {
         self.observations.on_report(cx.now_ms, cx.image(), from, samples);
     }
 
     /// A command has arrived from any node.
-    pub(super) fn on_command(&mut self, cx: &Context, command: &Command) {
+    pub(crate) fn on_command(&mut self, cx: &Context, command: &Command) {
         let Command::AlterDirectories(changes) = command else { return };
         for change in changes {
             if let DirectoryChange::Move { node, topic, index: partition, .. } = *change {
@@ -130,14 +130,14 @@ impl Balancer {
     }
 
     /// The reply to any command of the controller's own.
-    pub(super) fn on_reply(&mut self, reply: &Reply) {
+    pub(crate) fn on_reply(&mut self, reply: &Reply) {
         if let Reply::HealthSet(_) = reply {
             self.next_health_ms = 0;
         }
         self.outputs.extend(self.preferred.on_reply(reply).map(Output::Submit));
     }
 
-    pub(super) fn on_query(&mut self, cx: &mut Context, sessions: &Sessions, sender: Sender, query: Query) {
+    pub(crate) fn on_query(&mut self, cx: &mut Context, sessions: &Sessions, sender: Sender, query: Query) {
         let busy =
             || Err(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, "The balancer is busy. Retry later."));
         let has_loads = self.observations.has_loads(cx.now_ms, cx.image());
@@ -146,12 +146,7 @@ impl Balancer {
             _ if !cx.image().has_balancer() => admin::check_level(cx.image()).map(|()| Response::Done),
             Query::DryRun { .. } if self.planning.has_dry_run || !has_loads => busy(),
             Query::DryRun { include_manual } => {
-                let situation = self.observations.situation(
-                    cx.now_ms,
-                    cx.image(),
-                    sessions,
-                    &self.planning.outlook.overloaded,
-                );
+                let situation = self.situation(cx, sessions);
                 return self.planning.begin_dry_run(cx, situation.into_requested(include_manual), sender);
             }
         };
@@ -159,7 +154,7 @@ impl Balancer {
     }
 
     /// Handles the result of a job, of this term or an earlier one. Returns the response to a dry run.
-    pub(super) fn on_planned(
+    pub(crate) fn on_planned(
         balancer: Option<&mut Balancer>,
         cx: &mut Context,
         planned: Planned,
@@ -189,11 +184,11 @@ impl Balancer {
         None
     }
 
-    pub(super) fn tick(&mut self, cx: &mut Context, sessions: &Sessions) {
+    pub(crate) fn tick(&mut self, cx: &mut Context, sessions: &Sessions) {
         self.outputs.extend(self.preferred.tick(cx, sessions).map(Output::Submit));
         if cx.now_ms >= self.next_check_ms {
             self.next_check_ms = cx.now_ms + CHECK_MS;
-            self.planning.is_stale |= self.observations.refresh(cx.now_ms, sessions);
+            self.planning.is_stale |= self.observations.refresh(cx.now_ms, &sessions.loads(cx.now_ms));
             self.retire(cx);
             self.check_health(cx);
             hand_over_if_unfit(cx);
@@ -206,14 +201,14 @@ impl Balancer {
             && (needs_plans(cx.image()) || self.observations.has_busy_shard())
             && self.observations.has_loads(cx.now_ms, cx.image())
         {
-            let situation = self.observations.situation(
-                cx.now_ms,
-                cx.image(),
-                sessions,
-                &self.planning.outlook.overloaded,
-            );
+            let situation = self.situation(cx, sessions);
             self.planning.begin(cx, situation);
         }
+    }
+
+    fn situation(&self, cx: &Context, sessions: &Sessions) -> Situation {
+        let (loads, behind) = (sessions.loads(cx.now_ms), sessions.reports(cx.now_ms, cx.image()).behind);
+        self.observations.situation(cx.now_ms, cx.image(), &loads, &behind, &self.planning.outlook.overloaded)
     }
 
     fn check_health(&mut self, cx: &Context) {
@@ -250,17 +245,17 @@ impl Balancer {
     }
 
     /// Whether the command belongs to a plan from before the operator's last change.
-    pub(super) fn is_obsolete(&self, command: &Command) -> bool {
+    pub(crate) fn is_obsolete(&self, command: &Command) -> bool {
         matches!(command, Command::StartMoves(_)) && self.submitted_plan != Some(self.planning.generation)
     }
 
     /// Whether it waits for the result of an entry. No command may be decided meanwhile.
-    pub(super) fn awaits_result(&self) -> bool {
+    pub(crate) fn awaits_result(&self) -> bool {
         self.proposed.is_some()
     }
 
     /// A command was decided for the first time, and its entry is about to be proposed.
-    pub(super) fn on_decided(&mut self, now_ms: u64, asked: Asked, reply: &Reply) {
+    pub(crate) fn on_decided(&mut self, now_ms: u64, asked: Asked, reply: &Reply) {
         assert!(!self.awaits_result(), "one entry at a time");
         let work = match (asked.command, reply) {
             (Command::AlterBalance(change), Reply::BalanceAltered(Ok(true))) => Work::Change(change),
@@ -274,12 +269,12 @@ impl Balancer {
     }
 
     /// The command of [`Output::StartMoves`] was applied or refused.
-    pub(super) fn on_plan_done(&mut self) {
+    pub(crate) fn on_plan_done(&mut self) {
         self.submitted_plan = None;
     }
 
     /// The controller has the result of any command.
-    pub(super) fn on_result(&mut self, cx: &mut Context, origin: &Origin, is_applied: bool) {
+    pub(crate) fn on_result(&mut self, cx: &mut Context, origin: &Origin, is_applied: bool) {
         let Some((_, work)) = self.proposed.take_if(|(proposed, _)| *proposed == *origin) else { return };
         self.planning.is_stale = true;
         match work {

@@ -3,17 +3,17 @@
 //! | subject | is an outlier by | its peers |
 //! |---|---|---|
 //! | a broker | its pauses | the other brokers that are about as busy, or busier |
-//! | a broker | its [packet loss](super::links) | the links between the others |
+//! | a broker | its [packet loss](crate::control_plane::control::broker::links) | the links between the others |
 //! | a drive | its stalls | the drives of those brokers that are about as busy, or busier |
 //! | one of a broker's several drives | a hang, unless drives of most brokers hang | none |
 //!
 //! No latency is compared, so distance makes no outlier.
 
-use super::health::{DriveHealth, Health};
-use super::links;
 use crate::base::levels::LEVEL_14;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::degraded::{Subject, Symptom};
+use crate::control_plane::control::broker::health::{DriveHealth, Health};
+use crate::control_plane::control::broker::links;
 use std::collections::BTreeMap;
 
 /// An outlier loses at least this much of a second to pauses, and stays one down to half of it...
@@ -30,14 +30,14 @@ const LIGHT_TRAFFIC_BYTES: u64 = 4 << 20;
 
 /// What a subject and its median peer lose of a thousand: milliseconds, or packets.
 #[derive(Clone, Copy)]
-pub(super) struct Evidence {
+pub(crate) struct Evidence {
     pub symptom: Symptom,
     pub lost: u64,
     pub peers_lost: u64,
 }
 
 /// The table at the top of the file. A subject with several symptoms has the most severe one.
-pub(super) fn find(reports: &BTreeMap<i32, Health>, image: &Image) -> BTreeMap<Subject, Evidence> {
+pub(crate) fn find(reports: &BTreeMap<i32, Health>, image: &Image) -> BTreeMap<Subject, Evidence> {
     let mut found = Vec::new();
     let with_hangs = reports.values().filter(|it| it.drives.iter().any(|drive| drive.hangs)).count();
     let is_shared = with_hangs > 1 && 2 * with_hangs > reports.len();

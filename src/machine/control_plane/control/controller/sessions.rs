@@ -3,10 +3,12 @@
 //! others, fenced by the broker's epoch. No safety rule rests on this: a session that ends too early costs a broker its
 //! place for a while, one that ends too late costs time.
 
-use super::life::REST_MS;
-use super::{Beaten, BrokerLoad, Heartbeat, Mutant, Wants, mutant};
 use crate::cluster::metadata::balancing::StoredMode;
+use crate::cluster::metadata::mutant::{self, Mutant};
 use crate::cluster::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
+use crate::control_plane::balance::BrokerLoad;
+use crate::control_plane::control::broker::life::REST_MS;
+use crate::control_plane::control::{Beaten, Heartbeat, Wants};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +84,7 @@ struct Known {
 /// controller becomes active, [`resign`](Sessions::resign) when it does not lead any more; between them
 /// [`observe`](Sessions::observe) after every change of the image and [`tick`](Sessions::tick) no later than
 /// [`next_deadline`](Sessions::next_deadline), always with the newest image. Commands in the caller's queue are to be
-/// submitted to this node's requester, as [its controller's own](super::Requester::submit_own).
+/// submitted to this node's requester, as [its controller's own](crate::control_plane::control::Requester::submit_own).
 pub struct Sessions {
     session_ms: u64,
     is_leading: bool,
@@ -229,10 +231,11 @@ impl Sessions {
         others.any(|(other, session)| image.is_unfenced(*other) && !self.hangs(session, now_ms))
     }
 
-    /// What a broker carries, as it said last; none of one whose session has ended.
+    /// The load in each broker's last heartbeat, while its session lasts.
     #[must_use]
-    pub fn load(&self, now_ms: u64, id: i32) -> Option<BrokerLoad> {
-        self.sessions.get(&id).filter(|session| session.ends_ms > now_ms)?.load
+    pub fn loads(&self, now_ms: u64) -> BTreeMap<i32, BrokerLoad> {
+        let live = self.sessions.iter().filter(|(_, session)| session.ends_ms > now_ms);
+        live.filter_map(|(id, session)| Some((*id, session.load?))).collect()
     }
 
     /// Whether a broker's registered process runs. `None` until it has sent a heartbeat or its session has ended.

@@ -1,39 +1,39 @@
 //! Read-only requests to the balancer. The node that receives one makes a single attempt to reach the active controller; the
 //! client retries.
 
-use super::context::Context;
-use super::controller::ActiveController;
-use super::rpc::{self, Purpose};
-use super::{Effect, Token};
+use super::ActiveController;
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::ApiError;
 use crate::control_plane::balance::{Query, Response};
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::rpc::{self, Purpose};
+use crate::control_plane::control::{Effect, Token};
 use std::collections::BTreeMap;
 
-pub(super) type BalanceResult = Result<Response, ApiError>;
+pub(crate) type BalanceResult = Result<Response, ApiError>;
 
 /// Where the controller's response goes.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Sender {
+pub(crate) enum Sender {
     /// This node's host.
     Local(Token),
     /// A peer's request.
     Remote(Token),
 }
 
-pub(super) fn not_controller<T>() -> Result<T, ApiError> {
+pub(crate) fn not_controller<T>() -> Result<T, ApiError> {
     Err(ApiError::new(ErrorCode::NOT_CONTROLLER, "The active controller cannot be reached, or is changing."))
 }
 
 /// The host's open queries.
 #[derive(Default)]
-pub(super) struct Queries {
+pub(crate) struct Queries {
     /// There is at most one query for each client connection.
     deadlines: BTreeMap<Token, u64>,
 }
 
 impl Queries {
-    pub(super) fn submit(
+    pub(crate) fn submit(
         &mut self,
         cx: &mut Context,
         controller: &mut ActiveController,
@@ -50,7 +50,7 @@ impl Queries {
     }
 
     /// Passes on a result of this node's controller.
-    pub(super) fn respond(&mut self, cx: &mut Context, sender: Sender, result: BalanceResult) {
+    pub(crate) fn respond(&mut self, cx: &mut Context, sender: Sender, result: BalanceResult) {
         match sender {
             Sender::Remote(token) => cx.respond(token, &result),
             Sender::Local(token) => self.finish(cx, token, result),
@@ -58,7 +58,7 @@ impl Queries {
     }
 
     /// Handles a remote controller's response. `None` if the request failed.
-    pub(super) fn on_response(&mut self, cx: &mut Context, token: Token, body: Option<&[u8]>) {
+    pub(crate) fn on_response(&mut self, cx: &mut Context, token: Token, body: Option<&[u8]>) {
         self.finish(cx, token, body.and_then(rpc::decode).unwrap_or_else(not_controller));
     }
 
@@ -70,7 +70,7 @@ impl Queries {
     }
 
     #[inline]
-    pub(super) fn tick(&mut self, cx: &mut Context) {
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
         let now_ms = cx.now_ms;
         for (token, _) in self.deadlines.extract_if(.., |_, deadline_ms| now_ms >= *deadline_ms) {
             cx.emit(Effect::CompleteBalance {

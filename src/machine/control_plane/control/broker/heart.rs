@@ -1,7 +1,8 @@
 //! A broker's heartbeat: when to send one, to whom, and what its answers say. Answers may be lost, doubled and late; only
 //! the newest counts.
 
-use super::{Beaten, BrokerLoad, Heartbeat, Wants};
+use crate::control_plane::balance::BrokerLoad;
+use crate::control_plane::control::{Beaten, Heartbeat, Wants};
 
 /// Heartbeats in an interval of a broker that waits for the controller's word to serve, or to stop.
 const WAITING_BEATS: u64 = 10;

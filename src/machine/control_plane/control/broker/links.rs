@@ -6,10 +6,10 @@
 //! | its only link | in use, and without any loss | the same |
 //! | others, unless the peer at the other end has that symptom | | [`LossyLink`](Symptom::LossyLink) |
 
-use super::LinkSample;
 use super::health::INTERVALS;
-use super::outliers::Evidence;
 use crate::cluster::metadata::degraded::Symptom;
+use crate::control_plane::control::LinkSample;
+use crate::control_plane::control::controller::outliers::Evidence;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ const LOST_PER_MILLE_MIN: u64 = 20;
 
 /// A broker's outgoing links in the last intervals. It stays small, because large packets may be the ones that are lost.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct LinkHealth {
+pub(crate) struct LinkHealth {
     /// The peers to which it has sent anything.
     pub count: usize,
     /// The median loss in a thousand segments, of each link that was lossy in at least one interval.
@@ -33,7 +33,7 @@ struct Link {
 }
 
 #[derive(Default)]
-pub(super) struct LinkMeter {
+pub(crate) struct LinkMeter {
     links: BTreeMap<i32, Link>,
 }
 
@@ -82,7 +82,7 @@ impl Ends {
 }
 
 /// The table at the top of the file. `is_known` is true of the brokers that are degraded for packet loss already.
-pub(super) fn find<'a>(
+pub(crate) fn find<'a>(
     reports: impl Iterator<Item = (i32, &'a LinkHealth)> + Clone,
     is_known: impl Fn(i32) -> bool,
 ) -> Vec<(i32, Evidence)> {

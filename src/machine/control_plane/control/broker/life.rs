@@ -12,16 +12,17 @@
 //! holds its present registration ([`Life::epoch`]).
 
 use super::heart::{Beat, Heard, Heart, Timing};
-use super::{Beaten, BrokerLoad, Wants};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::ApiError;
+use crate::control_plane::balance::BrokerLoad;
 use crate::control_plane::consensus::Members;
+use crate::control_plane::control::{Beaten, Wants};
 use std::collections::BTreeSet;
 
 /// Between two attempts to register, in milliseconds.
 const REGISTER_AGAIN_MS: u64 = 500;
 /// A broker whose disk took nothing is back after so long in which it did, in milliseconds: it does not come and go.
-pub(super) const REST_MS: u64 = 3_000;
+pub(crate) const REST_MS: u64 = 3_000;
 /// Between two attempts to find out what is committed, in milliseconds: the answer to one may never come.
 const CATCH_UP_AGAIN_MS: u64 = 100;
 

@@ -1,24 +1,24 @@
 //! This broker's lifecycle: it catches up with the metadata log, recovers, registers, sends heartbeats and shuts down.
 //! [`Life`] holds the stages; this part connects them to the rest of the node.
 
-use super::context::Context;
-use super::controller::ActiveController;
 use super::health::{HealthMeter, HeartbeatRequest};
 use super::load::LoadMeter;
-use super::proposals::{Caller, Proposals};
-use super::reads::{Reader, Reads};
-use super::rpc::{self, Purpose};
-use super::{Effect, Event, Exit, Sample};
 use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::{ApiError, Command, Registration, Reply};
-use crate::control_plane::controller::life::Action;
-use crate::control_plane::controller::{Beat, Beaten, Life, Stage, Timing};
+use crate::control_plane::control::broker::life::Action;
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::controller::ActiveController;
+use crate::control_plane::control::proposals::{Caller, Proposals};
+use crate::control_plane::control::reads::{Reader, Reads};
+use crate::control_plane::control::rpc::{self, Purpose};
+use crate::control_plane::control::{Beat, Beaten, Life, Stage, Timing};
+use crate::control_plane::control::{Effect, Event, Exit, Sample};
 use std::sync::Arc;
 
 /// The timeout of one attempt to register.
 const REGISTER_TIMEOUT_MS: u64 = 5_000;
 
-pub(super) struct Lifecycle {
+pub(crate) struct Lifecycle {
     life: Life,
     /// The output queue of `life`.
     actions: Vec<Action>,
@@ -32,7 +32,7 @@ pub(super) struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub(super) fn new(cx: &Context) -> Lifecycle {
+    pub(crate) fn new(cx: &Context) -> Lifecycle {
         let timing = Timing {
             interval_ms: cx.config.quorum.broker_heartbeat_ms,
             session_ms: cx.config.quorum.broker_session_ms,
@@ -51,24 +51,24 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn on_leader(&mut self, cx: &Context, leader: Option<i32>) {
+    pub(crate) fn on_leader(&mut self, cx: &Context, leader: Option<i32>) {
         self.life.leader(cx.now_ms, leader);
     }
 
-    pub(super) fn on_process_gone(&mut self, node: i32) {
+    pub(crate) fn on_process_gone(&mut self, node: i32) {
         self.life.on_process_gone(node);
     }
 
-    pub(super) fn on_caught_up(&mut self) {
+    pub(crate) fn on_caught_up(&mut self) {
         self.life.current(&mut self.actions);
     }
 
-    pub(super) fn on_recovered(&mut self, registration: Registration) {
+    pub(crate) fn on_recovered(&mut self, registration: Registration) {
         self.registration = Some(registration);
         self.life.recovered(&mut self.actions);
     }
 
-    pub(super) fn on_registered(
+    pub(crate) fn on_registered(
         &mut self,
         cx: &mut Context,
         sequence: Option<u64>,
@@ -85,11 +85,11 @@ impl Lifecycle {
         self.life.registered(cx.now_ms, result, &mut self.actions);
     }
 
-    pub(super) fn on_heartbeat_response(&mut self, cx: &Context, number: u64, response: Option<Beaten>) {
+    pub(crate) fn on_heartbeat_response(&mut self, cx: &Context, number: u64, response: Option<Beaten>) {
         self.life.answered(cx.now_ms, number, response, &mut self.actions);
     }
 
-    pub(super) fn begin_shutdown(&mut self, cx: &mut Context) {
+    pub(crate) fn begin_shutdown(&mut self, cx: &mut Context) {
         if !cx.image().has_unfenced_but(cx.node_id()) {
             // No broker could take over.
             return cx.emit(Effect::ShutdownComplete);
@@ -102,7 +102,7 @@ impl Lifecycle {
     }
 
     #[inline]
-    pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
+    pub(crate) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
         self.health.measure(cx.now_ms, sample);
         let is_stuck = sample.has_stuck_shard && cx.image().has_unfenced_but(cx.node_id());
         if std::mem::replace(&mut self.is_stuck, is_stuck) != is_stuck {
@@ -134,7 +134,7 @@ impl Lifecycle {
     }
 
     /// Carries out the pending actions. Returns whether there were any.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         cx: &mut Context,
         reads: &mut Reads,
@@ -213,36 +213,36 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> Stage {
         self.life.stage()
     }
 
-    pub(super) fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.stage() == Stage::Serving
     }
 
-    pub(super) fn epoch(&self) -> Option<i64> {
+    pub(crate) fn epoch(&self) -> Option<i64> {
         self.life.epoch()
     }
 
     /// Whether the controller has answered a heartbeat within the session timeout.
-    pub(super) fn is_in_touch(&self, cx: &Context) -> bool {
+    pub(crate) fn is_in_touch(&self, cx: &Context) -> bool {
         self.life.is_in_touch(cx.now_ms)
     }
 
-    pub(super) fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         self.is_stuck
     }
 
-    pub(super) fn has_served(&self) -> bool {
+    pub(crate) fn has_served(&self) -> bool {
         self.has_served
     }
 
-    pub(super) fn next_deadline(&self) -> Option<u64> {
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.life.next_deadline()
     }
 
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         self.life.check();
         assert!(
             self.epoch().is_none() || self.registration.is_some(),

@@ -9,11 +9,10 @@
 //! | is an empty, fenced learner | unregister it |
 //! | is unregistered, but a member | remove the member |
 
-use super::BrokerMode;
 use crate::cluster::metadata::Image;
-use crate::cluster::metadata::balancing::StoredMode;
+use crate::cluster::metadata::balancing::{BrokerMode, StoredMode};
 use crate::control_plane::consensus::{Members, Peer};
-use crate::control_plane::controller::VoterChange;
+use crate::control_plane::control::VoterChange;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retirement {

@@ -33,7 +33,7 @@ impl fmt::Display for Instability {
 }
 
 /// Checks a serving node's place in the quorum. `is_missing` is true of an unfenced broker that has no connection to it.
-pub(super) fn of_member(
+pub(crate) fn of_member(
     me: Peer,
     members: &Members,
     is_missing: impl Fn(i32) -> bool,

@@ -6,14 +6,14 @@
 //!
 //! That takes one session at most. A failover from one controller to the next does not wait.
 
-use super::context::Context;
 use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::cluster::metadata::{Broker, Command};
-use crate::control_plane::controller::{Controller, Sessions};
+use crate::control_plane::control::context::Context;
+use crate::control_plane::control::{Controller, Sessions};
 use std::collections::BTreeSet;
 
 #[derive(Default)]
-pub(super) struct Outage {
+pub(crate) struct Outage {
     /// Since when this node has known no other leader.
     leaderless_since_ms: Option<u64>,
     /// The brokers that share an ISR with another. Empty unless the first decision is pending.
