@@ -14,5 +14,6 @@ fn main() -> ExitCode {
         eprintln!("ringlog: running with the deliberate bug {name}");
         ringlog_storage::mutant::set_for_process(name);
     }
-    ringlog::cli::run()
+    ringlog_platform::version::set(env!("BUILD_VERSION"));
+    ringlog_cli::run()
 }

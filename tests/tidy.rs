@@ -5,7 +5,6 @@
 
 mod tidy {
     pub mod commands;
-    pub mod compat;
     pub mod dependencies;
     pub mod documents;
     pub mod files;

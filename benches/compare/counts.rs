@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::generator::{Topic, number};
 use super::run::Turn;
@@ -133,7 +133,7 @@ pub fn serve(file: PathBuf) -> ExitCode {
             thread::sleep(WRITE_EACH);
         }
     });
-    ringlog::cli::run()
+    ringlog_cli::run()
 }
 
 /// Counts so far, and when.

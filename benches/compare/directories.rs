@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_tests::client::Client;
 use ringlog_tests::small_disk::SmallDisk;
 use ringlog_tests::{loop_device, requests};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_tests::rng::Rng;
 use ringlog_tests::small_disk::SmallDisk;

@@ -54,7 +54,7 @@ pub fn machine(cores: usize) -> Outcome<String> {
         field("/proc/cpuinfo", "model name")?,
         memory_bytes("MemTotal")? / f64::from(1 << 30),
         fs::read_to_string("/proc/sys/kernel/osrelease")?.trim(),
-        ringlog::host::backend::Backend::of_host().name(),
+        ringlog_server::host::backend::Backend::of_host().name(),
     ))
 }
 

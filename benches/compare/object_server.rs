@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use tempfile::NamedTempFile;
 
 use crate::process::seconds_since;

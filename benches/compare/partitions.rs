@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{produce, produced, record};
 

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use ringlog::clock::{monotonic_ms, monotonic_ns};
+use ringlog_platform::clock::{monotonic_ms, monotonic_ns};
 
 use super::Outcome;
 

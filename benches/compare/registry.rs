@@ -1,6 +1,6 @@
 //! The step of `--registry`: how lookups and the start of the schema registry depend on the number of schemas.
 
-use ringlog::clock::{monotonic_ns, wall_ms};
+use ringlog_platform::clock::{monotonic_ns, wall_ms};
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::use_binary;

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringlog::clock::{monotonic_ms, monotonic_ns};
+use ringlog_platform::clock::{monotonic_ms, monotonic_ns};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::peers::Peer;

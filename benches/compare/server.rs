@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_tests::broker::get;
 use ringlog_tests::client::Client;
 use ringlog_tests::drive::mount::Mount;

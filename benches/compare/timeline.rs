@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
-use ringlog::clock::{monotonic_ns, sleep_until_ns};
+use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 use serde_json::Value;
 
 use super::Outcome;

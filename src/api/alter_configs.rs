@@ -13,7 +13,6 @@ use ringlog_machine::cluster::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
-pub use crate::compat::commands::alter_configs as command;
 pub use crate::resource::Changes;
 
 /// The settings that a resource is to have.

@@ -14,8 +14,6 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, PartitionResult, Reassign};
 use serde_json::{Value, json};
 
-pub use crate::compat::commands::alter_partition_reassignments as plan;
-
 /// The command.
 ///
 /// # Errors

@@ -15,8 +15,6 @@ use ringlog_machine::cluster::metadata::{ApiError, Command, MorePartitions};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 
-pub use crate::compat::commands::create_partitions as plan;
-
 /// The command.
 #[must_use]
 pub fn to_command(request: &CreatePartitionsRequest) -> Command {

@@ -19,8 +19,6 @@ use serde_json::{Value, json};
 use std::collections::HashSet;
 use uuid::Uuid;
 
-pub use crate::compat::commands::create_topics as plan;
-
 /// The command.
 #[must_use]
 pub fn to_command(request: &CreateTopicsRequest) -> Command {

@@ -1,7 +1,5 @@
 //! DeleteRecords (21): everything below an offset goes.
 
-pub use crate::compat::delete_records_plan as plan;
-
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::{Audit, Listed};
 use crate::definition::error_codes;
@@ -18,7 +16,7 @@ use ringlog_machine::cluster::metadata::{Image, Topic, is_internal};
 use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
-pub fn plan_with(
+pub fn plan(
     request: &DeleteRecordsRequest,
     view: View<'_>,
     policy: impl Fn(&Topic) -> CleanupPolicy,
@@ -128,7 +126,7 @@ mod tests {
         };
         let names = ["orders", "none", "compacted", "__consumer_offsets"];
         let request = DeleteRecordsRequest::default().with_topics(names.map(topic).to_vec());
-        let mut plan = plan(&request, fixture.view());
+        let mut plan = plan(&request, fixture.view(), |topic| fixture.cleanup_policy(topic));
         let questions = plan.take_questions();
         assert_eq!(questions.iter().map(|about| about.question).collect::<Vec<_>>(), [7]);
         let response = reply(plan, vec![Ok(7)]);

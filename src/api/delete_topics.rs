@@ -19,8 +19,6 @@ use serde_json::{Value, json};
 /// For a topic that the request names by its name. Delete implies it, unless an ACL denies Describe.
 const DELETE_BY_NAME: Permission = permission!(Describe on Topic or Delete);
 
-pub use crate::compat::commands::delete_topics as plan;
-
 /// The topics to delete.
 #[must_use]
 pub fn topics(version: i16, request: &DeleteTopicsRequest) -> Vec<TopicRef> {

@@ -1,7 +1,5 @@
 //! DescribeCluster (60): the cluster's id and its brokers (KIP-700).
 
-pub use crate::compat::describe_cluster_reply as reply;
-
 use crate::access::{Permission, Restricted, Scope};
 use crate::audit::Audit;
 use crate::metadata::controller;
@@ -20,7 +18,7 @@ const MISMATCHED_ENDPOINT_TYPE: ErrorCode = ErrorCode(114);
 const UNSUPPORTED_ENDPOINT_TYPE: ErrorCode = ErrorCode(115);
 
 /// The response to one client.
-pub fn reply_to(
+pub fn reply(
     version: i16,
     request: &DescribeClusterRequest,
     view: ClientView<'_>,
@@ -100,14 +98,14 @@ mod tests {
         let all =
             request().with_include_fenced_brokers(true).with_include_cluster_authorized_operations(true);
         for version in 0..=2 {
-            let response = reply(version, &all, fixture.view());
+            let response = reply(version, &all, fixture.client_view());
             let brokers: Vec<_> = response.brokers.iter().map(|b| (b.broker_id.0, b.is_fenced)).collect();
             let expected: &[_] = if version >= 2 { &[(1, false), (2, true)] } else { &[(1, false)] };
             assert_eq!(brokers, expected);
             assert_eq!((response.controller_id.0, response.cluster_id.len()), (1, 22));
             assert_eq!(response.cluster_authorized_operations, operations::CLUSTER);
         }
-        let response = reply(2, &request(), fixture.view());
+        let response = reply(2, &request(), fixture.client_view());
         assert_eq!((response.brokers.len(), response.cluster_authorized_operations), (1, i32::MIN));
     }
 
@@ -115,7 +113,7 @@ mod tests {
     fn only_brokers_live_here() {
         let fixture = Fixture::new();
         for (kind, code) in [(2, 114), (3, 115), (0, 115)] {
-            let response = reply(1, &request().with_endpoint_type(kind), fixture.view());
+            let response = reply(1, &request().with_endpoint_type(kind), fixture.client_view());
             assert_eq!(response.error_code, code);
             assert!(response.error_message.is_some() && response.brokers.is_empty());
         }

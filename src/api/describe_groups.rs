@@ -1,7 +1,5 @@
 //! DescribeGroups (15): state and members of groups.
 
-pub use crate::compat::describe_groups_reply as reply;
-
 use crate::access::{self, Access, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
@@ -26,7 +24,7 @@ pub fn plan(version: i16, groups: Vec<String>) -> DescribeRequest {
 }
 
 /// The response to one client.
-pub fn reply_to(
+pub fn reply(
     version: i16,
     request: &DescribeGroupsRequest,
     groups: &[GroupDescription],
@@ -119,7 +117,7 @@ mod tests {
         let groups = [group(ErrorCode::NONE), group(ErrorCode::NOT_COORDINATOR)];
         let request = DescribeGroupsRequest::default().with_include_authorized_operations(true);
         for version in 0..=6 {
-            let response = reply(version, &request, &groups);
+            let response = reply(version, &request, &groups, Access::UNRESTRICTED);
             let operations: Vec<_> = response.groups.iter().map(|g| g.authorized_operations).collect();
             let asked = if version >= 3 { operations::GROUP } else { i32::MIN };
             assert_eq!(operations, [asked, i32::MIN]);

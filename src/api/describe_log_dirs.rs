@@ -1,7 +1,5 @@
 //! DescribeLogDirs (35): the data directories, their replicas, and the space on their file systems.
 
-pub use crate::compat::describe_log_dirs_reply as reply;
-
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
@@ -188,8 +186,9 @@ mod tests {
         let mut plan = plan(&some, fixture.view());
         assert_eq!(plan.take_questions().len(), 2);
         let size = OnDisk { bytes: 7, lacks: 3 };
-        let response = reply(4, plan, vec![Ok(size), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)], DIR);
-        let result = &response.results[0];
+        let replica = Replica { directory: None, log: size, future: None };
+        let result = Replicas::new(plan, vec![Ok(replica), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)])
+            .describe(4, None, DIR);
         assert_eq!(
             (&*result.log_dir, result.total_bytes, result.usable_bytes),
             ("/var/lib/ringlog", 100, 40)
@@ -254,8 +253,7 @@ mod tests {
     fn a_folder_without_what_was_asked_is_still_named() {
         let fixture = Fixture::new();
         let none = DescribeLogDirsRequest::default().with_topics(Some(vec![]));
-        let response = reply(1, plan(&none, fixture.view()), vec![], DIR);
-        assert_eq!(response.results.len(), 1);
-        assert_eq!(response.results[0].total_bytes, -1);
+        let result = Replicas::new(plan(&none, fixture.view()), vec![]).describe(1, None, DIR);
+        assert_eq!((&*result.log_dir, result.total_bytes), ("/var/lib/ringlog", -1));
     }
 }

@@ -1,7 +1,5 @@
 //! DescribeProducers (61): the producers that partitions know, and their open transactions (KIP-664).
 
-pub use crate::compat::describe_producers_reply as reply;
-
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
@@ -127,7 +125,7 @@ mod tests {
         let mut plan = plan(&request, fixture.view());
         assert_eq!(plan.take_questions().len(), 1);
         let producer = ActiveProducer { producer_id: 4, epoch: 1, last_sequence: 9, last_timestamp: 77 };
-        let response = reply(plan, vec![Ok(vec![producer])]);
+        let response = respond(plan, vec![Ok(vec![state(&producer)])]);
         let partitions = &response.topics[0].partitions;
         let state = &partitions[0].active_producers[0];
         assert_eq!((state.producer_id.0, state.producer_epoch, state.last_sequence), (4, 1, 9));
@@ -142,7 +140,7 @@ mod tests {
         let request = DescribeProducersRequest::default().with_topics(vec![topic]);
         let mut plan = plan(&request, Fixture::of_three().view());
         assert_eq!(plan.take_questions().len(), 1);
-        let response = reply(plan, vec![Ok(Vec::new())]);
+        let response = respond(plan, vec![Ok(Vec::new())]);
         let codes: Vec<i16> = response.topics[0].partitions.iter().map(|p| p.error_code).collect();
         assert_eq!(codes, [0, ErrorCode::NOT_LEADER_OR_FOLLOWER.0]);
     }
@@ -159,7 +157,7 @@ mod tests {
         ]);
         let mut plan = plan(&request, Fixture::new().view());
         assert_eq!(plan.take_questions().len(), 2);
-        let response = reply(plan, vec![Ok(Vec::new()), Ok(Vec::new())]);
+        let response = respond(plan, vec![Ok(Vec::new()), Ok(Vec::new())]);
         assert_eq!(response.topics.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>(), [2, 2, 0]);
     }
 }

@@ -1,7 +1,5 @@
 //! DescribeTopicPartitions (75): topics and partitions page by page (KIP-966).
 
-pub use crate::compat::describe_topic_partitions_reply as reply;
-
 use crate::access::{Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
@@ -24,7 +22,7 @@ use std::collections::BTreeSet;
 const PARTITIONS_MAX: i32 = 2000;
 
 /// The response to one client. Topics are filtered before they are paged, so that the cursor names no hidden topic.
-pub fn reply_to(
+pub fn reply(
     request: &DescribeTopicPartitionsRequest,
     view: ClientView<'_>,
 ) -> DescribeTopicPartitionsResponse {
@@ -211,7 +209,7 @@ mod tests {
         let mut seen = Vec::new();
         loop {
             let request = request(&["orders", "compacted"], 2).with_cursor(cursor.take());
-            let response = reply(&request, fixture.view());
+            let response = reply(&request, fixture.client_view());
             let (topics, next) = pages(&response);
             assert!(topics.iter().map(|(_, indexes)| indexes.len()).sum::<usize>() <= 2);
             seen.extend(topics.into_iter().flat_map(|(n, i)| i.into_iter().map(move |i| (n.clone(), i))));
@@ -225,20 +223,20 @@ mod tests {
     #[test]
     fn a_full_page_ends_at_the_beginning_of_the_next_topic() {
         let fixture = Fixture::new();
-        let response = reply(&request(&["compacted", "orders"], 1), fixture.view());
+        let response = reply(&request(&["compacted", "orders"], 1), fixture.client_view());
         assert_eq!(pages(&response), (vec![("compacted".into(), vec![0])], Some(("orders".into(), 0))));
     }
 
     #[test]
     fn all_topics_and_unknown_ones() {
         let fixture = Fixture::new();
-        let response = reply(&request(&[], 0), fixture.view());
+        let response = reply(&request(&[], 0), fixture.client_view());
         assert_eq!(pages(&response).0.len(), 1, "at least one partition is answered");
-        let response = reply(&request(&["none", "no good"], 10), fixture.view());
+        let response = reply(&request(&["none", "no good"], 10), fixture.client_view());
         let codes: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
         let illegal = ErrorCode::INVALID_TOPIC_EXCEPTION.0;
         assert_eq!(codes, [illegal, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0]);
-        let response = reply(&request(&[], 9999).with_cursor(at("p", 0)), fixture.view());
+        let response = reply(&request(&[], 9999).with_cursor(at("p", 0)), fixture.client_view());
         assert_eq!(pages(&response), (vec![], None));
     }
 
@@ -246,10 +244,10 @@ mod tests {
     fn cursors_that_cannot_be() {
         let fixture = Fixture::new();
         for cursor in [at("other", 0), at("orders", -1)] {
-            let response = reply(&request(&["orders"], 5).with_cursor(cursor), fixture.view());
+            let response = reply(&request(&["orders"], 5).with_cursor(cursor), fixture.client_view());
             assert_eq!(response.topics[0].error_code, ErrorCode::INVALID_REQUEST.0);
         }
-        let beyond = reply(&request(&["orders"], 5).with_cursor(at("orders", 99)), fixture.view());
+        let beyond = reply(&request(&["orders"], 5).with_cursor(at("orders", 99)), fixture.client_view());
         assert_eq!(pages(&beyond), (vec![("orders".into(), vec![])], None));
     }
 }

@@ -18,8 +18,6 @@ use serde_json::{Value, json};
 /// The audit log's names of the election types, by wire code.
 const ELECTIONS: &[&str] = &["preferred", "unclean"];
 
-pub use crate::compat::commands::elect_leaders as plan;
-
 /// The commands, to be asked one after the other. Where the request means all partitions, they name those that need an
 /// election.
 ///

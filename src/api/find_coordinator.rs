@@ -7,10 +7,6 @@
 //! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
-pub use crate::compat::{
-    find_coordinator_reply as reply, find_coordinator_to_create as to_create, offsets_topic,
-};
-
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
@@ -86,7 +82,7 @@ pub fn missing_topic(
 }
 
 /// The response to one client.
-pub fn reply_to(
+pub fn reply(
     version: i16,
     request: &FindCoordinatorRequest,
     view: ClientView<'_>,
@@ -213,14 +209,14 @@ mod tests {
     fn this_broker_once_the_topic_is_there() {
         let fixture = Fixture::new();
         for version in 0..=3 {
-            let response = reply(version, &single(GROUP), fixture.view());
+            let response = reply(version, &single(GROUP), fixture.client_view());
             assert_eq!((response.error_code, response.node_id.0, response.port), (0, 1, 9092));
             assert_eq!(&*response.host, "127.0.0.1");
         }
-        let response = reply(4, &several(GROUP, &["a", "b"]), fixture.view());
+        let response = reply(4, &several(GROUP, &["a", "b"]), fixture.client_view());
         let found: Vec<_> = response.coordinators.iter().map(|c| (&*c.key, c.node_id.0)).collect();
         assert_eq!(found, [("a", 1), ("b", 1)]);
-        assert!(to_create(&single(GROUP), fixture.view()).is_none());
+        assert!(missing_topic(&single(GROUP), fixture.view(), &fixture.config()).is_none());
     }
 
     #[test]
@@ -229,7 +225,7 @@ mod tests {
         let mut found = std::collections::BTreeMap::new();
         for group in (0..40).map(|n| format!("group-{n}")) {
             let partition = offsets_partition(&fixture.image, &group).unwrap();
-            let response = reply(4, &several(GROUP, &[&group]), fixture.view());
+            let response = reply(4, &several(GROUP, &[&group]), fixture.client_view());
             let coordinator = &response.coordinators[0];
             found.insert(partition, (coordinator.error_code, coordinator.node_id.0, coordinator.port));
         }
@@ -241,29 +237,29 @@ mod tests {
     #[test]
     fn before_that_it_is_not_available_and_to_be_created() {
         let fixture = Fixture::empty();
-        let topic = to_create(&single(GROUP), fixture.view()).unwrap();
+        let topic = missing_topic(&single(GROUP), fixture.view(), &fixture.config()).unwrap();
         assert_eq!((topic.name.as_str(), topic.partitions), (OFFSETS_TOPIC, 50));
         assert!(topic.settings.contains(&("cleanup.policy".into(), Some("compact".into()))));
-        let response = reply(1, &single(GROUP), fixture.view());
+        let response = reply(1, &single(GROUP), fixture.client_view());
         assert_eq!(response.error_code, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
         assert_eq!((response.node_id.0, response.port), (-1, -1));
-        assert!(to_create(&single(TRANSACTION), fixture.view()).is_none());
+        assert!(missing_topic(&single(TRANSACTION), fixture.view(), &fixture.config()).is_none());
     }
 
     #[test]
     fn below_level_8_transactions_fail_with_a_message_that_each_client_shows() {
         let fixture = Fixture::new();
         for version in 1..=3 {
-            let response = reply(version, &single(TRANSACTION), fixture.view());
+            let response = reply(version, &single(TRANSACTION), fixture.client_view());
             assert_eq!(response.error_code, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0);
             assert!(response.error_message.unwrap().contains("transactions"));
         }
         for version in 4..=6 {
-            let response = reply(version, &several(TRANSACTION, &["t"]), fixture.view());
+            let response = reply(version, &several(TRANSACTION, &["t"]), fixture.client_view());
             assert_eq!(response.coordinators[0].error_code, ErrorCode::INVALID_REQUEST.0);
             assert!(response.coordinators[0].error_message.as_ref().unwrap().contains("transactions"));
         }
-        let share = reply(6, &several(2, &["s"]), fixture.view());
+        let share = reply(6, &several(2, &["s"]), fixture.client_view());
         assert_eq!(share.coordinators[0].error_code, ErrorCode::INVALID_REQUEST.0);
     }
 }

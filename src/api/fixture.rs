@@ -1,11 +1,12 @@
 //! A small cluster for the tests of the APIs: one broker, `orders` with three partitions, `compacted` with one, and
 //! `__consumer_offsets`. Everything in it was decided and applied by the metadata machine.
 
-use crate::View;
-use ringlog_machine::cluster::config::Settings;
+use crate::access::Access;
+use crate::{ClientView, View};
+use ringlog_machine::cluster::config::{BrokerConfig, CleanupPolicy, Settings};
 use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Record, Registration,
-    Reports, decide,
+    Reports, Topic, decide,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -23,6 +24,19 @@ impl Fixture {
         fixture.run(&Command::FormCluster { cluster_id: Uuid::from_u128(7) });
         fixture.run(&Command::RegisterBroker(registration(1)));
         fixture
+    }
+
+    /// The view of a client of the listener `PLAINTEXT`, without ACLs.
+    pub(super) fn client_view(&self) -> ClientView<'_> {
+        ClientView { view: self.view(), listener: "PLAINTEXT", access: Access::UNRESTRICTED }
+    }
+
+    pub(super) fn config(&self) -> BrokerConfig {
+        self.image.resolve_broker_config(1, &self.file)
+    }
+
+    pub(super) fn cleanup_policy(&self, topic: &Topic) -> CleanupPolicy {
+        self.image.resolve_topic_config(topic, 1, &self.file).cleanup_policy
     }
 
     /// The cluster with its topics.

@@ -15,8 +15,6 @@ use ringlog_machine::cluster::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
-pub use crate::compat::commands::incremental_alter_configs as command;
-
 /// The audit log's names of the operations, by wire code.
 const CONFIG_OPERATIONS: &[&str] = &["set", "delete", "append", "subtract"];
 

@@ -17,7 +17,7 @@ pub struct Leaders<'a> {
 impl<'a> Leaders<'a> {
     /// An empty set, for a client of this listener.
     #[inline]
-    pub fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
+    pub fn new(image: &'a Image, listener: &'a str) -> Leaders<'a> {
         Leaders { image, listener, named: Vec::new() }
     }
 
@@ -64,7 +64,7 @@ mod tests {
     fn the_leader_is_named_once_with_where_it_is() {
         let fixture = Fixture::of_three();
         let (by_name, id) = (TopicRef::Name("spread"), fixture.image.topic_id("spread").unwrap());
-        let mut leaders = Leaders::new(&fixture.image);
+        let mut leaders = Leaders::new(&fixture.image, "PLAINTEXT");
         let wrong = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         assert_eq!(leaders.of(&by_name, 1, ErrorCode::NONE), None);
         assert_eq!(leaders.of(&by_name, 1, ErrorCode::UNKNOWN_LEADER_EPOCH), None);
@@ -79,14 +79,14 @@ mod tests {
     #[test]
     fn a_leader_without_the_listener_is_not_named() {
         let fixture = Fixture::of_three();
-        let mut leaders = Leaders::on_listener(&fixture.image, "OUTSIDE");
+        let mut leaders = Leaders::new(&fixture.image, "OUTSIDE");
         assert_eq!(leaders.of(&TopicRef::Name("spread"), 1, ErrorCode::NOT_LEADER_OR_FOLLOWER), None);
     }
 
     #[test]
     fn nobody_is_named_where_nobody_leads() {
         let fixture = Fixture::of_three();
-        let mut leaders = Leaders::new(&fixture.image);
+        let mut leaders = Leaders::new(&fixture.image, "PLAINTEXT");
         let wrong = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         assert_eq!(leaders.of(&TopicRef::Name("spread"), 2, wrong), None, "its only replica is fenced");
         assert_eq!(leaders.of(&TopicRef::Name("spread"), 9, wrong), None);

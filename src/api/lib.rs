@@ -12,7 +12,6 @@
 //! - `exchange`: a request and its response without their types, for the pipeline
 //! - `context`: the sender of a request
 //! - `access`, `audit`, `quota`: what the APIs share for authorization, the audit log and quotas
-//! - `compat`: released functions that the broker no longer uses
 
 pub mod access;
 pub mod add_offsets_to_txn;
@@ -101,7 +100,6 @@ pub mod write_txn_markers;
 
 pub mod audit;
 mod cluster;
-mod compat;
 mod definition;
 #[cfg(test)]
 mod fixture;

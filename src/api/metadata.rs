@@ -5,8 +5,6 @@
 //! a topic is created on every shard before the answer is made, so the answer has it at once; where that takes longer than a
 //! second, or the controller refuses it, the client is told the same and asks again.
 
-pub use crate::compat::{metadata_reply as reply, metadata_to_create as to_create};
-
 use crate::access::{Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
@@ -150,7 +148,7 @@ pub fn restrict(
 }
 
 /// The response to one client. `wanted` has passed [`restrict`]. It lists `recently_fenced` with the brokers in service.
-pub fn reply_to(
+pub fn reply(
     version: i16,
     wanted: &Wanted,
     request: &MetadataRequest,
@@ -315,7 +313,7 @@ mod tests {
 
     fn answer(version: i16, request: &MetadataRequest, fixture: &Fixture) -> MetadataResponse {
         let wanted = plan(version, request).unwrap();
-        reply(version, &wanted, request, fixture.view())
+        reply(version, &wanted, request, fixture.client_view(), &[])
     }
 
     fn names(response: &MetadataResponse) -> Vec<(&str, i16)> {
@@ -335,7 +333,7 @@ mod tests {
         assert_eq!(listed, ["__consumer_offsets", "compacted", "orders"]);
         assert_eq!(all.topics.iter().map(|t| t.is_internal).collect::<Vec<_>>(), [true, false, false]);
         assert!(answer(1, &named(&[]), &fixture).topics.is_empty());
-        assert!(to_create(&Wanted::All, &null, fixture.view()).is_empty());
+        assert!(missing_topics(&Wanted::All, &null, fixture.view(), &fixture.config()).is_empty());
     }
 
     #[test]
@@ -357,7 +355,10 @@ mod tests {
         let response = answer(12, &request, &fixture);
         assert_eq!(names(&response), [("orders", 0), ("", ErrorCode::UNKNOWN_TOPIC_ID.0)]);
         assert_eq!(response.topics[0].topic_id, id);
-        assert!(to_create(&plan(12, &request).unwrap(), &request, fixture.view()).is_empty());
+        assert!(
+            missing_topics(&plan(12, &request).unwrap(), &request, fixture.view(), &fixture.config())
+                .is_empty()
+        );
         let refused = plan(11, &request).unwrap_err();
         assert_eq!(names(&refused), [("", ErrorCode::INVALID_REQUEST.0); 2]);
         let nameless = MetadataRequest::default().with_topics(Some(vec![by_id(Uuid::nil())]));
@@ -375,7 +376,10 @@ mod tests {
         let request = named(&["orders", "new", "no good", "__transaction_state"]);
         let wanted = plan(4, &request).unwrap();
         let created = |request: &MetadataRequest, fixture: &Fixture| -> Vec<String> {
-            to_create(&wanted, request, fixture.view()).into_iter().map(|topic| topic.name).collect()
+            missing_topics(&wanted, request, fixture.view(), &fixture.config())
+                .into_iter()
+                .map(|topic| topic.name)
+                .collect()
         };
         let fixture = Fixture::new();
         assert_eq!(created(&request, &fixture), ["new", "__transaction_state"]);
@@ -383,7 +387,7 @@ mod tests {
         assert!(created(&request, &Fixture::new().set("auto.create.topics.enable", "false")).is_empty());
         let offsets = named(&[OFFSETS_TOPIC]);
         let bare = Fixture::empty();
-        let topics = to_create(&plan(4, &offsets).unwrap(), &offsets, bare.view());
+        let topics = missing_topics(&plan(4, &offsets).unwrap(), &offsets, bare.view(), &bare.config());
         assert_eq!((topics[0].partitions, topics[0].replication_factor), (50, -1));
     }
 
@@ -428,7 +432,7 @@ mod tests {
         let answered = |controller: Option<i32>| {
             let view = View { controller, ..fixture.view() };
             let wanted = plan(13, &request).unwrap();
-            reply(13, &wanted, &request, view).controller_id.0
+            reply(13, &wanted, &request, ClientView { view, ..fixture.client_view() }, &[]).controller_id.0
         };
         assert_eq!([Some(2), Some(1), None].map(answered), [2, 1, 1]);
         assert_eq!([Some(3), Some(9)].map(answered), [1, 1], "one is fenced, the other unknown");

@@ -3,10 +3,6 @@
 //! A row names the API's request type and its handler. It compiles only if the request type implements `api::Api`, which
 //! holds its access rules.
 
-mod compat;
-
-pub use compat::{APIS, Api, Kind, find};
-
 use crate::access::{Permission, permission};
 use crate::alter_backup::AlterBackupRequest;
 use crate::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};

@@ -9,8 +9,6 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command};
 use serde_json::{Value, json};
 
-pub use crate::compat::commands::unregister_broker as plan;
-
 /// The command.
 #[must_use]
 pub fn to_command(request: &UnregisterBrokerRequest) -> Command {

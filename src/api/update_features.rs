@@ -12,8 +12,6 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
 use serde_json::{Value, json};
 
-pub use crate::compat::commands::update_features as plan;
-
 /// The command.
 #[must_use]
 pub fn to_command(version: i16, request: &UpdateFeaturesRequest) -> Command {

@@ -86,7 +86,7 @@ fn metadata_apis(tried: &mut Tried) {
     for request in [&all, &unknown] {
         tried.every_version(ApiId::Metadata, |v| {
             let wanted = metadata::plan(v, request).unwrap();
-            metadata::reply(v, &wanted, request, fixture.view())
+            metadata::reply(v, &wanted, request, fixture.client_view(), &[])
         });
     }
     let nameless =
@@ -98,17 +98,19 @@ fn metadata_apis(tried: &mut Tried) {
             .with_endpoint_type(kind)
             .with_include_fenced_brokers(true)
             .with_include_cluster_authorized_operations(true);
-        tried.every_version(ApiId::DescribeCluster, |v| describe_cluster::reply(v, &cluster, fixture.view()));
+        tried.every_version(ApiId::DescribeCluster, |v| {
+            describe_cluster::reply(v, &cluster, fixture.client_view())
+        });
     }
     let page = m::DescribeTopicPartitionsRequest::default().with_response_partition_limit(2);
     tried.every_version(ApiId::DescribeTopicPartitions, |_| {
-        describe_topic_partitions::reply(&page, fixture.view())
+        describe_topic_partitions::reply(&page, fixture.client_view())
     });
     for key_type in [0, 1] {
         let find = m::FindCoordinatorRequest::default().with_key(text("g")).with_key_type(key_type);
         let several = find.clone().with_coordinator_keys(vec![text("g")]);
         tried.every_version(ApiId::FindCoordinator, |v| {
-            find_coordinator::reply(v, if v >= 4 { &several } else { &find }, fixture.view())
+            find_coordinator::reply(v, if v >= 4 { &several } else { &find }, fixture.client_view())
         });
     }
 }
@@ -136,7 +138,7 @@ fn partition_apis(tried: &mut Tried) {
         m::DeleteRecordsRequest::default().with_topics(vec![topic])
     };
     tried.every_version(ApiId::DeleteRecords, |_| {
-        let mut plan = delete_records::plan(&delete, fixture.view());
+        let mut plan = delete_records::plan(&delete, fixture.view(), |topic| fixture.cleanup_policy(topic));
         plan.take_questions();
         delete_records::reply(plan, vec![Ok(5)])
     });
@@ -156,9 +158,11 @@ fn partition_apis(tried: &mut Tried) {
     tried.every_version(ApiId::DescribeLogDirs, |v| {
         let mut plan = describe_log_dirs::plan(&dirs, fixture.view());
         let size = describe_log_dirs::OnDisk { bytes: 5, lacks: 1 };
-        let sizes = plan.take_questions().iter().map(|_| Ok(size)).collect();
+        let replica = || describe_log_dirs::Replica { directory: None, log: size, future: None };
+        let replicas = plan.take_questions().iter().map(|_| Ok(replica())).collect();
         let dir = describe_log_dirs::LogDir { path: "/d", total_bytes: Some(9), usable_bytes: Some(3) };
-        describe_log_dirs::respond(describe_log_dirs::reply(v, plan, sizes, dir).results, fixture.view())
+        let result = describe_log_dirs::Replicas::new(plan, replicas).describe(v, None, dir);
+        describe_log_dirs::respond(vec![result], fixture.view())
     });
     let move_dirs = {
         use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -177,7 +181,7 @@ fn partition_apis(tried: &mut Tried) {
         let mut plan = describe_producers::plan(&producers, fixture.view());
         plan.take_questions();
         let producer = ActiveProducer { producer_id: 1, epoch: 2, last_sequence: 3, last_timestamp: 4 };
-        describe_producers::reply(plan, vec![Ok(vec![producer])])
+        describe_producers::respond(plan, vec![Ok(vec![describe_producers::state(&producer)])])
     });
     for outcome in [Ok(5), Err(ErrorCode::REQUEST_TIMED_OUT)] {
         tried.every_version(ApiId::InitProducerId, |_| init_producer_id::reply(outcome));
@@ -385,9 +389,9 @@ fn what_old_versions_leave_out() {
     }
     let fixture = Fixture::new();
     let request = received(0, &m::DescribeClusterRequest::default());
-    assert_eq!(describe_cluster::reply(0, &request, fixture.view()).error_code, 0);
+    assert_eq!(describe_cluster::reply(0, &request, fixture.client_view()).error_code, 0);
     let request = received(0, &m::FindCoordinatorRequest::default().with_key(text("g")));
-    assert_eq!(find_coordinator::reply(0, &request, fixture.view()).error_code, 0);
+    assert_eq!(find_coordinator::reply(0, &request, fixture.client_view()).error_code, 0);
     for version in 5..=10 {
         let request = received(version, &latest::OffsetCommitRequest::default());
         assert_eq!(request.retention_time_ms, -1, "OffsetCommit {version}");

@@ -14,8 +14,6 @@ mod acceptor;
 mod copies;
 mod data;
 mod data_dir;
-#[cfg(test)]
-mod embedding_tests;
 mod executors;
 mod health;
 mod listen;
@@ -287,7 +285,7 @@ impl Broker {
 }
 
 fn all_metrics(node: &Arc<NodeState>) -> Metrics {
-    Metrics::for_shards(node.counters.clone(), &node.control_plane.counters)
+    Metrics::new(node.counters.clone(), &node.control_plane.counters)
         .with_backend(Backend::of(&node.settings.file).name())
         .with_peers(Arc::clone(&node.control_plane.peers))
         .with_disk(Arc::clone(&node.data_dirs.room))

@@ -12,10 +12,7 @@
 //! | `probes` | the requests that health checks have sent to the executors |
 //! | `control_message` | the messages to the control executor |
 //! | `exit` | ends the process |
-//! | `slot` | a value that an embedding program may own |
-//! | `compat` | the released [`Node`] |
 
-pub(crate) mod compat;
 mod connections;
 mod control_message;
 mod data_dir;
@@ -26,9 +23,7 @@ mod index_list;
 mod links;
 mod overrides;
 pub(crate) mod probes;
-mod slot;
 
-pub use compat::Node;
 pub use control_message::ControlMessage;
 pub(crate) use data_dir::{DataDir, DiskShare};
 pub(crate) use data_dirs::{DataDirs, offline_directories};
@@ -59,7 +54,6 @@ use ringlog_machine::data_plane::replica::CleanerLimits;
 use ringlog_machine::data_plane::replica::archive::ArchiveRates;
 use ringlog_storage::compaction::KeyMap;
 use ringlog_storage::store::VolumeIx;
-use slot::Slot;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use uuid::Uuid;
@@ -77,7 +71,7 @@ pub(crate) struct SharedState<M> {
     pub identity: Identity,
     pub settings: StaticSettings,
     /// One for each shard.
-    pub mailboxes: Slot<Vec<Mailbox<M>>>,
+    pub mailboxes: Vec<Mailbox<M>>,
     /// The control executor's mailbox.
     pub control: Mailbox<ControlMessage>,
     /// One for each shard.
@@ -95,7 +89,7 @@ pub(crate) struct SharedState<M> {
     pub remote: Option<Arc<Remote>>,
     pub lifecycle: Lifecycle,
     /// What tests pause and reorder.
-    pub perturb: Slot<Source>,
+    pub perturb: Source,
 }
 
 /// What this process registers with the controller, apart from its listeners.
@@ -118,7 +112,7 @@ pub(crate) struct StaticSettings {
 /// What the control executor publishes.
 pub(crate) struct ControlPlane {
     /// The Raft leader, or [`NOBODY`] while it is unknown.
-    pub leader: Slot<AtomicI32>,
+    pub leader: AtomicI32,
     pub counters: Arc<ClusterCounters>,
     pub peers: Arc<PeerMetrics>,
     pub image_changes: image_changes::ImageChanges,
@@ -130,14 +124,14 @@ pub(crate) struct ControlPlane {
 #[derive(Default)]
 pub(crate) struct Replicas {
     /// The number of open partitions.
-    pub partitions: Slot<AtomicUsize>,
+    pub partitions: AtomicUsize,
     /// The number of share sessions.
     pub share_sessions: AtomicUsize,
     /// Whether each shard is catching up a replica outside the ISR.
-    pub shards_copying: Slot<Vec<AtomicBool>>,
+    pub shards_copying: Vec<AtomicBool>,
     /// Batches that must precede others of their producers. Locked only when a batch is refused, and when a log does not
     /// know a producer.
-    pub awaited: Slot<Mutex<Awaited>>,
+    pub awaited: Mutex<Awaited>,
     /// The replication quotas. A shard locks them ten times a second, and twice as often while it has throttled traffic.
     pub quotas: Mutex<Quotas>,
     /// Locked for each step of a compaction pass.
@@ -164,7 +158,7 @@ pub(crate) struct Lifecycle {
     /// Set when the shutdown begins.
     pub is_stopping: AtomicBool,
     /// The shards that have no connections left, and wait for the others.
-    pub shards_drained: Slot<AtomicUsize>,
+    pub shards_drained: AtomicUsize,
 }
 
 impl<M> SharedState<M> {
@@ -182,7 +176,7 @@ impl<M> SharedState<M> {
             identity,
             searches: Arc::new(Searches::new(&settings.broker)),
             settings,
-            mailboxes: per_shard(shards).into(),
+            mailboxes: per_shard(shards),
             control: Mailbox::default(),
             counters: per_shard(shards),
             pulses: per_shard(shards + 1),
@@ -190,18 +184,18 @@ impl<M> SharedState<M> {
                 image_changes: Default::default(),
                 links: Default::default(),
                 probes: Default::default(),
-                leader: AtomicI32::new(NOBODY).into(),
+                leader: AtomicI32::new(NOBODY),
                 counters: Arc::default(),
                 peers: Arc::default(),
             },
             data_dirs,
-            replicas: Replicas { shards_copying: per_shard(shards).into(), ..Replicas::default() },
+            replicas: Replicas { shards_copying: per_shard(shards), ..Replicas::default() },
             connections: Connections::new(shards),
             security: Arc::new(security),
             recorder: Arc::new(Recorder::new()),
             remote: None,
             lifecycle: Lifecycle::default(),
-            perturb: Source::current().into(),
+            perturb: Source::current(),
         }
     }
 

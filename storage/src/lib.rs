@@ -11,7 +11,6 @@ pub mod checkpoint;
 pub mod chunk;
 pub mod codec;
 pub mod compaction;
-mod compat;
 pub mod compression;
 mod copy;
 mod cut;

@@ -15,7 +15,6 @@ mod segment;
 mod window;
 
 use crate::buffers::{Buffer, Buffers};
-pub use crate::compat::read::find_in_batch;
 use crate::disk::{Disk, Shared, is_damage, mutant as disk_mutant};
 use crate::index::Place;
 use crate::mutant::{self, Mutant};

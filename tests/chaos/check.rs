@@ -5,7 +5,7 @@ use crate::work::Book;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeConfigsRequest, MetadataRequest};
 use kafka_protocol::protocol::{Request, StrBytes};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::PATIENCE;
 use ringlog_tests::client::{decode, frame, read_frame};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 
 use crate::check::{Partition, connect, view};
 use crate::rounds::{CHANGES, FROZEN_MS, Made, Run, made, restart};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::loop_device;
 use ringlog_tests::small_disk::{SmallDisk, run, with_small_disks};

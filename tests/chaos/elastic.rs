@@ -7,7 +7,7 @@ use crate::check::complaints;
 use crate::clients::Clients;
 use crate::disks::{DISK_FULL, fill};
 use crate::operator::{Move, NODES, Operator, PARTITIONS, TOPIC};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::get;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::Resource;

@@ -4,7 +4,7 @@ use crate::clock::Clocks;
 use crate::disks::{DISK_FULL, fill_the_controllers, make_room, stall};
 use crate::net::CLIENTS;
 use crate::rounds::{FROZEN_MS, Made, Run, made, restart};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::small_disk::{SmallDisk, with_small_disks};
 use std::cell::Cell;
 use std::path::PathBuf;

@@ -4,7 +4,7 @@ use crate::check::{ask, connect, rest, view};
 use crate::cluster::Cluster;
 use crate::records::{Records, TOPIC, create};
 use crate::work::Book;
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::{eventually, get};
 use ringlog_tests::cli;
 use ringlog_tests::requests::{produce, produced, record};

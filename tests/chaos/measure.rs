@@ -2,7 +2,7 @@
 
 use crate::check::{connect, view};
 use crate::cluster::{Cluster, Lead, lead};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::check::{Partition, ask, connect, serving};
 use crate::cluster::Cluster;
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::{PATIENCE, eventually};
 use ringlog_tests::cli::Running;
 use ringlog_tests::rng::Rng;

@@ -3,7 +3,7 @@
 use crate::check::{connect, view};
 use crate::work::{Book, Topic};
 use kafka_protocol::messages::{CreateTopicsRequest, FetchRequest, MetadataRequest};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::{PATIENCE, eventually};
 use ringlog_tests::client::{Client, decode, frame, read_frame};
 use ringlog_tests::requests::{PREFERRED, batches, create_topic, fetch, fetched};

@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::measure::{Measured, Watch, another_controller};
 use crate::records::Records;
 use crate::work::Work;
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::rng::Rng;
 use std::collections::BTreeSet;

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::PATIENCE;
 use ringlog_tests::client::{decode, frame, read_frame};
 use ringlog_tests::requests::{create_topic, topic};

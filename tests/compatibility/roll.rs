@@ -6,7 +6,7 @@
 //! good, and gets a role. From 0.5.0 on, it has a role and topic policies throughout.
 
 use crate::{forwarding, roles};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
 use ringlog_tests::cluster::Cluster;

@@ -24,7 +24,7 @@ fn run(broker: &Broker, line: &str) -> String {
 fn start(data: &Path) -> Broker {
     let broker = Start::new(data).shards(1).set("offsets.topic.num.partitions", 1).ready();
     run(&broker, "topic create t --config retention.ms=-1");
-    let timestamp_ms = ringlog::clock::wall_ms() - 30 * DAY_MS;
+    let timestamp_ms = ringlog_platform::clock::wall_ms() - 30 * DAY_MS;
     let line = |n: i32| format!("{}\n", json!({"value": n.to_string(), "timestamp_ms": timestamp_ms}));
     let _ = fed(&broker, "produce t --format json", &(0..60).map(line).collect::<String>()).done();
     broker
@@ -150,7 +150,7 @@ fn an_old_record_is_refused_if_its_retention_cannot_be_read() {
     run(&broker, "acl add --user ANONYMOUS --operation all --cluster");
     run(&broker, "cluster config set ringlog.acl.mode=enforce");
     let produce = |age_ms: i64| {
-        let line = json!({"value": "x", "timestamp_ms": ringlog::clock::wall_ms() - age_ms});
+        let line = json!({"value": "x", "timestamp_ms": ringlog_platform::clock::wall_ms() - age_ms});
         fed(&broker, "produce t --format json", &format!("{line}\n"))
     };
     eventually("the ACLs are enforced", || produce(DAY_MS).err.contains("needs DescribeConfigs"));

@@ -6,7 +6,7 @@ mod large;
 
 use crate::replication::whole;
 use crc_fast::CrcAlgorithm;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, records_of};
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::{Start, eventually, folder};

@@ -145,7 +145,7 @@ fn what_is_produced_is_consumed() {
     ];
     assert_eq!(shown, expected);
     assert_eq!(records[0]["headers"], json!([["h", "1"]]));
-    let now = ringlog::clock::wall_ms();
+    let now = ringlog_platform::clock::wall_ms();
     assert!(records.iter().all(|r| (now - 600_000..=now).contains(&r["timestamp_ms"].as_i64().unwrap())));
     // What consume prints as JSON is what produce takes.
     let lines = done(broker.cli(&["consume", "t", "--exit-at-end", "--json"])).out;

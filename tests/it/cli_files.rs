@@ -189,7 +189,7 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     let status = unheard(&["check", "--data-dir", data.path().to_str().unwrap()]);
     assert_eq!(status, Some(1), "the findings are there, whoever reads them");
     // Only root can give files away, and only root could repair those of another user.
-    let (lock, user) = (data.path().join("LOCK"), Some(ringlog::host::user()));
+    let (lock, user) = (data.path().join("LOCK"), Some(ringlog_platform::owner::user()));
     if ringlog_tests::runner::is_root_or_skip() {
         chown(&lock, Some(65_534), None).unwrap();
         assert!(check(&["--repair"]).failed().contains("put `sudo -u '#65534'` before the command"));

@@ -6,7 +6,7 @@ mod cost;
 use crate::replication::{state, whole};
 use bytes::Bytes;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest};
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, records_of};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::{Disk, RealDisk};

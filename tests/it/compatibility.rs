@@ -1,7 +1,7 @@
 //! What the releases wrote and offered still works. `tests/compatibility/` holds the recordings.
 
-use ringlog::control::raft_log;
 use ringlog_machine::cluster::metadata::{Batch, BrokerFeatures, METADATA_LEVEL, Record};
+use ringlog_machine::control_plane::files::raft_log;
 use ringlog_storage::disk::RealDisk;
 use ringlog_storage::layout::CURRENT;
 use ringlog_tests::broker::{Broker, eventually};

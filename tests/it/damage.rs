@@ -80,7 +80,7 @@ fn a_batch_with_a_flipped_bit_is_not_served() {
 
 /// Writes batches whose timestamps rise by one from the returned time, and then changes a byte of the second one's length.
 fn with_wrong_length(data: &Path, sizes: &[usize], (byte, value): (u64, u8)) -> i64 {
-    let (broker, first_ms) = (Start::new(data).ready(), ringlog::clock::wall_ms());
+    let (broker, first_ms) = (Start::new(data).ready(), ringlog_platform::clock::wall_ms());
     let mut client = broker.client();
     client.create_topic("t", 1, &[]);
     let batch_at = |offset: i64| batch(&[&vec![7; sizes[offset as usize]]], first_ms + offset, None);

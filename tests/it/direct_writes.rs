@@ -1,7 +1,7 @@
 //! Large batches are written once, on leaders and followers, and only where a rollback is ruled out.
 
 use bytes::Bytes;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;

@@ -17,7 +17,7 @@ fn directories_on_one_file_system_count_its_space_once_and_their_writes_apart() 
     let broker = Start::new(a.path()).data_dir(b.path()).shards(1).ready();
     let mut client = broker.client();
     client.create_topic("t", 2, &[]);
-    let half = ringlog::host::file_system_bytes(a.path()).unwrap() / 2;
+    let half = ringlog_server::host::file_system_bytes(a.path()).unwrap() / 2;
     assert_eq!(broker.metric("ringlog_disk_bytes") as u64, 2 * half);
     for partition in 0..2 {
         let dir = client.log_dir_of("t", partition).unwrap();

@@ -3,11 +3,11 @@
 use crate::transactions::producer::Producer;
 use bytes::Bytes;
 use kafka_protocol::messages::EndTxnRequest;
-use ringlog::clock::wall_ms;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::data_plane::export::{
     Action, Alter, Export, Exported, PARTITIONS_MAX, Position, Request, Response,
 };
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, peek};
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::{Start, eventually, folder};

@@ -125,7 +125,7 @@ fn a_disk_that_fails_ends_the_broker_and_takes_nothing() {
 /// Runs a command as a user to whom task limits apply.
 fn unprivileged(command: &mut Command) -> &mut Command {
     const NOBODY: u32 = 65_534;
-    if ringlog::host::user() == 0 { command.uid(NOBODY).gid(NOBODY) } else { command }
+    if ringlog_platform::owner::user() == 0 { command.uid(NOBODY).gid(NOBODY) } else { command }
 }
 
 /// At a task limit the kernel cannot start an io_uring worker, and cancels the requests that need one.

@@ -230,7 +230,7 @@ fn clients_do_not_write_the_state_of_groups() {
 fn message_set(magic: u8, value: &[u8]) -> Bytes {
     let mut message = vec![magic, 0];
     if magic > 0 {
-        message.extend(ringlog::clock::wall_ms().to_be_bytes());
+        message.extend(ringlog_platform::clock::wall_ms().to_be_bytes());
     }
     message.extend((-1_i32).to_be_bytes());
     message.extend((value.len() as i32).to_be_bytes());

@@ -104,10 +104,10 @@ fn async_topics_run_ahead_of_the_disk_by_flush_ms_at_most() {
         wait_end(&mut other, "never", 1);
         assert!(!is_answered(&at_once, &mut other, OTHERS), "it was answered before it was durable");
         // In 300 ms the next one is no longer answered.
-        let deadline = ringlog::clock::monotonic_ms() + PATIENCE.as_millis() as u64;
+        let deadline = ringlog_platform::clock::monotonic_ms() + PATIENCE.as_millis() as u64;
         let mut offset = 0;
         let waiting = loop {
-            assert!(ringlog::clock::monotonic_ms() < deadline, "{offset} records ahead of the disk");
+            assert!(ringlog_platform::clock::monotonic_ms() < deadline, "{offset} records ahead of the disk");
             offset += 1;
             let id = client.send(&produce(-1, &[("bounded", 0, record(b"x"))]), PRODUCE);
             wait_end(&mut other, "bounded", offset + 1);

@@ -2,7 +2,7 @@
 
 use crate::last_copy::PATCHED;
 use crate::replication::{commit, committed, fill, read_all, replicated, state, whole};
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;

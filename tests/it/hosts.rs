@@ -8,7 +8,7 @@ use crate::startup::{Unprivileged, refused};
 use cgroup::MemoryCgroup;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::{Broker, Start, binary, folder};
 use ringlog_tests::cli::Running;
 use ringlog_tests::confine;
@@ -163,7 +163,7 @@ fn full_load_and_a_crash_are_survived_under_a_memory_limit_of_512_mib() {
 fn as_normal_user(place: &Unprivileged, user: u32) -> Start {
     std::fs::set_permissions(place.data(), PermissionsExt::from_mode(0o777)).unwrap();
     let mut start = Start::with_binary(&place.binary(), &place.data());
-    if ringlog::host::user() == 0 {
+    if ringlog_platform::owner::user() == 0 {
         start.command().uid(user).gid(user);
     }
     confine::limit(start.command(), libc::RLIMIT_MEMLOCK, 8 * MIB);

@@ -34,7 +34,7 @@ const ACKS_BEFORE_KILL_MAX: usize = 600;
 /// Batches that a broker remembers of each producer, as Kafka's.
 const REMEMBERED: usize = 5;
 /// The time of all records: one, so that a batch follows from its id, and recent, so that retention deletes none.
-static STAMP_MS: LazyLock<i64> = LazyLock::new(ringlog::clock::wall_ms);
+static STAMP_MS: LazyLock<i64> = LazyLock::new(ringlog_platform::clock::wall_ms);
 
 /// A topic's name, its partitions and its settings.
 type TopicPlan = (&'static str, i32, &'static [(&'static str, &'static str)]);

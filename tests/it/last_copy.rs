@@ -3,7 +3,7 @@
 use crate::replication::{state, values};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::split;
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::cluster::Cluster;

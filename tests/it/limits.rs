@@ -1,7 +1,7 @@
 //! Limits: connections, idle time, request size, and each memory budget filled while work goes on.
 
 use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, ProduceRequest};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::{Client, frame, read_frame};
 use ringlog_tests::confine;
@@ -127,12 +127,12 @@ fn an_idle_connection_is_closed_and_a_busy_one_is_not() {
     // This one is busy as long as this thread runs: that it is closed after a pause of ours says nothing, and it is
     // then another one's turn.
     let mut busy = broker.client();
-    let mut pinged = ringlog::clock::monotonic_ms();
+    let mut pinged = ringlog_platform::clock::monotonic_ms();
     idle.stream.set_nonblocking(true).unwrap();
     let mut byte = [0];
     let closed = loop {
         let answered = ping(&mut busy);
-        let now = ringlog::clock::monotonic_ms();
+        let now = ringlog_platform::clock::monotonic_ms();
         if !answered {
             assert!(now - pinged >= IDLE_MS, "closed {} ms after it was pinged", now - pinged);
             busy = broker.client();

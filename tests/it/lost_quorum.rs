@@ -45,7 +45,7 @@ fn create_on(cluster: &Cluster, name: &str, replicas: &[i32]) {
 fn write(cluster: &Cluster, name: &str, value: &str) -> i64 {
     let mut brokers = connect(cluster);
     let (id, epoch) = brokers[0].producer_id();
-    let records = batch(&[value.as_bytes()], ringlog::clock::wall_ms(), Some((id, epoch, 0)));
+    let records = batch(&[value.as_bytes()], ringlog_platform::clock::wall_ms(), Some((id, epoch, 0)));
     let (error, _) = brokers.retry(&produce(-1, &[(name, 0, records)]), PRODUCE, |it| produced(it)[0].0);
     assert_eq!(error, ErrorCode::NONE);
     id

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
     HeartbeatRequest, MetadataRequest, OffsetCommitRequest, create_partitions_request::CreatePartitionsTopic,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::{Client, frame, read_frame};
 use ringlog_tests::cluster::Cluster;

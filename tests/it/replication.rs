@@ -485,7 +485,7 @@ fn a_new_leader_waits_for_a_first_batch_that_its_predecessor_may_hold() {
     let mut produce = |(id, epoch), sequence| {
         client.produce("t", 0, ringlog_tests::requests::batch(&[b"x"], 1, Some((id, epoch, sequence)))).0
     };
-    let retry = ringlog::machine::error::ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
+    let retry = ringlog_machine::base::error::ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
     assert_eq!([1, 0, 1].map(|sequence| produce(new, sequence)), [retry, 0, 0]);
     assert_eq!([7, 7, 8].map(|sequence| produce(forgotten, sequence)), [retry, 0, 0]);
 }

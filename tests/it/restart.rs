@@ -140,7 +140,7 @@ fn sequence_numbers_are_forgotten_when_their_producer_was_quiet_for_long() {
     let mut client = broker.client();
     client.create_topic("t", 1, &[("retention.ms", "-1")]);
     let (id, epoch) = client.producer_id();
-    let old = ringlog::clock::wall_ms() - 2 * HOUR_MS;
+    let old = ringlog_platform::clock::wall_ms() - 2 * HOUR_MS;
     let sent = |sequence| batch(&[b"x"], old, Some((id, epoch, sequence)));
     assert_eq!(client.produce("t", 0, sent(0)), (0, 0));
     broker.kill();

@@ -32,7 +32,7 @@ fn start(data: &Path) -> Broker {
 /// Appends this many records of that age, each a batch of its own.
 fn append(client: &mut Client, topic: &str, records: usize, age_ms: i64) {
     for _ in 0..records {
-        let timestamp = ringlog::clock::wall_ms() - age_ms;
+        let timestamp = ringlog_platform::clock::wall_ms() - age_ms;
         assert_eq!(client.produce(topic, 0, batch(&[VALUE], timestamp, None)).0, 0);
     }
 }
@@ -121,7 +121,7 @@ fn a_size_of_zero_empties_the_partition_and_any_other_keeps_the_active_segment()
     a_pass_is_over(&broker, "witness");
     assert_eq!((client.log_start("zero", 0), client.log_start("one", 0)), (3, 2));
     starts_at(&broker, "zero", 3, &[]);
-    assert_eq!(client.produce("zero", 0, batch(&[VALUE], ringlog::clock::wall_ms(), None)), (0, 3));
+    assert_eq!(client.produce("zero", 0, batch(&[VALUE], ringlog_platform::clock::wall_ms(), None)), (0, 3));
     starts_at(&broker, "zero", 4, &[]);
     broker.stop();
 }
@@ -129,7 +129,7 @@ fn a_size_of_zero_empties_the_partition_and_any_other_keeps_the_active_segment()
 /// One record with a key, an hour old.
 fn keyed() -> Bytes {
     let mut batch = BatchBuilder::new(Codec::None);
-    batch.push(ringlog::clock::wall_ms() - HOUR_MS, Some(b"key"), Some(VALUE), &[]);
+    batch.push(ringlog_platform::clock::wall_ms() - HOUR_MS, Some(b"key"), Some(VALUE), &[]);
     Bytes::from(batch.build(0, -1))
 }
 

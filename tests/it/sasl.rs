@@ -127,10 +127,13 @@ fn an_unknown_user_looks_like_a_wrong_password() {
     let broker = start(&directory).set("connection.failed.authentication.delay.ms", DELAY_MS).ready();
     for mechanism in PASSWORD_MECHANISMS {
         let [known, unknown] = ["alice", "mallory"].map(|user| {
-            let (mut client, began_ms) = (broker.client(), ringlog::clock::monotonic_ms());
+            let (mut client, began_ms) = (broker.client(), ringlog_platform::clock::monotonic_ms());
             let refusal = login(&mut client, mechanism, user, "wrong").unwrap_err();
             // A lower bound, which a slow machine cannot break. Each clock rounds down to 1 ms.
-            assert!(ringlog::clock::monotonic_ms() - began_ms >= DELAY_MS - 2, "{mechanism} for {user}");
+            assert!(
+                ringlog_platform::clock::monotonic_ms() - began_ms >= DELAY_MS - 2,
+                "{mechanism} for {user}"
+            );
             assert!(client.is_closed());
             refusal
         });

@@ -1,6 +1,6 @@
 //! Leaders and followers overwrite expired segments, and the offline tools ignore the stale batches.
 
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;

@@ -125,13 +125,14 @@ fn a_topics_time_and_compression_count_from_the_next_produce_on() {
         assert_eq!(partition.error_code, 0);
         partition.log_append_time_ms
     };
-    let of_old = || ringlog_tests::requests::batch(&[&[1; 5000]], ringlog::clock::wall_ms() - 60_000, None);
+    let of_old =
+        || ringlog_tests::requests::batch(&[&[1; 5000]], ringlog_platform::clock::wall_ms() - 60_000, None);
     assert_eq!(produced(of_old()), -1, "the producer's time counts");
     assert_eq!(attributes(&last(&mut admin)) & (LOG_APPEND_TIME | CODEC), 0);
     alter_topic(&mut admin, "message.timestamp.type", Some("LogAppendTime"));
-    let sent_at = ringlog::clock::wall_ms();
+    let sent_at = ringlog_platform::clock::wall_ms();
     let appended_at = produced(of_old());
-    assert!((sent_at..=ringlog::clock::wall_ms()).contains(&appended_at), "{appended_at}");
+    assert!((sent_at..=ringlog_platform::clock::wall_ms()).contains(&appended_at), "{appended_at}");
     let stored = last(&mut admin);
     assert_eq!(attributes(&stored) & LOG_APPEND_TIME, LOG_APPEND_TIME);
     assert_eq!(stored.bytes[35..43], appended_at.to_be_bytes(), "the max timestamp is the broker's");

@@ -55,7 +55,8 @@ fn busy_partitions_of_one_shard_spread_out_and_keep_their_records() {
     let appended = |cluster: &Cluster| of_each_shard(cluster.broker(1), "ringlog_produce_records_total");
     let (id, epoch) = client.producer_id();
     let write = |partition, offset: i32| {
-        let batch = batch(&[&[offset as u8; 100]], ringlog::clock::wall_ms(), Some((id, epoch, offset)));
+        let batch =
+            batch(&[&[offset as u8; 100]], ringlog_platform::clock::wall_ms(), Some((id, epoch, offset)));
         assert_eq!(contents.produce("t", partition, &batch), i64::from(offset));
     };
     let partitions = (3 * COUNT * COUNT) as i32;

@@ -260,7 +260,7 @@ fn limits_of_the_host() {
 #[test]
 fn every_thread_stays_on_the_cores_that_are_named() {
     let data = folder();
-    let core = ringlog::host::cores().unwrap().pop().unwrap().to_string();
+    let core = ringlog_server::host::cores().unwrap().pop().unwrap().to_string();
     let broker = Start::new(data.path()).args(&["--cores", &core]).ready();
     for task in std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap() {
         // One that has ended since has none.

@@ -161,6 +161,6 @@ fn a_leader_whose_drive_hangs_in_a_read_hands_over() {
 }
 
 fn after(time: Duration) -> impl Fn() -> bool {
-    let deadline_ms = ringlog::clock::monotonic_ms() + time.as_millis() as u64;
-    move || ringlog::clock::monotonic_ms() >= deadline_ms
+    let deadline_ms = ringlog_platform::clock::monotonic_ms() + time.as_millis() as u64;
+    move || ringlog_platform::clock::monotonic_ms() >= deadline_ms
 }

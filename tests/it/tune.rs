@@ -277,7 +277,7 @@ fn a_normal_user_sees_the_plan_and_is_told_to_use_sudo() {
     host.chmod("run", 0o555);
     let tune = |mode: &str| {
         let mut command = Command::new(copy.binary());
-        if ringlog::host::user() == 0 {
+        if ringlog_platform::owner::user() == 0 {
             command.uid(NOBODY).gid(NOBODY);
         }
         command.args(["tune", mode, "--data-dir", "/data", "--root"]).arg(host.root.path()).output().unwrap()

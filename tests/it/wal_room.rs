@@ -29,7 +29,7 @@ fn a_file_that_is_not_needed_any_more_is_given_back() {
     assert!(first.metadata().unwrap().len() < 16 << 20);
     let mut client = broker.client();
     client.create_topic("t", 1, &[]);
-    let now = ringlog::clock::wall_ms();
+    let now = ringlog_platform::clock::wall_ms();
     // Larger batches would be written directly, and not fill the WAL.
     let value = |n: usize| batch(&[&n.to_be_bytes().repeat(16 << 10)], now, None);
     let mut sent = 0;
@@ -58,7 +58,7 @@ fn a_restart_reuses_the_files_and_their_new_records_survive_a_kill() {
     const BATCHES: usize = 48;
     let data = folder();
     let start = || Start::new(data.path()).shards(1).set("wal.max.bytes", 16 << 20).ready();
-    let now = ringlog::clock::wall_ms();
+    let now = ringlog_platform::clock::wall_ms();
     let value = |n: usize| batch(&[&n.to_be_bytes().repeat(16 << 10)], now, None);
     let broker = start();
     let mut client = broker.client();

@@ -21,9 +21,9 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 /// When it does not come to be so.
 #[track_caller]
 pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = ringlog::clock::monotonic_ms() + PATIENCE.as_secs() * 1000;
+    let deadline = ringlog_platform::clock::monotonic_ms() + PATIENCE.as_secs() * 1000;
     while !is_so() {
-        assert!(ringlog::clock::monotonic_ms() < deadline, "it does not come to be so: {what}");
+        assert!(ringlog_platform::clock::monotonic_ms() < deadline, "it does not come to be so: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

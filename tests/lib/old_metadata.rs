@@ -32,7 +32,7 @@ fn as_then(record: Record) -> Option<Record> {
 /// # Panics
 /// When the folder is none.
 pub fn to_format_3(data: &Path) {
-    let image = ringlog::control::read_image(&RealDisk::new(data)).expect("the metadata are whole");
+    let image = ringlog_server::control::read_image(&RealDisk::new(data)).expect("the metadata are whole");
     let snapshot = image.to_snapshot().expect("a cluster has metadata");
     let records = snapshot.records.into_iter().filter_map(as_then).collect();
     let batch = Batch { offset: 0, base: None, records, ..snapshot };

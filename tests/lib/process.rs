@@ -1,7 +1,7 @@
 //! A child process whose output is collected. Tests and benchmarks launch their brokers through it.
 
 use crate::broker::{PATIENCE, eventually};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};

@@ -58,7 +58,7 @@ pub fn batch(values: &[&[u8]], timestamp: i64, producer: Option<(i64, i16, i32)>
 /// One batch of one value, stamped now.
 #[must_use]
 pub fn record(value: &[u8]) -> Bytes {
-    batch(&[value], ringlog::clock::wall_ms(), None)
+    batch(&[value], ringlog_platform::clock::wall_ms(), None)
 }
 
 /// A produce request: each part is topic, partition, batch.

@@ -19,7 +19,7 @@ impl Rng {
         static TURN: AtomicU64 = AtomicU64::new(0);
         let given = std::env::var("RINGLOG_SEED").ok().and_then(|text| text.parse().ok());
         let drawn = || {
-            let now = ringlog::clock::wall_ms().unsigned_abs();
+            let now = ringlog_platform::clock::wall_ms().unsigned_abs();
             let mix = now << 20 ^ u64::from(std::process::id()) << 4 ^ TURN.fetch_add(1, Ordering::Relaxed);
             Rng(mix).next_u64()
         };

@@ -1,6 +1,6 @@
 //! How tests and benchmarks cooperate with `tests/run` and cargo-nextest.
 
-use ringlog::host::backend::Backend;
+use ringlog_server::host::backend::Backend;
 use std::env;
 use std::fs::File;
 use std::io::Write;
@@ -22,7 +22,7 @@ pub fn skip(reason: &str) {
 /// Whether root runs the test. If not, the calling test is listed as skipped, and must leave out what needs root.
 #[must_use]
 pub fn is_root_or_skip() -> bool {
-    let is_root = ringlog::host::user() == 0;
+    let is_root = ringlog_platform::owner::user() == 0;
     if !is_root {
         skip("a part of the test needs root");
     }

@@ -182,7 +182,7 @@ impl Issuer {
     /// The claims of a valid token.
     #[must_use]
     pub fn claims(subject: &str, lifetime_s: i64) -> Value {
-        let exp = ringlog::clock::wall_ms() / 1000 + lifetime_s;
+        let exp = ringlog_platform::clock::wall_ms() / 1000 + lifetime_s;
         json!({ "iss": "https://issuer.test", "aud": "ringlog", "sub": subject, "exp": exp })
     }
 

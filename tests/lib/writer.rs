@@ -7,7 +7,7 @@ use crate::requests::{batch, produce, produced, topic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, ProduceRequest};
 use kafka_protocol::protocol::Request;
-use ringlog::clock::{monotonic_ms, wall_ms};
+use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;

@@ -109,7 +109,8 @@ pub fn is_reusing((_, shapes): &Mix) -> bool {
 /// Produces one large batch to that topic.
 pub fn produce_for_reuse(client: &mut Client, rng: &mut Rng) -> Result<Sent, String> {
     const BYTES: usize = 800 << 10;
-    let batch = batch(&[&NOISE[rng.below(NOISE.len() - BYTES)..][..BYTES]], ringlog::clock::wall_ms(), None);
+    let batch =
+        batch(&[&NOISE[rng.below(NOISE.len() - BYTES)..][..BYTES]], ringlog_platform::clock::wall_ms(), None);
     match client.produce(REUSING.name, 0, batch.clone()) {
         (0, offset) => Ok(Sent { topic: REUSING.name, partition: 0, batch, offset: Some(offset) }),
         (code, _) => Err(format!("{}-0: produce fails with error {code}", REUSING.name)),
@@ -258,7 +259,7 @@ impl Producer {
             let batch = if topic.name == COMPACTED.name {
                 keyed_batch(&values, producer, &mut self.rng)
             } else {
-                batch(&values, ringlog::clock::wall_ms(), producer)
+                batch(&values, ringlog_platform::clock::wall_ms(), producer)
             };
             parts.push((topic.name, partition as i32, batch.clone()));
             self.sent.push(Sent { topic: topic.name, partition, batch, offset: None });
@@ -277,7 +278,7 @@ fn keyed_batch(values: &[&[u8]], producer: Option<(i64, i16, i32)>, rng: &mut Rn
     for value in values {
         let keys = 4 << rng.below(11);
         let key = rng.below(keys).to_be_bytes();
-        batch.push(ringlog::clock::wall_ms(), Some(&key), (rng.below(5) > 0).then_some(*value), &[]);
+        batch.push(ringlog_platform::clock::wall_ms(), Some(&key), (rng.below(5) > 0).then_some(*value), &[]);
     }
     batch.build(0, -1).into()
 }

@@ -26,7 +26,7 @@ use broker::Binary;
 use load::{KEYED_MIXES, MIXES, MOVING_MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed, is_reusing};
 use rig::Scenario::{self, Idle, KillLoad, KillReady, KillRecovery, Load, Recovery, Stop};
 use rig::{Rig, Stats};
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::{binary, folder};
 use ringlog_tests::drive::disk::{Disk, Image, Survivors};
 use ringlog_tests::drive::mount::{EXT4, EXT4_WITHOUT_JOURNAL, FileSystem, Mount, XFS};

@@ -6,7 +6,7 @@ use crate::load::{Load, Mix, is_keyed, is_reusing, produce_for_reuse};
 use crate::model::{COMPACTED, Model, REUSING, Sent, TOPICS, record_count};
 use crate::mover::placement;
 use crate::shard_moves;
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::client::Client;
 use ringlog_tests::drive::disk::{Disk, Image, Survivors, Trigger};

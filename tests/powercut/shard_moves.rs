@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::model::{MANY, Sent};
 use kafka_protocol::messages::ProduceRequest;
-use ringlog::clock::{monotonic_ms, wall_ms};
+use ringlog_platform::clock::{monotonic_ms, wall_ms};
 use ringlog_tests::broker::PATIENCE;
 use ringlog_tests::client::{Client, decode, frame};
 use ringlog_tests::drive::disk::{Disk, Trigger};

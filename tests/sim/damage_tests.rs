@@ -8,8 +8,10 @@ use crate::shard::Shard;
 use crate::traffic::{Traffic, checked};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
+use ringlog_storage::layout;
+use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::recovery::{Error, Plan, Recovered, recover};
-use ringlog_storage::store::{ColdRead, DELTAS_MAX, LogSettings, ReadPlan, Store, StoreSettings};
+use ringlog_storage::store::{DELTAS_MAX, LogSettings, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
 use uuid::Uuid;
 
@@ -89,7 +91,7 @@ impl Folder {
 
     /// The sealed segment of a partition that holds its first records.
     fn first_segment(&self, key: &PartitionKey) -> ColdRead {
-        let segments = self.shard.store.segments_since(self.shard.parts[key], 0, i64::MIN);
+        let segments = self.shard.store.plan_reads_since(self.shard.parts[key], 0, i64::MIN);
         segments.into_iter().next().filter(|s| s.sealed).expect("the first segment is sealed")
     }
 
@@ -130,9 +132,10 @@ fn a_damaged_or_missing_index_is_built_again() {
         let key = folder.keys[0];
         let read = folder.first_segment(&key);
         if missing {
-            ringlog_storage::disk::Disk::remove_file(&folder.disk, &read.idx).expect("it is there");
+            ringlog_storage::disk::Disk::remove_file(&folder.disk, &layout::index_file(&key, read.base))
+                .expect("it is there");
         } else {
-            folder.disk.flip(&read.idx, 60, 1);
+            folder.disk.flip(&layout::index_file(&key, read.base), 60, 1);
         }
         folder.read_all(key);
         assert!(folder.counts.get("sealed reads") > 0);
@@ -146,21 +149,23 @@ fn a_damaged_segment_is_an_error_for_its_partition_alone() {
     let read = folder.first_segment(&bad);
     // The magic of the second batch's header.
     let second = folder.model.get(&bad).log.batches[1].position;
-    folder.disk.flip(&read.log, second + 16, 5);
-    ringlog_storage::disk::Disk::remove_file(&folder.disk, &read.idx).expect("it is there");
+    folder.disk.flip(&read.location.to_string(), second + 16, 5);
+    ringlog_storage::disk::Disk::remove_file(&folder.disk, &layout::index_file(&bad, read.base))
+        .expect("it is there");
     let ix = folder.shard.parts[&bad];
-    let ReadPlan::Cold(read) = folder.shard.store.read(ix, 0, i64::MAX, 3000) else {
+    let ReadPlan::Cold(read) = folder.shard.store.plan_read(ix, 0, i64::MAX, 3000) else {
         panic!("all of it is written and nothing kept in memory")
     };
     let batches = &folder.model.get(&bad).log.batches;
     let (after_first, in_second) = (batches[0].end(), batches[1].info.base_offset);
     let segments = &folder.shard.segments;
-    let (_, next) = segments.read(&folder.disk, &read, 0, i64::MAX, 100_000).expect("what lies before it");
+    let (_, next) =
+        segments.read_records(&folder.disk, &read, 0, i64::MAX, 100_000).expect("what lies before it");
     assert_eq!(next, after_first);
-    let result = segments.read(&folder.disk, &read, in_second, i64::MAX, 3000);
+    let result = segments.read_records(&folder.disk, &read, in_second, i64::MAX, 3000);
     let error = result.err().expect("a batch cannot be read");
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidData, "{error}");
-    assert!(error.to_string().contains(&format!("{} at byte {second}", read.log)), "{error}");
+    assert!(error.to_string().contains(&format!("{} at byte {second}", read.location)), "{error}");
     folder.read_all(good);
     folder.disk.power_on(Survives::Written);
     start(&folder.disk).expect("recovery never scans segments");
@@ -172,7 +177,7 @@ fn a_truncation_into_a_damaged_segment_fails_and_cuts_nothing() {
     let [bad, good] = folder.keys;
     let read = folder.first_segment(&bad);
     let second = folder.model.get(&bad).log.batches[1].position;
-    folder.disk.flip(&read.log, second + 16, 5);
+    folder.disk.flip(&read.location.to_string(), second + 16, 5);
     folder.shard.is_damaged = true;
     let end = folder.model.get(&bad).end();
     let (mut rng, mut now_ms) = (Rng::new(1), 1_000_000);
@@ -197,8 +202,8 @@ fn a_damaged_batch_header_is_no_reason_to_read_beyond_it() {
     let folder = Folder::new();
     let read = folder.first_segment(&folder.keys[0]);
     // The length of the first batch: as if it went on beyond the file.
-    folder.disk.flip(&read.log, 8, 6);
-    let error = folder.shard.segments.read(&folder.disk, &read, 0, i64::MAX, HEADER_BYTES);
+    folder.disk.flip(&read.location.to_string(), 8, 6);
+    let error = folder.shard.segments.read_records(&folder.disk, &read, 0, i64::MAX, HEADER_BYTES);
     assert!(error.is_err(), "a batch longer than its file");
 }
 

@@ -12,7 +12,8 @@ use ringlog_storage::disk::{Disk, Open, block_ceil, read_file};
 use ringlog_storage::layout;
 use ringlog_storage::recovery::{Error, Plan, recover};
 use ringlog_storage::survey::survey;
-use ringlog_storage::wal::format::{FileUse, Frame};
+use ringlog_storage::wal::Frame;
+use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::{WalSettings, WalWriter};
 use uuid::Uuid;
 
@@ -70,7 +71,7 @@ fn folder_of_two(frames: &[(PartitionKey, Frame<'_>)], durable: usize, segment: 
         submission.commit
     };
     for (n, (key, frame)) in frames.iter().enumerate() {
-        wal.append(key, frame);
+        wal.append_frame(key, frame, 0);
         let commit = write(&mut wal);
         if n < durable {
             wal.written(commit);

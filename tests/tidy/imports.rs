@@ -18,20 +18,19 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["storage"],
         but_not: &[],
-        forbidden: &["ringlog", "ringlog_net", "glommio", "tracing"],
+        forbidden: &["ringlog_net", "glommio", "tracing"],
         why: "storage knows nothing of requests, replication or sockets",
     },
     Rule {
         folders: &["net", "src/wire"],
         but_not: &[],
-        forbidden: &["ringlog", "ringlog_storage", "glommio"],
+        forbidden: &["ringlog_storage", "glommio"],
         why: "net knows nothing of partitions, and its users drive the sockets",
     },
     Rule {
         folders: MACHINES,
         but_not: &[],
         forbidden: &[
-            "ringlog",
             "ringlog_api",
             "ringlog_net",
             "ringlog_platform",
@@ -156,7 +155,7 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["tests/sim"],
         but_not: &[],
-        forbidden: &["glommio", "ringlog", "ringlog_platform", "ringlog_server", "std::thread"],
+        forbidden: &["glommio", "ringlog_platform", "ringlog_server", "std::thread"],
         why: "the simulator runs machines and pure storage, repeatably",
     },
 ];
@@ -303,7 +302,7 @@ fn forbidden_paths_are_found() {
     let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
     for (path, text, is_found) in [
         ("src/machine/a.rs", "use glommio::Task;", true),
-        ("src/machine/a.rs", "use ringlog::{clock, shard::Mesh};", true),
+        ("src/machine/a.rs", "use ringlog_server::{host, shard::Mesh};", true),
         ("src/server/telemetry/a/b.rs", "use super::super::super::shard::x;", true),
         ("src/machine/a/b.rs", "use super::super::error::ErrorCode;", false),
         ("src/machine/a.rs", "// glommio::Task\nuse std::collections::BTreeMap;", false),
@@ -323,8 +322,8 @@ fn forbidden_paths_are_found() {
         ("src/server/runtime/task.rs", "use ringlog_machine::cluster::metadata::Image;", true),
         ("src/server/transport/mod.rs", "use ringlog_storage::PartitionKey;", true),
         ("src/server/transport/mod.rs", "use {crate::runtime::signal::Signal, ringlog_net::peer};", false),
-        ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
-        ("tests/sim/disk.rs", "use ringlog::control::run;", true),
+        ("tests/sim/disk.rs", "use ringlog_server::shard::Mesh;", true),
+        ("tests/sim/disk.rs", "use ringlog_server::control::run;", true),
         ("tests/sim/disk.rs", "use ringlog_machine::control_plane::files::raft_log::{self, RaftLog};", false),
         ("src/machine/control_plane/files/raft_log.rs", "use raft::Entry;", true),
     ] {

@@ -25,8 +25,8 @@ const ROOT: &[&str] = &[
 ];
 /// What may lie in `src/`.
 const SRC: &[&str] = &[
-    "api", "build.rs", "cli", "client", "compat", "inspect", "lib.rs", "machine", "main.rs", "platform",
-    "registry", "schema", "server", "transfer", "wire",
+    "api", "build.rs", "cli", "client", "inspect", "machine", "main.rs", "platform", "registry", "schema",
+    "server", "transfer", "wire",
 ];
 /// What may lie in `tests/`.
 const TESTS: &[&str] = &[
@@ -124,7 +124,7 @@ fn no_file_names_one_machine() {
 #[test]
 fn strangers_are_found() {
     let file = |path: &str| File { path: path.to_owned(), text: String::new() };
-    let files = [file("README.md"), file("src/lib.rs"), file("src/util/mod.rs"), file("notes.txt")];
+    let files = [file("README.md"), file("src/main.rs"), file("src/util/mod.rs"), file("notes.txt")];
     assert_eq!(strangers(&files, "", ROOT), ["notes.txt"]);
     assert_eq!(strangers(&files, "src/", SRC), ["src/util"]);
 }

@@ -1,13 +1,13 @@
-//! The code that the broker runs: the libraries' sources without tests and `compat` modules.
+//! The code that the broker runs: the libraries' sources without tests.
 
 use super::files::File;
 use super::imports::module_path;
 use super::rust::code_only;
 
-/// Whether a file is part of a library, and neither a test nor a `compat` module.
+/// Whether a file is part of a library, and not a test.
 pub fn is_production(file: &File) -> bool {
     let module = module_path(&file.path);
-    !module.is_empty() && !module.iter().any(|name| *name == "compat" || is_test_module(name))
+    !module.is_empty() && !module.iter().any(|name| is_test_module(name))
 }
 
 fn is_test_module(name: &str) -> bool {

@@ -57,7 +57,6 @@ fn cycles_are_found() {
         ("src/server/runtime/a.rs", "use crate::node::Node;", true),
         ("src/server/node/a.rs", "use crate::control::Event;", true),
         ("src/server/host.rs", "use crate::runtime::Signal;", true),
-        ("src/server/shard/compat.rs", "use crate::control::Event;", false),
         ("src/server/shard/tests/a.rs", "use crate::control::Event;", false),
         ("src/server/shard/a.rs", "#[cfg(test)]\nmod tests { fn f() {} use crate::control::Event; }", false),
         ("src/server/shard/a.rs", "#[cfg(test)]\nmod tests;\nuse crate::control::Event;", true),

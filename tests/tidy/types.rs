@@ -212,7 +212,6 @@ fn fields_and_impl_blocks_are_counted() {
         ),
         file("src/a/more.rs", "impl<T: Fn() -> u8, U> super::A<T, U> where U: X {\n\n}"),
         file("src/a/other.rs", "impl Drop for A {}\nimpl Ab {}\nfn f(a: impl A) {}"),
-        file("src/a/compat.rs", "impl A {}"),
         file("src/b.rs", "struct A(u8);\nimpl A { fn f(a: u8) {} }"),
     ];
     let sizes: Vec<_> = types(&files)

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::work::Work;
 use crate::moves::connect;

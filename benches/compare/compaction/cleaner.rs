@@ -1,6 +1,6 @@
 //! The cleaner of one broker: its speed, and how it scales with the number of keys.
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_tests::requests::Resource;
 
 use super::dirty_log::{DirtyLog, Shape};

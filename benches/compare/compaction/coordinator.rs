@@ -13,7 +13,7 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, GroupId, OffsetCommitRequest, OffsetFetchRequest,
 };
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{PREFERRED, Resource, topic};
 

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, HEADER_BYTES};
 use ringlog_storage::compression::Codec;
 use ringlog_tests::requests::{Resource, batches};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use serde_json::Value;
 
 use crate::Outcome;

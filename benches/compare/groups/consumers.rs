@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog::clock::{monotonic_ns, sleep_until_ns};
+use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 use ringlog_tests::client::Client;
 use ringlog_tests::requests;
 use ringlog_tests::rng::Rng;

@@ -6,7 +6,7 @@ use std::thread;
 
 use hdrhistogram::Histogram;
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
-use ringlog::clock::{monotonic_ns, wall_ms};
+use ringlog_platform::clock::{monotonic_ns, wall_ms};
 use ringlog_tests::client::Client;
 use ringlog_tests::requests;
 use uuid::Uuid;

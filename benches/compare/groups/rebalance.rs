@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::consumers::Consumers;
 use super::start_all;

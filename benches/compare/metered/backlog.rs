@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::{BATCHES_OF_16_KIB, PARTITIONS, durations, load_at, print_state, single, topic};
 use crate::generator::{Topic, number, without_errors};

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_tests::drive::meter::Limits;
 use serde_json::Value;
 

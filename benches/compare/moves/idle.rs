@@ -1,6 +1,6 @@
 //! Moves a topic from one broker to the next, on a cluster without load and without a configured throttle.
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::{connect, move_to, partitions};
 use crate::Outcome;

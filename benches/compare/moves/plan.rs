@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlog::clock::monotonic_ns;
 use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, Context, Endpoint, Image, NewTopic, Registration, Reports, decide,
     supported_features,
 };
 use ringlog_machine::control_plane::balance::{PlanSummary, Situation, plan};
+use ringlog_platform::clock::monotonic_ns;
 use uuid::Uuid;
 
 use crate::Outcome;

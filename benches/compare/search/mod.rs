@@ -8,7 +8,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::compression::Codec;
 

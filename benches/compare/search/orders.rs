@@ -1,7 +1,7 @@
 //! Records of 1 KiB with distinct keys and JSON values.
 
 use bytes::Bytes;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::rng::Rng;

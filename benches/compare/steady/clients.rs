@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::{Counters, LATEST, MEASURED_SECONDS, fill, offsets, quiet, settle_seconds};
 use crate::generator::{Load, Topic};

@@ -1,7 +1,7 @@
 //! What many partitions and TLS cost, and the latency of one record in flight.
 
 use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use super::{Counters, quiet};
 use crate::generator::{Topic, number};

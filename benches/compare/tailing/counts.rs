@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use ringlog::clock::monotonic_ns;
+use ringlog_platform::clock::monotonic_ns;
 
 use crate::Outcome;
 use crate::jvm::Figures;

@@ -4,7 +4,7 @@ use std::iter;
 
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ringlog::clock::{monotonic_ns, wall_ms};
+use ringlog_platform::clock::{monotonic_ns, wall_ms};
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{self, Resource};
 

@@ -70,7 +70,7 @@ fn group_apis(tried: &mut Tried) {
     };
     let describe = m::DescribeGroupsRequest::default().with_include_authorized_operations(true);
     tried.every_version(ApiId::DescribeGroups, |v| {
-        describe_groups::reply(v, &describe, std::slice::from_ref(&group))
+        describe_groups::reply(v, &describe, std::slice::from_ref(&group), access::Access::UNRESTRICTED)
     });
     let listed = g::ListedGroup {
         group: "g".into(),
@@ -190,7 +190,7 @@ fn share_apis(tried: &mut Tried) {
     tried.every_version(ApiId::ShareFetch, |_| share_fetch::refuse(&error()));
     tried.every_version(ApiId::ShareAcknowledge, |_| {
         let results = [(PartitionKey { topic: id, partition: 0 }, ErrorCode::NOT_LEADER_OR_FOLLOWER)];
-        share_acknowledge::reply(results.into(), 30_000, leaders::Leaders::on_listener(&image, "PLAINTEXT"))
+        share_acknowledge::reply(results.into(), 30_000, leaders::Leaders::new(&image, "PLAINTEXT"))
     });
     let partition =
         PartitionOffsets { index: 1, error: ErrorCode::NONE, start_offset: 2, leader_epoch: 3, finished: 4 };

@@ -276,8 +276,8 @@ impl Executor {
                     Request { code: request.code, timeout_ms: request.timeout_ms.into(), body: request.body };
                 self.machine.on_request(now_ms, token, &from, &request);
             }
-            peers::Event::Follower { from, shard, socket } => {
-                let accept = move |shard: &Rc<Shard>| shard.accept_follower(socket, &from);
+            peers::Event::Follower { from, shard, connection } => {
+                let accept = move |shard: &Rc<Shard>| shard.accept_follower(connection, &from);
                 self.node.mailboxes[shard].send(Message::Run(Box::new(accept)));
             }
             peers::Event::Gone { node } => self.machine.on_disconnected(now_ms, node),

@@ -11,11 +11,9 @@
 //! | `writer` | writes the Raft log's files on helper threads |
 //! | `metadata_dir` | where those files are: in the data directory, or in one of their own |
 //! | `signal` | the queue from this executor's tasks to its loop |
-//! | `compat` | legacy: the released `ControlMessage` |
 //!
 //! [`ControlNode`]: ringlog_machine::control_plane::control::ControlNode
 
-mod compat;
 mod executor;
 mod messages;
 pub mod metadata_dir;
@@ -33,13 +31,11 @@ use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
 use crate::shard::NodeState;
 use bytes::Bytes;
-pub use compat::ControlMessage;
 use executor::Executor;
 use ringlog_machine::cluster::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 use ringlog_machine::control_plane::control::stored_image;
 use ringlog_net::peer::{Answer, REQUEST_BYTES_MAX, Request};
 use ringlog_storage::disk::Disk;
-pub use start::compat::run;
 use start::{DataFolder, Peering};
 use std::io;
 use std::sync::Arc;

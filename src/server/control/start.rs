@@ -1,9 +1,5 @@
 //! How the control executor begins: what the folder is decides whether it goes on, or a cluster begins with it.
 
-pub(super) mod compat;
-
-pub use compat::Start;
-
 use super::log_file::random_draw;
 use super::peers::{Event, Peers, Setup};
 use super::raft_log::{self, CarriedOver, RaftLog, Read};

@@ -1,13 +1,13 @@
 //! Messages to the control executor. They are defined here so that shards do not depend on `control`.
 
 use crate::runtime::oneshot;
+use crate::transport::Detached;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, Registration, Reply};
 use ringlog_machine::control_plane::balance;
 use ringlog_machine::control_plane::control::Instability;
 use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse};
 use ringlog_machine::data_plane::partition::Leader;
-use std::net::TcpStream;
 use std::sync::mpsc;
 
 /// A message to the control executor.
@@ -61,7 +61,7 @@ pub enum ControlMessage {
         /// This broker's epoch in the shard's image.
         broker_epoch: i64,
         /// Receives the socket, or `None` if the connection failed.
-        tell: oneshot::Sender<Option<TcpStream>>,
+        tell: oneshot::Sender<Option<Detached>>,
     },
     /// Begin a controlled shutdown.
     Leave {

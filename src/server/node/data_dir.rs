@@ -1,6 +1,5 @@
 //! A data directory: its open files, and what the shards and the space thread publish about it.
 
-use super::slot::Slot;
 use super::{IndexList, per_shard};
 use crate::device::{Device, Padded, ReadWatch, ScheduledDisk, Trash};
 use crate::host;
@@ -31,16 +30,14 @@ pub(crate) struct DataDir {
     /// The directory's part of its file system's size and free space, at the last sample.
     pub room: Arc<DiskRoom>,
     /// Whether the directory is so full that produce requests are refused.
-    pub is_low: Slot<AtomicBool>,
+    pub is_low: AtomicBool,
     pub headroom: DiskHeadroom,
     /// One for each shard.
     pub shares: Vec<DiskShare>,
     /// Whether each shard's store has recently run out of space.
-    pub stores_full: Slot<Vec<AtomicBool>>,
+    pub stores_full: Vec<AtomicBool>,
     /// Whether a commit of each shard has been pending for longer than `replica.lag.time.max.ms`.
-    pub stores_stalled: Slot<Vec<AtomicBool>>,
-    /// When the last commit of any shard completed. Only the released `Node` has this.
-    pub committed_ms: Option<Slot<AtomicU64>>,
+    pub stores_stalled: Vec<AtomicBool>,
     pub stalls: Stalls,
     pub reads: Arc<ReadWatch>,
     /// The bytes written through `disk`, and through each shard's ring.
@@ -95,12 +92,11 @@ impl DataDir {
             files: Arc::new(files),
             segments: Arc::new(segments),
             room: Arc::default(),
-            is_low: Slot::default(),
+            is_low: Default::default(),
             headroom: DiskHeadroom { bytes: AtomicU64::new(u64::MAX), is_exhausted: AtomicBool::new(false) },
             shares: (0..shards).map(unlimited).collect(),
-            stores_full: per_shard(shards).into(),
-            stores_stalled: per_shard(shards).into(),
-            committed_ms: None,
+            stores_full: per_shard(shards),
+            stores_stalled: per_shard(shards),
             stalls: Stalls::default(),
             index_list: IndexList::default(),
             has_failed: AtomicBool::new(false),
@@ -143,6 +139,6 @@ impl DataDir {
     }
 }
 
-pub(super) fn is_any_set(flags: &[AtomicBool]) -> bool {
+fn is_any_set(flags: &[AtomicBool]) -> bool {
     flags.iter().any(|flag| flag.load(Ordering::Relaxed))
 }

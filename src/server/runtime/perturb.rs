@@ -32,8 +32,6 @@ pub enum Step {
     Answer,
     /// The control executor's answer to a proposal is taken.
     Proposal,
-    /// The metadata log was written.
-    Metadata,
     /// A snapshot of the metadata is about to be made.
     Snapshot,
     /// The control executor was told to end.
@@ -52,8 +50,10 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// Messages of one sender stay in order.
+    #[cfg(test)]
     MailOfOneSender,
     /// An image does not overtake what was sent to the shard before.
+    #[cfg(test)]
     ImagesWait,
     /// An append waits behind those that wait for something off the shard.
     AppendsQueue,

@@ -73,6 +73,7 @@ impl Security {
     }
 
     /// One `PLAINTEXT` listener with this address, and nothing else.
+    #[cfg(test)]
     pub(crate) fn plaintext(node_id: i32, advertised: (String, u16)) -> Security {
         let mut security = Security::load(SecurityConfig::default(), node_id).expect("it reads no file");
         security.advertise([advertised]);

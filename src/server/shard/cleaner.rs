@@ -36,7 +36,7 @@ pub(super) fn work(node: &NodeState, pass: &mut Pass, budget: Budget, limits: De
     if let Some(map) = pass.unused_key_map() {
         *map = replace_spare(node, None).unwrap_or_default();
     }
-    with_class(Class::Compaction, || pass.run_within(&**disk, budget, limits));
+    with_class(Class::Compaction, || pass.run(&**disk, budget, limits));
     if let Some(map) = pass.unused_key_map().map(std::mem::take) {
         // In a virtual machine that returns free pages to its host, freeing this much stalls the disk.
         drop(replace_spare(node, device.is_busy().then_some(map)));

@@ -186,8 +186,7 @@ async fn run_search(
             let plan = plan(&shard.store());
             let (disk, segments) = (dir.disk.clone(), dir.segments.clone());
             let found =
-                run_attempt(set, Lane::General, limits, move || plan.run_within(&segments, &*disk, limits))
-                    .await;
+                run_attempt(set, Lane::General, limits, move || plan.run(&segments, &*disk, limits)).await;
             pause(Step::Read).await;
             found
         };

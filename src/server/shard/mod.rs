@@ -31,7 +31,6 @@
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
 //! | `timing`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
 //! | `health` | whether the broker is live, ready, synced and stable |
-//! | `compat` | released functions and methods that the broker no longer calls |
 
 mod access;
 mod archive;
@@ -42,7 +41,6 @@ pub(crate) mod balancer;
 pub(crate) mod bootstrap;
 mod cleaner;
 mod clients;
-mod compat;
 pub mod connection;
 mod controller;
 mod coordinators;
@@ -82,7 +80,6 @@ pub(crate) mod upload_reads;
 pub mod watch;
 
 pub(crate) use clients::accept;
-pub use compat::{ShardStart, blocking, mailbox, perturb, rules, run, watchdog};
 pub use file_reads::COLD_READS_MAX;
 pub use message::Message;
 pub use peers::reencode_replication_frame;
@@ -98,6 +95,7 @@ use crate::runtime::watchdog::Pulse;
 use crate::security::Security;
 use crate::telemetry::counters::ShardCounters;
 use crate::telemetry::errors::ErrorCounts;
+use crate::transport::Detached;
 use clients::Clients;
 use effects::Driver;
 use file_reads::FileReads;
@@ -119,7 +117,6 @@ use ringlog_machine::shard::ShardMachine;
 use ringlog_net::TopicRef;
 use ringlog_storage::store::Store;
 use std::cell::{Ref, RefCell, RefMut};
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use storage_io::StorageIo;
@@ -145,9 +142,6 @@ type ById<T> = RefCell<hashbrown::HashMap<u64, T, foldhash::fast::RandomState>>;
 pub struct Shard {
     /// The shard's number.
     pub id: usize,
-    /// Legacy: the node that [`run`] was given.
-    #[cfg_attr(test, deprecated = "in a `Broker` this is a detached view: use `shared`")]
-    pub node: Arc<crate::node::Node>,
     shared: Arc<NodeState>,
     driver: Driver,
     storage: StorageIo,
@@ -175,23 +169,6 @@ struct Requests {
     metadata_worker: Semaphore,
     access: access::ShardAccess,
     quotas: quotas::ShardQuotas,
-}
-
-/// What a handler knows of a request besides its body.
-#[derive(Clone, Debug)]
-pub struct Context {
-    /// The API.
-    pub api_key: i16,
-    /// The version.
-    pub api_version: i16,
-    /// Returned in the response.
-    pub correlation_id: i32,
-    /// The client's `client.id`.
-    pub client_id: Option<String>,
-    /// The client's address, as Kafka writes it: `/10.0.0.1`.
-    pub client_host: String,
-    /// The connection's number on its shard.
-    pub connection: u64,
 }
 
 /// Runs a shard until [`Message::Stop`]. Returns whether everything was written out; a full disk may prevent that.
@@ -228,7 +205,6 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
 }
 
 impl Shard {
-    #[allow(deprecated)]
     pub(crate) fn new(
         id: usize,
         node: Arc<NodeState>,
@@ -268,7 +244,6 @@ impl Shard {
             ReplicaManager::new(timing.read_time(), ShardHost::new(&node, id), identity, config, store);
         Shard {
             id,
-            node: Arc::new((&*node).into()),
             shared: node,
             driver: Driver::new(ShardMachine::new(replicas, SNAPSHOTS)),
             storage: StorageIo::new(id, volumes),
@@ -464,7 +439,7 @@ impl Shard {
     }
 
     /// Serves a connection from a broker that follows partitions of this shard.
-    pub fn accept_follower(self: &Rc<Self>, socket: TcpStream, from: &Identity) {
+    pub fn accept_follower(self: &Rc<Self>, socket: Detached, from: &Identity) {
         peers::accept_follower(self, socket, from);
     }
 

@@ -22,6 +22,7 @@ use super::{Shard, transactions};
 use crate::node::ControlMessage;
 use crate::runtime::oneshot;
 use crate::runtime::task::begin_later;
+use crate::transport::Detached;
 use bytes::Bytes;
 use connection::Connection;
 use frame::Message;
@@ -31,7 +32,6 @@ use ringlog_machine::data_plane::partition::{Broken, Leader};
 use ringlog_machine::data_plane::replica::PeerEffect;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::TcpStream;
 use std::rc::Rc;
 
 /// For connections without records. A few dozen bytes of a message cost a look-up of a partition.
@@ -135,7 +135,7 @@ async fn connect(shard: &Shard, leader: Leader) -> Option<Rc<Connection>> {
 }
 
 /// A socket whose handshake has named this broker's current registration.
-async fn dial(shard: &Shard, leader: Leader) -> Option<TcpStream> {
+async fn dial(shard: &Shard, leader: Leader) -> Option<Detached> {
     let broker_epoch = shard.replicas().view().broker_epoch()?;
     let (tell, socket) = oneshot::channel();
     shard.shared.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
@@ -173,7 +173,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
     shard.input().replicas.peers().on_leader_connection(leader, false);
 }
 
-pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Identity) {
+pub(super) fn accept_follower(shard: &Rc<Shard>, socket: Detached, from: &Identity) {
     let Some(connection) = Connection::open(shard, socket) else { return };
     if shard.clients.is_stopping.get() {
         return connection.close();

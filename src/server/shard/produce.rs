@@ -425,7 +425,7 @@ impl Produce {
     fn encode(&self, shard: &Shard, conn: &Conn) -> Bytes {
         let throttle_ms = quotas::throttle_ms(shard, conn);
         let replicas = shard.replicas();
-        let mut leaders = Leaders::on_listener(replicas.image(), &conn.session.listener);
+        let mut leaders = Leaders::new(replicas.image(), &conn.session.listener);
         let (topics, mut results) = (self.topics.borrow(), self.results.borrow_mut());
         let mut buffer = BytesMut::with_capacity(64 + topics.len() * 40 + results.len() * 40);
         let mut writer =

@@ -57,7 +57,7 @@ pub(super) struct Fetched(Partitions, Option<Held>);
 impl Fetched {
     pub fn encode(self, call: &Call, response: &ShareFetchResponse) -> Response {
         let image = call.shard.image();
-        let leaders = Leaders::on_listener(&image, &call.session.listener);
+        let leaders = Leaders::new(&image, &call.session.listener);
         Response::Parts(share_fetch::encode(call.correlation_id, response, self.0, leaders), self.1)
     }
 }
@@ -111,7 +111,7 @@ async fn try_acknowledge(
     let member = session::begin(&client, &mut plan).await?.member;
     let results = client.acknowledge(&member, plan.acks, plan.epoch).await;
     let image = shard.image();
-    let leaders = Leaders::on_listener(&image, &call.session.listener);
+    let leaders = Leaders::new(&image, &call.session.listener);
     Ok(share_acknowledge::reply(results, lock_timeout_ms(shard, &member), leaders))
 }
 

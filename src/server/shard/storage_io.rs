@@ -176,9 +176,6 @@ async fn write_commit(
     device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
     device.meter.on_commit(shard.id, Completion { bytes, began_ns, ended_ns: now.monotonic_ns });
     count_stall(dir, io.progress_ms.replace(now.ms()), now.ms());
-    if let Some(committed_ms) = &dir.committed_ms {
-        committed_ms.store(now.ms(), Ordering::Relaxed);
-    }
     shard.input().replicas.on_commit(now, volume, commit);
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);

@@ -59,13 +59,6 @@ fn await_records(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: 
     replicas.pending().await_records(key, seen, reads_followers, token);
 }
 
-/// Removes the [`Watcher::Shard`] watchers of a fetch.
-pub(super) fn unwatch(shard: &Shard, keys: &[PartitionKey], from: usize, number: u64) {
-    let is_of_fetch = |token: &WaitToken| matches!(token, WaitToken::Poll(Watcher::Shard { shard, fetch }) if (*shard, *fetch) == (from, number));
-    let replicas = &mut shard.input().replicas;
-    keys.iter().for_each(|key| replicas.pending().cancel_polls(key, is_of_fetch));
-}
-
 #[inline]
 pub(super) fn wake(shard: &Shard, watcher: Watcher) {
     match watcher {

@@ -21,16 +21,6 @@ macro_rules! shard_counters {
             pub times: RequestTimes,
         }
 
-        impl ShardCounters {
-            /// A second handle to the same values.
-            pub(super) fn share(&self) -> ShardCounters {
-                ShardCounters {
-                    $($name: self.$name.share(),)*
-                    replica_lags: self.replica_lags.share(),
-                    times: self.times.share(),
-                }
-            }
-        }
 
         pub(super) fn encode(shards: &[Arc<ShardCounters>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
             $(encode_family(encoder, stringify!($name), $help, shards, |shard| &shard.$name)?;)*

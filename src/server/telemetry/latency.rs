@@ -4,7 +4,6 @@ use super::histogram::{Histogram, bucket_at, range_of};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use std::fmt;
-use std::sync::Arc;
 
 /// Upper bounds of those buckets, microseconds.
 const BOUNDS_US: [u64; 14] = [
@@ -14,14 +13,9 @@ const BOUNDS_US: [u64; 14] = [
 
 /// How long each of many took, in microseconds. One thread writes it, any may read it.
 #[derive(Debug, Default)]
-pub struct Latency(Arc<Histogram>);
+pub struct Latency(Histogram);
 
 impl Latency {
-    /// A second handle to the same value.
-    pub(super) fn share(&self) -> Latency {
-        Latency(Arc::clone(&self.0))
-    }
-
     /// Counts one.
     pub fn record(&self, us: u64) {
         self.record_many(us, 1);

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cluster::{Cluster, ClusterCounters};
-pub use super::compat::ShardCounters;
-use super::counters;
+use super::counters::{self, ShardCounters};
 use super::peers::PeerMetrics;
 use super::process::Process;
 use super::report::Report;
@@ -25,26 +24,14 @@ use prometheus_client::registry::Registry;
 /// Media type of what [`Metrics::encode`] makes.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// A value with a cache line of its own.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-struct Padded {
-    value: AtomicU64,
-}
-
 /// A number that only grows while the process lives. One thread writes it, any may read it.
 #[derive(Debug, Default)]
-pub struct Counter(Arc<Padded>);
+pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// A second handle to the same value.
-    pub(super) fn share(&self) -> Counter {
-        Counter(Arc::clone(&self.0))
-    }
-
     /// Adds `n`. Only the owning shard's thread may call this: two writers would lose counts.
     pub fn add(&self, n: u64) {
-        self.0.value.store(self.0.value.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
+        self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
     }
 
     /// Adds one; see [`Counter::add`].
@@ -54,35 +41,30 @@ impl Counter {
 
     /// Takes over a total that is counted elsewhere (by the kernel, or by a machine); see [`Counter::add`].
     pub fn set_total(&self, total: u64) {
-        self.0.value.store(total, Ordering::Relaxed);
+        self.0.store(total, Ordering::Relaxed);
     }
 
     /// The count.
     #[must_use]
     pub fn get(&self) -> u64 {
-        self.0.value.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed)
     }
 }
 
 /// A number that goes up and down. One thread writes it, any may read it.
 #[derive(Debug, Default)]
-pub struct Gauge(Arc<Padded>);
+pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// A second handle to the same value.
-    pub(super) fn share(&self) -> Gauge {
-        Gauge(Arc::clone(&self.0))
-    }
-
     /// Sets it.
     pub fn set(&self, value: u64) {
-        self.0.value.store(value, Ordering::Relaxed);
+        self.0.store(value, Ordering::Relaxed);
     }
 
     /// The value last set.
     #[must_use]
     pub fn get(&self) -> u64 {
-        self.0.value.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -108,7 +90,7 @@ impl EncodeMetric for Gauge {
 }
 
 #[derive(Debug)]
-struct Shards(Vec<Arc<counters::ShardCounters>>);
+struct Shards(Vec<Arc<ShardCounters>>);
 
 impl Collector for Shards {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -150,7 +132,7 @@ impl Collector for DiskRoom {
 
 #[derive(Debug)]
 struct Requests {
-    shards: Vec<Arc<counters::ShardCounters>>,
+    shards: Vec<Arc<ShardCounters>>,
     cluster: Arc<ClusterCounters>,
     name: fn(usize) -> &'static str,
 }
@@ -175,10 +157,7 @@ pub struct Metrics {
 impl Metrics {
     /// Metrics over the counters of all shards, in the order of the shards, and of the control executor.
     #[must_use]
-    pub(crate) fn for_shards(
-        shards: Vec<Arc<counters::ShardCounters>>,
-        cluster: &Arc<ClusterCounters>,
-    ) -> Self {
+    pub(crate) fn new(shards: Vec<Arc<ShardCounters>>, cluster: &Arc<ClusterCounters>) -> Self {
         let mut registry = Registry::with_prefix("ringlog");
         let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "Version of the broker", build);
@@ -207,7 +186,7 @@ impl Metrics {
     #[must_use]
     pub(crate) fn with_request_times(
         mut self,
-        shards: Vec<Arc<counters::ShardCounters>>,
+        shards: Vec<Arc<ShardCounters>>,
         cluster: Arc<ClusterCounters>,
         name: fn(usize) -> &'static str,
     ) -> Self {
@@ -246,9 +225,8 @@ mod tests {
 
     #[test]
     fn text_has_help_type_and_a_line_for_each_shard() {
-        let shards =
-            [Arc::new(counters::ShardCounters::default()), Arc::new(counters::ShardCounters::default())];
-        let metrics = Metrics::for_shards(shards.to_vec(), &Arc::default());
+        let shards = [Arc::new(ShardCounters::default()), Arc::new(ShardCounters::default())];
+        let metrics = Metrics::new(shards.to_vec(), &Arc::default());
         shards[0].produce_requests.increment();
         shards[1].produce_requests.add(41);
         shards[1].connections.set(3);
@@ -270,7 +248,7 @@ mod tests {
     #[test]
     fn the_room_on_the_disk_is_told_as_it_is_now() {
         let room = Arc::new(DiskRoom::default());
-        let metrics = Metrics::for_shards(Vec::new(), &Arc::default()).with_disk(Arc::clone(&room));
+        let metrics = Metrics::new(Vec::new(), &Arc::default()).with_disk(Arc::clone(&room));
         room.bytes.set(1_000);
         room.free_bytes.set(150);
         let text = metrics.encode();
@@ -283,8 +261,7 @@ mod tests {
 
     #[test]
     fn every_family_is_named_once() {
-        let text =
-            Metrics::for_shards(vec![Arc::new(counters::ShardCounters::default())], &Arc::default()).encode();
+        let text = Metrics::new(vec![Arc::new(ShardCounters::default())], &Arc::default()).encode();
         let mut names: Vec<&str> = text.lines().filter(|line| line.starts_with("# TYPE")).collect();
         let all = names.len();
         names.sort_unstable();
@@ -295,7 +272,7 @@ mod tests {
 
     #[test]
     fn counters_of_shards_share_no_cache_line() {
-        assert_eq!((align_of::<Padded>(), size_of::<Padded>()), (128, 128));
+        assert_eq!(align_of::<ShardCounters>(), 128);
     }
 
     #[test]

@@ -7,7 +7,6 @@ pub(crate) mod balance;
 pub mod children;
 pub mod cluster;
 pub(crate) mod compaction;
-mod compat;
 pub(crate) mod consumer_lag;
 pub(crate) mod counters;
 pub(crate) mod directories;
@@ -39,6 +38,5 @@ pub mod subscriber;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
-pub use compat::socket;
 #[doc(inline)]
 pub use ringlog_platform::stderr;

@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn every_peer_and_stream_has_its_lines() {
         let peers = Arc::new(PeerMetrics::default());
-        let metrics = Metrics::for_shards(Vec::new(), &Arc::default()).with_peers(Arc::clone(&peers));
+        let metrics = Metrics::new(Vec::new(), &Arc::default()).with_peers(Arc::clone(&peers));
         assert!(!metrics.encode().contains("ringlog_peer_up{"));
         let stream = StreamFigures {
             stream: "raft",

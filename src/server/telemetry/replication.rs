@@ -1,7 +1,7 @@
 //! Which followers are behind, and how far: named by partition, but only the worst of them.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue};
 use prometheus_client::metrics::MetricType;
@@ -28,14 +28,9 @@ pub struct ReplicaLag {
 
 /// What a shard says of its followers. The shard replaces it, the HTTP threads read it.
 #[derive(Debug, Default)]
-pub struct ReplicaLags(Arc<Mutex<Vec<ReplicaLag>>>);
+pub struct ReplicaLags(Mutex<Vec<ReplicaLag>>);
 
 impl ReplicaLags {
-    /// A second handle to the same value.
-    pub(super) fn share(&self) -> ReplicaLags {
-        ReplicaLags(Arc::clone(&self.0))
-    }
-
     /// Takes over the newest.
     pub fn set(&self, lags: Vec<ReplicaLag>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = lags;

@@ -1,6 +1,5 @@
 //! Where the time of requests goes, by API and stage: written by one executor, read by any thread.
 
-use super::counters::ShardCounters;
 use super::histogram::{BUCKETS, Histogram, bucket_of};
 use super::io::SlowCounts;
 use super::latency;
@@ -93,24 +92,12 @@ struct Published {
 /// See the file's documentation.
 #[derive(Debug, Default)]
 pub struct RequestTimes {
-    pages: Arc<Page>,
-    recent: Arc<Mutex<Published>>,
-    pub(crate) slow: Arc<SlowCounts>,
-    /// Set only in a legacy view of a shard's counters, which has no private field of its own to refer to them.
-    pub(super) viewed: OnceLock<Box<ShardCounters>>,
+    pages: Page,
+    recent: Mutex<Published>,
+    pub(crate) slow: SlowCounts,
 }
 
 impl RequestTimes {
-    /// A second handle to the same values.
-    pub(super) fn share(&self) -> RequestTimes {
-        RequestTimes {
-            pages: Arc::clone(&self.pages),
-            recent: Arc::clone(&self.recent),
-            slow: Arc::clone(&self.slow),
-            viewed: OnceLock::new(),
-        }
-    }
-
     /// Counts a request that is over. Only the owning thread may call this.
     pub fn record(&self, slot: usize, trace: &Trace) {
         self.record_many(slot, trace, 1);

@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn series_have_their_labels_and_units() {
         let security = Arc::new(SecurityMetrics::default());
-        let metrics = Metrics::for_shards(Vec::new(), &Arc::default()).with_collector(Arc::clone(&security));
+        let metrics = Metrics::new(Vec::new(), &Arc::default()).with_collector(Arc::clone(&security));
         security.logins_failed.inc();
         security.throttle_ms[1].inc_by(1_500);
         security.set_certificate_expiry("peer", 1);

@@ -12,11 +12,9 @@ use rustls::client::Resumption;
 use rustls::pki_types::UnixTime;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
-use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, RawFd};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
@@ -40,9 +38,6 @@ pub struct PeerTls {
     configs: Arc<Reloadable<Configs>>,
     /// Separate from the clients' pool, so that a flood of logins cannot keep brokers apart.
     pool: CryptoPool,
-    /// The state of replication connections on their way to a shard. The released messages that carry their sockets have no
-    /// field for it. There is at most one entry for each file descriptor.
-    in_transit: Mutex<BTreeMap<RawFd, Box<Stream>>>,
 }
 
 impl PeerTls {
@@ -55,7 +50,6 @@ impl PeerTls {
             mode,
             configs: Reloadable::load(sources, build)?,
             pool: CryptoPool::for_peers(),
-            in_transit: Mutex::default(),
         }))
     }
 
@@ -89,21 +83,6 @@ impl PeerTls {
     /// Whether the certificate at the other end of `stream` names this node id.
     pub(crate) fn is_node(stream: &Stream, node_id: i32) -> bool {
         stream.peer_certificate().is_some_and(|certificate| names_node(certificate, node_id))
-    }
-
-    /// Keeps the state of a socket that is sent to a shard. It must be called for a plaintext socket too, which may have the
-    /// descriptor of an earlier one that no shard claimed.
-    pub(crate) fn deposit(&self, socket: &impl AsRawFd, stream: Option<Box<Stream>>) {
-        let mut in_transit = self.in_transit.lock().unwrap_or_else(PoisonError::into_inner);
-        match stream {
-            Some(stream) => in_transit.insert(socket.as_raw_fd(), stream),
-            None => in_transit.remove(&socket.as_raw_fd()),
-        };
-    }
-
-    /// Takes the state that was [deposited](Self::deposit) for a socket.
-    pub(crate) fn claim(&self, socket: &impl AsRawFd) -> Option<Box<Stream>> {
-        self.in_transit.lock().unwrap_or_else(PoisonError::into_inner).remove(&socket.as_raw_fd())
     }
 }
 

@@ -54,15 +54,22 @@ pub(crate) struct Transport {
     tls: RefCell<Option<Box<Stream>>>,
 }
 
+/// A connection on its way to another executor.
+pub struct Detached {
+    pub(crate) socket: TcpStream,
+    /// The TLS state, with any unread bytes.
+    pub(crate) tls: Option<Box<Stream>>,
+}
+
 impl Transport {
     /// Wraps a connected socket, which must be non-blocking.
     pub(crate) fn new(socket: PollableFd<TcpStream>) -> Transport {
-        Transport::resume(socket, None)
+        Transport { socket, tls: RefCell::new(None) }
     }
 
     /// Continues a connection that another executor has handed over.
-    pub(crate) fn resume(socket: PollableFd<TcpStream>, tls: Option<Box<Stream>>) -> Transport {
-        Transport { socket, tls: RefCell::new(tls) }
+    pub(crate) fn resume(Detached { socket, tls }: Detached) -> io::Result<Transport> {
+        Ok(Transport { socket: PollableFd::new(socket)?, tls: RefCell::new(tls) })
     }
 
     pub(crate) fn is_tls(&self) -> bool {

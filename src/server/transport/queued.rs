@@ -1,15 +1,14 @@
 //! A transport with a send queue, for connections between brokers: senders never wait, and one task writes.
 
+use super::Detached;
 use super::{IoError, Transport};
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
-use crate::tls::Stream;
 use bytes::Bytes;
 use ringlog_net::outgoing::Outgoing;
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
-use std::net::TcpStream;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
@@ -81,11 +80,11 @@ impl QueuedTransport {
 
     /// Returns the socket and its TLS state, with any unread bytes, for use on another executor. This side counts as closed,
     /// but does not shut the socket down.
-    pub(crate) fn hand_over(&self) -> io::Result<(TcpStream, Option<Box<Stream>>)> {
+    pub(crate) fn hand_over(&self) -> io::Result<Detached> {
         let socket = self.transport.socket().try_clone()?;
         self.state.set(State::Closed);
         self.changed.set();
-        Ok((socket, self.transport.tls.take()))
+        Ok(Detached { socket, tls: self.transport.tls.take() })
     }
 
     /// Writes the queue until the connection is finished, closed or broken, and calls `on_sent` with the size of each
@@ -146,7 +145,7 @@ mod tests {
         run(async {
             let (transport, mut peer) = pair();
             let queued = QueuedTransport::new(transport);
-            let (mut socket, _) = queued.hand_over().unwrap();
+            let mut socket = queued.hand_over().unwrap().socket;
             queued.close();
             socket.write_all(b"x").unwrap();
             peer.read_exact(&mut [0]).unwrap();

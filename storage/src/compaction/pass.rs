@@ -247,11 +247,6 @@ impl Pass {
         matches!(self.phase, Phase::Start | Phase::Ended(_)).then_some(&mut self.filter.map)
     }
 
-    /// Takes one step. Blocking.
-    pub fn run(&mut self, disk: &dyn Disk, budget: Budget) {
-        self.run_within(disk, budget, DecodeLimits::MAX);
-    }
-
     /// The size of the batch before which the last step has ended, because it needs higher limits.
     #[must_use]
     pub fn deferred_batch_bytes(&self) -> Option<usize> {
@@ -259,7 +254,7 @@ impl Pass {
     }
 
     /// Takes one step that decompresses within `limits`. Blocking.
-    pub fn run_within(&mut self, disk: &dyn Disk, budget: Budget, limits: DecodeLimits) {
+    pub fn run(&mut self, disk: &dyn Disk, budget: Budget, limits: DecodeLimits) {
         self.filter.limits = limits;
         let piece_bytes = (block_floor(budget.piece_bytes as u64) as usize).max(BLOCK);
         let budget = Budget { piece_bytes, ..budget };

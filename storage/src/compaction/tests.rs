@@ -106,11 +106,9 @@ impl<'a> Log<'a> {
             match pass.status() {
                 PassStatus::Working if pass.deferred_batch_bytes().is_some() => {
                     self.large_steps += 1;
-                    pass.run(self.disk, self.budget);
+                    pass.run(self.disk, self.budget, DecodeLimits::MAX);
                 }
-                PassStatus::Working => {
-                    pass.run_within(self.disk, self.budget, DecodeLimits::new(1 << 20, 1 << 20))
-                }
+                PassStatus::Working => pass.run(self.disk, self.budget, DecodeLimits::new(1 << 20, 1 << 20)),
                 PassStatus::Rewritten => assert!(store.install(ix, &mut pass)),
                 PassStatus::Ended(result) => {
                     store.end_pass(ix, &pass, 1);
@@ -322,7 +320,10 @@ fn a_timestamp_search_finds_only_kept_records() {
         assert_eq!((emptied.producer_id, emptied.size), (7, HEADER_BYTES));
         let Life { store, segments, .. } = &log.life;
         let found = |search: crate::store::TimeSearch| {
-            search.run(segments, log.disk, 1 << 20).unwrap().map(|found| found.offset)
+            search
+                .run(segments, log.disk, DecodeLimits::new(1 << 20, 1 << 20))
+                .unwrap()
+                .map(|found| found.offset)
         };
         assert_eq!(
             [0, 30, 31, 51].map(|ms| found(store.search(log.ix, ms, 7))),
@@ -345,11 +346,11 @@ fn a_pass_yields_for_every_batch_and_lends_its_key_map_only_while_it_is_unused()
     pass.set_yield(Some(Box::new(move || sender.send(()).unwrap())));
     assert!(pass.unused_key_map().is_some());
     while pass.status() == PassStatus::Working {
-        pass.run(&disk, log.budget);
+        pass.run(&disk, log.budget, DecodeLimits::MAX);
         assert!(pass.unused_key_map().is_none());
     }
     assert_eq!(yields.try_iter().count(), 1 + 2 * 5, "the map has one page, and each batch is read twice");
     assert!(store.install(log.ix, &mut pass));
-    pass.run(&disk, log.budget);
+    pass.run(&disk, log.budget, DecodeLimits::MAX);
     assert!(pass.unused_key_map().is_some());
 }

@@ -65,7 +65,6 @@ mod write;
 
 use crate::PartitionKey;
 use crate::checkpoint::PartitionState;
-pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
 use crate::job::{Job, JobId, Output};
 use crate::partition::PartitionLog;
 pub use crate::partition::ReusePolicy;

@@ -58,7 +58,7 @@ impl TimeSearch {
     ///
     /// # Errors
     /// See [`SearchError`].
-    pub fn run_within(
+    pub fn run(
         &self,
         segments: &Segments,
         disk: &dyn Disk,

@@ -27,7 +27,6 @@
 //! the file nor a client's payload that looks like a commit can be taken for one.
 
 use crate::batch::{HEADER_BYTES, crc_is_right};
-pub use crate::compat::frame::{Frame, Frames};
 use crate::disk::BLOCK;
 use crate::wal::Lsn;
 pub use crate::wal::frames::FRAME_HEAD;

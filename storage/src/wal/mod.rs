@@ -10,7 +10,5 @@ pub mod writer;
 
 pub use frames::Frame;
 
-pub use crate::compat::frame;
-
 /// The number of a frame in its generation's log. The first frame has 1; 0 means "before everything".
 pub type Lsn = u64;

@@ -299,7 +299,7 @@ impl<B: CommitBuffer> WalWriter<B> {
 
     /// Appends a frame and returns its LSN. `direct_bytes` is the size of its direct batches, and 0 for other frames.
     #[inline]
-    pub(crate) fn append_frame(&mut self, key: &PartitionKey, frame: &Frame<'_>, direct_bytes: u64) -> Lsn {
+    pub fn append_frame(&mut self, key: &PartitionKey, frame: &Frame<'_>, direct_bytes: u64) -> Lsn {
         let len = frame.encoded_len();
         assert!(len <= FRAME_BYTES_MAX, "frames are bounded by the largest batch");
         if self.filling.as_ref().is_some_and(|f| f.len + len > f.capacity) {

@@ -553,7 +553,7 @@ fn probe_all(secured: &mut Secured, allowed: Option<&str>) {
         }
     }
     // ApiVersions does not list these.
-    for key in (20_000..=i16::MAX).filter(|key| ringlog::api::table::slot_of(*key).is_some()) {
+    for key in (20_000..=i16::MAX).filter(|key| ringlog_api::table::slot_of(*key).is_some()) {
         Probe { client: &mut alice, version: 0, secret_id, is_allowed }.own(key);
     }
 }

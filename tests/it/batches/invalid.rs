@@ -2,7 +2,7 @@
 
 use super::{MAX_TIMESTAMP, sealed};
 use crate::import::import_batches;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};

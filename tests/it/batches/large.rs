@@ -3,7 +3,7 @@
 use super::MESSAGE_TOO_LARGE;
 use crate::replication::{replicated, whole};
 use bytes::Bytes;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;

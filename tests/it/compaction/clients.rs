@@ -6,7 +6,7 @@ use crate::replication::state;
 use bytes::Bytes;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, TopicName};
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, HEADER_BYTES};
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::eventually;

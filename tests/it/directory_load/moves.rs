@@ -3,7 +3,7 @@
 use super::{Load, PAUSE, assert_holds, wait_progress};
 use crate::replication::values;
 use crate::transactions::producer::Producer;
-use ringlog::clock::wall_ms;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};

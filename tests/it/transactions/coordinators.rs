@@ -3,10 +3,10 @@
 use super::producer::{Brokers, Producer, list, text};
 use super::{ABORT, COMMIT, start, wait_committed};
 use kafka_protocol::messages::*;
-use ringlog::clock::wall_ms;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
 use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::{peek, records_of};
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::client::Client;

@@ -7,8 +7,8 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
-use ringlog::clock::wall_ms;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_platform::clock::wall_ms;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::broker::eventually;

@@ -13,7 +13,7 @@ use fuser::{
     INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry,
     ReplyOpen, ReplyWrite, Request, WriteFlags,
 };
-use ringlog::clock::{monotonic_ns, sleep_until_ns};
+use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;

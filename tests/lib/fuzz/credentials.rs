@@ -31,7 +31,7 @@ const TEXTS: [&str; 15] = [
 /// The input is the file or text.
 pub(super) fn run(input: &[u8]) -> bool {
     let is_valid = |text| {
-        ringlog::parse_s3_text(text)
+        ringlog_platform::objects::parse_s3_text(text)
             | location(text)
             | token(text)
             | kerberos_rules(text)
@@ -40,7 +40,7 @@ pub(super) fn run(input: &[u8]) -> bool {
             | role_changes(text)
             | super::metrics::run(text)
     };
-    ringlog::parse_jks(input) || ticket(input) || str::from_utf8(input).is_ok_and(is_valid)
+    ringlog_platform::tls::parse_jks(input) || ticket(input) || str::from_utf8(input).is_ok_and(is_valid)
 }
 
 fn location(url: &str) -> bool {

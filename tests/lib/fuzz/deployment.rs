@@ -1,6 +1,6 @@
 //! The files of `ringlog apply`, and the variables of Kafka's image.
 
-use ringlog::cli::parse_declared;
+use ringlog_cli::parse_declared;
 use ringlog_server::config::kafka_image;
 use ringlog_server::config::source::{Entries, report};
 use std::path::Path;

@@ -2,7 +2,6 @@
 
 use super::{put_u32, seed};
 use bytes::Bytes;
-use ringlog::shard::reencode_replication_frame;
 use ringlog_machine::control_plane::consensus;
 use ringlog_machine::coordinators::share::call::{Load, Route, ShareCall};
 use ringlog_machine::coordinators::transaction::Address;
@@ -11,6 +10,7 @@ use ringlog_net::peer::{
     Answer, Decoder, Expect, Frame, FrameError, HEAD_BYTES, Hello, Identity, Message, Refusal, RefusalReason,
     Request, Stream, VERSION_HIGHEST, VERSIONS, Welcome,
 };
+use ringlog_server::shard::reencode_replication_frame;
 use ringlog_storage::PartitionKey;
 use serde_json::json;
 use uuid::Uuid;

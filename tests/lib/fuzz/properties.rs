@@ -1,6 +1,6 @@
 //! Properties files: encodings, Java's syntax, and the values with a syntax of their own, such as listeners and JAAS.
 
-use ringlog::config::check_properties;
+use ringlog_server::config::check_properties;
 
 /// The value of a sensitive setting that is added to every input.
 const SECRET: &str = "Zq8secretXw3";

@@ -1,6 +1,6 @@
 //! Schemas from a registry, and the payloads that are decoded with them.
 
-use ringlog::cli::decode_with_schema;
+use ringlog_schema::decode_with_schema;
 
 /// As the first byte: the rest is an input of `encoder`.
 const ENCODER: u8 = 3;

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetFetchRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@ use crate::broker::{Broker, PATIENCE, eventually};
 use crate::cluster::Cluster;
 use crate::requests::Resource;
 use kafka_protocol::messages::ApiVersionsRequest;
-use ringlog::clock::monotonic_ms;
+use ringlog_platform::clock::monotonic_ms;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -85,7 +85,7 @@ fn await_metrics(clusters: [&Cluster; 2], expected: &Lines, lines: &mut Lines) {
             return;
         }
         // A drive has a write amplification only while records arrive.
-        let batch = crate::requests::batch(&[&[0; 20_000]], ringlog::clock::wall_ms(), None);
+        let batch = crate::requests::batch(&[&[0; 20_000]], ringlog_platform::clock::wall_ms(), None);
         Contents(&clusters[0].broker(1).address).produce("segments", 0, &batch);
         std::thread::sleep(Duration::from_millis(250));
     }

@@ -105,7 +105,7 @@ impl World<'_> {
             "a damaged batch is served"
         );
         let timestamp = split(&batch).next().expect("a batch").0.max_timestamp;
-        let found = store.search(ix, timestamp, file.end).run_within(segments, disk, DecodeLimits::MAX);
+        let found = store.search(ix, timestamp, file.end).run(segments, disk, DecodeLimits::MAX);
         assert!(found.is_err(), "a lookup by time skips a damaged batch: {found:?}");
         let scan = ScanRead { offsets: offset..file.end, since_ms: None, bytes: 0, batch_bytes_max: 1 << 20 };
         ScanWindow::default().read((segments, disk), &file, &scan, &ScanWindow::default()).expect("a result");

@@ -17,6 +17,7 @@ use ringlog_machine::data_plane::replica::{
 use ringlog_machine::data_plane::search::index::{Tuning, list};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::stored;
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::job::{Files, run};
 use ringlog_storage::reader::Segments;
 use ringlog_storage::recovery::{Plan, recover};
@@ -340,7 +341,7 @@ impl Broker {
                 self.replicas.on_job(self.now, id, output);
             }
             Effect::Clean(mut pass, budget) => {
-                pass.run(&self.directories[pass.volume().index()].disk, budget);
+                pass.run(&self.directories[pass.volume().index()].disk, budget, DecodeLimits::MAX);
                 self.replicas.on_cleaner_step(self.now, pass);
             }
             Effect::Propose { id, command, .. } => {

@@ -12,6 +12,7 @@ use crate::seeds::{Simulated, must_be_caught, run_all};
 use host::Host;
 use model::{Kind, Model};
 use ringlog_storage::compaction::{Budget, Pass, PassOptions, PassStatus};
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::disk::mutant::{self, Mutant};
 use ringlog_storage::store::{LogSettings, MovePhase, PartitionIx, ReusePolicy, StartCause, VolumeIx};
 use std::io;
@@ -164,7 +165,9 @@ impl Process<'_> {
         }
         let disk = &self.host.disks[pass.volume().index()];
         match pass.status() {
-            PassStatus::Working => pass.run(disk, Budget { piece_bytes: 64 << 10, output_bytes: u64::MAX }),
+            PassStatus::Working => {
+                pass.run(disk, Budget { piece_bytes: 64 << 10, output_bytes: u64::MAX }, DecodeLimits::MAX)
+            }
             PassStatus::Rewritten => _ = store.install(ix, pass),
             PassStatus::Ended(_) => {
                 store.end_pass(ix, pass, 1);

@@ -4,6 +4,7 @@ use super::lab::{Lab, Life, filled, key, log_settings};
 use crate::check::look::look;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::compaction::{Budget, CompactionState, PassOptions, PassStatus};
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::layout::{self, SegmentId};
 use ringlog_storage::store::PartitionIx;
 
@@ -29,9 +30,11 @@ fn compact(lab: &Lab) -> (Life<'_>, PartitionIx, i64) {
     let mut pass = store.begin_pass(ix, options);
     loop {
         match pass.status() {
-            PassStatus::Working => {
-                pass.run(&lab.disk, Budget { piece_bytes: 1 << 16, output_bytes: u64::MAX })
-            }
+            PassStatus::Working => pass.run(
+                &lab.disk,
+                Budget { piece_bytes: 1 << 16, output_bytes: u64::MAX },
+                DecodeLimits::MAX,
+            ),
             PassStatus::Rewritten => assert!(store.install(ix, &mut pass)),
             PassStatus::Ended(result) => break result.unwrap(),
         }

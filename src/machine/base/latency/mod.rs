@@ -6,7 +6,6 @@
 mod arrivals;
 mod cause;
 mod commits;
-pub mod compat;
 mod interval;
 mod query;
 mod slowest;

@@ -9,7 +9,6 @@ mod balance;
 mod broker;
 mod broker_options;
 mod cleaner;
-pub mod compat;
 mod connections;
 mod coordinators;
 pub mod describe;

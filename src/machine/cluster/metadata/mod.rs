@@ -19,7 +19,6 @@ mod cause;
 mod check;
 mod codec;
 mod command;
-pub mod compat;
 pub mod copies;
 mod cow;
 mod decide;

@@ -47,12 +47,10 @@
 //! | `pending` | the connections that have something to send |
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
-//! | `compat` | legacy: the released views of `Action` and `Replication` |
 //! | `steps` | divides the periodic checks, and the work after a lost connection |
 //! | `mutant`, `directory_mutant`, `seed_mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
-pub mod compat;
 pub mod directory_mutant;
 #[cfg(test)]
 pub(crate) mod fixture;

@@ -15,6 +15,7 @@ use crate::cluster::metadata::{BrokerFeatures, Command, Record, Registration, Re
 use crate::data_plane::partition::{Ask, Leader, Quotas, fixture};
 pub use disk::MemoryDisk;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::job::{Files, run};
 use ringlog_storage::recovery::{Plan, Recovered, recover};
@@ -321,7 +322,7 @@ impl Broker {
                 self.manager.on_validated(self.now, ix, id, result.map(|batch| batch.into_shared(&records)));
             }
             Effect::Clean(mut pass, budget) => {
-                pass.run(&self.disks[pass.volume().index()].0, budget);
+                pass.run(&self.disks[pass.volume().index()].0, budget, DecodeLimits::MAX);
                 self.manager.on_cleaner_step(self.now, pass);
             }
             Effect::Propose { id, command, .. } => {

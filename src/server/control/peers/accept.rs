@@ -214,10 +214,10 @@ async fn hand_over(shell: &Rc<Shell>, wire: &Wire, from: Identity, shard: u32) -
     wire.flushed().await;
     shell.on_inbound(&from, wire.address);
     // A follower that is gone without a word is noticed soon.
-    if let Ok(socket) =
-        shell.tls.hand_over(wire).and_then(|socket| socket::set_up_data(&socket).map(|()| socket))
+    if let Ok(connection) = wire.hand_over()
+        && socket::set_up_data(&connection.socket).is_ok()
     {
-        shell.inbox.tell(Event::Follower { from, shard: shard as usize, socket });
+        shell.inbox.tell(Event::Follower { from, shard: shard as usize, connection });
     }
     End::Ours
 }

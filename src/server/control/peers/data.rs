@@ -8,12 +8,13 @@ use super::wire::{Reader, Wire};
 use crate::logging;
 use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::timer::sleep;
+use crate::transport::Detached;
 use futures_lite::FutureExt;
 use ringlog_machine::control_plane::peer::Identity;
 use ringlog_machine::control_plane::peer::admit::judge_answer;
 use ringlog_machine::control_plane::peer::link::HANDSHAKE_MS;
 use ringlog_net::peer::{Expect, Hello, Message, Stream, VERSIONS};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub(super) async fn dial(
     shell: &Rc<Shell>,
     (node, shard): (i32, usize),
     broker_epoch: i64,
-) -> Option<TcpStream> {
+) -> Option<Detached> {
     let address = shell.way_to(node)?;
     let late = async {
         sleep(Duration::from_millis(HANDSHAKE_MS)).await;
@@ -47,9 +48,7 @@ pub(super) async fn dial(
         }
     });
     match answer? {
-        (attempt, Message::Welcome(welcome)) if is_spoken(welcome.version) => {
-            shell.tls.hand_over(&attempt.0).ok()
-        }
+        (attempt, Message::Welcome(welcome)) if is_spoken(welcome.version) => attempt.0.hand_over().ok(),
         (_, Message::Refusal(refusal)) => {
             logging::debug!(
                 peer = node,

@@ -6,6 +6,7 @@
 use super::exchange::Responder;
 use super::wire::Wire;
 use crate::runtime::signal::Signal;
+use crate::transport::Detached;
 use bytes::Bytes;
 use ringlog_machine::control_plane::consensus;
 use ringlog_machine::control_plane::peer::Identity;
@@ -14,7 +15,7 @@ use ringlog_machine::control_plane::peer::admit::Refusal;
 use ringlog_net::peer::Request;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// Bytes of one connection that wait to be taken; one frame more may, however large it is.
@@ -49,7 +50,7 @@ pub enum Event {
         /// Which shard it wants.
         shard: usize,
         /// The connection; both sides know who is there.
-        socket: TcpStream,
+        connection: Detached,
     },
     /// The first connection to this process stands.
     Up {

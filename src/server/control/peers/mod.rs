@@ -38,6 +38,7 @@ use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
 use crate::tls::PeerTls;
+use crate::transport::Detached;
 use bytes::Bytes;
 use dial::Dialled;
 use futures_lite::FutureExt;
@@ -48,7 +49,7 @@ use ringlog_machine::control_plane::peer::{Identity, Stream};
 use ringlog_net::peer::{Answer, Message, RAFT_BYTES_MAX, REQUEST_BYTES_MAX, Request, VersionRange};
 use shell::Shell;
 use std::collections::BTreeSet;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -222,7 +223,7 @@ impl Peers {
 
     /// Connects to a shard of another broker, to follow partitions that it leads, in the name of this registration. None where
     /// that does not work out now.
-    pub async fn dial_data(&self, to: i32, shard: usize, broker_epoch: i64) -> Option<TcpStream> {
+    pub async fn dial_data(&self, to: i32, shard: usize, broker_epoch: i64) -> Option<Detached> {
         data::dial(&self.0, (to, shard), broker_epoch).await
     }
 

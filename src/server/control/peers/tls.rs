@@ -9,8 +9,6 @@ use crate::runtime::watchdog::Pulse;
 use crate::tls::{FailureLog, HandshakeError, PeerTls};
 use ringlog_machine::control_plane::peer::line::Failure;
 use ringlog_net::peer::Message;
-use std::io;
-use std::net::TcpStream;
 use std::sync::Arc;
 
 pub(super) struct Tls {
@@ -75,15 +73,6 @@ impl Tls {
             return Err(self.fail(wire, &HandshakeError::Refused(reason)));
         }
         Ok(message)
-    }
-
-    /// Returns the socket for a shard, which claims the TLS state from [`PeerTls`].
-    pub(super) fn hand_over(&self, wire: &Wire) -> io::Result<TcpStream> {
-        let (socket, stream) = wire.hand_over()?;
-        if let Some(tls) = &self.config {
-            tls.deposit(&socket, stream);
-        }
-        Ok(socket)
     }
 
     fn fail(&self, wire: &Wire, error: &HandshakeError) -> End {

@@ -10,7 +10,7 @@ use crate::runtime::fd::PollableFd;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
-use crate::tls::Stream;
+use crate::transport::Detached;
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
 use ringlog_machine::control_plane::peer::line::Failure;
@@ -139,7 +139,7 @@ impl Wire {
     }
 
     /// Returns the socket and its TLS state for a shard to use. Nothing more is read or written here.
-    pub(super) fn hand_over(&self) -> io::Result<(TcpStream, Option<Box<Stream>>)> {
+    pub(super) fn hand_over(&self) -> io::Result<Detached> {
         self.link.hand_over().inspect(|_| self.room.set())
     }
 

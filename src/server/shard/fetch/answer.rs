@@ -46,7 +46,7 @@ impl Fetch {
         image: &Image,
     ) {
         let head = self.head(ErrorCode::NONE, session_id, found.iter().map(|read| read.bytes).sum());
-        let mut leaders = Leaders::on_listener(image, &self.conn.session.listener);
+        let mut leaders = Leaders::new(image, &self.conn.session.listener);
         // The response groups partitions by topic; within a topic they keep the plan's order.
         let mut order: Vec<TopicKey> = Vec::new();
         let mut by_topic: hashbrown::HashMap<

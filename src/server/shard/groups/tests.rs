@@ -8,7 +8,7 @@ use crate::clock::monotonic_ms;
 use crate::runtime::oneshot;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
-use crate::shard::compat::Partition;
+use crate::shard::tests::lab::Partition;
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::{lead, publish, replicate, set_in_sync};
 use bytes::Bytes;
@@ -144,9 +144,14 @@ fn asked(lab: &Lab) -> usize {
     lab.on(0, |shard| shard.driver.machine().groups().unanswered_requests())
 }
 
+fn check_snapshots(shard: &Shard, now_ms: u64) {
+    let now = shard.timing.read_time();
+    shard.input().with_groups(now, |groups, replicas| groups.check_snapshots(now, replicas, now_ms));
+}
+
 /// The shard looks at what has grown, and at what is old, as if it were so much later.
 fn look(lab: &Lab, later_ms: u64) {
-    lab.on(0, move |shard| shard.compact_groups(monotonic_ms() + later_ms));
+    lab.on(0, move |shard| check_snapshots(shard, monotonic_ms() + later_ms));
 }
 
 /// Where the log starts just before the time of what is old in it is over, and then.
@@ -154,7 +159,7 @@ fn starts_when_due(lab: &Lab) -> [i64; 2] {
     lab.on(0, |shard| {
         let due_ms = shard.driver.machine().groups().deletion_due_ms().expect("something is old");
         [due_ms - 1, due_ms].map(|now_ms| {
-            shard.compact_groups(now_ms);
+            check_snapshots(shard, now_ms);
             shard.store().start_offset(log(shard).ix)
         })
     })
@@ -536,8 +541,12 @@ fn members_stay_while_requests_are_held_back() {
         .with_member_id(id)
         .with_group_instance_id(Some(text("instance")));
     assert_eq!(member.call(&heartbeat, 3).error_code, 0);
-    assert_eq!(lab.on(0, |shard| shard.groups_deadline()), None, "nobody's session ends");
+    assert_eq!(
+        lab.on(0, |shard| shard.driver.machine().groups().next_deadline()),
+        None,
+        "nobody's session ends"
+    );
     lab.perturbation.let_go(Step::Commit);
     assert_eq!(committed(&mut client, many), [0]);
-    wait("time goes on", || lab.on(0, |shard| shard.groups_deadline()).is_some());
+    wait("time goes on", || lab.on(0, |shard| shard.driver.machine().groups().next_deadline()).is_some());
 }

@@ -253,15 +253,16 @@ pub(super) async fn list_config_resources(
 mod tests {
     use super::*;
     use crate::runtime::perturb::Perturbation;
+    use crate::shard::handlers::{Call, serve};
     use crate::shard::tests::lab::Lab;
-    use crate::shard::{Context, handlers};
     use bytes::BytesMut;
     use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
     use kafka_protocol::protocol::{Encodable, StrBytes};
-    use ringlog_api::table::Kind;
+    use ringlog_api::context::Session;
+    use ringlog_api::table::ApiId;
     use ringlog_tests::requests::Resource;
     use std::pin::pin;
-    use std::rc::Rc;
+    use std::rc::{Rc, Weak};
     use std::task::{self, Waker};
 
     /// One request may name every topic of the cluster.
@@ -281,20 +282,27 @@ mod tests {
         let mut body = BytesMut::new();
         DescribeConfigsRequest::default().with_resources(topics.into()).encode(&mut body, VERSION).unwrap();
         let turns = lab.on(0, move |shard| {
-            let context = Context {
-                api_key: 32,
-                api_version: VERSION,
+            let call = Call {
+                shard: Rc::clone(shard),
+                connection: 0,
+                conn: Weak::new(),
+                session: Rc::new(Session::plaintext()),
+                groups: Default::default(),
+                grants: Default::default(),
+                api: ApiId::DescribeConfigs,
+                version: VERSION,
                 correlation_id: 1,
                 client_id: None,
-                client_host: "/127.0.0.1".to_owned(),
-                connection: 0,
+                client_address: std::net::Ipv4Addr::LOCALHOST.into(),
+                written: Default::default(),
+                fetched: Default::default(),
+                encoded: Default::default(),
             };
             // Until this returns, the executor says to every task that it has run for long enough.
             while !crate::runtime::task::need_preempt() {
                 std::thread::yield_now();
             }
-            let mut described =
-                pin!(handlers::handle(Rc::clone(shard), context, Kind::DescribeConfigs, body.freeze()));
+            let mut described = pin!(serve(&call, body.freeze()));
             let mut context = task::Context::from_waker(Waker::noop());
             (0..100).take_while(|_| described.as_mut().poll(&mut context).is_pending()).count()
         });

@@ -95,7 +95,7 @@ pub(super) async fn find_coordinator(
         find_coordinator::missing_topic(&request, call.view(&call.shard.image()), &call.shard.config());
     create_internal(call, topic).await;
     let image = call.shard.image();
-    find_coordinator::reply_to(call.version, &request, client_view(call, &image))
+    find_coordinator::reply(call.version, &request, client_view(call, &image))
 }
 
 pub(super) async fn join_group(call: &Call, request: Authorized<JoinGroupRequest>) -> JoinGroupResponse {
@@ -158,7 +158,7 @@ pub(super) async fn describe_groups(
     );
     let described = described.await;
     let image = call.shard.image();
-    describe_groups::reply_to(version, &request, &described, access::of(call, &image))
+    describe_groups::reply(version, &request, &described, access::of(call, &image))
 }
 
 pub(super) async fn list_groups(call: &Call, request: Authorized<ListGroupsRequest>) -> ListGroupsResponse {

@@ -63,7 +63,7 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
     }
     let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
     let build = move |view: ClientView<'_>| {
-        let mut response = metadata::reply_to(version, &wanted, &request, view, &fenced);
+        let mut response = metadata::reply(version, &wanted, &request, view, &fenced);
         metadata::mark_policy_violations(&mut response, &created);
         response.topics.extend(denied);
         response
@@ -140,7 +140,7 @@ pub(super) async fn describe_cluster(
     request: Authorized<DescribeClusterRequest>,
 ) -> DescribeClusterResponse {
     let image = call.shard.image();
-    describe_cluster::reply_to(call.version, &request, client_view(call, &image))
+    describe_cluster::reply(call.version, &request, client_view(call, &image))
 }
 
 pub(super) async fn describe_topic_partitions(
@@ -148,7 +148,7 @@ pub(super) async fn describe_topic_partitions(
     request: Authorized<DescribeTopicPartitionsRequest>,
 ) -> DescribeTopicPartitionsResponse {
     let image = call.shard.image();
-    describe_topic_partitions::reply_to(&request, client_view(call, &image))
+    describe_topic_partitions::reply(&request, client_view(call, &image))
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ mod acls;
 mod admin;
 pub(super) mod archive;
 mod cluster;
-mod compat;
 mod consumer_groups;
 mod directories;
 mod export;
@@ -25,7 +24,6 @@ mod share_groups;
 mod streams_groups;
 mod transactions;
 
-pub use compat::handle;
 pub(super) use metadata::{is_due, log_not_created};
 pub(super) use producers::ProducerIds;
 

@@ -53,7 +53,7 @@ pub(super) async fn delete_records(
     call: &Call,
     request: Authorized<DeleteRecordsRequest>,
 ) -> DeleteRecordsResponse {
-    let mut plan = delete_records::plan_with(&request, call.view(&call.shard.image()), |topic| {
+    let mut plan = delete_records::plan(&request, call.view(&call.shard.image()), |topic| {
         let replicas = call.shard.replicas();
         replicas.table().topic(topic.id).expect("a shard knows every topic of its image").cleanup_policy.get()
     });

@@ -2,15 +2,14 @@
 
 use super::frame::{self, Message};
 use crate::logging;
-use crate::runtime::fd::PollableFd;
 use crate::runtime::task;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
+use crate::transport::Detached;
 use crate::transport::tcp_info::SegmentCounts;
 use crate::transport::{IoError, QueuedTransport, SHORT_READ_BYTES, Transport};
 use bytes::Bytes;
 use ringlog_machine::data_plane::partition::Broken;
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -21,9 +20,8 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Wraps a connected socket and starts the task that writes to it.
-    pub fn open(shard: &Shard, socket: TcpStream) -> Option<Rc<Connection>> {
-        let tls = shard.security().peer_tls.as_ref().and_then(|tls| tls.claim(&socket));
-        let link = QueuedTransport::new(Transport::resume(PollableFd::new(socket).ok()?, tls));
+    pub fn open(shard: &Shard, socket: Detached) -> Option<Rc<Connection>> {
+        let link = QueuedTransport::new(Transport::resume(socket).ok()?);
         let connection = Rc::new(Connection { link });
         let (writer, pulse) = (Rc::clone(&connection), Arc::clone(&shard.shared.pulses[shard.id]));
         task::spawn(async move {

@@ -74,14 +74,15 @@ fn no_log_is_let_go_of_once_a_stop_has_ended_the_connections() {
 fn a_read_may_start_while_a_client_request_is_in_the_scratch_buffer() {
     let lab = Lab::start(1, &[], Perturbation::default());
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let socket = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     socket.set_nonblocking(true).unwrap();
     let (mut peer, _) = listener.accept().unwrap();
     std::io::Write::write_all(&mut peer, &frame::offsets_response(&[])).unwrap();
     let (sender, received) = std::sync::mpsc::channel();
     lab.on(0, move |shard| {
         let _request = shard.clients.scratch.borrow_mut();
-        let (connection, shard) = (Connection::open(shard, socket).unwrap(), Rc::clone(shard));
+        let (connection, shard) =
+            (Connection::open(shard, Detached { socket, tls: None }).unwrap(), Rc::clone(shard));
         crate::runtime::task::spawn(async move {
             let receive = |message: Message<'_>| {
                 sender.send(matches!(message, Message::OffsetsResponse(_))).map_err(|_| Broken)

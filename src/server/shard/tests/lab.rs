@@ -3,7 +3,6 @@
 use crate::broker::{Broker, Options};
 use crate::clock::monotonic_ms;
 use crate::runtime::perturb::{Perturbation, Source};
-use crate::shard::compat::Partition;
 use crate::shard::{Message, NodeState, Shard};
 use ringlog_machine::base::budget::Class;
 use ringlog_machine::cluster::config::Settings;
@@ -191,4 +190,11 @@ impl Shard {
     pub fn watchers(&self) -> usize {
         self.partitions().iter().map(|partition| self.replicas().pending_counts(partition.ix).polls).sum()
     }
+}
+
+/// An open partition of a shard.
+pub struct Partition {
+    pub key: ringlog_storage::PartitionKey,
+    pub topic: Rc<str>,
+    pub ix: ringlog_storage::store::PartitionIx,
 }

@@ -3,15 +3,25 @@
 use super::*;
 use crate::disk::RealDisk;
 use crate::store::LogSettings;
-use crate::store::fixture::{batch, commit_all, open, store};
+use crate::store::fixture::{batch, open, store};
 use std::path::Path;
 
 /// Bytes of each batch of these tests' searches, about.
 const BATCH_BYTES: usize = 1000;
 
+fn tail_bytes(search: &TimeSearch) -> usize {
+    search.tail.iter().map(ChunkSlice::len).sum()
+}
+
 fn found(search: &TimeSearch) -> Option<i64> {
     // Nothing is in a file: it would be missed.
-    let found = search.run(&Segments::new(1), &RealDisk::new(Path::new("/nowhere")), usize::MAX).unwrap();
+    let found = search
+        .run(
+            &Segments::new(1),
+            &RealDisk::new(Path::new("/nowhere")),
+            DecodeLimits::new(usize::MAX, usize::MAX),
+        )
+        .unwrap();
     found.map(|found| found.offset)
 }
 
@@ -29,14 +39,14 @@ fn a_search_looks_only_at_what_may_hold_the_timestamp() {
         assert_eq!(found(&search), Some(n));
         // What lies before it, but for the index's interval, is left alone.
         let behind = (COUNT - n) as usize * (2 * BATCH_BYTES + 100);
-        assert!(search.tail_bytes() < behind + 3 * 4096, "{n}: {} bytes", search.tail_bytes());
+        assert!(tail_bytes(&search) < behind + 3 * 4096, "{n}: {} bytes", tail_bytes(&search));
     }
     // The high watermark trails the log's end: the first guess succeeds, and little is read.
     let search = store.search_max_timestamp(ix, store.max_timestamp_guesses(ix, 1500)[0], 1500);
     assert_eq!(found(&search), Some(1499));
-    assert!(search.tail_bytes() < 4 * 4096, "{} bytes", search.tail_bytes());
+    assert!(tail_bytes(&search) < 4 * 4096, "{} bytes", tail_bytes(&search));
     let beyond = store.search(ix, COUNT * 10, COUNT);
-    assert_eq!((found(&beyond), beyond.tail_bytes()), (None, 0));
+    assert_eq!((found(&beyond), tail_bytes(&beyond)), (None, 0));
     assert_eq!(found(&store.search(ix, 15_000, 1500)), None, "it is not below the limit");
     assert_eq!(found(&store.search(ix, 14_990, 1500)), Some(1499));
     store.advance_start(ix, 1200);
@@ -72,24 +82,4 @@ fn times_that_go_up_and_down_over_several_segments() {
             assert_eq!(results.next(), expected, "the largest timestamp in {start}..{limit}");
         }
     }
-}
-
-#[test]
-fn the_newest_durable_timestamp_is_that_of_what_is_durable() {
-    let mut store = store();
-    let ix = open(&mut store, 0, LogSettings { segment_bytes: 3 << 10, ..LogSettings::default() });
-    assert_eq!((store.newest_durable(ix), store.newest(ix)), (-1, -1));
-    store.append(ix, &batch(100, BATCH_BYTES), 0, 1);
-    let first = store.next_commit().unwrap();
-    store.append(ix, &batch(300, BATCH_BYTES), 0, 1);
-    assert_eq!((store.newest_durable(ix), store.newest(ix)), (-1, 300));
-    store.commit_written(first.commit);
-    assert_eq!((store.newest_durable(ix), store.newest(ix)), (100, 300));
-    // In a segment that was rolled meanwhile, and with older records behind it.
-    for _ in 0..5 {
-        store.append(ix, &batch(200, BATCH_BYTES), 0, 1);
-    }
-    assert_eq!(store.newest_durable(ix), 100);
-    commit_all(&mut store);
-    assert_eq!((store.newest_durable(ix), store.newest(ix)), (300, 300));
 }

@@ -7,6 +7,7 @@ use ringlog_machine::data_plane::replica::CompactionEvent;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compaction::{Budget, Failure, Pass, PassStatus};
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::layout::{self, SegmentId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,7 +97,7 @@ impl World {
             && self.faults != [super::Fault::Mend];
         let disk = self.shard(id).volumes[pass.volume().index()].disk.clone();
         disk.crash_in(loses_power.then(|| 1 + self.rng.below(6)));
-        pass.run(&disk, budget);
+        pass.run(&disk, budget, DecodeLimits::MAX);
         disk.crash_in(None);
         if loses_power {
             self.counts.note("power losses inside a pass");

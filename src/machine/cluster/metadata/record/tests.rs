@@ -189,11 +189,7 @@ fn the_bytes_of_a_role() {
         (role(Some("User:a"), false), b"\x23\0\x01r\x01\x06User:a\0"),
     ] {
         assert_eq!(encoded(&record), bytes);
-        assert_eq!(Record::decode(bytes), Ok(record.clone()));
-        assert!(
-            crate::cluster::metadata::compat::Record::try_from(record).is_err(),
-            "the released view has no such kind"
-        );
+        assert_eq!(Record::decode(bytes), Ok(record));
     }
 }
 

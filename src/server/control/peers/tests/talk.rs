@@ -192,7 +192,7 @@ fn round_trips_and_bytes_are_counted() {
         assert!(stream.round_trip_us.is_some() && stream.attempts == 1, "{stream:?}");
     }
     one.pass(10_000);
-    let text = Metrics::for_shards(Vec::new(), &Arc::default()).with_peers(Arc::clone(&one.metrics)).encode();
+    let text = Metrics::new(Vec::new(), &Arc::default()).with_peers(Arc::clone(&one.metrics)).encode();
     assert!(text.lines().any(|line| line == "ringlog_peer_up{peer=\"2\"} 1"), "{text}");
     assert!(text.contains("ringlog_peer_round_trip_seconds{peer=\"2\",stream=\"raft\"}"), "{text}");
 }

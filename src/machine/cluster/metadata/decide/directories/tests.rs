@@ -498,17 +498,3 @@ fn a_failover_copies_no_table() {
     cluster.fence(1);
     assert!(std::ptr::eq(before.directories(1), cluster.image.directories(1)));
 }
-
-#[test]
-fn legacy_views_refuse_what_they_cannot_describe() {
-    let cluster = Cluster::with_directories(1, &[0, 1]);
-    assert_eq!(cluster.image.snapshot(), None);
-    let register = Command::RegisterBroker(cluster.next_process(1, &[0, 1]));
-    assert!(compat::Command::decode(&register.encode()).is_err());
-    let Cluster { image, settings, reports, voters, .. } = &cluster;
-    let mut context = Context { node_id: 1, settings, reports, voters, new_id: &mut Uuid::max };
-    let create =
-        compat::Command::CreateTopics { topics: vec![fixture::topic("t", 2, 1)], validate_only: false };
-    let decision = compat::decide(image, &mut context, &create);
-    assert!(decision.records.is_empty() && matches!(decision.reply, compat::Reply::Refused(_)));
-}

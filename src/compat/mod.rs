@@ -1,3 +1,0 @@
-//! Released items that the broker itself no longer uses.
-
-pub mod machine;
