@@ -99,6 +99,7 @@ fn options(args: StartArgs, settings: Settings) -> Options {
         shards: args.shards.map(core),
         cores: args.cores.map(|list| list.0.into_iter().map(core).collect()),
         control_core: args.control_core.map(core),
+        upgrade: args.upgrade,
         settings,
     }
 }

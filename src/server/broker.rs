@@ -3,6 +3,7 @@
 //! ```text
 //! certificates are loaded, addresses are bound, the data directories are inspected
 //!   -> control executor: the metadata are current     (`Milestones::current`)
+//!   -> the metadata level is supported, or the process ends; only now do formats change
 //!   -> the data are recovered, and dealt to shards    (only the metadata say which topics there still are)
 //!   -> this process is registered                     (`Milestones::registered`)
 //!   -> the shards run, the broker is in service       (`Milestones::serving`)
@@ -92,6 +93,8 @@ pub struct Options {
     pub cores: Option<Vec<usize>>,
     /// Core of the control executor.
     pub control_core: Option<usize>,
+    /// Whether a metadata level below the floor may be raised.
+    pub upgrade: bool,
     /// Settings from file and command line.
     pub settings: Settings,
 }
@@ -145,7 +148,8 @@ impl Broker {
             AuditLog::start(&security.config, &directories.audit_path(), options.node_id, metrics);
         let reloader = security::start_reloader(&security)?;
         security.reloads = reloader.requests();
-        let settings = StaticSettings { file: settings(&options), broker: config, quorum };
+        let settings =
+            StaticSettings { file: settings(&options), broker: config, quorum, upgrade: options.upgrade };
         let node = make_node(&options, disk, security, peer_address, settings, sizing.shards);
         let node = Arc::new(NodeState { remote, ..node });
         let watchdog =
@@ -468,6 +472,7 @@ mod tests {
             shards: None,
             cores: None,
             control_core: None,
+            upgrade: false,
             settings: Settings::new(),
         }
     }
@@ -479,7 +484,8 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data_dir));
         let security = Security::plaintext(1, ("localhost".to_owned(), 1));
         let quorum = resolve_quorum(&options).expect("the defaults are valid");
-        let settings = StaticSettings { file: settings(&options), broker: resolve(&options), quorum };
+        let settings =
+            StaticSettings { file: settings(&options), broker: resolve(&options), quorum, upgrade: false };
         let node = make_node(&options, Arc::clone(&disk), security, None, settings, shards);
         node.data_dirs.set_online(vec![node.data_dirs.open(Uuid::nil(), data_dir.to_owned(), disk, 1)]);
         Arc::new(node)

@@ -107,6 +107,8 @@ pub(crate) struct StaticSettings {
     pub file: Settings,
     pub broker: BrokerConfig,
     pub quorum: QuorumConfig,
+    /// `--upgrade`.
+    pub upgrade: bool,
 }
 
 /// What the control executor publishes.

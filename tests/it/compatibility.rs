@@ -41,6 +41,7 @@ fn opens_whole(fixture: Fixture) {
     state.write(cluster, ROUNDS);
     let extended = contents.read();
     ids.iter().for_each(|id| cluster.take(*id).kill());
+    cluster.use_upgrade(false);
     cluster.start_again(&ids);
     contents.wait_in_sync(ids.len());
     contents.assert_equal(&extended);
@@ -52,8 +53,8 @@ fn opens_whole(fixture: Fixture) {
         for directory in &directories {
             assert_eq!(
                 format_of(directory),
-                fixture.release.format,
-                "the released binary must still be able to open it"
+                V0_5.format,
+                "the previous release must still be able to open it"
             );
             check.extend(["--data-dir", directory.to_str().unwrap()]);
         }

@@ -190,6 +190,7 @@ mod topic_settings;
 mod transactions;
 mod trash;
 mod tune;
+mod upgrade;
 mod users;
 mod wal_room;
 mod wrong_directory;

@@ -37,6 +37,8 @@ struct Node {
     peer: String,
     /// How it finds the others: `--voters` or `--join`, and whom it names.
     finds: [String; 2],
+    /// Whether it starts with `--upgrade`.
+    upgrades: bool,
 }
 
 impl Node {
@@ -56,6 +58,7 @@ impl Node {
             listen,
             peer,
             finds: Default::default(),
+            upgrades: false,
         }
     }
 
@@ -65,9 +68,10 @@ impl Node {
         let args = ["--node-id", &id, "--rack", &rack];
         let mut start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
         start = self.extra_dirs.iter().fold(start, |start, dir| start.data_dir(dir));
-        // The balancer must work however full the host's disk is. Release 0.1.0 lacks the setting.
-        if self.binary == binary() {
-            start = start.set("ringlog.balance.disk.max.percent", 100);
+        // The balancer must work however full the host's disk is.
+        start = start.set("ringlog.balance.disk.max.percent", 100);
+        if self.upgrades {
+            start = start.args(&["--upgrade"]);
         }
         for setting in settings {
             start = start.args(&["--set", &setting.replace("{id}", &id).replace("{listen}", &self.listen)]);
@@ -277,6 +281,11 @@ impl Cluster {
     /// What brokers are set to from their next start on.
     pub fn configure(&mut self, settings: &[&str]) {
         self.settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
+    }
+
+    /// Whether the brokers have `--upgrade` from their next start on.
+    pub fn use_upgrade(&mut self, upgrades: bool) {
+        self.nodes.values_mut().for_each(|node| node.upgrades = upgrades);
     }
 
     /// Whom a broker's `--voters` name from its next start on.

@@ -61,6 +61,7 @@ pub fn config(me: Peer, shards: usize) -> Config {
         limits: Limits::default(),
         journal: Journal::SILENT,
         id_conflict: IdConflict::default(),
+        upgrade: false,
     }
 }
 

@@ -15,6 +15,7 @@ mod damage;
 mod damage_tests;
 mod disk;
 mod fetch;
+mod floor;
 mod governor;
 mod inode;
 mod io;

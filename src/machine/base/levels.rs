@@ -5,6 +5,8 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
+/// The lowest level at which a broker serves: the highest of the previous release.
+pub const LEVEL_FLOOR: i16 = 14;
 /// The highest.
 pub const LEVEL_MAX: i16 = LEVEL_15;
 /// The first level that release 0.1.0 cannot apply.

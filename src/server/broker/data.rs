@@ -13,7 +13,7 @@ use crate::shard::NodeState;
 use ringlog_machine::base::escape::CommandLine;
 use ringlog_machine::cluster::config::BrokerConfig;
 use ringlog_machine::cluster::metadata::directories::DirectoryReport;
-use ringlog_machine::cluster::metadata::features::{BrokerFeatures, LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::cluster::metadata::features::{BrokerFeatures, LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
 use ringlog_machine::cluster::metadata::sharding::{SHARDS_MAX, Sharding};
 use ringlog_machine::cluster::metadata::{Endpoint, Image, Registration, supported_features};
 use ringlog_machine::control_plane::files::directories::Membership;
@@ -332,8 +332,8 @@ fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerF
     // Read again: the control executor writes the level when it founds the cluster.
     let wanted =
         version_file::read_any(&*node.data_dirs.home_disk).ok().flatten().and_then(|file| file.founder_level);
-    let wanted = wanted.filter(|level| *level > image.metadata_level());
-    if wanted.is_none() && image.metadata_level() < LEVEL_MAX {
+    let wanted = wanted.filter(|level| *level >= LEVEL_FLOOR && image.metadata_level() < LEVEL_FLOOR);
+    if (LEVEL_FLOOR..LEVEL_MAX).contains(&image.metadata_level()) {
         logging::warn!(
             metadata_level = image.metadata_level(),
             command = format!("ringlog cluster features --set {METADATA_LEVEL}={LEVEL_MAX}"),

@@ -4,6 +4,7 @@ use crate::logging::{debug, info, warn};
 use crate::shard::NodeState;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::degraded::Degradation;
+use ringlog_machine::cluster::metadata::{LEVEL_FLOOR, METADATA_LEVEL};
 use ringlog_machine::control_plane::balance;
 use ringlog_machine::control_plane::consensus::{Part, RefusedFolder, Role};
 use ringlog_machine::control_plane::control::Isolation;
@@ -16,6 +17,8 @@ pub(super) fn log(me: i32, event: &Event) {
     match event {
         Event::RoleChanged(role) => log_role(me, *role),
         Event::Fenced => warn!("this broker is fenced: the controller has not received its heartbeats"),
+        Event::WaitingForFounders => info!("waiting for all voters of the new cluster to register"),
+        Event::Upgrading(level) => info!(from = level, to = LEVEL_FLOOR, "raising the metadata level"),
         Event::Unfenced => info!("this broker is unfenced"),
         Event::StoppedWithoutQuorum => info!("stopping without a handover: too many voters have stopped"),
         Event::DiskChanged(disk) => log_disk(*disk),
@@ -172,6 +175,18 @@ pub(super) fn exit(node: &NodeState, exit: &Exit) -> String {
         ),
         Exit::Retired(identity) => {
             Inventory::retired_message(&node.data_dirs.home_path.display().to_string(), *identity)
+        }
+        Exit::LevelTooOld(level) => format!(
+            "the cluster has metadata level {level}, and this version needs {LEVEL_FLOOR}; nothing was changed. Either roll \
+             all brokers to 0.5.0 and run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_FLOOR}`, or stop all \
+             brokers and start them with --upgrade. Neither can be rolled back, and from level 7 on compacted topics \
+             delete superseded records"
+        ),
+        Exit::Rejected(rejection) if rejection.refusal == Refusal::MetadataLevel && node.settings.upgrade => {
+            format!(
+                "{}. It runs another version: stop all brokers before you start one with --upgrade",
+                rejected(rejection)
+            )
         }
         Exit::Rejected(rejection) => format!("{}; nothing was changed", rejected(rejection)),
         Exit::RegistrationRefused(error) => {

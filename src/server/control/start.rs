@@ -14,7 +14,7 @@ use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::cluster::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
+use ringlog_machine::cluster::metadata::{Batch, Image, LEVEL_MAX};
 use ringlog_machine::control_plane::consensus::formation::{
     Answer, Folder, LookAround, Refused, Verdict, WaitFor, decide,
 };
@@ -22,7 +22,7 @@ use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::consensus::{Journal, Level, Limits, Members, Peer};
 use ringlog_machine::control_plane::control::rpc::{self, Code};
 use ringlog_machine::control_plane::control::{
-    Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot,
+    Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot, stated_levels,
 };
 use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_machine::control_plane::peer::Identity;
@@ -343,13 +343,14 @@ pub(super) async fn open(
     let places = || peering.iter().flat_map(|peering| &peering.places);
     let listed_voters = places().filter_map(Place::node).collect();
     let knows_others = places().any(|place| place.node() != Some(me.node));
+    let levels = stated_levels(node.settings.upgrade);
     let peers = peering.map(|Peering { listener, places, voters }| {
         let setup = Setup {
             identity: identity(node, me, folder.version.cluster_id, None),
             listener: Some(listener),
             listed: places,
             shards: u32::try_from(node.shards).unwrap_or(u32::MAX),
-            metadata: VersionRange { lowest: level(LEVEL_MIN), highest: level(LEVEL_MAX) },
+            metadata: VersionRange { lowest: level(*levels.start()), highest: level(*levels.end()) },
             seed: Uuid::new_v4().as_u64_pair().0,
             pulse: Arc::clone(pulse),
             metrics: Arc::clone(&node.control_plane.peers),
@@ -382,6 +383,7 @@ pub(super) async fn open(
         limits: Limits::default(),
         journal: JOURNAL,
         id_conflict,
+        upgrade: node.settings.upgrade,
     };
     let machine = ControlNode::new(monotonic_ms(), config, stored, log.bytes());
     Ok(Some(Started { me, machine, log, peers: peers.map(|(peers, _)| peers) }))

@@ -7,12 +7,13 @@
 use super::contents::{Contents, Lines};
 use super::gathered::{self, Drives};
 use super::state::State;
-use super::{Release, V0_1, features};
+use super::{Release, V0_1, V0_5, features};
 use crate::broker::folder;
 use crate::cluster::Cluster;
 use crate::requests::batch;
 use crate::small_disk::run;
 use bytes::Bytes;
+use ringlog_machine::cluster::metadata::LEVEL_FLOOR;
 use ringlog_storage::layout::CURRENT;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -153,20 +154,25 @@ impl Fixture {
         self.names(id).iter().map(|name| self.unpack(name)).collect()
     }
 
-    /// Extracts all data directories, and the object store.
+    /// Extracts all data directories, and the object store. The brokers have `--upgrade` if the release needs it.
     #[must_use]
     pub fn open(self) -> Opened {
-        self.over(|name| self.unpack(name))
+        let mut opened = self.over(|name| self.unpack(name));
+        opened.cluster.use_upgrade(self.release.level < LEVEL_FLOOR);
+        opened
     }
 
-    /// What the released binary served.
+    /// What the released binary served, but with the features of a cluster at the floor.
     ///
     /// # Panics
     /// When the listing is missing.
     #[must_use]
     pub fn expected(self) -> Lines {
         let listing = std::fs::read_to_string(self.listing()).expect("the listing is readable");
-        listing.lines().map(str::to_owned).collect()
+        let floor = std::fs::read_to_string(self.of(V0_5).listing()).expect("the listing is readable");
+        let is_feature = |line: &&str| line.starts_with("feature ");
+        let lines = listing.lines().filter(|line| !is_feature(line));
+        lines.chain(floor.lines().filter(is_feature)).map(str::to_owned).collect()
     }
 
     /// Writes the archive and the listing. The first round ends with a clean stop, which puts it into segments and

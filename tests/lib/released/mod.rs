@@ -45,6 +45,8 @@ pub struct Release {
     pub version: &'static str,
     /// The newest data directory format that it opens.
     pub format: u32,
+    /// Its highest metadata level.
+    pub level: i16,
     /// Whether it can store the state of [`features`].
     pub has_features: bool,
     /// Whether it has consumer groups (KIP-848) and share groups.
@@ -63,6 +65,7 @@ pub struct Release {
 pub const V0_1: Release = Release {
     version: "0.1.0",
     format: 6,
+    level: 2,
     has_features: false,
     has_groups: false,
     has_store: false,
@@ -71,14 +74,21 @@ pub const V0_1: Release = Release {
     directories: 1,
 };
 /// Commit 8c86e7c.
-pub const V0_2: Release = Release { version: "0.2.0", format: 8, has_features: true, ..V0_1 };
+pub const V0_2: Release = Release { version: "0.2.0", format: 8, level: 8, has_features: true, ..V0_1 };
 /// Commit 1b4e0e1.
-pub const V0_3: Release =
-    Release { version: "0.3.0", format: 9, has_groups: true, has_store: true, directories: 2, ..V0_2 };
+pub const V0_3: Release = Release {
+    version: "0.3.0",
+    format: 9,
+    level: 12,
+    has_groups: true,
+    has_store: true,
+    directories: 2,
+    ..V0_2
+};
 /// Commit 750f78c.
-pub const V0_4: Release = Release { version: "0.4.0", has_streams: true, ..V0_3 };
+pub const V0_4: Release = Release { version: "0.4.0", level: 13, has_streams: true, ..V0_3 };
 /// Commit 7d9f6f4.
-pub const V0_5: Release = Release { version: "0.5.0", format: 10, has_teams: true, ..V0_4 };
+pub const V0_5: Release = Release { version: "0.5.0", format: 10, level: 14, has_teams: true, ..V0_4 };
 /// All releases, oldest first.
 pub const RELEASES: [Release; 5] = [V0_1, V0_2, V0_3, V0_4, V0_5];
 

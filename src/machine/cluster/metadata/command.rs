@@ -365,6 +365,9 @@ pub enum Command {
     /// Fences these brokers, each with its epoch, in one step. It never leaves the active controller.
     #[serde(skip_deserializing)]
     FenceBrokers(Vec<(i32, i64)>),
+    /// Raises the metadata level to the floor, whatever the stopped brokers support. It never leaves the active controller.
+    #[serde(skip_deserializing)]
+    RaiseToFloor,
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -423,16 +426,17 @@ impl Command {
         matches!(self, Command::AlterBalance(_) | Command::StartMoves(_))
     }
 
-    /// Whether it may be decided any number of times: it names the registration that it is about, and what it asks of
-    /// that is what it already is the second time. A controller asks such things before it is registered itself.
+    /// Whether deciding it again changes nothing, so that it needs no stored outcome. A controller submits such commands
+    /// before it is registered itself.
     #[must_use]
-    pub fn is_fenced_by_epoch(&self) -> bool {
+    pub fn is_idempotent(&self) -> bool {
         matches!(
             self,
             Command::FenceBroker { .. }
                 | Command::FenceBrokers(_)
                 | Command::UnfenceBroker { .. }
                 | Command::StopBroker { .. }
+                | Command::RaiseToFloor
         )
     }
 }

@@ -143,7 +143,7 @@ impl World {
             let settled = matches!(reply, Reply::Refused(_));
             // Answers to what changes nothing, and to a process that is not to take part, may differ another time.
             let passing = command.validate_only()
-                || command.is_fenced_by_epoch()
+                || command.is_idempotent()
                 || matches!(reply, Reply::Registered(Err(_)));
             if !(settled || passing) {
                 let first = self.answers.entry(key).or_insert_with(|| reply.clone());

@@ -174,6 +174,8 @@ pub enum Exit {
     Rejected(Box<Rejection>),
     /// The controller refused the registration.
     RegistrationRefused(ApiError),
+    /// The cluster has this metadata level, which is below the floor.
+    LevelTooOld(i16),
 }
 
 /// Something that has happened, for logs, metrics and the simulator's checkers.
@@ -205,6 +207,10 @@ pub enum Event {
         /// The broker epoch.
         epoch: i64,
     },
+    /// This broker has registered with a new cluster, and waits for the other voters to do so.
+    WaitingForFounders,
+    /// This broker waits for `--upgrade` to raise the metadata level from this one.
+    Upgrading(i16),
     /// This broker was fenced after it had served.
     Fenced,
     /// This broker was unfenced again.

@@ -37,6 +37,8 @@ pub struct Config {
     pub journal: Journal,
     /// A wait for the node id that began during cluster formation, if any.
     pub id_conflict: IdConflict,
+    /// The operator allows a raise of the metadata level to the floor (`--upgrade`).
+    pub upgrade: bool,
 }
 
 /// What the host measures for each tick.

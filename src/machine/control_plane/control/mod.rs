@@ -21,6 +21,7 @@
 //! | `queries`, `load_reports` | on every node: read-only requests to the balancer; the reports of log sizes |
 //! | `health`, `links` | the time that this broker loses to pauses and stalls; the packets that it loses |
 //! | `outliers`, `demotions` | on the active controller: which brokers are much worse than their peers; which are demoted |
+//! | `floor` | keeps the broker from starting below the lowest supported metadata level; `--upgrade` |
 //! | `ticks` | when the next tick is due |
 //! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
 //! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
@@ -38,6 +39,7 @@ mod changes;
 mod context;
 mod controller;
 mod effect;
+mod floor;
 mod forwarding;
 mod input;
 mod loader;
@@ -62,6 +64,7 @@ pub use controller::decider::Controller;
 pub use controller::planning::{PlanJob, Planned};
 pub use controller::sessions::{Failover, Sessions, is_awaited};
 pub use effect::{Effect, Event, Exit, Isolation, PeerView};
+pub use floor::stated_levels;
 pub use input::{Config, DiskState, DriveSample, LinkSample, Sample, Token};
 pub use loader::{committed_image, stored_image};
 pub use loader::{encode_snapshot, founding_snapshot};

@@ -8,6 +8,7 @@ use super::changes::Changes;
 use super::context::Context;
 use super::controller::queries::{Queries, Sender};
 use super::controller::{self, ActiveController};
+use super::floor::Floor;
 use super::forwarding;
 use super::lookahead::{self, Lookahead};
 use super::proposals::{self, Caller, Proposals};
@@ -54,6 +55,7 @@ pub struct ControlNode {
     proposals: Proposals,
     controller: ActiveController,
     lifecycle: Lifecycle,
+    floor: Floor,
     changes: Changes,
     lookahead: Lookahead,
     snapshots: Snapshots,
@@ -77,6 +79,7 @@ impl ControlNode {
             proposals: Proposals::new(&cx),
             controller: ActiveController::new(&cx),
             lifecycle: Lifecycle::new(&cx),
+            floor: Floor::default(),
             changes: Changes::default(),
             lookahead: Lookahead::default(),
             snapshots: Snapshots::new(&cx, log_bytes),
@@ -142,8 +145,9 @@ impl ControlNode {
     }
 
     /// Completes [`Effect::Recover`]. The node fills in the registration's `start` and `unfenced`.
-    pub fn on_recovered(&mut self, now_ms: u64, registration: Registration) {
+    pub fn on_recovered(&mut self, now_ms: u64, mut registration: Registration) {
         self.cx.advance(now_ms);
+        Floor::on_recovered(&self.cx, &mut registration);
         self.lifecycle.on_recovered(registration);
     }
 
@@ -349,6 +353,9 @@ impl ControlNode {
         self.proposals.tick(cx);
         self.controller.tick(cx);
         self.lifecycle.tick(cx, sample);
+        if let Some(raise) = self.floor.tick(cx, self.controller.active_term().is_some()) {
+            self.proposals.submit_own(cx, raise);
+        }
         self.membership.tick(cx, &self.lifecycle, sample.connected);
         self.lookahead.tick(cx, sample, &self.lifecycle);
         self.quorum.tick(cx, &mut self.reads);
@@ -487,12 +494,19 @@ impl ControlNode {
         self.cx.is_peer_view_stale = true;
         self.changes.report(&mut self.cx, before);
         self.controller.on_image(&mut self.cx, before);
+        if let Some((sequence, result)) = self.floor.on_image(&self.cx) {
+            self.lifecycle.on_registered(&mut self.cx, sequence, result);
+        }
     }
 
     fn on_read(&mut self, reader: Reader, is_current: bool) {
         let cx = &mut self.cx;
         match reader {
-            Reader::CatchUp => self.lifecycle.on_caught_up(),
+            Reader::CatchUp => {
+                if self.floor.on_caught_up(cx) {
+                    self.lifecycle.on_caught_up();
+                }
+            }
             Reader::Describe(reply_to) => {
                 self.quorum.describe(cx, &self.controller, &self.membership, reply_to)
             }
@@ -521,7 +535,11 @@ impl ControlNode {
             proposals::Output::Local(asked) => self.controller.on_local_command(cx, asked),
             proposals::Output::Done { caller, sequence, result } => match caller {
                 Caller::Host(token) => proposals::complete(cx, token, sequence, result),
-                Caller::Lifecycle => self.lifecycle.on_registered(cx, sequence, result),
+                Caller::Lifecycle => {
+                    if let Some((sequence, result)) = self.floor.on_registered(cx, (sequence, result)) {
+                        self.lifecycle.on_registered(cx, sequence, result);
+                    }
+                }
                 Caller::Controller => self.controller.on_own_result(cx, result),
             },
         }
@@ -588,6 +606,7 @@ impl ControlNode {
         self.proposals.check();
         self.controller.check(cx);
         self.lifecycle.check();
+        self.floor.check(cx);
         self.quorum.check(cx);
     }
 }

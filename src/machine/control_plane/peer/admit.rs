@@ -8,6 +8,7 @@
 //! The broker that dialled judges the answer with [`judge_answer`]: a broker without a cluster lets everybody in.
 
 use super::{Identity, Stream};
+use crate::base::levels::LEVEL_FLOOR;
 use std::fmt;
 use uuid::Uuid;
 
@@ -318,7 +319,11 @@ fn facts(own: &Own, hello: &Hello, known: Option<&Known>, alive: Option<&Identit
     };
     let connected = alive.is_some_and(|alive| alive.directory != theirs.directory);
     let in_service = known.is_some_and(|known| known.directory != theirs.directory && !known.fenced);
-    let level = own.metadata_level.is_none_or(|level| (hello.metadata.0..=hello.metadata.1).contains(&level));
+    // A broker with `--upgrade` states no level below the floor, but can apply them all.
+    let (lowest, highest) = hello.metadata;
+    let level = own
+        .metadata_level
+        .is_none_or(|level| lowest <= level.max(LEVEL_FLOOR.unsigned_abs()) && level <= highest);
     Facts {
         version: common_version(own.versions, hello.versions).is_some(),
         who,

@@ -64,6 +64,7 @@ impl Lab {
             shards: Some(shards),
             cores: None,
             control_core: None,
+            upgrade: false,
             settings: all,
         };
         let broker = Broker::start(options).expect("the broker starts");

@@ -17,7 +17,7 @@ impl Controllers {
 
     /// A node asks another one's controller for this. Who was cut off heard of nobody, and would have all others fenced.
     pub fn asks_another(command: &Command) {
-        let is_concluded = command.is_fenced_by_epoch();
+        let is_concluded = command.is_idempotent();
         assert!(!is_concluded, "a controller is asked for what another one concluded: {command:?}");
     }
 }

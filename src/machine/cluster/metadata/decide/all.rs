@@ -5,6 +5,7 @@ use super::{Context, decide};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::batch::Batch;
 use crate::cluster::metadata::command::{ApiError, Command, Reply};
+use crate::cluster::metadata::floor::LevelState;
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 use crate::cluster::metadata::record::Record;
@@ -35,6 +36,8 @@ pub struct Decided {
 ///
 /// The first command of a new process of a node is its registration; until it was accepted, nothing else that the
 /// process asks is decided. So it cannot be that what an older process asked arrives late and counts.
+///
+/// A cluster that is [too old](LevelState::TooOld) gets no record but the raise, so that its release can still read the log.
 #[must_use]
 pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, asked: &[Asked]) -> Decided {
     let (mut after, mut records, mut replies) = (image.clone(), Vec::new(), Vec::with_capacity(asked.len()));
@@ -48,6 +51,12 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
             Standing::Settled => {
                 let message = "The command was already completed, or its sender is not the registered process of its broker.";
                 Reply::Refused(ApiError::new(ErrorCode::OPERATION_NOT_ATTEMPTED, message))
+            }
+            Standing::New
+                if after.level_state() == LevelState::TooOld && *command != Command::RaiseToFloor =>
+            {
+                let message = "The controller does not support the cluster's metadata level. Retry later.";
+                Reply::Refused(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message))
             }
             Standing::New if is_beyond(origin) => {
                 let message = "Too many metadata commands are in flight. Retry later.";
@@ -88,7 +97,7 @@ fn is_deduplicated(image: &Image, origin: &Origin, command: &Command) -> bool {
         return false;
     }
     let can_store = |level| image.metadata_level() >= level && !origin.is_anonymous();
-    !command.is_fenced_by_epoch() && command.min_level().is_none_or(can_store)
+    !command.is_idempotent() && command.min_level().is_none_or(can_store)
 }
 
 /// Whether this registers a process that is not the one whose answers are kept.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Context, repeated};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::cluster::metadata::features::{IMPLIED_FEATURES, METADATA_LEVEL, supported_features};
+use crate::cluster::metadata::features::{IMPLIED_FEATURES, LEVEL_FLOOR, METADATA_LEVEL, supported_features};
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::record::Record;
 
@@ -105,6 +105,12 @@ fn unsupported(supported: &BTreeMap<String, (i16, i16)>, name: &str, level: i16)
     }
 }
 
+/// The record of `--upgrade`. Unlike the raise of a new cluster, it comes with no new defaults.
+pub(super) fn raise_to_floor(image: &Image) -> Option<Record> {
+    (image.metadata_level() < LEVEL_FLOOR)
+        .then(|| Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_FLOOR })
+}
+
 /// The record that raises the metadata level of a new cluster, if this registration is that of its last founder. All voters
 /// must be founders that ask for the level, and all brokers must support it.
 pub(super) fn raise_for_founders(
@@ -124,7 +130,7 @@ pub(super) fn raise_for_founders(
     let level = context.voters.iter().map(wanted_by).min()??;
     let supports = |id| features_of(id).is_some_and(|own| unsupported(own, METADATA_LEVEL, level).is_none());
     let mut brokers = image.brokers().map(|broker| broker.id).chain([registration.id]);
-    (level > image.metadata_level() && brokers.all(supports))
+    (image.metadata_level() < LEVEL_FLOOR && level >= LEVEL_FLOOR && brokers.all(supports))
         .then(|| Record::Feature { name: METADATA_LEVEL.to_owned(), level })
 }
 

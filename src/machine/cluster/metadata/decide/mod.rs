@@ -150,6 +150,10 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         Command::UpdateFeatures { updates, .. } => {
             Reply::FeaturesUpdated(features::update(image, context, updates, records))
         }
+        Command::RaiseToFloor => {
+            records.extend(features::raise_to_floor(image));
+            Reply::FeaturesUpdated(Ok(()))
+        }
         Command::ElectLeaders { unclean, partitions } => {
             Reply::Elected(elect::elect_leaders(image, context, *unclean, partitions.as_deref(), records))
         }

@@ -5,6 +5,7 @@
 //! | duplicate node id | has never registered | wait up to `ringlog.node.id.wait.ms`, then exit |
 //! | wrong cluster | is not registered | keep trying while a majority of its own voters may still be found, then exit |
 //! | either of these | is registered | warn once and go on: the peer is the one that is misconfigured |
+//! | metadata level | has `--upgrade` and is registered | the same: the peer has missed the upgrade |
 //! | any other | | exit |
 
 use crate::control_plane::consensus::formation::Astray;
@@ -88,7 +89,9 @@ impl Rejections {
         }
         let rejection = Box::new(rejection);
         match (refusal, is_registered) {
-            (Refusal::WrongCluster | Refusal::DuplicateNodeId, true) => {
+            (Refusal::WrongCluster | Refusal::DuplicateNodeId | Refusal::MetadataLevel, true)
+                if refusal != Refusal::MetadataLevel || cx.config.upgrade =>
+            {
                 if self.reported.insert(by.incarnation) {
                     cx.report(Event::Rejected(rejection));
                 }

@@ -16,7 +16,6 @@ use crate::base::cold::ColdSort;
 use crate::base::escape::CommandLine;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::directories::{DirectoryReport, DirectoryState};
-use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL};
 use crate::control_plane::files::version_file::{self, VersionFile};
 use uuid::Uuid;
 
@@ -104,7 +103,6 @@ impl Plan {
             has_several: has_table || inventory.identity().is_some(),
         };
         if !plan.has_several && inventory.data.len() > 1 {
-            check_level(image, own)?;
             check_replacement(image, own)?;
         }
         plan.add_absent(inventory, image);
@@ -427,24 +425,4 @@ fn check_replacement(image: &Image, home: &Formatted) -> Result<(), String> {
             home.path
         )),
     }
-}
-
-/// Refuses a second directory while the cluster may still be rolled back.
-fn check_level(image: &Image, home: &Formatted) -> Result<(), String> {
-    // A new cluster raises its level only when its last founder registers.
-    let mut founders =
-        image.brokers().map(|broker| broker.founder_level()).chain([home.version.founder_level]);
-    let is_new = image.brokers().next().is_none() || founders.any(|level| level >= Some(LEVEL_9));
-    let is_supported = image
-        .brokers()
-        .all(|broker| broker.features.get(METADATA_LEVEL).is_some_and(|(_, max)| *max >= LEVEL_9));
-    if image.metadata_level() >= LEVEL_9 || (is_new && is_supported) {
-        return Ok(());
-    }
-    Err(format!(
-        "several data directories need metadata level {LEVEL_9}, but the cluster is at {}: start with only {}, upgrade \
-         all brokers, run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_9}`, and then add the others",
-        image.metadata_level(),
-        home.path
-    ))
 }
