@@ -16,10 +16,13 @@ voters: 3
 # Refuses an upgrade or rollback that removes a broker before its decommission is complete.
 scaleDownCheck: true
 # If a broker is not stable, an upgrade or rollback replaces only the pods that can stop safely. It needs a Role.
+# The check also refuses a cluster below metadata level 14.
 upgradeCheck:
   enabled: true
   # Helm fails if the brokers are not stable after this time. Keep it below Helm's --timeout.
   waitSeconds: 180
+# Starts the brokers with --upgrade, for a cluster below metadata level 14. Stop all brokers first; there is no rollback.
+raiseLevel: false
 
 # Request one more core than shards. A CPU limit would stall all partitions of a throttled shard.
 shards: 2

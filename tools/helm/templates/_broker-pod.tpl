@@ -57,6 +57,9 @@ spec:
         - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
         - {name: DOMAIN, value: {{ include "ringlog.domain" . }}}
         - {name: OUTSIDE_HOST, value: {{ include "ringlog.outsideHost" . | quote }}}
+        {{- if .Values.raiseLevel }}
+        - {name: RAISE_LEVEL, value: "true"}
+        {{- end }}
         {{- with .Values.outside }}
         {{- if eq .type "LoadBalancer" }}
         - {name: OUTSIDE_PORT, value: {{ quote .port }}}

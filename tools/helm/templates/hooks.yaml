@@ -5,7 +5,7 @@
 {{- $jobs := dict }}
 {{- if or $guards .Values.scaleDownCheck }}
   {{- $scripts := .Values.scaleDownCheck | ternary (list "scale-down-check") list }}
-  {{- $_ := set $jobs "pre" (concat $scripts ($guards | ternary (list "api" "survey" "pause") list)) }}
+  {{- $_ := set $jobs "pre" (concat $scripts ($guards | ternary (list "level-check" "api" "survey" "pause") list)) }}
 {{- end }}
 {{- $declared := .Values.declared | default dict }}
 {{- $configMap := $declared.configMap | default (printf "%s-declared" .Release.Name) }}
