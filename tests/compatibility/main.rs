@@ -4,7 +4,6 @@
 //! `released roll VERSION RELEASED_BINARY` upgrades a loaded cluster to the current binary and rolls it back.
 
 mod forwarding;
-mod roles;
 mod roll;
 
 use ringlog_tests::broker::use_binary;

@@ -1,11 +1,9 @@
 //! Rolls a loaded cluster of three from the released binary to the current one and back: first with clean stops, then
 //! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged, and every
-//! broker must forward security and balance changes. From 0.3.0 on, brokers have two data directories, and every round
-//! also uses a share group, uploads to a tiered store and extends a backup. From 0.4.0 on, it also registers a
-//! schema and writes to a `quorum` topic, and the cluster has a streams group. From 0.4.0, the cluster is finally upgraded for
-//! good, and gets a role. From 0.5.0 on, it has a role and topic policies throughout.
+//! broker must forward security and balance changes. Brokers have two data directories, and every round also uses a share
+//! group, uploads to a tiered store, extends a backup, registers a schema and writes to a `quorum` topic.
 
-use crate::{forwarding, roles};
+use crate::forwarding;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
@@ -109,7 +107,6 @@ fn stop(cluster: &mut Cluster, id: i32, signal: &str, release: Release) {
         broker.stop()
     }
     for directory in cluster.data_dirs(id) {
-        // A directory gets format 10 only if its drive is saturated.
         assert!(format_of(&directory) <= release.format, "the released binary must still be able to open it");
     }
 }
@@ -146,10 +143,8 @@ pub fn run(release: Release, released: &Path) {
         IDS.iter().for_each(|id| Contents(&cluster.broker(*id).address).wait_in_sync(IDS.len()));
         writers.await_progress(RECORDS_PER_PHASE);
         contents.assert_equal(&expected);
-        if release.has_features {
-            versions.running.insert(id, name);
-            versions.change_through_every_broker(&cluster);
-        }
+        versions.running.insert(id, name);
+        versions.change_through_every_broker(&cluster);
         state.verify(&cluster);
         load.verify(&cluster, &writers.counts(), &mut seen);
         let (records, seconds) =
@@ -158,13 +153,8 @@ pub fn run(release: Release, released: &Path) {
     }
     let counts: Vec<i32> = writers.stop().iter().map(|writer| writer.next).collect();
     load.verify(&cluster, &counts, &mut seen);
-    if release.has_features {
-        assert_eq!(versions.forwarded.len(), 4, "a pair of versions is untested: {:?}", versions.forwarded);
-    }
+    assert_eq!(versions.forwarded.len(), 4, "a pair of versions is untested: {:?}", versions.forwarded);
     state.resume(&cluster);
-    if release.version == "0.4.0" {
-        roles::upgrade(&mut cluster, current);
-    }
     IDS.iter().for_each(|id| cluster.take(*id).stop());
     println!("ok: {} acknowledged records, none lost, reordered or altered", counts.iter().sum::<i32>());
 }
