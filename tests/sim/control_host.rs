@@ -25,6 +25,7 @@
 
 use bytes::Bytes;
 use ringlog_machine::cluster::config::{QuorumConfig, Settings};
+use ringlog_machine::cluster::metadata::features::{BrokerFeatures, LEVEL_MAX};
 use ringlog_machine::cluster::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
 use ringlog_machine::control_plane::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control_plane::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
@@ -65,7 +66,7 @@ pub fn config(me: Peer, shards: usize) -> Config {
     }
 }
 
-/// The registration of a process that has lost nothing.
+/// The registration of a process that has lost nothing. The last founder's raises the metadata level.
 pub fn registration(config: &Config) -> Registration {
     let listener = |(host, port)| Listener { listener: LISTENER.into(), host, port };
     Registration {
@@ -76,7 +77,7 @@ pub fn registration(config: &Config) -> Registration {
         start: 0,
         endpoints: config.peer_address.clone().map(listener).into_iter().collect(),
         rack: None,
-        features: supported_features().into(),
+        features: BrokerFeatures { founder_level: Some(LEVEL_MAX), ..supported_features().into() },
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),

@@ -6,7 +6,6 @@ use super::world::{Proposer, Request};
 use crate::disk::SimDisk;
 use ringlog_machine::base::awaited::Awaited;
 use ringlog_machine::base::latency::Commits;
-use ringlog_machine::cluster::metadata::features::LEVEL_14;
 use ringlog_machine::cluster::metadata::sharding::Holders;
 use ringlog_machine::control_plane::control::Isolation;
 use ringlog_machine::control_plane::control::Token;
@@ -392,9 +391,7 @@ impl<'a> Replica<'a> {
 
     /// Whether the broker knows that it cannot read some of the records.
     pub fn is_corrupt(self) -> bool {
-        let manager = self.shard.manager();
-        manager.replication().lost().any(|(ix, _)| ix == self.ix)
-            || (manager.replication().is_corrupt(self.ix) && manager.image().metadata_level() >= LEVEL_14)
+        self.shard.manager().replication().is_corrupt(self.ix)
     }
 
     pub fn observe(self) -> Observed {

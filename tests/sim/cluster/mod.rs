@@ -100,10 +100,6 @@ const EXPECTED: &[&str] = &[
     "metadata snapshots installed",
     "connections between unequal shards",
     "restarts with another shard count",
-    "hashed partitions",
-    "keyed partitions",
-    "keyed partitions of hashed topics",
-    "hashed replicas under another broker's hash base",
     "kills, then restarts, then power losses",
 ];
 

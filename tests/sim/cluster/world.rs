@@ -82,6 +82,7 @@ use node::Node;
 pub use node::Promise;
 use producers::Producer;
 use ringlog_machine::cluster::config;
+use ringlog_machine::cluster::metadata::features::{LEVEL_14, LEVEL_MAX};
 use ringlog_machine::cluster::metadata::{Command, Image, Partition};
 use ringlog_machine::coordinators::coordinator::SnapshotPolicy;
 use ringlog_machine::coordinators::transaction::Call;
@@ -164,6 +165,8 @@ pub struct World {
     nodes: Vec<Node>,
     /// The nodes that vote in Raft. The others are learners.
     voters: Range<usize>,
+    /// The metadata level that the cluster gets once its founders have registered.
+    founder_level: i16,
     /// The newest image that any node has applied, and its partitions.
     image: Arc<Image>,
     keys: Vec<PartitionKey>,
@@ -284,6 +287,7 @@ impl World {
             last_id: 0,
             queue: BTreeMap::new(),
             voters,
+            founder_level: LEVEL_MAX,
             image: Arc::default(),
             keys: Vec::new(),
             controllers: BTreeMap::new(),
@@ -347,17 +351,11 @@ impl World {
 
     /// Forms the cluster, and creates its topics.
     fn set_up(&mut self) {
+        // The administrator may raise the level later.
+        self.founder_level = self.rng.pick(&[LEVEL_14, LEVEL_MAX]);
         self.form();
-        // The topics that come before the raise have no shard keys. It may also come later, or never.
-        let raise_before = self
-            .rng
-            .below(if self.is_compacted() || self.has_stalls || self.shard_moves.is_enabled { 2 } else { 4 });
-        for topic in 0..2 {
-            if topic == raise_before {
-                self.raise_level();
-            }
-            self.create_topic();
-        }
+        self.create_topic();
+        self.create_topic();
         self.create_offsets_topic();
         if self.transactions.is_enabled {
             self.create_transaction_topics();

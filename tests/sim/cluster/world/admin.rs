@@ -68,14 +68,9 @@ impl World {
         }
     }
 
-    /// Raises the metadata level, so that new partitions get shard keys.
-    pub(super) fn raise_level(&mut self) {
-        self.raise_level_to(LEVEL_MAX);
-    }
-
-    pub(super) fn raise_level_to(&mut self, level: i16) {
+    fn raise_level(&mut self) {
         let name = METADATA_LEVEL.to_owned();
-        let updates = vec![FeatureUpdate { name, level, upgrade: UpgradeType::Upgrade }];
+        let updates = vec![FeatureUpdate { name, level: LEVEL_MAX, upgrade: UpgradeType::Upgrade }];
         self.command(Command::UpdateFeatures { updates, validate_only: false });
     }
 

@@ -59,7 +59,6 @@ impl World {
     /// Turns compaction on for a topic of a running cluster.
     pub(super) fn compact_topic(&mut self, key: &PartitionKey) {
         self.originals.borrow_mut().is_enabled = true;
-        self.raise_level();
         for (name, value) in
             [("cleanup.policy", "compact"), ("delete.retention.ms", "0"), ("max.compaction.lag.ms", "100")]
         {
@@ -190,7 +189,6 @@ impl World {
         if !self.is_compacted() {
             return;
         }
-        self.raise_level();
         let unfinished =
             |world: &World| world.nodes.iter().flat_map(|node| node.replicas()).find_map(garbage);
         let is_done =

@@ -375,6 +375,8 @@ impl World {
             ..registration(&node.control.config)
         };
         registration.features.hash_base = Sharding::for_start(image, at as i32, shards).stated_hash_base();
+        registration.features.founder_level =
+            Some(self.founder_level).filter(|it| *it > image.metadata_level());
         registration.features.has_remote_store = self.tiering.is_enabled;
         // Commits that were in flight may have survived.
         let logs = volumes.iter().flat_map(|(_, it)| &it.shards).flat_map(|it| &it.partitions);

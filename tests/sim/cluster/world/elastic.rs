@@ -168,7 +168,6 @@ impl World {
         self.after(0, Event::Survey);
         (0..self.nodes.len()).for_each(|at| self.start(at));
         self.await_brokers();
-        self.raise_level();
         self.create_elastic_topics();
         self.elastic.load_every_us = Some(if self.nodes.len() > 8 { 5_000 } else { 25_000 });
         self.after(0, Event::Load);

@@ -47,7 +47,6 @@ pub fn run(seed: u64, counts: &mut Counts) -> u64 {
     let (brokers, sick) = (rng.pick(&[3, 3, 5]), rng.index(3));
     let mut world = World::with_nodes(rng, brokers, brokers - 3..brokers).promising(Promise::Copies);
     world.form();
-    world.raise_level();
     world.create_on_first_three("topic", 3);
     world.run_load(1_000, |_| {});
     world.until_well();

@@ -35,7 +35,6 @@ pub fn a_lost_quorum(seed: u64, counts: &mut Counts) -> u64 {
     let faults = [Fault::PowerLoss, Fault::Crash, Fault::CutLink, Fault::ChangeController, Fault::Mend];
     let mut world = World::with_only(seed, &faults).promising(Promise::Disks);
     world.form();
-    world.raise_level();
     world.create_topic();
     world.create_offsets_topic();
     world.until_well();

@@ -4,7 +4,7 @@
 use super::directed::{A, B};
 use super::{Proposer, World};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{Command, Image, LEVEL_MAX, METADATA_LEVEL, Reply};
+use ringlog_machine::cluster::metadata::{Command, Image, Reply};
 use ringlog_machine::cluster::security::acl::{
     Acl, AclFilter, Operation, PatternType, Permission, ResourceType,
 };
@@ -90,11 +90,10 @@ impl World {
 
     /// Sends one change after another, each through any broker, for this long.
     pub(super) fn change_acls(&mut self, duration_us: u64) {
-        self.raise_level();
         let end_us = self.now_us + duration_us;
         while self.now_us < end_us {
             let at = self.rng.index(self.nodes.len());
-            if self.is_awake(at) && self.knows_level(at, LEVEL_MAX) {
+            if self.is_awake(at) && !self.nodes[at].shards().is_empty() {
                 let existing = self.acl_admin.acknowledged.iter().find(|(_, exists)| **exists);
                 let deleted = existing.map(|(acl, _)| acl.clone()).filter(|_| self.rng.percent(40));
                 let (acl, creates) =
@@ -105,12 +104,6 @@ impl World {
             }
             self.until(10_000, |_| false);
         }
-    }
-
-    fn knows_level(&self, at: usize, level: i16) -> bool {
-        let node = &self.nodes[at];
-        !node.shards().is_empty()
-            && node.control.process().is_some_and(|it| it.node.image().features()[METADATA_LEVEL] == level)
     }
 
     /// Creates an item, or deletes one that exists.
@@ -158,12 +151,6 @@ impl World {
         }
     }
 
-    fn await_level(&mut self, level: i16) {
-        self.raise_level_to(level);
-        let is_known = |world: &World| (0..world.nodes.len()).all(|at| world.knows_level(at, level));
-        assert!(self.until(HISTORY_TIMEOUT_MS * 1_000, is_known), "the level is not raised");
-    }
-
     fn await_acl_change(&mut self, token: Token) {
         let is_done =
             self.until(HISTORY_TIMEOUT_MS * 1_000, |world| !world.acl_admin.open.contains_key(&token));
@@ -183,7 +170,6 @@ impl World {
     /// only after `meanwhile`.
     fn retry_acl_deletion(&mut self, meanwhile: fn(&mut World, &Item)) {
         let acl = new_acl(0);
-        self.await_level(LEVEL_MAX);
         self.change_acl(A, &acl, true);
         let controller = self.last_controller();
         let deletion = self.submit_acl_change(A, &acl, false, HISTORY_TIMEOUT_MS);
@@ -208,41 +194,4 @@ pub fn an_acl_deletion_is_retried(world: &mut World, _: PartitionKey) {
 /// The same, but `B` creates the ACL again before the retry arrives.
 pub fn an_acl_is_recreated_before_a_retry(world: &mut World, _: PartitionKey) {
     world.retry_acl_deletion(|world, acl| world.change_acl(B, acl, true));
-}
-
-/// At level 8, changes travel in the requests of release 0.2.0: through every node, while there is no controller, and from a
-/// node that has missed the raise of the level.
-#[test]
-fn changes_are_forwarded_below_level_9() {
-    use ringlog_machine::control_plane::balance::{Change, Request, Response};
-
-    super::directed::run(1, |world, _| {
-        let acl = new_acl(0);
-        world.await_level(8);
-        for at in 0..world.nodes.len() {
-            world.change_acl(at, &acl, true);
-            world.change_acl(at, &acl, false);
-            let recommission = Request::Change(Change::Recommission { node: at as i32 });
-            assert_eq!(world.request(&recommission), Some(Response::Done));
-        }
-        let controller = world.last_controller();
-        world.kill(controller);
-        let creation = world.submit_acl_change(A, &acl, true, HISTORY_TIMEOUT_MS);
-        assert!(world.until(HISTORY_TIMEOUT_MS * 1_000, |world| world.last_controller() != controller));
-        world.until(1_000_000, |_| false);
-        assert!(!acl.is_in(&world.image), "a change is resent while its first attempt is open");
-        // The simulated network drops a request to a dead node silently. A real connection breaks.
-        let now_ms = world.time(A).ms();
-        world.nodes[A].control.node().on_disconnected(now_ms, controller as i32);
-        world.pump_control(A);
-        world.await_acl_change(creation);
-        world.start(controller);
-
-        world.nodes[A].is_cut_off = true;
-        world.raise_level();
-        world.await_commands();
-        world.nodes[A].is_cut_off = false;
-        assert!(world.knows_level(A, 8));
-        world.change_acl(A, &acl, false);
-    });
 }

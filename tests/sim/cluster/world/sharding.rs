@@ -17,27 +17,18 @@ impl World {
         }
     }
 
-    /// In a cluster that has converged, one shard of each replica's broker has the partition. Where two brokers give it the
-    /// same position, the ranges of their shards overlap, which keeps the number of connections linear.
-    pub(super) fn check_shards(&mut self) {
-        for key in self.keys.clone() {
+    /// In a cluster that has converged, one shard of each replica's broker has the partition. The ranges of their shards
+    /// overlap, which keeps the number of connections linear.
+    pub(super) fn check_shards(&self) {
+        for &key in &self.keys {
             let replicas = self.record(&key).replicas.iter().map(|id| self.place(*id, &key));
             let places: Vec<(Sharding, usize)> = replicas.collect();
-            let (has_key, (first, first_shard)) = (self.image.shard_key(&key).is_some(), places[0]);
+            let (first, first_shard) = places[0];
             for (other, other_shard) in places {
                 let overlap = first_shard * other.shards() < (other_shard + 1) * first.shards()
                     && other_shard * first.shards() < (first_shard + 1) * other.shards();
-                let is_aligned = has_key || first.hash_base() == other.hash_base();
-                assert!(overlap || !is_aligned, "{key}: the shards of its replicas do not overlap");
-                let has_moved = !has_key && other.hash_base() != other.shards();
-                self.counts.add("hashed replicas under another broker's hash base", u64::from(has_moved));
+                assert!(overlap, "{key}: the shards of its replicas do not overlap");
             }
-            let is_first_hashed = self.image.shard_key(&PartitionKey { partition: 0, ..key }).is_none();
-            self.counts.note(match (has_key, is_first_hashed) {
-                (false, _) => "hashed partitions",
-                (true, false) => "keyed partitions",
-                (true, true) => "keyed partitions of hashed topics",
-            });
         }
     }
 

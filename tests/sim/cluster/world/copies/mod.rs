@@ -12,16 +12,10 @@ use super::{Event, Fault, Promise, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
 use crate::seeds::{Simulated, must_be_caught, run_all, run_seed};
-use ringlog_machine::cluster::metadata::features::{LEVEL_13, LEVEL_MAX};
 use ringlog_machine::cluster::metadata::{NewTopic, durability_mutant as election};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::repair::mutant as repair;
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-
-thread_local! {
-    static LEVEL: Cell<Option<i16>> = const { Cell::new(None) };
-}
 
 #[derive(Default)]
 pub(super) struct Copies {
@@ -57,7 +51,6 @@ impl World {
             world = world.with_stalls();
         }
         world.form();
-        world.raise_level_to(LEVEL.get().unwrap_or(LEVEL_MAX));
         let min_isr = world.rng.between(1, replicas as u64).to_string();
         let settings = [("ringlog.durability", durability), ("min.insync.replicas", &min_isr)];
         let settings = settings.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into();
@@ -136,7 +129,6 @@ macro_rules! bugs {
 }
 
 bugs! {
-    catches_the_repair_of_level_13: LEVEL_13, |level| LEVEL.set(level), "readable cop", from 20;
     catches_an_unverified_truncation: repair::Mutant::TruncatesUnverified, repair::set, "has no readable copy", from 29;
     catches_deleted_segments: repair::Mutant::TruncatedNotKept, repair::set, "has removed its readable copy", from 14;
     catches_a_repair_without_patches: repair::Mutant::NeverPatches, repair::set, "is not repaired", from 7;

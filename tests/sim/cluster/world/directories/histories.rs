@@ -23,7 +23,6 @@ fn run_with(seed: u64, drives: usize, has_balancer: bool, history: fn(&mut World
     world.configure_balancer();
     (0..4).for_each(|at| world.install_drives(at, drives, true));
     world.form();
-    world.raise_level();
     world.create_on_first_three("topic", 1);
     let key = world.keys[0];
     [A, B, C].into_iter().filter(|_| drives > 1).for_each(|at| world.move_to(at, key, 0));

@@ -125,8 +125,6 @@ pub(super) fn run_in(mut world: World, seed: u64, counts: &mut Counts) -> u64 {
     world.enable_directories();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         world.set_up();
-        world.raise_level();
-        world.await_commands();
         world.after(200_000, Event::Directory(DirectoryEvent::Act));
         world.inject_faults(4_000_000);
         world.restore_directories();

@@ -24,7 +24,6 @@ pub fn run(seed: u64, history: fn(&mut World, PartitionKey)) {
     let mut world = World::with_nodes(Rng::new(seed), 6, 3..6).promising(Promise::Disks).with_members();
     world.settings.insert("group.share.partition.max.record.locks".to_owned(), "100".to_owned());
     world.form();
-    world.raise_level();
     world.create_on_first_three("topic", 2);
     let (key, assignments) = (world.keys[0], vec![(0, VOTERS.map(|at| at as i32).into())]);
     let name = OFFSETS_TOPIC.to_owned();

@@ -233,7 +233,6 @@ impl World {
     }
 
     fn set_up_groups(&mut self) {
-        self.raise_level();
         let settings = [(DEAD_LETTERS_ENABLE, "true"), ("cleanup.policy", "delete")];
         let settings = settings.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into();
         let (name, replication_factor) = (DEAD_LETTER_TOPIC.to_owned(), self.replication_factor());

@@ -19,7 +19,6 @@ fn healthy(seed: u64, brokers: usize) -> World {
         .promising(Promise::Disks);
     world.sizes.replication.all_windows_bytes = 256 << 10;
     world.form();
-    world.raise_level();
     world.create_on_first_three("topic", 3);
     world.write_everywhere();
     world.pause(500);

@@ -29,7 +29,6 @@ pub fn run(seed: u64, history: fn(&mut World, PartitionKey)) {
 pub fn run_counted(seed: u64, history: fn(&mut World, PartitionKey), counts: &mut Counts) -> u64 {
     let mut world = World::with_nodes(Rng::new(seed), 4, D..D + 1).promising(Promise::Disks).tiered();
     world.form();
-    world.raise_level();
     world.create_on_first_three("topic", 1);
     let key = world.keys[0];
     world.set_option("topic", "min.insync.replicas", "1");

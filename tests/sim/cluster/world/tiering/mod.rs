@@ -139,7 +139,6 @@ impl World {
 
     /// Tiers most topics. The others follow once they have records.
     pub(super) fn set_up_tiering(&mut self) {
-        self.raise_level();
         for key in self.first_partitions() {
             if self.rng.percent(75) {
                 self.enable_tiering(&key);

@@ -59,7 +59,6 @@ impl World {
             self.settings.insert(name.to_owned(), value.to_owned());
         }
         self.form();
-        self.raise_level();
         self.create_offsets_topic();
         self.until_well();
     }
