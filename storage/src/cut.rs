@@ -10,6 +10,7 @@ use crate::disk::{
 };
 use crate::job::{Files, Output, remove_if_there, unless_gone};
 use crate::mutant::{self, Mutant};
+use crate::repair::mutant as repair_mutant;
 pub use search::CutPoint;
 pub(crate) use search::{Before, Indexed, Rebuild, Search, find};
 use std::io;
@@ -38,7 +39,7 @@ pub(crate) struct Aside {
     pub log: String,
     pub to: String,
     /// The directory that receives the other segments.
-    pub others: Option<String>,
+    pub others: String,
 }
 
 #[derive(Clone)]
@@ -77,8 +78,10 @@ pub(crate) fn cut(disk: &dyn Disk, files: &Files, cut: &CutFiles) -> io::Result<
             Err(e) if is_full(&e) => {}
             result => result?,
         }
-        // The directory is gone if the topic was deleted.
-        aside.others.iter().try_for_each(|dir| unless_gone(keep_segments(disk, &cut.remove, dir)))?;
+        if !repair_mutant::on(repair_mutant::Mutant::TruncatedNotKept) {
+            // The directory is gone if the topic was deleted.
+            unless_gone(keep_segments(disk, &cut.remove, &aside.others))?;
+        }
     }
     for path in &cut.remove {
         files.forget(path);

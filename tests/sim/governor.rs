@@ -83,9 +83,7 @@ impl Host {
             let first_file =
                 FileUse { generation: 1, use_id: 1, sequence: 1, file_bytes: 4 << 20, first_lsn: 1, shard };
             let state = StoreState { shard, first_file, partitions: Vec::new(), next_checkpoint: 1 };
-            let mut store = Store::new(settings, state, 7);
-            store.allow_overlap();
-            store.volume_mut(VolumeIx::FIRST).enable_gathering();
+            let store = Store::new(settings, state, 7);
             Shard { store, waiting: BTreeMap::new(), turns: Turns::default() }
         };
         let mut all: Vec<Shard> = (0..shards as u32).map(shard).collect();

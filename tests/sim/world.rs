@@ -47,7 +47,7 @@ struct Style {
     checkpoint_step: usize,
     recovery_memory_bytes: u64,
     reuses_wal: bool,
-    /// The size of runs that are written directly, if any are.
+    /// The size of runs that are written directly, if it is smaller than a broker's.
     direct_run_bytes: Option<u64>,
     /// Few partitions get long streams of large batches. Other seeds rarely meet all conditions for a direct write.
     streams: bool,
@@ -312,11 +312,7 @@ impl World {
             store.backlog_cache_mut().set_limit(self.rng.pick(&[0, 0, 100 << 10, 1 << 20]));
             self.style
                 .direct_run_bytes
-                .inspect(|bytes| store.volume_mut(VolumeIx::FIRST).enable_direct_writes(*bytes));
-            // Every fourth generation is written as release 0.2.0 would.
-            if store.wal().generation() % 4 != 2 {
-                store.allow_overlap();
-            }
+                .inspect(|bytes| store.volume_mut(VolumeIx::FIRST).set_direct_run_bytes(*bytes));
             self.shards.push(Shard::new(store, &self.disk, &mut self.rng));
         }
         self.now_ms = 0;

@@ -63,7 +63,7 @@ impl Descriptors {
     }
 }
 
-/// The most sockets between two brokers with these shard counts, from metadata level 13.
+/// The most sockets between two brokers with these shard counts.
 pub(crate) fn peer_sockets(own: usize, other: usize) -> usize {
     let overlapping_pairs = if own == other { own } else { own + other - 1 };
     // A pair replicates on two lanes in both directions, and every shard has one connection for calls.

@@ -1,8 +1,7 @@
 //! Moves a broker's static security settings into the metadata, once per cluster: the first users, and the mode `enforce`.
 //!
 //! Every broker with such settings tries, and the controller applies the first request. A new cluster accepts no client
-//! before that. An upgraded cluster below metadata level 6 serves with its static mode, and is bootstrapped when the operator
-//! raises the level.
+//! before that.
 
 use super::{Message, NodeState, Shard, controller};
 use crate::clock::monotonic_ms;
@@ -28,7 +27,7 @@ const USERS_MAX: usize = 100;
 const RETRY_BLOCKING: Duration = Duration::from_millis(20);
 /// How often it is retried after the broker has begun to serve.
 const RETRY_SERVING: Duration = Duration::from_millis(500);
-/// How long a new cluster waits for its founders before that is logged.
+/// How long the bootstrap fails for a transient reason before that is logged.
 const QUIET_MS: u64 = 2_000;
 
 /// What a broker's static settings add to the metadata.
@@ -139,14 +138,9 @@ async fn apply(shard: Rc<Shard>, bootstrap: Bootstrap, ready: oneshot::Sender<()
 async fn attempt(shard: &Shard, bootstrap: &Bootstrap) -> Result<(), Obstacle> {
     let transient = |reason: String| Obstacle { reason, is_transient: true };
     let lasting = |reason: String| Obstacle { reason, is_transient: false };
-    let image = shard.image();
-    if bootstrap.is_done(&image) {
+    if bootstrap.is_done(&shard.image()) {
         return Ok(());
     }
-    if image.is_founding_with_security() {
-        return Err(transient("Not all voters of the new cluster have registered.".to_owned()));
-    }
-    image.check_security_level().map_err(lasting)?;
     let (users, enforces) = (bootstrap.users.clone(), bootstrap.enforces);
     let request = Request::Bootstrap { users, secret: LoginSecret(random_bytes()), enforces };
     let results =

@@ -30,10 +30,6 @@ pub(super) async fn alter_security(
     shard: &Shard,
     request: security::Request,
 ) -> Result<security::Response, ApiError> {
-    if !shard.image().do_brokers_support_security() {
-        // An older controller would not respond.
-        security::check_level(&shard.image())?;
-    }
     let deadline_ms = monotonic_ms() + PROPOSAL_MS;
     while let Some(timeout_ms) = deadline_ms.checked_sub(monotonic_ms()) {
         match propose(shard, Command::AlterSecurity(request.clone()), timeout_ms).await {

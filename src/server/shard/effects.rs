@@ -152,16 +152,12 @@ fn drain(shard: &Rc<Shard>, now: Time) {
     }
 }
 
-/// Reports a volume's debts to its device, and raises its format if an append needs that.
-fn publish_debts(shard: &Rc<Shard>, volume: VolumeIx) {
+/// Reports a volume's debts to its device.
+fn publish_debts(shard: &Shard, volume: VolumeIx) {
     let store = shard.store();
     let debt = if store.has_jobs_out() { store.volume(volume).flush_debt() } else { Debt::NONE };
     storage_io::set_debt(shard, volume, Class::Flush, debt);
     storage_io::publish_wal_debt(shard, volume);
-    if store.volume(volume).wants_format_8() {
-        // An append may be waiting, so this cannot be left to the next tick.
-        storage_io::format::raise_when_wanted(shard, volume);
-    }
 }
 
 fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {

@@ -87,7 +87,6 @@ pub(super) async fn run(shard: Rc<Shard>) {
 #[inline(never)] // `compare --lockstep` counts its calls
 fn exchange_state(shard: &Rc<Shard>) {
     disk_share::exchange(shard);
-    shard.storage.volumes().for_each(|volume| storage_io::format::raise_when_wanted(shard, volume));
     let is_copying = shard.replicas().replication().is_copying();
     shard.shared.replicas.shards_copying[shard.id].store(is_copying, Ordering::Relaxed);
     publish_debts(shard);

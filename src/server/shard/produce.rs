@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use forward::SharedProduce;
 use ringlog_api::context::RequestContext;
 use ringlog_api::leaders::Leaders;
-use ringlog_api::transactions::{check_level, mark_abortable};
+use ringlog_api::transactions::mark_abortable;
 use ringlog_machine::base::budget::Reservation;
 use ringlog_machine::base::connection::{CloseReason, RequestId};
 use ringlog_machine::base::error::ErrorCode;
@@ -180,7 +180,7 @@ pub(super) fn start(
             }
             let index = produce.add_partition(partition.index);
             let part = || ProducePart::Local(Rc::clone(&produce), index);
-            let routed = check(shard, request, authorized).and_then(|()| {
+            let routed = check(request, authorized).and_then(|()| {
                 route(shard, now, (&topic.topic, view.as_deref()), partition.index, partition.records)
             });
             match routed {
@@ -213,16 +213,8 @@ fn prefetch_partitions(shard: &Shard, topic: &TopicView, indexes: impl Iterator<
 }
 
 /// Checks what concerns all partitions of a topic. A denial comes first, so that it reveals nothing else.
-fn check(
-    shard: &Shard,
-    request: &ProduceRequest<'_>,
-    authorized: Result<(), ErrorCode>,
-) -> Result<(), AppendError> {
+fn check(request: &ProduceRequest<'_>, authorized: Result<(), ErrorCode>) -> Result<(), AppendError> {
     authorized?;
-    if request.transactional_id.is_some() {
-        check_level(shard.replicas().image())
-            .map_err(|error| AppendError::new(ErrorCode::INVALID_TXN_STATE, error.message))?;
-    }
     if !matches!(request.acks, -1..=1) {
         return Err(AppendError::new(ErrorCode::INVALID_REQUIRED_ACKS, "acks must be -1, 0 or 1."));
     }

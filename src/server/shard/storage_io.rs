@@ -1,7 +1,6 @@
 //! The store's writes: WAL commits and direct writes go through io_uring, and other jobs run on helper threads.
 
 mod direct;
-pub(super) mod format;
 mod resubmit;
 mod state;
 pub(super) mod turns;
@@ -115,7 +114,6 @@ pub(super) fn set_debt(shard: &Shard, volume: VolumeIx, class: Class, debt: Debt
 }
 
 pub(super) fn start_commit(shard: &Rc<Shard>, volume: VolumeIx, commit: Submission<DmaCommit>) {
-    format::raise_when_wanted(shard, volume);
     shard.counters().wal_commits.increment();
     shard.timing.commit_begins(volume, commit.last_lsn);
     task::spawn(write_commit(Rc::clone(shard), volume, commit));

@@ -41,7 +41,7 @@ pub struct CompactionState {
 }
 
 impl CompactionState {
-    /// Whether there is anything to store. That needs data directory format 8.
+    /// Whether there is anything to store.
     #[must_use]
     pub fn is_used(&self) -> bool {
         *self != CompactionState::default()

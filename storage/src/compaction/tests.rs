@@ -8,7 +8,7 @@ use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::disk::{Disk, read_file, replace_file};
 use crate::layout;
 use crate::store::life::Life;
-use crate::store::{LogSettings, PartitionIx, VolumeIx};
+use crate::store::{LogSettings, PartitionIx};
 
 const KEY: PartitionKey = PartitionKey { topic: uuid::Uuid::from_u128(1), partition: 0 };
 
@@ -40,7 +40,6 @@ fn with_log(test: impl FnOnce(Log<'_>)) {
 impl<'a> Log<'a> {
     fn open(disk: &'a FaultyDisk) -> Log<'a> {
         let mut life = Life::start(disk);
-        life.store.volume_mut(VolumeIx::FIRST).enable_format_8();
         let ix = life.open(KEY, LogSettings { segment_bytes: 64 << 10, ..LogSettings::default() });
         let options = PassOptions {
             end_offset: 0,

@@ -251,7 +251,11 @@ fn one_damaged_segment_is_kept() {
         cuts: 1,
         keep: None,
         remove: vec![segment.to_owned()],
-        aside: Some(Aside { log: segment.to_owned(), to: format!("stray/damaged/{segment}"), others: None }),
+        aside: Some(Aside {
+            log: segment.to_owned(),
+            to: format!("stray/damaged/{segment}"),
+            others: "repair".into(),
+        }),
     };
     for segment in ["a", "b"] {
         crate::disk::replace_file(&disk, segment, segment.as_bytes()).unwrap();

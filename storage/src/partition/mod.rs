@@ -132,8 +132,6 @@ pub(crate) struct Damage {
     pub segment: Option<i64>,
     /// A segment's base offset, and the position whose block could not be read back.
     pub last_block: Option<(i64, u64)>,
-    /// The truncation of the damaged segment keeps the other segments too.
-    pub keeps_truncated: bool,
     /// A job renames a patched segment into place. It would bring back a file that was removed meanwhile.
     pub is_swapping: bool,
 }

@@ -252,7 +252,7 @@ impl PartitionLog {
         let aside = self.damage.segment.take().map(|base| Aside {
             log: self.state.compaction.segment(base).log_file(&key),
             to: layout::damaged_file(&key, base, 0),
-            others: self.damage.keeps_truncated.then(|| layout::repair_dir(&key)),
+            others: layout::repair_dir(&key),
         });
         let aside = aside.filter(|aside| remove.contains(&aside.log));
         CutFiles { dir: layout::partition_dir(&key), cuts: self.cuts, keep, remove, aside }

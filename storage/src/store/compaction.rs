@@ -37,14 +37,12 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Logs the purge offset that holds for the records that are appended next.
     pub fn set_purge_offset(&mut self, ix: PartitionIx, offset: i64) {
-        assert!(self.request_format_8(ix), "the format allows the frame");
         let (volume, log) = self.volume_and_log(ix);
         volume.log_frame(ix, log, &Frame::PurgeOffset { offset });
     }
 
     /// Begins a pass. It must be run until it has ended, and then be given to [`end_pass`](Self::end_pass).
     pub fn begin_pass(&mut self, ix: PartitionIx, options: PassOptions) -> Pass {
-        assert!(self.request_format_8(ix), "the format allows compaction");
         self.moves.restart(&mut self.shard, ix);
         let mut aborted = self.aborted(ix, 0..options.end_offset);
         let end_offset = aborted

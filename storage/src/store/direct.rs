@@ -8,8 +8,6 @@
 //! appended --due--> run and commit submitted --both done--> durable
 //! ```
 //!
-//! Until overlap is allowed, a commit is submitted only after its runs are done, as release 0.2.0 expects.
-//!
 //! Runs are due as soon as no direct write is in progress, or one of them is large. Until then they grow.
 
 use super::PartitionIx;
@@ -42,11 +40,8 @@ struct Run {
 
 /// The direct writes of a volume.
 pub(super) struct DirectWrites {
-    is_enabled: bool,
-    is_wanted: bool,
-    /// Whether a commit may be written beside its runs.
-    pub may_overlap: bool,
-    run_bytes: u64,
+    /// The size from which a run is written directly.
+    pub run_bytes: u64,
     /// In LSN order, one at most for each segment.
     waiting: VecDeque<Run>,
     /// Runs that begin at or before this frame start as soon as they can.
@@ -67,9 +62,6 @@ pub(super) struct DirectWrites {
 impl DirectWrites {
     pub fn new() -> DirectWrites {
         DirectWrites {
-            is_enabled: false,
-            is_wanted: false,
-            may_overlap: false,
             run_bytes: DIRECT_RUN_BYTES,
             waiting: VecDeque::new(),
             due_lsn: 0,
@@ -98,21 +90,7 @@ impl DirectWrites {
     }
 
     fn hold_commits<B: CommitBuffer>(&self, wal: &mut WalWriter<B>) {
-        let (unstarted, unsynced) = (self.waiting.front().map(|run| run.first_lsn), self.first_unsynced());
-        wal.hold_from(if self.may_overlap { unstarted } else { unsynced }, unsynced);
-    }
-
-    /// Whether direct writes are not enabled and would pay.
-    pub fn wants_enabling(&self) -> bool {
-        self.is_wanted && !self.is_enabled
-    }
-
-    pub fn is_enabled(&self) -> bool {
-        self.is_enabled
-    }
-
-    pub fn enable(&mut self, run_bytes: u64) {
-        (self.is_enabled, self.run_bytes) = (true, run_bytes);
+        wal.hold_from(self.waiting.front().map(|run| run.first_lsn), self.first_unsynced());
     }
 
     pub fn bytes_total(&self) -> u64 {
@@ -127,19 +105,19 @@ impl DirectWrites {
     #[inline]
     pub fn admit(&mut self, log: &mut PartitionLog, size: u64) -> bool {
         // Overwriting beside the commit needs neither a metadata write nor a flush of its own, so smaller runs pay.
-        let is_cheap = self.may_overlap && log.active.reused_bytes > 0;
+        let is_cheap = log.active.reused_bytes > 0;
         let run_bytes = if is_cheap { (3 * self.run_bytes).div_ceil(8) } else { self.run_bytes };
-        size >= DIRECT_BATCH_BYTES_MIN && log.has_large_runs(size, run_bytes) && self.admit_run(log)
+        let is_large = size >= DIRECT_BATCH_BYTES_MIN && log.has_large_runs(size, run_bytes);
+        if is_large {
+            self.give_share(log);
+        }
+        is_large
     }
 
-    /// The same for a run that is known to be large enough.
-    pub fn admit_run(&mut self, log: &mut PartitionLog) -> bool {
-        self.is_wanted = true;
-        if self.is_enabled {
-            let had_share = std::mem::replace(&mut log.direct.has_share, true);
-            self.shares += usize::from(!had_share);
-        }
-        self.is_enabled
+    /// Gives a log with large runs a share of the preallocation.
+    pub fn give_share(&mut self, log: &mut PartitionLog) {
+        let had_share = std::mem::replace(&mut log.direct.has_share, true);
+        self.shares += usize::from(!had_share);
     }
 
     /// Begins a run with the next frame.

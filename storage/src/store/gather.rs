@@ -53,15 +53,13 @@ pub struct AppendTotals {
     pub appended: u64,
     /// Those that were written to the WAL, and so are written twice.
     pub logged: u64,
-    /// Those that the pace could not gather: their partitions were quiet or exempt, or gathering was not enabled.
+    /// Those that the pace could not gather: their partitions were quiet or exempt.
     pub passed: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Gather {
     pace: Pace,
-    /// The data directory has the format for runs.
-    pub is_enabled: bool,
     /// Logs with gathered batches, oldest first. An entry is stale if its log has had to write them out of turn.
     pub queue: VecDeque<PartitionIx>,
     /// By how much the drive's time for bytes is ahead of its time for operations, in bytes.
@@ -80,12 +78,6 @@ impl Gather {
         self.pace = pace;
         wal.skip_zeros(pace.gathering.is_some());
         self.limit_commits(wal);
-    }
-
-    /// The size of a turn, if batches are gathered now.
-    #[inline]
-    pub fn turn_size(&self) -> Option<TurnSize> {
-        self.pace.gathering.filter(|_| self.is_enabled)
     }
 
     /// The smallest run that is written directly now, if it would also carry these logged bytes.

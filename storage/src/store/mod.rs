@@ -41,7 +41,6 @@ mod direct;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod flush;
-mod format;
 mod gather;
 mod jobs;
 mod last_block;
@@ -402,11 +401,6 @@ impl<B: CommitBuffer> Store<B> {
     /// The same, for resizing it.
     pub fn backlog_cache_mut(&mut self) -> &mut BacklogCache {
         &mut self.shard.memory.cache
-    }
-
-    /// From now on, a commit may be written beside its direct writes. Release 0.2.0 must no longer recover this directory.
-    pub fn allow_overlap(&mut self) {
-        self.volumes.iter_mut().for_each(|volume| volume.direct.may_overlap = true);
     }
 
     /// While this is set, runs grow instead of starting on an idle disk. Ask for jobs again after clearing it.

@@ -4,7 +4,6 @@ use super::jobs::Out;
 use super::{PartitionIx, Store};
 use crate::job::Work;
 use crate::layout;
-use crate::repair::mutant::{self, Mutant};
 use crate::repair::{Patch, PatchStatus};
 use crate::wal::writer::CommitBuffer;
 
@@ -49,10 +48,5 @@ impl<B: CommitBuffer> Store<B> {
     #[must_use]
     pub fn is_swapping(&self, ix: PartitionIx) -> bool {
         self.log(ix).damage.is_swapping
-    }
-
-    /// The truncation that follows [`keep_damaged`](Self::keep_damaged) keeps all segments, as files of the repair.
-    pub fn keep_truncated(&mut self, ix: PartitionIx) {
-        self.log_mut(ix).damage.keeps_truncated = !mutant::on(Mutant::TruncatedNotKept);
     }
 }

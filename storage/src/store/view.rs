@@ -1,7 +1,7 @@
 //! The methods of a store that concern one volume.
 
 use super::volume::Volume;
-use super::{AppendTotals, DIRECT_RUN_BYTES, DiskUsage, Event, LogSettings, Pace, PartitionIx, ShardState};
+use super::{AppendTotals, DiskUsage, LogSettings, Pace, PartitionIx, ShardState};
 use crate::PartitionKey;
 use crate::background::Debt;
 use crate::wal::writer::{CommitBuffer, Submission, WalWriter};
@@ -91,18 +91,6 @@ impl<'a, B: CommitBuffer> VolumeRef<'a, B> {
         self.volume.space.usage(&self.volume.wal, self.volume.cycle.dirty().len())
     }
 
-    /// Whether direct writes are not enabled and would pay.
-    #[must_use]
-    pub fn wants_direct_writes(&self) -> bool {
-        self.volume.direct.wants_enabling()
-    }
-
-    /// Whether batches would be gathered after [`enable_gathering`](VolumeMut::enable_gathering).
-    #[must_use]
-    pub fn wants_gathering(&self) -> bool {
-        self.volume.gather.pace().gathering.is_some() && !self.volume.gather.is_enabled
-    }
-
     /// The last [`set_pace`](VolumeMut::set_pace).
     #[must_use]
     #[inline]
@@ -127,12 +115,6 @@ impl<'a, B: CommitBuffer> VolumeRef<'a, B> {
     #[must_use]
     pub fn append_totals(&self) -> AppendTotals {
         self.volume.gather.totals
-    }
-
-    /// Whether a log waits for [`enable_format_8`](VolumeMut::enable_format_8).
-    #[must_use]
-    pub fn wants_format_8(&self) -> bool {
-        self.volume.format.has_waiting()
     }
 }
 
@@ -185,17 +167,9 @@ impl<B: CommitBuffer> VolumeMut<'_, B> {
         self.volume.space.set_share(share, &mut self.volume.wal);
     }
 
-    /// From now on, runs of `run_bytes` and more are written directly. The data directory must have format 7.
-    pub fn enable_direct_writes(&mut self, run_bytes: u64) {
-        self.volume.direct.enable(run_bytes);
-    }
-
-    /// From now on, the pace may gather batches. The data directory must have format 10.
-    pub fn enable_gathering(&mut self) {
-        self.volume.gather.is_enabled = true;
-        if !self.volume.direct.is_enabled() {
-            self.volume.direct.enable(DIRECT_RUN_BYTES);
-        }
+    /// Sets the size from which runs are written directly, for simulators with small batches.
+    pub fn set_direct_run_bytes(&mut self, run_bytes: u64) {
+        self.volume.direct.run_bytes = run_bytes;
     }
 
     /// Sets how the volume writes. Gathered batches get their frames at once if the pace no longer gathers.
@@ -206,10 +180,5 @@ impl<B: CommitBuffer> VolumeMut<'_, B> {
     /// Uses one turn at the drive. Ask for jobs and then for commits afterwards.
     pub fn take_turn(&mut self) {
         self.volume.take_turn(&mut self.shard.logs);
-    }
-
-    /// The data directory has format 8. The logs that have waited get [`Event::BlockLoaded`], on which appends are retried.
-    pub fn enable_format_8(&mut self) {
-        self.shard.events.extend(self.volume.format.open().into_iter().map(Event::BlockLoaded));
     }
 }

@@ -12,7 +12,6 @@ pub use shard_moves::ClosedLog;
 use super::cycle::Cycle;
 use super::direct::DirectWrites;
 use super::flush::{Flushes, Pressure};
-use super::format::FormatGate;
 use super::gather::Gather;
 use super::jobs::{Jobs, Out};
 use super::last_block::LastBlocks;
@@ -67,7 +66,6 @@ pub(super) struct Volume<B> {
     idle_since: Option<u64>,
     pub cycle: Cycle,
     pub space: Space,
-    pub format: FormatGate,
     pub jobs: Jobs,
     pub flushes: Flushes,
     pub direct: DirectWrites,
@@ -92,7 +90,6 @@ impl<B: CommitBuffer> Volume<B> {
             idle_since: None,
             cycle: Cycle::new(ix, settings, state),
             space: Space::new(settings),
-            format: FormatGate::default(),
             jobs: Jobs::new(ix),
             flushes: Flushes::new(settings.write_bytes),
             direct: DirectWrites::new(),
@@ -389,7 +386,7 @@ impl<B: CommitBuffer> Volume<B> {
             let pressure = Pressure {
                 debt: self.flush_debt(shard),
                 is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_out_of_room(),
-                is_gathering: self.gather.turn_size().is_some(),
+                is_gathering: self.gather.pace().gathering.is_some(),
                 has_truncations: !self.truncations.partitions().is_empty(),
                 preallocation_max: self.space.preallocation_max(self.log_count),
             };

@@ -3,7 +3,7 @@
 #[cfg(doc)]
 use super::Event;
 use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, StartCause, Store, VolumeIx};
-use crate::batch::{BatchInfo, Checked};
+use crate::batch::Checked;
 use crate::partition::{FrameSink, Target};
 use crate::prefetch;
 use crate::seed::Seed;
@@ -43,17 +43,6 @@ impl<B: CommitBuffer> Store<B> {
     fn read_last_block(&mut self, ix: PartitionIx) {
         let (volume, log) = self.volume_and_log(ix);
         volume.last_blocks.load(ix, log, &mut volume.jobs);
-    }
-
-    /// Whether a log may use format 8 now. If not, its volume [wants](super::VolumeRef::wants_format_8) it.
-    pub fn request_format_8(&mut self, ix: PartitionIx) -> bool {
-        let (volume, log) = self.volume_and_log(ix);
-        volume.format.request(ix, log)
-    }
-
-    /// Whether the append of a batch must wait for the format.
-    pub fn must_wait_for_format(&mut self, ix: PartitionIx, info: &BatchInfo) -> bool {
-        (info.is_emptied() || (info.is_transactional() && !info.is_control())) && !self.request_format_8(ix)
     }
 
     /// The log gets a backlog, so its large batches go direct from the start.
@@ -269,7 +258,7 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept
-    /// in `stray/damaged/`, one for each partition.
+    /// in `stray/damaged/`, one for each partition. The other removed segments are kept as files of the repair.
     pub fn keep_damaged(&mut self, ix: PartitionIx, offset: i64) {
         let segment = self.segment_start(ix, offset);
         self.log_mut(ix).damage.segment = Some(segment);

@@ -81,7 +81,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Whether there is anything to store. That needs data directory format 8.
+    /// Whether there is anything to store.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.settled_end > 0 || self.has_unsettled()

@@ -170,7 +170,6 @@ fn start(
     let mut store = Store::new(STORE, first, start);
     store.add_volume(STORE, second);
     store.set_aborted_ranges_per_file(2);
-    store.volumes().for_each(|volume| store.volume_mut(volume).enable_format_8());
     let identity = ShardIdentity {
         node_id: 1,
         incarnation: register(image, start, &DIRECTORIES),
@@ -243,9 +242,7 @@ impl Broker {
     /// Appends as replication does, so a transaction needs no coordinator. The batch is not durable yet.
     pub fn append(&mut self, batch: &[u8]) {
         let (ix, batch) = (self.ix(), stored(batch).expect("a batch"));
-        self.run_until(|replicas| {
-            !replicas.store_mut().must_wait(ix) && !replicas.store_mut().must_wait_for_format(ix, &batch.info)
-        });
+        self.run_until(|replicas| !replicas.store_mut().must_wait(ix));
         let epoch = self.replicas.table().leader(ix).expect("the broker leads").leader_epoch;
         self.replicas.store_mut().append(ix, &batch, epoch, self.now.wall_ms);
     }

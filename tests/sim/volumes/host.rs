@@ -82,9 +82,6 @@ impl Host {
                 let write = self.disks[volume.index()].submit(&path, next.position, &next.buffer)?;
                 self.in_progress.push((volume, Io::Commit { commit: next.commit, write }));
             }
-            if self.store.volume(volume).wants_format_8() {
-                self.store.volume_mut(volume).enable_format_8();
-            }
         }
         Ok(())
     }

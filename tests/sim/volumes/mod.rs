@@ -142,7 +142,7 @@ impl Process<'_> {
         let end_offset = store.sealed_segments(ix).last().map_or(0, |segment| segment.end);
         let is_due =
             end_offset > store.compaction_state(ix).clean_offset && !is_paused && self.rng.percent(30);
-        if replica.pass.is_none() && is_due && store.request_format_8(ix) {
+        if replica.pass.is_none() && is_due {
             let options = PassOptions {
                 end_offset,
                 high_watermark: end_offset,
@@ -246,8 +246,7 @@ impl Process<'_> {
 
     fn run(&mut self, models: &mut [Model], is_last: bool) {
         self.host.store.set_aborted_ranges_per_file(2);
-        self.host.store.allow_overlap();
-        VOLUMES.iter().for_each(|volume| self.host.store.volume_mut(*volume).enable_direct_writes(1));
+        VOLUMES.iter().for_each(|volume| self.host.store.volume_mut(*volume).set_direct_run_bytes(1));
         let mut replicas: Vec<_> = models.iter_mut().map(|model| self.recover(model)).collect();
         self.host.disks[self.rng.index(VOLUMES.len())].crash_in((!is_last).then(|| self.rng.below(900)));
         for _ in 0..500 {
@@ -319,7 +318,6 @@ fn run(seed: u64, counts: &mut Counts, gathers: bool) -> u64 {
             VOLUMES.iter().for_each(|volume| host.store.volume_mut(*volume).set_checkpoint_step(1));
         }
         for volume in VOLUMES.into_iter().filter(|_| gathers) {
-            host.store.volume_mut(volume).enable_gathering();
             host.store.volume_mut(volume).set_pace(crate::pace::random(&mut rng));
         }
         Process { host, rng: rng.fork(), counts }.run(&mut models, start == STARTS);

@@ -43,7 +43,7 @@ impl Model {
     /// Appends one record, unless the log must wait. A transaction is aborted at once.
     pub fn append(&mut self, host: &mut Host, ix: PartitionIx, bytes: u64, rng: &mut Rng) -> bool {
         let store = &mut host.store;
-        if store.must_wait(ix) || (self.kind == Kind::Transactional && !store.request_format_8(ix)) {
+        if store.must_wait(ix) {
             return false;
         }
         let (offset, value) = (store.end_offset(ix), rng.next().to_le_bytes().repeat(bytes as usize / 8 + 1));

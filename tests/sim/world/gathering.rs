@@ -50,9 +50,7 @@ impl World {
         }
         let shard = &mut self.shards[at];
         if !std::mem::replace(&mut shard.gathers, true) || self.rng.percent(1) {
-            let mut volume = shard.store.volume_mut(VolumeIx::FIRST);
-            volume.enable_gathering();
-            volume.set_pace(pace::random(&mut self.rng));
+            shard.store.volume_mut(VolumeIx::FIRST).set_pace(pace::random(&mut self.rng));
         }
         if self.rng.percent(15) && shard.take_turn() {
             self.counts.note("turns");

@@ -26,7 +26,6 @@ fn compact(lab: &Lab) -> (Life<'_>, PartitionIx, i64) {
         map_load_factor: 0.9,
         batch_bytes_max: 1 << 20,
     };
-    store.volume_mut(ringlog_storage::store::VolumeIx::FIRST).enable_format_8();
     let mut pass = store.begin_pass(ix, options);
     loop {
         match pass.status() {

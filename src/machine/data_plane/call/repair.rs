@@ -1,4 +1,4 @@
-//! The messages between a damaged replica and the other replicas of its partition. They need metadata level 14.
+//! The messages between a damaged replica and the other replicas of its partition.
 
 use super::Address;
 use bytes::Bytes;

@@ -354,16 +354,13 @@ impl Replication {
                 assert!(begins, "a fetched batch replaces only a log that is empty or was given up");
                 // A missed tombstone also leads here, and then no repair has asked for the segments.
                 if let Some(lost) = self.lost.remove(&ix).filter(|_| start < end) {
-                    lost.keep_segments(ix, replica.policy.verifies_repairs, store);
+                    store.keep_damaged(ix, lost.first());
                 }
                 // The log starts where it was asked for, also within the batch. Where it did before may be another history's.
                 let log_start = if mutant::on(Mutant::OldStartStays) { start } else { next };
                 following.mark.log_start = following.mark.log_start.max(log_start);
                 replica.high_watermark = replica.high_watermark.min(batch.info.base_offset);
                 store.restart_at(ix, batch.info.base_offset);
-                break;
-            }
-            if store.must_wait_for_format(ix, &batch.info) {
                 break;
             }
             let stored = store.append_or_gather(ix, &batch, batch.info.leader_epoch, wall_ms);

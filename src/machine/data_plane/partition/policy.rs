@@ -1,6 +1,5 @@
 //! What the metadata mean for one replica, beyond its role.
 
-use crate::base::levels::{LEVEL_13, LEVEL_14};
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::durability::QUORUM_REPLICAS_MIN;
 use ringlog_storage::PartitionKey;
@@ -12,8 +11,6 @@ pub(crate) struct Policy {
     pub one_may_lag: bool,
     /// The controller may [compare](crate::cluster::metadata::durability) this log, so it must know of a repair first.
     pub is_witness: bool,
-    /// A damaged log is truncated only once the leader has read what that removes.
-    pub verifies_repairs: bool,
     /// The leader proposes only an ISR that has synced all acknowledged records: that can end a reassignment.
     pub needs_synced_isr: bool,
     /// If no such change is to come: when the leader next proposes the current ISR.
@@ -26,7 +23,7 @@ pub(crate) struct Policy {
 
 impl Policy {
     pub fn of(image: &Image, key: &PartitionKey, me: i32, is_quorum: bool) -> Policy {
-        let Some(topic) = image.topic(key.topic).filter(|_| image.metadata_level() >= LEVEL_13) else {
+        let Some(topic) = image.topic(key.topic) else {
             return Policy::default();
         };
         let record = &topic.partitions[key.partition as usize];
@@ -38,7 +35,6 @@ impl Policy {
         Policy {
             one_may_lag: is_quorum && has_spare && is_in_sync(&me) && record.established().all(is_in_sync),
             is_witness: replicas >= QUORUM_REPLICAS_MIN && image.health().is_witness(me, key),
-            verifies_repairs: image.metadata_level() >= LEVEL_14,
             demoted: record
                 .replicas
                 .iter()

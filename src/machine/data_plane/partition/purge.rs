@@ -7,7 +7,6 @@
 //! That table alone provides safety. `Replication::purge_limit` only makes it rare that a follower has to start over.
 
 use super::action::{Action, Actions, Leader};
-use super::following::Stage;
 use super::parting::Step;
 use super::replication::{Place, Replication};
 use crate::base::rows;
@@ -126,18 +125,15 @@ impl Replication {
         let (log, own) =
             (store.start_offset(ix)..store.end_offset(ix), store.compaction_state(ix).purge_offset);
         match reconcile(log, own, following.leader_purge_offset) {
-            None => return true,
-            Some(Change::SetPurgeOffset(offset)) if store.request_format_8(ix) => {
-                store.set_purge_offset(ix, offset);
-                return true;
-            }
-            Some(Change::SetPurgeOffset(_)) => self.set_stage(ix, Stage::Later),
+            None => {}
+            Some(Change::SetPurgeOffset(offset)) => store.set_purge_offset(ix, offset),
             Some(Change::StartOver) => {
                 out.push(Action::StartedOver(ix));
                 self.part(ix, Step::Anew(0), store);
+                return false;
             }
         }
-        false
+        true
     }
 }
 

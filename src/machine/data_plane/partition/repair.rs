@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 /// The most damaged offsets that a replica remembers. Reads find the others again.
 const OFFSETS_MAX: usize = 64;
 
-/// What a damaged replica may do. Below metadata level 14 brokers cannot ask each other, so it may always truncate.
+/// What a damaged replica may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Remedy {
     /// It keeps its log and its role.
@@ -49,7 +49,7 @@ pub(super) struct Lost {
 }
 
 impl Lost {
-    fn first(&self) -> i64 {
+    pub fn first(&self) -> i64 {
         *self.offsets.first().expect("damage has an offset")
     }
 
@@ -63,19 +63,10 @@ impl Lost {
         is_first
     }
 
-    /// The next truncation keeps the damaged segment, or all that it removes.
-    pub fn keep_segments<B: CommitBuffer>(&self, ix: PartitionIx, all: bool, store: &mut Store<B>) {
-        if all {
-            store.keep_truncated(ix);
-        }
-        store.keep_damaged(ix, self.first());
-    }
-
-    /// Whether the leader has verified the records from `start` on, or need not.
+    /// Whether the leader has verified the records from `start` on.
     fn may_truncate(&self, replica: &Replica, start: i64) -> bool {
         let Place::Following(following) = &replica.place else { return false };
         matches!(self.remedy, Remedy::Truncate { node, from } if node == following.leader.node && from <= start)
-            || !replica.policy.verifies_repairs
     }
 
     /// Whether the controller should take the replica out of the ISR and the ELR.
@@ -83,9 +74,6 @@ impl Lost {
         match &replica.place {
             Place::Idle => false,
             // Without a reader, two damaged replicas would hand the leadership to each other for ever.
-            Place::Leading(led) if !replica.policy.verifies_repairs => {
-                self.is_met || led.leads.lags().all(|(id, ..)| led.leads.is_in_sync(id))
-            }
             Place::Leading(_) if self.remedy == Remedy::HandOver => self.is_met,
             Place::Leading(_) => self.remedy != Remedy::Wait,
             // One that is out is about to copy the records again.
@@ -225,7 +213,7 @@ impl Replication {
         assert!(segment <= offset.max(start), "a repair removes the damaged offset");
         let is_full =
             segment <= start || matches!(lost.remedy, Remedy::Truncate { from, .. } if from <= start);
-        lost.keep_segments(ix, replica.policy.verifies_repairs, store);
+        store.keep_damaged(ix, offset);
         // The leader says where its log starts. What was deleted here may have been another history's.
         self.part(ix, if is_full { Step::Anew(0) } else { Step::Cut(segment) }, store);
         let is_given_up = self.following(ix).is_some_and(|following| following.begins_anew());
@@ -362,7 +350,7 @@ mod tests {
             _ => None,
         });
         assert_eq!(checked.collect::<Vec<_>>(), [150]);
-        assert_eq!(replication.lost().count(), 0);
+        assert!(!replication.is_corrupt(ix));
     }
 
     #[test]
@@ -412,7 +400,7 @@ mod tests {
             for (start, lost) in starts {
                 store.advance_start(ix, start);
                 replication.note_start(ix, &store, &mut Actions::new());
-                assert_eq!(replication.lost().count(), lost, "{damaged:?}, and the log starts at {start}");
+                assert_eq!(replication.corrupt_count(), lost, "{damaged:?}, and the log starts at {start}");
             }
         }
     }
@@ -424,7 +412,7 @@ mod tests {
         for (log_start, lost) in [(70, 1), (100, 0)] {
             let told = Tell::Marks(vec![(0, Mark { high_watermark: 250, log_start })]);
             replication.take_told(LEADER, &told, &mut store, &mut Actions::new());
-            assert_eq!(replication.lost().count(), lost, "the leader's log starts at {log_start}");
+            assert_eq!(replication.corrupt_count(), lost, "the leader's log starts at {log_start}");
         }
     }
 
@@ -442,6 +430,7 @@ mod tests {
             replication.assign(ix, Role::Follower { leader, epoch, counts }, &mut store, &mut out);
             replication.connected(leader, true, &store);
             replication.note_lost(ix, 150, &mut out);
+            set_remedy(&mut replication, ix, Remedy::Truncate { node: LEADER.node, from: 100 }, &mut store);
             replication.flush(&store, &mut out);
             let is_asked = out.iter().any(|action| matches!(action, Action::Ask(_, Ask::Fetch(_))));
             let is_lost = replication.lost().next().is_some();
@@ -462,26 +451,29 @@ mod tests {
         replication.connected(LEADER, true, &store);
         replication.flush(&store, &mut out);
         assert!(!out.iter().any(|action| matches!(action, Action::Ask(_, Ask::Fetch(_)))));
-        assert_eq!(replication.lost().count(), 1);
+        assert!(replication.is_corrupt(ix));
     }
 
     #[test]
-    fn a_leader_gives_way_for_damage_that_is_met_or_once_all_others_are_in_sync() {
-        let (mut replication, mut store, ix) = broker();
-        let mut out = Actions::new();
-        for (leader_epoch, isr, known) in [(1, vec![1, 2], 0), (2, vec![1, 2], 0), (3, vec![1, 2, 3], 1)] {
-            let record = PartitionRecord {
-                replicas: vec![1, 2, 3],
-                isr,
-                leader: Some(1),
-                leader_epoch,
-                ..PartitionRecord::default()
-            };
-            let role = Role::Leader { record: &record, min_isr: 2 };
-            assert!(replication.assign(ix, role, &mut store, &mut out));
-            assert_eq!(replication.lost().count(), known, "known from before, in epoch {leader_epoch}");
+    fn a_damaged_leader_gives_way_as_its_remedy_allows() {
+        let truncate = Remedy::Truncate { node: 2, from: 100 };
+        for (remedy, if_known, if_met) in [(Remedy::Wait, 0, 0), (Remedy::HandOver, 0, 1), (truncate, 1, 1)] {
+            let (mut replication, mut store, ix) = broker();
+            let mut out = Actions::new();
             replication.note_lost(ix, 150, &mut out);
-            assert_eq!(replication.lost().count(), 1, "met in epoch {leader_epoch}");
+            let (replicas, isr, leader) = (vec![1, 2], vec![1, 2], Some(1));
+            let record =
+                PartitionRecord { replicas, isr, leader, leader_epoch: 1, ..PartitionRecord::default() };
+            assert!(replication.assign(
+                ix,
+                Role::Leader { record: &record, min_isr: 2 },
+                &mut store,
+                &mut out
+            ));
+            set_remedy(&mut replication, ix, remedy, &mut store);
+            assert_eq!(replication.lost().count(), if_known, "{remedy:?}, known from an earlier epoch");
+            replication.note_lost(ix, 150, &mut out);
+            assert_eq!(replication.lost().count(), if_met, "{remedy:?}, met in this epoch");
         }
     }
 
@@ -501,6 +493,7 @@ mod tests {
         let mut out = Actions::new();
         replication.set_room(VolumeIx::FIRST, false, (&mut store, 1), &mut out);
         replication.note_lost(ix, 50, &mut out);
+        set_remedy(&mut replication, ix, Remedy::Truncate { node: LEADER.node, from: 0 }, &mut store);
         let role = Role::Follower { leader: LEADER, epoch: 1, counts: false };
         replication.assign(ix, role, &mut store, &mut out);
         replication.connected(LEADER, true, &store);

@@ -382,7 +382,7 @@ impl<H: Host> ReplicaManager<H> {
             )?;
         }
         admit(&self.host, &self.metadata, &self.logs, partition, Some(request), info)?;
-        if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, info) {
+        if self.logs.store.must_wait(ix) {
             return Err(Failure::StoreBusy);
         }
         if is_unknown && request.is_client() {

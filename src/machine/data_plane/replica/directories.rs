@@ -6,7 +6,6 @@
 use super::metadata::Metadata;
 use crate::cluster::metadata::Topic;
 use crate::cluster::metadata::directories::{DirectoryChange, DirectoryState};
-use crate::cluster::metadata::features::LEVEL_9;
 use crate::data_plane::partition::directory_mutant::{self as mutant, Mutant};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{Store, VolumeIx};
@@ -95,8 +94,12 @@ impl Metadata {
         let online = image.directories(node).iter().filter(|known| known.state == DirectoryState::Online);
         let changes = online.filter_map(|known| {
             let (is_full, epoch) = (is_full(self.volume_of(known.id)?), self.broker_epoch(image)?);
-            (is_full != known.is_full && image.metadata_level() >= LEVEL_9 && self.is_registered(image))
-                .then_some(DirectoryChange::SetFull { node, epoch, directory: known.id, is_full })
+            (is_full != known.is_full && self.is_registered(image)).then_some(DirectoryChange::SetFull {
+                node,
+                epoch,
+                directory: known.id,
+                is_full,
+            })
         });
         changes.collect()
     }

@@ -8,7 +8,7 @@ use crate::base::awaited::Awaited;
 use crate::base::error::ErrorCode;
 use crate::cluster::config::Settings;
 use crate::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
-use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL, supported_features};
+use crate::cluster::metadata::features::{LEVEL_MAX, METADATA_LEVEL, supported_features};
 use crate::cluster::metadata::fixture::{Cluster, registration};
 use crate::cluster::metadata::sharding::{Holders, ShardMap};
 use crate::cluster::metadata::{BrokerFeatures, Command, Record, Registration, Reply};
@@ -141,7 +141,6 @@ fn start(
     }
     let mut store = Store::new(fixture::store_settings(), states.remove(0), start);
     states.into_iter().for_each(|state| _ = store.add_volume(fixture::store_settings(), state));
-    store.volumes().for_each(|volume| store.volume_mut(volume).enable_format_8());
 
     let incarnation = Uuid::from_u64_pair(1, start);
     let features = BrokerFeatures { has_remote_store: true, ..supported_features().into() };
@@ -174,7 +173,7 @@ impl Broker {
         let drives = [MemoryDisk::empty(), MemoryDisk::empty()];
         let (mut cluster, now) = (Cluster::of(2), Time { monotonic_ns: 0, wall_ms: 1 });
         cluster
-            .record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_9 }]))
+            .record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX }]))
             .expect("a record");
         let (manager, disks) = start(&mut cluster, drives, &[A, B], now);
         let (results, events, sent, timed_out, remote) = Default::default();

@@ -292,7 +292,7 @@ impl<H: Host> Context<'_, H> {
         {
             return Err(ApiError::new(error.code, error.message.unwrap_or_default()));
         }
-        if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, &batch.info) {
+        if self.logs.store.must_wait(ix) {
             let is_overdue = self.moves.overdue(now.ms()).any(|overdue| overdue == ix);
             return if is_overdue { Err(paused_by_move()) } else { Ok(false) };
         }

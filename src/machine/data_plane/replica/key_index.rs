@@ -4,7 +4,6 @@ use super::logs::Logs;
 use super::metadata::Metadata;
 use super::{Host, Partition, PartitionTable, Until};
 use crate::cluster::config::IndexMode;
-use crate::cluster::metadata::features::LEVEL_11;
 use crate::data_plane::key_index::catalog::{FILES_MAX, overlapping};
 use crate::data_plane::key_index::list::List;
 use crate::data_plane::key_index::{FileInfo, Scope, Session, Tuning};
@@ -60,7 +59,7 @@ impl<H: Host> KeyIndex<'_, H> {
         let volume = self.logs.store.volume_of(partition.ix);
         let has_room = !self.logs.is_read_only(self.host, volume)
             && self.host.disk_headroom(volume) >= HEADROOM_BYTES_MIN;
-        if !has_room || self.logs.index.is_full() || self.metadata.image.metadata_level() < LEVEL_11 {
+        if !has_room || self.logs.index.is_full() {
             return 0;
         }
         self.logs.offset(partition, Until::HighWatermark).min(self.logs.store.durable_offset(partition.ix))

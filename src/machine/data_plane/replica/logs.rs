@@ -397,8 +397,7 @@ impl<B: CommitBuffer> Logs<B> {
 mod tests {
     use super::super::fixture::{A, B, Broker, Reach};
     use super::*;
-    use crate::cluster::metadata::features::{LEVEL_12, METADATA_LEVEL};
-    use crate::cluster::metadata::{ArchiveRecord, Record};
+    use crate::cluster::metadata::ArchiveRecord;
     use crate::data_plane::partition::fixture::batch;
     use crate::tiered::objects::{ManifestRef, ObjectId};
     use ringlog_storage::PartitionKey;
@@ -419,7 +418,6 @@ mod tests {
         let pointer =
             Pointer { version: 1, end, last_epoch, bytes: 1, manifest, ..Pointer::empty(archive, log_start) };
         let records = vec![
-            Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_12 },
             ArchiveRecord::Enabled { topic: key.topic, archive }.into(),
             ArchiveRecord::Pointer { key, pointer }.into(),
         ];

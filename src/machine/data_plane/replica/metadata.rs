@@ -6,7 +6,6 @@ use crate::cluster::config::{
     BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
     TransactionConfig,
 };
-use crate::cluster::metadata::features::LEVEL_7;
 use crate::cluster::metadata::sharding::{ShardMap, Sharding};
 use crate::cluster::metadata::{Command, Image, Partition as PartitionRecord, Topic};
 use crate::data_plane::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
@@ -114,7 +113,7 @@ impl Metadata {
 
     /// `None` if the topic is not compacted.
     pub fn compaction_config(&self, config: &TopicConfig) -> Option<CompactionConfig> {
-        (config.cleanup_policy.compact && self.image.metadata_level() >= LEVEL_7).then(|| config.into())
+        config.cleanup_policy.compact.then(|| config.into())
     }
 
     pub fn cleaner_config(&self) -> CleanerConfig {

@@ -9,7 +9,6 @@ use super::{
 };
 use crate::base::error::ErrorCode;
 use crate::base::topics::TRANSACTION_TOPIC;
-use crate::cluster::metadata::features::LEVEL_9;
 use crate::cluster::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
 use crate::data_plane::partition::{Lane, Leader, Role};
 use ringlog_storage::PartitionKey;
@@ -29,9 +28,6 @@ impl<H: Host> ReplicaManager<H> {
     /// Applies a newer image, except for what [`image_work`] leaves to later steps.
     pub(crate) fn begin_image(&mut self, now: Time, change: &Arc<ImageChange>) {
         let ImageChange { after: image, delta, moved, .. } = &**change;
-        if image.metadata_level() >= LEVEL_9 {
-            self.logs.store.allow_overlap();
-        }
         let before = self.metadata.replace_image(image);
         assert!(Arc::ptr_eq(&before, &change.before), "the change starts at the current image");
         let config_changed =

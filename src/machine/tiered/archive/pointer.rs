@@ -96,7 +96,7 @@ pub enum ArchiveChange {
     SetEmptySince { archive: Uuid, time_ms: Option<i64> },
     /// Removes the tombstone with this archive id.
     DropTombstone(Uuid),
-    /// Replaces the claim if it is still `from`, or is refused with INVALID_UPDATE_VERSION. Needs level 13.
+    /// Replaces the claim if it is still `from`, or is refused with INVALID_UPDATE_VERSION.
     SetClaim { from: Claim, to: Claim },
 }
 
@@ -118,7 +118,6 @@ pub enum PointerChange {
     /// Replaces the pointer by what the store has, if it is unconfirmed.
     Adopt(Pointer),
     /// Replaces this version by what another copy of the cluster has archived, and raises the leader epoch above that copy's.
-    /// Needs level 13.
     CatchUp { version: u64, found: Pointer, leader_epoch: i32 },
 }
 

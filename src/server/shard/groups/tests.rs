@@ -165,7 +165,7 @@ fn starts_when_due(lab: &Lab) -> [i64; 2] {
     })
 }
 
-/// Creates the coordinator with a log that is not compacted, as below metadata level 7. Only then is its state written again.
+/// Creates the coordinator with a log that is not compacted. Only then is its state written again.
 fn without_compaction(lab: &Lab, client: &mut Client) {
     client.find_coordinator(GROUP);
     assert_eq!(client.alter(Resource::Topic, OFFSETS_TOPIC, &[("cleanup.policy", Some("delete"))]), 0);

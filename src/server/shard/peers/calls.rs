@@ -3,15 +3,14 @@
 //! The first call to a shard opens a connection, which carries calls in one direction only. Its writer runs after the
 //! sender's turn, so the calls of a turn share one write. A call that cannot be sent is dropped: the machines retry.
 //!
-//! From metadata level 13, a shard connects to one shard of each broker, which forwards the calls for the others. Otherwise
-//! the number of sockets would grow with the square of the number of shards.
+//! A shard connects to one shard of each broker, which forwards the calls for the others. Otherwise the number of sockets
+//! would grow with the square of the number of shards.
 
 use super::connection::Connection;
 use super::{dial, frame};
 use crate::runtime::task::begin_later;
 use crate::shard::Shard;
 use bytes::Bytes;
-use ringlog_machine::cluster::metadata::features::LEVEL_13;
 use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::coordinators::transaction::{Address, Call};
 use ringlog_machine::data_plane::partition::{Broken, Lane, Leader};
@@ -55,7 +54,7 @@ impl Routes {
 /// The shard that receives this shard's calls for `to`.
 fn first_hop(shard: &Shard, to: Address) -> Address {
     let replicas = shard.replicas();
-    let broker = replicas.image().broker(to.node).filter(|_| replicas.image().metadata_level() >= LEVEL_13);
+    let broker = replicas.image().broker(to.node);
     broker.map_or(to, |broker| Address { shard: shard.id % Sharding::of(broker).shards(), ..to })
 }
 

@@ -14,15 +14,15 @@
 //!                                                          8 records  one mark, then whole batches
 //!                                                          9 damaged  slot u64, offset i64
 //!                                                         10 starts   slot u64, log start i64
-//!                                                         11 purge    slot u64, purge offset i64; from metadata level 7
-//!                                                         12 call     see `call`; from metadata level 8
-//!                                                         13 query    topic 16 bytes, partition i32; from release 0.3.0
+//!                                                         11 purge    slot u64, purge offset i64
+//!                                                         12 call     see `call`
+//!                                                         13 query    topic 16 bytes, partition i32
 //!                                                         14 offsets  the same, then log start i64, watermark i64
-//!                                                         15 share    see `ShareCall::encode`; from metadata level 10
-//!                                                         16 seed     slot u64, offset i64, last epoch i32, producers; from level 12
-//!                                                         17 receipts slot u64, end i64; from level 13
-//!                                                         18 forward  shard u32, kind u32 (12, 15 or 19), its body; from level 13
-//!                                                         19 repair   see `RepairCall::encode`; from level 14
+//!                                                         15 share    see `ShareCall::encode`
+//!                                                         16 seed     slot u64, offset i64, last epoch i32, producers
+//!                                                         17 receipts slot u64, end i64
+//!                                                         18 forward  shard u32, kind u32 (12, 15 or 19), its body
+//!                                                         19 repair   see `RepairCall::encode`
 //! ```
 
 mod call;

@@ -43,9 +43,6 @@ pub(in crate::shard) async fn query(
     node: i32,
     keys: &[PartitionKey],
 ) -> Result<Ranges, &'static str> {
-    if !shard.image().broker(node).is_some_and(|broker| broker.serves_peer_offsets()) {
-        return Err("the leader runs a release before 0.3.0");
-    }
     let mut ranges = Ranges::new();
     for keys in keys.chunks(ENTRIES_MAX) {
         let socket = dial(shard, Leader { node, shard: 0, lane: Lane::Tail }).await;

@@ -8,7 +8,6 @@ use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor::{self, VectoredWrite};
 use crate::shard::Shard;
-use ringlog_machine::cluster::metadata::features::LEVEL_9;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::disk::{File, is_full};
 use ringlog_storage::job::{self, Job, JobId, Output};
@@ -64,10 +63,7 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
 /// A worker thread takes over if the segment is not open, or if the ring's write was cancelled or short.
 async fn submit(shard: &Shard, volume: VolumeIx, job: Job) -> io::Result<Output> {
     let data_dir = &shard.shared.data_dirs[volume];
-    // Release 0.2.0 does not wait for the write lock, so the ring is used only once a rollback is ruled out.
-    if shard.replicas().image().metadata_level() >= LEVEL_9
-        && let Some(write) = job.as_direct_write(&data_dir.files)
-    {
+    if let Some(write) = job.as_direct_write(&data_dir.files) {
         let run = Rc::new(Run { file: Arc::clone(&write.file), parts: write.parts.to_vec() });
         let result = reactor::write_vectored(run, write.position, write.flags()).await;
         // The worker can free space by emptying the trash.

@@ -34,7 +34,6 @@ pub(in crate::shard) struct VolumeIo {
     /// When the disk last made progress with the commits in flight.
     pub progress_ms: Cell<u64>,
     pub(super) last_full_ms: Cell<Option<u64>>,
-    pub(super) next_format_attempt_ms: Cell<u64>,
     pub(super) turns: Turns,
     debts: [Cell<Debt>; Class::ALL.len()],
 }

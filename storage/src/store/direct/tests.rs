@@ -1,6 +1,5 @@
 //! Direct writes on real files. The simulator covers their interleavings and power loss.
 
-use super::DIRECT_RUN_BYTES;
 use crate::PartitionKey;
 use crate::background::Debt;
 use crate::batch::{crc_is_right, peek};
@@ -39,7 +38,6 @@ fn produce(life: &mut Life<'_>, ix: PartitionIx, bytes: usize) -> bool {
 /// A partition with two batches, whose next large batch goes direct.
 fn streaming(disk: &FaultyDisk) -> (Life<'_>, PartitionIx) {
     let mut life = Life::start(disk);
-    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(DIRECT_RUN_BYTES);
     let ix = life.open(KEY, LogSettings::default());
     assert_eq!([LARGE; 2].map(|bytes| produce(&mut life, ix, bytes)), [false, true]);
     (life, ix)
@@ -69,17 +67,6 @@ fn large_batches_are_written_once_and_small_ones_are_logged() {
     assert_eq!(sizes.map(|bytes| produce(&mut life, ix, bytes)), sizes.map(|bytes| bytes == LARGE));
     assert!(life.store.wal().used_bytes() - logged <= 48 << 10);
     assert_eq!(recovered_batches(&disk), 9);
-}
-
-#[test]
-fn nothing_goes_direct_before_the_format_allows_it() {
-    let directory = tempfile::tempdir().unwrap();
-    let disk = FaultyDisk::new(directory.path());
-    let mut life = Life::start(&disk);
-    let ix = life.open(KEY, LogSettings::default());
-    assert!(!produce(&mut life, ix, 100_000) && !life.store.volume(VolumeIx::FIRST).wants_direct_writes());
-    assert_eq!([LARGE; 2].map(|bytes| produce(&mut life, ix, bytes)), [false; 2]);
-    assert!(life.store.volume(VolumeIx::FIRST).wants_direct_writes());
 }
 
 #[test]
@@ -113,7 +100,7 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
 }
 
 #[test]
-fn a_commit_waits_for_its_direct_write_but_earlier_frames_do_not() {
+fn a_commit_is_durable_only_with_its_direct_write_but_earlier_frames_do_not_wait() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
@@ -135,7 +122,6 @@ fn a_commit_beside_its_direct_write_counts_only_with_it() {
         let directory = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(directory.path());
         let (mut life, ix) = streaming(&disk);
-        life.store.allow_overlap();
         assert!(life.append(ix, LARGE) && life.append(ix, 100));
         let (id, job) = life.store.next_job().unwrap();
         assert!(life.store.wal().has_due());
@@ -152,7 +138,6 @@ fn a_torn_batch_is_reported_and_stays_discarded_after_an_interrupted_drain() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
-    life.store.allow_overlap();
     assert!(life.append(ix, LARGE));
     let (_, job) = life.store.next_job().unwrap();
     life.commit();
@@ -173,7 +158,6 @@ fn a_new_log_start_is_written_only_after_earlier_direct_writes() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
-    life.store.allow_overlap();
     assert!(life.append(ix, LARGE));
     let (id, job) = life.store.next_job().unwrap();
     life.commit();
@@ -248,7 +232,6 @@ fn partitions_do_not_keep_their_last_direct_batch_beyond_the_memory_limit() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
-    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(DIRECT_RUN_BYTES);
     life.store.shard.memory.configured = 2 << 20;
     let open = |partition| life.open(PartitionKey { partition, ..KEY }, LogSettings::default());
     let partitions: Vec<_> = (0..8).map(open).collect();
@@ -279,7 +262,6 @@ fn an_allocation_that_finds_no_space_only_pauses_direct_writes() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
-    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(DIRECT_RUN_BYTES);
     let ix = life.open(KEY, LogSettings::default());
     assert!(life.append(ix, LARGE) && life.commit());
     while let Some((id, job)) = life.store.next_job() {

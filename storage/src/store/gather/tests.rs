@@ -18,7 +18,6 @@ const GATHERING: Pace =
     Pace { gathering: Some(TurnSize { bytes: 64 << 10, operation_bytes: 0 }), commits_take_turns: false };
 
 fn gather(store: &mut Store<Vec<u8>>) {
-    store.volume_mut(VolumeIx::FIRST).enable_gathering();
     store.volume_mut(VolumeIx::FIRST).set_pace(GATHERING);
 }
 
@@ -52,14 +51,11 @@ fn quiet_and_exempt_partitions_and_plain_appends_do_not_wait() {
     let [busy, quiet, exempt] =
         [0, 1, 2].map(|partition| open(&mut store, partition, LogSettings::default()));
     store.exempt_from_gathering(exempt);
-    store.volume_mut(VolumeIx::FIRST).set_pace(GATHERING);
-    assert!(!is_gathered(&mut store, busy, 20 << 10), "the directory lacks the format");
-    assert!(store.volume(VolumeIx::FIRST).wants_gathering());
-    assert!(store.volume(VolumeIx::FIRST).append_totals().passed > 20 << 10);
     gather(&mut store);
     let small: Vec<bool> = (0..6).map(|_| is_gathered(&mut store, busy, 2 << 10)).collect();
     assert_eq!(small, [false, false, false, true, true, true]);
     assert!(!is_gathered(&mut store, quiet, 100) && !is_gathered(&mut store, exempt, 20 << 10));
+    assert!(store.volume(VolumeIx::FIRST).append_totals().passed > 20 << 10);
     store.append(busy, &batch(1, 10), 0, 1);
     commit_all(&mut store);
     assert_eq!([busy, quiet, exempt].map(|ix| store.durable_offset(ix)), [8, 1, 1]);
@@ -139,7 +135,6 @@ const KEY: PartitionKey = PartitionKey { topic: Uuid::from_u128(1), partition: 0
 fn write_four_runs(disk: &FaultyDisk) -> Vec<u64> {
     let mut life = Life::start(disk);
     let ix = life.open(KEY, LogSettings::default());
-    life.store.allow_overlap();
     gather(&mut life.store);
     let mut turn = || {
         let before = life.store.wal().next_lsn();
@@ -193,7 +188,6 @@ fn runs_below_the_threshold_do_not_pile_up_in_the_wal() {
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
     let ix = life.open(KEY, LogSettings::default());
-    life.store.allow_overlap();
     gather(&mut life.store);
     let mut is_logged = |operation_bytes| {
         let gathering = Some(TurnSize { bytes: 1 << 20, operation_bytes });

@@ -125,9 +125,7 @@ impl Mover {
         if self.setup != Setup::Created {
             return self.prepare_target(log, target);
         }
-        let must_wait = log.truncation.is_some()
-            || log.cleaning.pass_cuts.is_some()
-            || !target.format.admit(self.ix, log);
+        let must_wait = log.truncation.is_some() || log.cleaning.pass_cuts.is_some();
         let is_behind = must_wait || self.copy(log, volumes, false);
         self.set_phase(shard, if is_behind { MovePhase::Copying } else { MovePhase::CaughtUp });
     }
@@ -174,7 +172,7 @@ impl Mover {
         let target = &mut volumes[self.target.index()];
         if target.cycle.is_writing_file() {
             target.delays_move = true;
-        } else if target.format.admit(self.ix, log) {
+        } else {
             let state = log.copied_state(target.cycle.covered());
             let (path, checkpoint) = target.cycle.begin_insertion(self.key, Some(state));
             let dir = layout::partition_dir(&self.key);

@@ -64,7 +64,7 @@ fn a_steady_log_allocates_nothing_and_writes_directly_from_the_second_batch_of_a
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = log_from(&disk, 8, StartCause::Retention);
-    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(1);
+    life.store.volume_mut(VolumeIx::FIRST).set_direct_run_bytes(1);
     for base in (16..48).step_by(4) {
         assert!(life.append(ix, RECORD_BYTES));
         life.commit();

@@ -58,10 +58,6 @@ impl<B: CommitBuffer> Volume<B> {
         if self.gather.pace().gathering.is_none() {
             return false;
         }
-        if !self.gather.is_enabled {
-            self.gather.totals.passed += info.size as u64;
-            return false;
-        }
         let (size, totals) = (info.size as u64, &mut self.gather.totals);
         // Its small batches would never make a run, and cost little. Those behind gathered ones must not overtake them.
         let is_quiet =
@@ -75,7 +71,7 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// Writes the runs that have waited longest, and lets all waiting commits start.
     pub fn take_turn(&mut self, logs: &mut Logs) {
-        if let Some(size) = self.gather.turn_size() {
+        if let Some(size) = self.gather.pace().gathering {
             let (mut bytes, mut runs, mut has_carried) = (0, 0, false);
             while bytes < size.bytes
                 && runs < TURN_RUNS_MAX
@@ -140,9 +136,11 @@ impl<B: CommitBuffer> Volume<B> {
         let carried = log.active.carried_bytes(run.positions.start);
         let pays = run.bytes() >= self.gather.direct_bytes_min(carried).max(2 * run.direct_frame_bytes())
             || (run.bytes() < BLOCK as u64 && mutant::on(Mutant::RunWithinBlock));
+        if pays {
+            self.direct.give_share(log);
+        }
         // The commit would have to wait for a background write, which waits for its own turn at the drive.
         let is_direct = pays
-            && self.direct.admit_run(log)
             && self.is_ready_for_direct(ix, log, run.bytes())
             && may_go_direct
             && !log.active.direct.is_written_in_background;

@@ -419,7 +419,7 @@ impl World {
             }
             // Every batch that is large enough goes direct.
             for volume in store.volumes() {
-                store.volume_mut(volume).enable_direct_writes(1);
+                store.volume_mut(volume).set_direct_run_bytes(1);
                 store.volume_mut(volume).set_checkpoint_step(self.sizes.checkpoint_step);
             }
             store.set_aborted_ranges_per_file(3);

@@ -86,11 +86,6 @@ impl World {
         match event {
             ShardEvent::Tick if shard.tick_us.take_if(|due_us| *due_us <= now_us).is_none() => return,
             ShardEvent::Tick => {
-                for volume in replicas.store().volumes() {
-                    if replicas.store().volume(volume).wants_format_8() {
-                        replicas.store_mut().volume_mut(volume).enable_format_8();
-                    }
-                }
                 shard.machine.tick_due(now);
                 if shard.scrub(now) {
                     self.counts.note("reads of the scrub");

@@ -55,9 +55,7 @@ impl World {
         }
         for volume in self.shard(id).manager().store().volumes() {
             let pace = pace::random(&mut self.rng);
-            let mut volume = self.shard_mut(id).machine.replicas.store_mut().volume_mut(volume);
-            volume.enable_gathering();
-            volume.set_pace(pace);
+            self.shard_mut(id).machine.replicas.store_mut().volume_mut(volume).set_pace(pace);
         }
     }
 

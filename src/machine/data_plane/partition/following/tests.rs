@@ -3,6 +3,7 @@
 use super::super::{Lane, Role, Settings, fixture};
 use super::*;
 use crate::cluster::metadata::Partition as PartitionRecord;
+use crate::data_plane::partition::repair::{Remedy, set_remedy};
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compression::Codec;
@@ -93,6 +94,7 @@ fn an_empty_log_goes_on_where_the_leader_had_all_that_was_deleted() {
 fn a_log_that_is_damaged_where_it_starts_begins_anew_where_its_leaders_does() {
     let (mut replication, mut store, ix) = broker(50);
     replication.note_lost(ix, 60, &mut Actions::new());
+    set_remedy(&mut replication, ix, Remedy::Truncate { node: LEADER.node, from: 0 }, &mut store);
     assert_eq!(follow(&mut replication, &mut store, ix, false), Some((0, -1, true)));
     let told = Tell::OutOfRange { slot: 0, start: 20, end: 300 };
     replication.take_told(LEADER, &told, &mut store, &mut Actions::new());

@@ -3,6 +3,7 @@
 use super::super::{Action, Actions, Lane, Leader, Replication, Role, fixture};
 use super::*;
 use crate::cluster::metadata::Partition as PartitionRecord;
+use crate::data_plane::partition::repair::{Remedy, set_remedy};
 use ringlog_storage::batch::{self, BatchBuilder};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compression::Codec;
@@ -164,6 +165,8 @@ fn a_replica_of_a_fully_archived_partition_joins_without_records() {
 fn a_corrupt_replica_is_repaired_with_a_seed() {
     let mut follower = Broker::new(1, &[1; 6], 0);
     follower.replication.note_lost(follower.ix, 1, &mut follower.out);
+    let remedy = Remedy::Truncate { node: 2, from: 0 };
+    set_remedy(&mut follower.replication, follower.ix, remedy, &mut follower.store);
     let mut pair = Pair::new(Broker::new(2, &[1; 6], 0), follower);
     pair.run();
     assert_eq!((pair.follower.offsets(), pair.has_joined), (4..6, true));

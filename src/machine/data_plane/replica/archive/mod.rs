@@ -172,7 +172,7 @@ impl Archive {
             }
         }
         for ix in std::mem::take(&mut cx.damaged) {
-            self.uploads.request_repair(cx, ix);
+            self.uploads.request_repair(ix);
         }
     }
 

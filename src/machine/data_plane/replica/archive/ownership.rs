@@ -5,7 +5,6 @@
 //! to be a [copy](copies) does not renew.
 
 use super::{ArchiveJob, Context};
-use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::copies;
 use crate::control_plane::peer::backoff::Backoff;
 use crate::data_plane::replica::{Effect, Host, LogEvent, Time};
@@ -53,10 +52,6 @@ impl Ownership {
     pub fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
         let image = &cx.metadata.image;
         if image.archives().is_empty() || !cx.metadata.is_registered(image) {
-            return;
-        }
-        if image.metadata_level() < LEVEL_13 {
-            (self.lease_end_ms, self.is_checked) = (u64::MAX, true);
             return;
         }
         let (claim, marker) = (image.archives().claim(), image.archives().marker());

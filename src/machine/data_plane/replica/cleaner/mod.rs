@@ -291,7 +291,7 @@ impl Cleaner {
         while let Some(ix) = self.queue.pop_front() {
             let Some(plan) = self.plan(cx, ix) else { continue };
             let acquire = |limits: &mut CleanerLimits| limits.acquire(self.shard, self.config.passes_max);
-            if cx.logs.store.request_format_8(ix) && cx.host.with_cleaner_limits(acquire) == Some(true) {
+            if cx.host.with_cleaner_limits(acquire) == Some(true) {
                 return self.begin(cx, ix, &plan);
             }
             self.queue.push_front(ix);

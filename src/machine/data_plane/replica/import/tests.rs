@@ -1,8 +1,7 @@
 //! Imports on one leader with a real store.
 
 use super::*;
-use crate::cluster::metadata::features::LEVEL_11;
-use crate::cluster::metadata::{Command, METADATA_LEVEL, NewTopic, Record, Reply, fixture};
+use crate::cluster::metadata::{Command, NewTopic, Reply, fixture};
 use crate::data_plane::call::{Call, Marker, Stamp};
 use crate::data_plane::fetch_session::FetchParams;
 use crate::data_plane::import::batches::OFFSET_MAX;
@@ -38,8 +37,6 @@ fn change(broker: &mut Broker, change: Change) -> Run {
 impl Lab {
     fn new(kind: Kind, replicas: &[i32], settings: &[(&str, &str)]) -> Lab {
         let mut broker = Broker::new();
-        let level = Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_11 };
-        broker.cluster.record(|_, _| Ok(vec![level])).unwrap();
         let topic = NewTopic {
             assignments: vec![(0, replicas.to_vec())],
             settings: settings.iter().map(|&(name, value)| (name.into(), Some(value.into()))).collect(),

@@ -2,7 +2,6 @@
 
 use super::RepairEvent;
 use super::job::{RepairJob, Work};
-use crate::base::levels::LEVEL_14;
 use crate::cluster::metadata::Partition as PartitionRecord;
 use crate::data_plane::call::repair::{Purpose, RepairCall, Request};
 use crate::data_plane::call::{Address, Call};
@@ -44,9 +43,9 @@ impl<'a, H: Host> Context<'a, H> {
         self.metadata.image.partition(key.topic, key.partition).map(|record| &**record)
     }
 
-    /// The replicas to repair. Below level 14, replication truncates a damaged log by itself.
+    /// The replicas to repair.
     pub(super) fn damaged(&self) -> Vec<(PartitionIx, PartitionKey)> {
-        let replicated = repair::damaged(&self.logs.replication).filter(|_| self.can_ask());
+        let replicated = repair::damaged(&self.logs.replication);
         let single =
             self.logs.corrupt.keys().filter_map(|ix| self.table.get(*ix)).filter(|it| !it.is_replicated);
         replicated.filter_map(|ix| self.table.get(ix)).chain(single).map(|it| (it.ix, it.key)).collect()
@@ -54,10 +53,6 @@ impl<'a, H: Host> Context<'a, H> {
 
     pub(super) fn is_compacted(&self, ix: PartitionIx) -> bool {
         self.table.get(ix).is_some_and(|partition| partition.compaction.is_some())
-    }
-
-    fn can_ask(&self) -> bool {
-        self.metadata.image.metadata_level() >= LEVEL_14
     }
 
     /// Where reads of a replica have failed, in ascending order.
@@ -93,14 +88,14 @@ impl<'a, H: Host> Context<'a, H> {
 
     /// The other replicas that are in service.
     pub(super) fn peers(&self, key: &PartitionKey) -> Vec<i32> {
-        self.others(key).filter(|node| self.can_ask() && self.metadata.image.is_unfenced(*node)).collect()
+        self.others(key).filter(|node| self.metadata.image.is_unfenced(*node)).collect()
     }
 
     /// The replica from which this one would copy: the leader, or else this leader's successor.
     pub(super) fn source(&self, key: &PartitionKey) -> Option<i32> {
         let record = self.record(key)?;
         let successor = || self.peers(key).into_iter().find(|node| record.isr.contains(node));
-        record.leader.filter(|node| *node != self.address().node && self.can_ask()).or_else(successor)
+        record.leader.filter(|node| *node != self.address().node).or_else(successor)
     }
 
     /// Whether this broker's replica is open here and in the ISR, or is no replica any more.

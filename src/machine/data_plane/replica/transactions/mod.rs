@@ -15,7 +15,6 @@ use super::{
 use crate::base::error::ErrorCode;
 use crate::base::topics::{TRANSACTION_TOPIC, coordinator_partition};
 use crate::cluster::metadata::Image;
-use crate::cluster::metadata::features::LEVEL_8;
 use crate::data_plane::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
 use bytes::Bytes;
 use fence::Asked;
@@ -139,10 +138,7 @@ impl<H: Host> ReplicaManager<H> {
             return asked.waiting.push(write);
         }
         let (image, InTransaction { id, adds }) = (&self.metadata.image, write.transaction.clone());
-        let topic = image
-            .topic_id(TRANSACTION_TOPIC)
-            .and_then(|topic| image.topic(topic))
-            .filter(|_| image.metadata_level() >= LEVEL_8);
+        let topic = image.topic_id(TRANSACTION_TOPIC).and_then(|topic| image.topic(topic));
         let coordinator = topic.map(|topic| PartitionKey {
             topic: topic.id,
             partition: coordinator_partition(&id, topic.partitions.len()),

@@ -16,7 +16,6 @@ pub(super) use job::Found;
 
 use super::collect::queue::JobQueue;
 use super::{ArchiveJob, Context};
-use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::Image;
 use crate::data_plane::partition::Role;
 use crate::data_plane::replica::{Host, Partition, SECOND_MS, Time};
@@ -57,8 +56,7 @@ fn compares_partitions(image: &Image) -> bool {
 impl Adoptions {
     /// Whether an elected replica with a confirmed pointer has to wait.
     pub fn holds_back(&mut self, now: Time, image: &Image, ix: PartitionIx, is_claim_checked: bool) -> bool {
-        let is_doubtful =
-            image.metadata_level() >= LEVEL_13 && (!is_claim_checked || compares_partitions(image));
+        let is_doubtful = !is_claim_checked || compares_partitions(image);
         if is_doubtful && self.settled.insert(ix) {
             self.held.insert(ix);
             self.held_until_ms = now.ms() + WAIT_MS_MAX;

@@ -178,7 +178,6 @@ fn a_second_recovery_of_the_old_cluster_is_an_old_copy() {
 #[test]
 fn a_rehearsed_recovery_does_not_delete_the_archive() {
     let mut lab = Lab::new(3);
-    lab.upgrade();
     let (old, stored) = (lab.broker.cluster.image.clone(), lab.stored());
     recover(&mut lab, &old);
     lab.set(&DISABLE);

@@ -1,8 +1,6 @@
 //! For tests: a tiered partition with one record per segment and object. Retention runs only on request.
 
-use crate::base::levels::LEVEL_13;
-use crate::cluster::metadata::features::METADATA_LEVEL;
-use crate::cluster::metadata::{ConfigResource, Record};
+use crate::cluster::metadata::ConfigResource;
 use crate::data_plane::replica::fixture::{A, B, Broker, tiered_topic};
 use crate::tiered::archive::names::{self, Prefix};
 use crate::tiered::archive::pointer::Pointer;
@@ -33,6 +31,8 @@ impl Lab {
         broker.manager.archive.options.list_page = 4;
         let key = broker.create_topic(tiered_topic("t", 1, &[1], &[("retention.ms", "-1")]));
         broker.run_until(|broker| broker.cluster.image.archives().pointer(&key).is_some());
+        // The archives get an owner.
+        broker.run_for(200);
         let mut lab = Lab { broker, key };
         for offset in 0..records {
             lab.append(offset * 60_000);
@@ -42,13 +42,6 @@ impl Lab {
         }
         lab.upload();
         lab
-    }
-
-    /// Raises the metadata level, so that the archives get an owner.
-    pub fn upgrade(&mut self) {
-        let level = Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_13 };
-        self.broker.cluster.record(|_, _| Ok(vec![level])).expect("a record");
-        self.broker.run_for(200);
     }
 
     pub fn restart(&mut self) {

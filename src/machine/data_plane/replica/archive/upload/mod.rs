@@ -15,7 +15,6 @@ pub(super) use job::UploadOutput;
 
 use super::{ArchiveJob, Context};
 use crate::base::error::ErrorCode;
-use crate::base::levels::LEVEL_13;
 use crate::control_plane::peer::backoff::Backoff;
 use crate::data_plane::replica::{Effect, Host, Partition, Time, Until};
 use crate::tiered::archive::owner::NOT_THE_OWNER;
@@ -173,10 +172,10 @@ impl Uploads {
         Some(UploadStatus { lag_ms, error: repairs.error.as_ref().or(error).cloned() })
     }
 
-    /// Makes a leader's next round a repair. Without claims, a missing manifest could also mean that a clone has replaced it.
-    pub(super) fn request_repair<H: Host>(&mut self, cx: &Context<'_, H>, ix: PartitionIx) {
+    /// Makes a leader's next round a repair.
+    pub(super) fn request_repair(&mut self, ix: PartitionIx) {
         if let Some(leader) = self.leaders.get_mut(&ix) {
-            leader.needs_repair = cx.metadata.image.metadata_level() >= LEVEL_13;
+            leader.needs_repair = true;
         }
     }
 
@@ -475,7 +474,7 @@ impl Uploads {
                 return self.enqueue(cx, ix);
             }
             Some(Failure::Damaged(message)) => {
-                self.request_repair(cx, ix);
+                self.request_repair(ix);
                 Some(message)
             }
             Some(Failure::Corrupt(message) | Failure::Partition(message)) => Some(message),
