@@ -28,9 +28,7 @@ fn stored(cluster: &Cluster, id: i32) -> impl PartialEq + use<> {
     let (mut versions, mut files) = (Vec::new(), BTreeMap::new());
     for directory in cluster.data_dirs(id) {
         versions.push(version_file::read(&RealDisk::new(&directory), id).unwrap());
-        ["wal", "topics", "checkpoint"]
-            .iter()
-            .for_each(|it| read_files(&directory.join(it), &mut files));
+        ["wal", "topics", "checkpoint"].iter().for_each(|it| read_files(&directory.join(it), &mut files));
     }
     assert!(!files.is_empty());
     (versions, files)

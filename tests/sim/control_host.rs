@@ -25,7 +25,6 @@
 
 use bytes::Bytes;
 use ringlog_machine::cluster::config::{QuorumConfig, Settings};
-use ringlog_machine::cluster::metadata::features::{BrokerFeatures, LEVEL_MAX};
 use ringlog_machine::cluster::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
 use ringlog_machine::control_plane::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control_plane::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
@@ -66,7 +65,7 @@ pub fn config(me: Peer, shards: usize) -> Config {
     }
 }
 
-/// The registration of a process that has lost nothing. The last founder's raises the metadata level.
+/// The registration of a process that has lost nothing.
 pub fn registration(config: &Config) -> Registration {
     let listener = |(host, port)| Listener { listener: LISTENER.into(), host, port };
     Registration {
@@ -77,7 +76,7 @@ pub fn registration(config: &Config) -> Registration {
         start: 0,
         endpoints: config.peer_address.clone().map(listener).into_iter().collect(),
         rack: None,
-        features: BrokerFeatures { founder_level: Some(LEVEL_MAX), ..supported_features().into() },
+        features: supported_features().into(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),

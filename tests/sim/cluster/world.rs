@@ -82,7 +82,7 @@ use node::Node;
 pub use node::Promise;
 use producers::Producer;
 use ringlog_machine::cluster::config;
-use ringlog_machine::cluster::metadata::features::{LEVEL_14, LEVEL_MAX};
+use ringlog_machine::cluster::metadata::features::{LEVEL_FLOOR, LEVEL_MAX};
 use ringlog_machine::cluster::metadata::{Command, Image, Partition};
 use ringlog_machine::coordinators::coordinator::SnapshotPolicy;
 use ringlog_machine::coordinators::transaction::Call;
@@ -352,7 +352,7 @@ impl World {
     /// Forms the cluster, and creates its topics.
     fn set_up(&mut self) {
         // The administrator may raise the level later.
-        self.founder_level = self.rng.pick(&[LEVEL_14, LEVEL_MAX]);
+        self.founder_level = self.rng.pick(&[LEVEL_FLOOR, LEVEL_MAX]);
         self.form();
         self.create_topic();
         self.create_topic();
