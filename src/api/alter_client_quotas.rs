@@ -14,14 +14,12 @@ use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::cluster::security::quota::{
     CLIENT_ID, Entity, IP, QuotaKey, Selector, USER, canonical_ip,
 };
-use ringlog_machine::cluster::security::request::{
-    ItemResult, NAME_BYTES_MAX, QuotaChange, check_quota_level,
-};
+use ringlog_machine::cluster::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// The change of each entry, or why it is invalid. An entity that appears twice is not changed.
-pub fn plan(request: &AlterClientQuotasRequest, metadata_level: i16) -> Vec<Result<QuotaChange, ApiError>> {
+pub fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange, ApiError>> {
     let entities: Vec<_> = request.entries.iter().map(|entry| parse_entity(&entry.entity)).collect();
     let mut counts = BTreeMap::new();
     entities.iter().flatten().for_each(|entity| *counts.entry(entity).or_insert(0) += 1);
@@ -32,11 +30,7 @@ pub fn plan(request: &AlterClientQuotasRequest, metadata_level: i16) -> Vec<Resu
         }
         Ok(QuotaChange { values: parse_values(&entry.ops, QuotaKey::of_entity(entity.is_ip()))?, entity })
     };
-    let check = |change: Result<QuotaChange, String>| {
-        let change = change.map_err(invalid)?;
-        check_quota_level(metadata_level, &change.entity).map(|()| change)
-    };
-    request.entries.iter().zip(&entities).map(change).map(check).collect()
+    request.entries.iter().zip(&entities).map(change).map(|change| change.map_err(invalid)).collect()
 }
 
 /// The response with the result of each entry.
@@ -174,7 +168,6 @@ fn audit_items(request: &AlterClientQuotasRequest, visit: &mut dyn FnMut(Value))
 mod tests {
     use super::*;
     use crate::wire::{some_text, text};
-    use ringlog_machine::cluster::metadata::features::LEVEL_14;
 
     fn entry(parts: &[(&str, Option<&str>)], ops: &[(&str, f64)]) -> EntryData {
         let part = |(kind, name): &(&str, Option<&str>)| {
@@ -187,27 +180,18 @@ mod tests {
     }
 
     fn are_valid(entries: Vec<EntryData>) -> Vec<bool> {
-        plan(&AlterClientQuotasRequest::default().with_entries(entries), LEVEL_14)
-            .iter()
-            .map(Result::is_ok)
-            .collect()
+        plan(&AlterClientQuotasRequest::default().with_entries(entries)).iter().map(Result::is_ok).collect()
     }
 
     #[test]
-    fn an_older_controller_is_sent_nothing_about_connection_rates() {
+    fn only_an_ip_address_has_a_connection_rate() {
         let rate = [("connection_creation_rate", 1.0)];
         let mut removal = entry(&[(USER, None)], &rate);
         removal.ops[0].remove = true;
         let request =
             AlterClientQuotasRequest::default().with_entries(vec![entry(&[(IP, None)], &rate), removal]);
-        let counts = |level| -> Vec<_> {
-            plan(&request, level)
-                .into_iter()
-                .map(|it| it.map(|it| it.values.len()).map_err(|it| it.code))
-                .collect()
-        };
-        assert_eq!(counts(13), [Err(ErrorCode::UNSUPPORTED_VERSION), Ok(0)]);
-        assert_eq!(counts(LEVEL_14), [Ok(1), Ok(0)]);
+        let counts: Vec<_> = plan(&request).into_iter().map(|it| it.unwrap().values.len()).collect();
+        assert_eq!(counts, [1, 0]);
     }
 
     #[test]

@@ -13,7 +13,6 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryState};
-use ringlog_machine::cluster::metadata::features::LEVEL_9;
 use serde_json::{Value, json};
 use std::path::Path;
 use uuid::Uuid;
@@ -50,8 +49,6 @@ fn find_target(view: View<'_>, path: &str) -> Result<Uuid, ErrorCode> {
     match named.max_by_key(|it| it.state == DirectoryState::Online) {
         None => Err(ErrorCode::LOG_DIR_NOT_FOUND),
         Some(it) if it.state != DirectoryState::Online => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-        // An older controller would not respond.
-        Some(_) if view.image.metadata_level() < LEVEL_9 => Err(ErrorCode::UNSUPPORTED_VERSION),
         Some(it) => Ok(it.id),
     }
 }

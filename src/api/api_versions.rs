@@ -130,8 +130,7 @@ impl Api for latest::ApiVersionsRequest {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use ringlog_machine::cluster::metadata::Record;
-    use ringlog_machine::cluster::metadata::features::METADATA_LEVEL;
+    use ringlog_machine::cluster::metadata::features::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
 
     fn request() -> ApiVersionsRequest {
         ApiVersionsRequest::default()
@@ -150,36 +149,25 @@ mod tests {
             let join = response.api_keys.iter().find(|api| api.api_key == 11).unwrap();
             assert_eq!(join.min_version, 0);
             assert!(response.api_keys.iter().all(|api| api.api_key != 4 && api.api_key != 38));
-            assert_eq!(response.supported_features.is_empty(), version < 4);
+            assert_eq!(response.supported_features.is_empty(), version < 3);
             assert_eq!(response.finalized_features_epoch >= 0, version >= 3);
         }
     }
 
     #[test]
-    fn features_are_those_of_the_image() {
+    fn features_are_those_of_the_image_and_those_that_follow_from_it() {
         let fixture = Fixture::new();
         let response = reply(4, &request(), fixture.view());
-        let supported = &response.supported_features[0];
-        assert_eq!((&*supported.name, supported.min_version, supported.max_version), ("group.version", 0, 1));
-        assert!(response.finalized_features.is_empty());
-        assert_eq!(Some(response.finalized_features_epoch), fixture.image.offset());
-    }
-
-    #[test]
-    fn kafkas_features_follow_from_the_metadata_level() {
-        let mut fixture = Fixture::new();
-        let all =
+        let finalized: Vec<_> =
+            response.finalized_features.iter().map(|it| (&*it.name, it.max_version_level)).collect();
+        let supported: Vec<_> =
+            response.supported_features.iter().map(|it| (&*it.name, it.max_version)).collect();
+        let implied =
             [("group.version", 1), ("share.version", 2), ("transaction.version", 2), ("streams.version", 1)];
-        for (level, implied) in [(7, &all[..0]), (9, &all[2..3]), (12, &all[..3]), (13, &all[..])] {
-            fixture.apply(vec![Record::Feature { name: METADATA_LEVEL.into(), level }]);
-            let response = reply(4, &request(), fixture.view());
-            let finalized: Vec<_> =
-                response.finalized_features.iter().map(|it| (&*it.name, it.max_version_level)).collect();
-            let supported: Vec<_> =
-                response.supported_features.iter().map(|it| (&*it.name, it.max_version)).collect();
-            // The first entries are the stored level and the registered range.
-            assert_eq!((&finalized[1..], &supported[1..]), (implied, implied), "level {level}");
-        }
+        assert_eq!(finalized, [&[(METADATA_LEVEL, LEVEL_FLOOR)][..], &implied].concat());
+        assert_eq!(supported, [&[(METADATA_LEVEL, LEVEL_MAX)][..], &implied].concat());
+        assert_eq!(Some(response.finalized_features_epoch), fixture.image.offset());
+        assert_eq!(reply(3, &request(), fixture.view()).supported_features.len(), 1, "none has the level 0");
     }
 
     #[test]

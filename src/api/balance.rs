@@ -1,5 +1,4 @@
-//! DescribeBalance (20000) and AlterBalance (20001): Ringlog's own APIs for the balancer. ApiVersions does not list them; a
-//! broker serves them if it supports metadata level 5.
+//! DescribeBalance (20000) and AlterBalance (20001): Ringlog's own APIs for the balancer. ApiVersions does not list them.
 //!
 //! The headers are Kafka's, without tagged fields. A body is one JSON document.
 

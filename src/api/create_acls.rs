@@ -31,10 +31,10 @@ pub fn reply(request: &CreateAclsRequest) -> CreateAclsResponse {
 }
 
 /// Each ACL of the request, or why it is invalid.
-pub fn plan(request: &CreateAclsRequest, metadata_level: i16) -> Vec<Result<Acl, ApiError>> {
+pub fn plan(request: &CreateAclsRequest) -> Vec<Result<Acl, ApiError>> {
     let check = |creation: &AclCreation| {
         let acl = parse(creation).map_err(invalid)?;
-        check_principal(metadata_level, &acl.principal)?;
+        check_principal(&acl.principal)?;
         Ok(acl)
     };
     request.creations.iter().map(check).collect()

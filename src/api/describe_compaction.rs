@@ -1,5 +1,5 @@
 //! DescribeCompaction (20002): the compaction status of a topic's replicas on this broker. It is encoded like the
-//! [balancer's APIs](super::balance). A broker serves it if it supports metadata level 7.
+//! [balancer's APIs](super::balance).
 
 use super::balance::json_messages;
 use crate::Api;

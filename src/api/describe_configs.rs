@@ -96,10 +96,6 @@ fn group_entries<'a>(
     view: View<'a>,
     broker: &BrokerConfig,
 ) -> Result<Vec<Entry<'a>>, ApiError> {
-    // Not an error, because Kafka's tools describe the settings of every group.
-    if view.image.check_groups_level().is_err() {
-        return Ok(Vec::new());
-    }
     if resource.resource_name.is_empty() {
         return Err(resource::invalid("Group name must not be empty"));
     }

@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 pub struct DescribeLatencyRequest {
     #[serde(flatten)]
     pub query: Query,
-    /// Requests the latencies that the broker has recorded in the last minutes. Earlier releases ignore it.
+    /// Requests the latencies that the broker has recorded in the last minutes.
     pub with_past: bool,
     /// Requests the metrics of the health checks. Earlier releases ignore it.
     pub with_readings: bool,

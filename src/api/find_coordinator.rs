@@ -1,11 +1,5 @@
 //! FindCoordinator (10): which broker coordinates a group or a transactional id: the leader of its partition of
 //! `__consumer_offsets` or `__transaction_state`. Each topic is created when it is first needed.
-//!
-//! Below metadata level 8, a client that looks for a transaction coordinator must fail at once rather than ask
-//! forever. librdkafka (which asks in versions up to 2) gives up only on TRANSACTIONAL_ID_AUTHORIZATION_FAILED, and
-//! shows the message that comes with it. Java gives up on that code too, but drops the message; on any other code
-//! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
-//! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
@@ -74,9 +68,9 @@ pub fn missing_topic(
     let is_missing = |topic| view.image.topic_id(topic).is_none();
     match request.key_type {
         GROUP if is_missing(OFFSETS_TOPIC) => Some(new_offsets_topic(config)),
-        TRANSACTION if is_missing(TRANSACTION_TOPIC) => transactions::check_level(view.image)
-            .is_ok()
-            .then(|| transactions::new_topic(&config.transaction_log)),
+        TRANSACTION if is_missing(TRANSACTION_TOPIC) => {
+            Some(transactions::new_topic(&config.transaction_log))
+        }
         _ => None,
     }
 }
@@ -87,7 +81,7 @@ pub fn reply(
     request: &FindCoordinatorRequest,
     view: ClientView<'_>,
 ) -> FindCoordinatorResponse {
-    let find = |key: &str| find(version, request.key_type, key, view);
+    let find = |key: &str| find(request.key_type, key, view);
     if version >= KEYS_SINCE {
         let coordinators = request.coordinator_keys.iter().map(|key| {
             let (found, error) = parts(find(key));
@@ -119,16 +113,14 @@ fn parts(result: Result<Found, ApiError>) -> (Found, Option<ApiError>) {
     }
 }
 
-fn find(version: i16, kind: i8, key: &str, view: ClientView<'_>) -> Result<Found, ApiError> {
-    let invalid = |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+fn find(kind: i8, key: &str, view: ClientView<'_>) -> Result<Found, ApiError> {
     let (topic, partition) = match kind {
         GROUP => (OFFSETS_TOPIC, offsets_partition(view.image, key)),
-        TRANSACTION => match transactions::check_level(view.image) {
-            Ok(()) => (TRANSACTION_TOPIC, transactions::partition_of(view.image, key).ok()),
-            Err(error) if version < KEYS_SINCE => return Err(error),
-            Err(error) => return invalid(error.message),
-        },
-        other => return invalid(format!("Unsupported coordinator type {other}.")),
+        TRANSACTION => (TRANSACTION_TOPIC, transactions::partition_of(view.image, key).ok()),
+        other => {
+            let message = format!("Unsupported coordinator type {other}.");
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        }
     };
     partition.and_then(|partition| leader_of(topic, partition, view.image, view.listener)).ok_or_else(|| {
         ApiError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, "The coordinator is not available.")
@@ -243,22 +235,12 @@ mod tests {
         let response = reply(1, &single(GROUP), fixture.client_view());
         assert_eq!(response.error_code, ErrorCode::COORDINATOR_NOT_AVAILABLE.0);
         assert_eq!((response.node_id.0, response.port), (-1, -1));
-        assert!(missing_topic(&single(TRANSACTION), fixture.view(), &fixture.config()).is_none());
+        assert!(missing_topic(&single(TRANSACTION), fixture.view(), &fixture.config()).is_some());
     }
 
     #[test]
-    fn below_level_8_transactions_fail_with_a_message_that_each_client_shows() {
+    fn a_share_coordinator_is_refused() {
         let fixture = Fixture::new();
-        for version in 1..=3 {
-            let response = reply(version, &single(TRANSACTION), fixture.client_view());
-            assert_eq!(response.error_code, ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0);
-            assert!(response.error_message.unwrap().contains("transactions"));
-        }
-        for version in 4..=6 {
-            let response = reply(version, &several(TRANSACTION, &["t"]), fixture.client_view());
-            assert_eq!(response.coordinators[0].error_code, ErrorCode::INVALID_REQUEST.0);
-            assert!(response.coordinators[0].error_message.as_ref().unwrap().contains("transactions"));
-        }
         let share = reply(6, &several(2, &["s"]), fixture.client_view());
         assert_eq!(share.coordinators[0].error_code, ErrorCode::INVALID_REQUEST.0);
     }

@@ -5,10 +5,10 @@ use crate::access::Access;
 use crate::{ClientView, View};
 use ringlog_machine::cluster::config::{BrokerConfig, CleanupPolicy, Settings};
 use ringlog_machine::cluster::metadata::{
-    Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Record, Registration,
-    Reports, Topic, decide,
+    Batch, Capacity, Command, Context, Decision, Endpoint, Image, LEVEL_FLOOR, METADATA_LEVEL, NewTopic,
+    Reassign, Record, Registration, Reports, Topic, decide, supported_features,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 pub(super) struct Fixture {
@@ -21,6 +21,7 @@ impl Fixture {
     /// The cluster without a topic.
     pub(super) fn empty() -> Fixture {
         let mut fixture = Fixture { image: Image::default(), file: Settings::new(), ids: 100 };
+        fixture.apply(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_FLOOR }]);
         fixture.run(&Command::FormCluster { cluster_id: Uuid::from_u128(7) });
         fixture.run(&Command::RegisterBroker(registration(1)));
         fixture
@@ -172,7 +173,7 @@ fn registration(id: i32) -> Registration {
             port: 9091 + u16::try_from(id).expect("ids are small"),
         }],
         rack: Some("a".into()),
-        features: BTreeMap::from([("group.version".into(), (0, 1))]).into(),
+        features: supported_features().into(),
         capacity: Capacity::default(),
         lost: vec![],
         unsynced: Vec::new(),

@@ -6,7 +6,7 @@ use crate::find_coordinator::offsets_partition;
 use kafka_protocol::messages::{GroupId, TopicName};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Image;
-use ringlog_machine::coordinators::membership::{Description, GroupError, GroupType, MemberDescription};
+use ringlog_machine::coordinators::membership::{Description, GroupError, MemberDescription};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use uuid::Uuid;
 
@@ -73,15 +73,6 @@ pub fn join<R>(parts: impl IntoIterator<Item = (Places, Vec<R>)>) -> Vec<R> {
     answers.sort_by_key(|(place, _)| *place);
     assert!(answers.iter().enumerate().all(|(at, (place, _))| at == *place), "nothing is lost or doubled");
     answers.into_iter().map(|(_, answer)| answer).collect()
-}
-
-/// Checks the metadata level for a request about a group of this type.
-pub fn check_level(image: &Image, group_type: GroupType) -> Result<(), GroupError> {
-    let result = match group_type {
-        GroupType::Consumer | GroupType::Share => image.check_groups_level(),
-        GroupType::Streams => image.check_streams_level(),
-    };
-    result.map_err(|error| GroupError::new(error.code, error.message))
 }
 
 /// Authorizes a heartbeat. One forbidden topic fails it as a whole.

@@ -13,7 +13,7 @@ use kafka_protocol::messages::share_acknowledge_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{AckKind, Acknowledgement, OPEN_EPOCH};
 use ringlog_net::TopicRef;
 use ringlog_net::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
@@ -121,8 +121,7 @@ impl Plan {
     }
 }
 
-pub fn plan(request: &ShareAcknowledgeRequest, image: &Image) -> Result<Plan, ApiError> {
-    image.check_groups_level()?;
+pub fn plan(request: &ShareAcknowledgeRequest) -> Result<Plan, ApiError> {
     let epoch = request.share_session_epoch;
     let mut plan =
         Plan::new(request.group_id.as_ref(), request.member_id.as_ref(), epoch, request.is_renew_ack)?;

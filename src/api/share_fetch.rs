@@ -10,7 +10,7 @@ use crate::share_acknowledge::{AckResults, Plan, invalid};
 use crate::wire::text;
 use kafka_protocol::messages::ShareFetchResponse as Head;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{ApiError, Image};
+use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{CLOSE_EPOCH, Delivery, OPEN_EPOCH};
 use ringlog_machine::data_plane::replica::RecordHandle;
 use ringlog_net::TopicRef;
@@ -38,8 +38,7 @@ pub struct Limits {
     pub is_strict: bool,
 }
 
-pub fn plan(request: &ShareFetchRequest, image: &Image) -> Result<(Plan, Limits), ApiError> {
-    image.check_groups_level()?;
+pub fn plan(request: &ShareFetchRequest) -> Result<(Plan, Limits), ApiError> {
     let ShareFetchRequest {
         share_session_epoch: epoch, max_wait_ms, min_bytes, max_bytes, max_records, ..
     } = *request;

@@ -19,9 +19,7 @@ use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::base::connection::Access;
-use ringlog_machine::cluster::metadata::features::{
-    LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15,
-};
+use ringlog_machine::cluster::metadata::features::{LEVEL_15, LEVEL_FLOOR};
 use ringlog_machine::data_plane::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
@@ -54,7 +52,7 @@ pub struct ApiSpec {
     /// Whether the handler's work after its first wait counts against `request_percentage`.
     pub is_handler_timed: bool,
     /// For one of Ringlog's own APIs: a broker serves it if it supports this metadata level.
-    pub since_level: Option<i16>,
+    pub since_level: i16,
     /// For one of Ringlog's own APIs: the largest request body. The limit of its frame applies too.
     pub body_bytes_max: usize,
     /// The description in `docs/reference/protocol.md`.
@@ -76,7 +74,7 @@ const fn versions(min: i16, max: i16) -> ApiSpec {
         is_audited: false,
         refuses_mutations_since: None,
         is_handler_timed: true,
-        since_level: None,
+        since_level: LEVEL_FLOOR,
         body_bytes_max: balance::REQUEST_BYTES_MAX,
         purpose: "",
     }
@@ -90,7 +88,7 @@ impl ApiSpec {
     }
 
     /// Whether Kafka defines it. Ringlog's own APIs have keys from 20,000 on, and ApiVersions does not list them.
-    pub(crate) const fn is_kafkas(&self) -> bool {
+    pub const fn is_kafkas(&self) -> bool {
         self.key < 20_000
     }
 
@@ -115,7 +113,7 @@ impl ApiSpec {
     }
 
     const fn since_level(self, level: i16) -> ApiSpec {
-        ApiSpec { since_level: Some(level), ..self }
+        ApiSpec { since_level: level, ..self }
     }
 
     const fn body_bytes_max(self, body_bytes_max: usize) -> ApiSpec {
@@ -129,7 +127,6 @@ impl ApiSpec {
             R::AUDIT.is_none() || matches!(self.ordering, Access::Exclusive),
             "an audited API is exclusive"
         );
-        assert!(self.is_kafkas() == self.since_level.is_none(), "exactly Ringlog's own APIs have a level");
         let refuses_mutations_since = match R::MUTATION_QUOTA {
             Some(quota) => Some(quota.refuses_since),
             None => None,
@@ -324,12 +321,12 @@ apis! {
     81 RemoveRaftVoter(RemoveRaftVoterRequest) => cluster::remove_raft_voter,
         versions(0, 0).flexible_since(0).exclusive(), "make a voter a learner";
     20_000 DescribeBalance(DescribeBalanceRequest) => cluster::describe_balance,
-        versions(0, 0).since_level(LEVEL_5).exclusive(), "the balancer's moves and plans";
+        versions(0, 0).exclusive(), "the balancer's moves and plans";
     20_001 AlterBalance(AlterBalanceRequest) => cluster::alter_balance,
-        versions(0, 0).since_level(LEVEL_5).exclusive(),
+        versions(0, 0).exclusive(),
         "rebalance, decommission, maintenance, moves, replication factors and directories";
     20_002 DescribeCompaction(DescribeCompactionRequest) => partitions::describe_compaction,
-        versions(0, 0).since_level(LEVEL_7), "the compaction status of a topic's replicas";
+        versions(0, 0), "the compaction status of a topic's replicas";
     17 SaslHandshake(SaslHandshakeRequest) => sasl::handshake,
         versions(0, 1).exclusive(), "choose a SASL mechanism";
     36 SaslAuthenticate(SaslAuthenticateRequest) => sasl::authenticate,
@@ -375,36 +372,36 @@ apis! {
     92 DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest) => share_groups::delete_offsets,
         versions(0, 0).flexible_since(0).exclusive(), "delete a share group's state for topics";
     20_003 Import(ImportMessage) => import::import,
-        versions(0, 0).since_level(LEVEL_11).body_bytes_max(usize::MAX), "append batches at their original offsets";
+        versions(0, 0).body_bytes_max(usize::MAX), "append batches at their original offsets";
     // The limit allows one request that opens 100,000 topics.
     20_004 AlterImports(AlterImportsRequest) => import::alter,
-        versions(0, 0).since_level(LEVEL_11).body_bytes_max(8 << 20).exclusive(), "begin, change and finish imports";
+        versions(0, 0).body_bytes_max(8 << 20).exclusive(), "begin, change and finish imports";
     20_005 DescribeImports(DescribeImportsRequest) => import::describe,
-        versions(0, 0).since_level(LEVEL_11).body_bytes_max(256 << 10), "the state of imports";
+        versions(0, 0).body_bytes_max(256 << 10), "the state of imports";
     20_006 Export(ExportRequest) => export::export,
-        versions(0, 0).since_level(LEVEL_11), "read batches for a backup";
+        versions(0, 0), "read batches for a backup";
     20_007 ExportMetadata(ExportMetadataRequest) => export::metadata,
-        versions(0, 0).since_level(LEVEL_11).exclusive(), "read the metadata for a backup";
+        versions(0, 0).exclusive(), "read the metadata for a backup";
     20_008 AlterBackup(AlterBackupRequest) => export::alter,
-        versions(0, 0).since_level(LEVEL_11).exclusive(), "hold commits, report a backup, restore credentials";
+        versions(0, 0).exclusive(), "hold commits, report a backup, restore credentials";
     20_009 SearchRecords(SearchRecordsRequest) => search::search,
-        versions(0, 0).since_level(LEVEL_11).body_bytes_max(search::REQUEST_BYTES_MAX), "find records in a partition";
+        versions(0, 0).body_bytes_max(search::REQUEST_BYTES_MAX), "find records in a partition";
     20_010 DescribeLatency(DescribeLatencyRequest) => latency::describe,
-        versions(0, 0).since_level(LEVEL_11).exclusive(), "request latencies by stage, and background work";
+        versions(0, 0).exclusive(), "request latencies by stage, and background work";
     20_011 DescribeArchive(DescribeArchiveRequest) => archive::describe,
-        versions(0, 0).since_level(LEVEL_12).exclusive(), "the object store and the archives of tiered topics";
+        versions(0, 0).exclusive(), "the object store and the archives of tiered topics";
     94 UnregisterController(latest::UnregisterControllerRequest) => cluster::unregister_controller,
         versions(0, 0).flexible_since(0).exclusive(), "confirm that a node no longer votes";
     20_012 Scrub(ScrubRequest) => directories::scrub,
-        versions(0, 0).since_level(LEVEL_13).exclusive(), "verify the stored records of a broker";
+        versions(0, 0).exclusive(), "verify the stored records of a broker";
     88 StreamsGroupHeartbeat(latest::streams::StreamsGroupHeartbeatRequest) => streams_groups::heartbeat,
         versions(0, 1).flexible_since(0), "join, stay in or leave a streams group; creates its internal topics";
     89 StreamsGroupDescribe(latest::streams::StreamsGroupDescribeRequest) => streams_groups::describe,
         versions(0, 1).flexible_since(0), "state, topology and members of streams groups";
     20_013 DescribeRoles(DescribeRolesRequest) => acls::describe_roles,
-        versions(0, 0).since_level(LEVEL_14), "list roles and their members";
+        versions(0, 0), "list roles and their members";
     20_014 AlterRoles(AlterRolesRequest) => acls::alter_roles,
-        versions(0, 0).since_level(LEVEL_14).body_bytes_max(4 << 20).exclusive(), "create, change and delete roles";
+        versions(0, 0).body_bytes_max(4 << 20).exclusive(), "create, change and delete roles";
     20_015 AlterAccess(AlterAccessRequest) => acls::alter_access,
         versions(0, 0).since_level(LEVEL_15).body_bytes_max(8 << 20).exclusive(), "change roles and ACLs at once";
 }

@@ -1,25 +1,12 @@
-//! What the APIs of transactions share: the metadata level, the coordinators' topic, and error codes.
+//! What the APIs of transactions share: the coordinators' topic, and error codes.
 
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::config::TransactionLogConfig;
-use ringlog_machine::cluster::metadata::features::LEVEL_8;
-use ringlog_machine::cluster::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
+use ringlog_machine::cluster::metadata::{Image, NewTopic};
 use ringlog_machine::coordinators::transaction::{
     Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, coordinator_partition,
 };
 use ringlog_net::produce::PartitionResult;
-
-/// Checks that the cluster serves transactions. The error is the only one on which every client gives up.
-pub fn check_level(image: &Image) -> Result<(), ApiError> {
-    if image.metadata_level() >= LEVEL_8 {
-        return Ok(());
-    }
-    let message = format!(
-        "This cluster has not enabled transactions. Upgrade all brokers, then run `ringlog cluster features --set \
-         {METADATA_LEVEL}={LEVEL_8}`; after that the cluster cannot be rolled back."
-    );
-    Err(ApiError::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, message))
-}
 
 /// `__transaction_state` as it is created. The controller chooses the replication factor.
 pub(super) fn new_topic(config: &TransactionLogConfig) -> NewTopic {
@@ -48,7 +35,6 @@ pub fn partitions(image: &Image) -> Option<usize> {
 
 /// The partition of `__transaction_state` that holds a transactional id.
 pub fn partition_of(image: &Image, id: &str) -> Result<i32, ErrorCode> {
-    check_level(image).map_err(|error| error.code)?;
     Ok(coordinator_partition(id, partitions(image).ok_or(ErrorCode::NOT_COORDINATOR)?))
 }
 
@@ -62,11 +48,9 @@ pub(super) fn error_code(result: Result<Producer, ErrorCode>, knows_fenced: bool
 }
 
 /// Makes the results of a Produce request for partitions that were not added abortable instead of fatal.
-pub fn mark_abortable(results: &mut [PartitionResult], image: &Image) {
+pub fn mark_abortable(results: &mut [PartitionResult]) {
     for result in results.iter_mut().filter(|result| result.error_code == ErrorCode::INVALID_TXN_STATE.0) {
-        if check_level(image).is_ok() {
-            result.error_code = ErrorCode::TRANSACTION_ABORTABLE.0;
-        }
+        result.error_code = ErrorCode::TRANSACTION_ABORTABLE.0;
     }
 }
 

@@ -4,7 +4,6 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::partitions::Outline;
-use crate::transactions::check_level;
 use crate::wire::partition_results;
 use crate::{Api, offset_commit};
 use kafka_protocol::messages::offset_commit_request::{
@@ -42,10 +41,6 @@ pub fn plan(
     request: &TxnOffsetCommitRequest,
     image: &Image,
 ) -> Result<(GroupRequest, Outline), TxnOffsetCommitResponse> {
-    if let Err(error) = check_level(image) {
-        let topics = request.topics.iter().map(|topic| refused_topic(topic, error.code));
-        return Err(response(topics.collect()));
-    }
     let commit_version =
         if version >= TOPIC_IDS_SINCE { offset_commit::TOPIC_IDS_SINCE } else { COMMIT_VERSION };
     let (commit, outline) = offset_commit::plan(commit_version, &as_offset_commit(request), image);
@@ -177,12 +172,10 @@ mod tests {
     use super::*;
     use crate::fixture::Fixture;
     use crate::wire::topic_name;
-    use ringlog_machine::cluster::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
 
     #[test]
     fn version_6_has_topic_ids_and_reports_a_stale_member_epoch() {
-        let mut image = Fixture::new().image;
-        image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX });
+        let image = Fixture::new().image;
         for (version, name, topic_id, error) in [
             (5, "orders", Uuid::nil(), ErrorCode::ILLEGAL_GENERATION),
             (6, "", image.topic_id("orders").unwrap(), ErrorCode::STALE_MEMBER_EPOCH),

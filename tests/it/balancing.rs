@@ -4,7 +4,7 @@ use crate::replication::{fill, read_all, state};
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::cli::{Ran, Running};
 use ringlog_tests::cluster::{Cluster, rack};
-use ringlog_tests::old_metadata::to_format_3;
+use ringlog_tests::released::fixture::SINGLE;
 use serde_json::{Value, json};
 
 /// Three brokers whose balancer waits for commands.
@@ -341,14 +341,14 @@ fn an_unclean_election_needs_consent() {
 }
 
 #[test]
-fn an_upgraded_cluster_needs_level_5_and_starts_with_the_balancer_off() {
+fn an_upgraded_cluster_starts_with_the_balancer_off() {
     let data = folder();
     let broker = Start::new(data.path()).ready();
     assert_eq!(broker.cli(&["cluster", "moves", "--json"]).done().json()["mode"], "full");
-    broker.client().create_topic("t", 1, &[]);
     broker.stop();
-    to_format_3(data.path());
-    let broker = Start::new(data.path()).ready();
+    let data = SINGLE.extract(1);
+    let broker = Start::new(data.path()).args(&["--upgrade"]).ready();
+    broker.client().create_topic("t", 1, &[]);
     let run = |command: &str| broker.cli(&command.split(' ').collect::<Vec<_>>());
     let commands = [
         "cluster rebalance",
@@ -357,10 +357,6 @@ fn an_upgraded_cluster_needs_level_5_and_starts_with_the_balancer_off() {
         "topic alter t --replication-factor 1",
         "cluster config set ringlog.balance.mode=repair",
     ];
-    for command in commands {
-        assert_refused(&run(command), "ringlog cluster features --set ringlog.metadata.level=5");
-    }
-    let _ = run("cluster features --set ringlog.metadata.level=5").done();
     assert_eq!(run("cluster moves --json").done().json()["mode"], "off");
     commands.into_iter().for_each(|command| drop(run(command).done()));
     assert_eq!(run("cluster moves --json").done().json()["mode"], "repair");

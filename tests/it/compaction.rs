@@ -15,7 +15,6 @@ use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{files, flip, partition_folder};
-use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
 use ringlog_tests::requests::{PREFERRED, Resource, create_topic};
 use ringlog_tests::small_disk::{self, with_memory_disks};
 use serde_json::Value;
@@ -224,29 +223,6 @@ fn a_corrupt_partition_is_reported_and_does_not_stop_the_others() {
     assert_eq!(client.delete_topic("bad"), 0);
     eventually("nothing is left of it", || broker.metric(UNCLEANABLE) == 0.0 && !directory.exists());
     broker.stop();
-}
-
-#[test]
-fn an_upgraded_broker_keeps_its_records_and_its_format_until_level_7() {
-    let data = SINGLE.extract(1);
-    let broker = start(data.path()).ready();
-    let raise = |level: i16| {
-        drop(broker.cli(&["cluster", "features", "--set", &format!("ringlog.metadata.level={level}")]).done())
-    };
-    let mut client = broker.client();
-    client.create_topic("t", 1, EAGER);
-    put(&mut client, "t", 0..10, Some("old"));
-    put(&mut client, "t", 0..10, Some("new"));
-    raise(6);
-    assert_eq!(
-        (status(&broker, "t"), read(&mut client, "t").len(), format_of(data.path())),
-        (Value::Null, 20, FORMAT)
-    );
-    raise(7);
-    eventually("the topic shrinks", || read(&mut client, "t") == entries(0..10, "new"));
-    assert_eq!(format_of(data.path()), 8);
-    broker.stop();
-    check(data.path());
 }
 
 #[test]

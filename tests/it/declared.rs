@@ -11,7 +11,7 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, CreateAclsRequest};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use ringlog_tests::cluster::Cluster;
-use ringlog_tests::old_metadata::to_format_3;
+use ringlog_tests::released::fixture::SINGLE;
 use tempfile::TempDir;
 
 const ADMIN: (&str, &str) = ("super.users", "User:ANONYMOUS");
@@ -294,12 +294,9 @@ fn acls_that_were_stored_while_off_are_pruned_before_enforcement() {
 }
 
 #[test]
-fn an_older_level_changes_roles_and_acls_in_several_requests() {
-    let data = folder();
-    Start::new(data.path()).ready().stop();
-    to_format_3(data.path());
-    let broker = Start::new(data.path()).set(ADMIN.0, ADMIN.1).ready();
-    _ = broker.cli(&["cluster", "features", "--set", "ringlog.metadata.level=14"]).done();
+fn level_14_changes_roles_and_acls_in_several_requests() {
+    let data = SINGLE.extract(1);
+    let broker = Start::new(data.path()).args(&["--upgrade"]).set(ADMIN.0, ADMIN.1).ready();
     let file = |member: &str, operation: &str| {
         format!(
             "settings: {{ringlog.acl.mode: enforce}}

@@ -5,7 +5,7 @@ use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
-use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
+use ringlog_tests::released::fixture::format_of;
 use ringlog_tests::requests::{KEPT_FROM, batch, create_topic};
 use ringlog_tests::rng::Rng;
 use std::fs::File;
@@ -61,26 +61,6 @@ fn every_replica_writes_large_batches_once_and_has_them_after_a_kill() {
     );
     ids.iter().for_each(|id| cluster.take(*id).stop());
     check_directories(&mut cluster);
-}
-
-#[test]
-fn an_upgraded_broker_keeps_the_released_format_until_its_metadata_level_is_raised() {
-    let mut opened = SINGLE.open();
-    opened.cluster.start_again(&[1]);
-    let (broker, directory) = (opened.cluster.broker(1), &opened.directories[0]);
-    broker.client().create_topic("large", 1, &[]);
-    let (mut rng, mut sent) = (Rng::new(2), Vec::new());
-    (0..10).for_each(|_| produce(broker, &mut rng, &mut sent));
-    assert_eq!((format_of(directory), broker.metric(DIRECT_BYTES)), (FORMAT, 0.0));
-
-    let _ =
-        run(&["cluster", "features", "--set", "ringlog.metadata.level=4", "--bootstrap", &broker.address])
-            .done();
-    eventually("it writes directly", || {
-        produce(broker, &mut rng, &mut sent);
-        broker.metric(DIRECT_BYTES) > 0.0
-    });
-    assert_eq!(format_of(directory), 7);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use members::{Worker, consumer, join_consumer, send};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
-use ringlog_tests::old_metadata::to_format_3;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -165,35 +164,4 @@ fn group_settings_are_validated_stored_and_applied() {
     eventually("the default is back", || {
         get(&broker) == json!([{ "name": NAME, "value": "5000", "source": "default" }])
     });
-}
-
-#[test]
-fn below_level_10_there_are_only_classic_groups() {
-    let data = folder();
-    start(data.path()).ready().stop();
-    to_format_3(data.path());
-    let broker = start(data.path()).ready();
-    run(&broker, "cluster features --set ringlog.metadata.level=9");
-    let mut client = broker.client();
-    client.create_topic("t", 1, &[]);
-    let _ = broker.cli_fed(&["produce", "t"], "job\n").done();
-    run(&broker, "group reset c --topic t --to 0");
-    assert_eq!(describe(&broker, "c")["type"], "classic");
-    assert!(cli(&broker, "group describe none").failed().contains("GROUP_ID_NOT_FOUND"));
-    assert_eq!(send(&mut client, &consumer("c", "m")).0, ErrorCode::UNSUPPORTED_VERSION);
-    let commands = [
-        "group config set q share.delivery.count.limit=3",
-        "group reset q --topic t --to 0 --share",
-        "consume t --share-group q --count 1",
-    ];
-    for command in commands {
-        let ran = cli(&broker, command);
-        assert!(ran.failed().contains("ringlog.metadata.level=10"), "{ran:?}");
-    }
-
-    let features = run(&broker, "cluster features --set ringlog.metadata.level=10");
-    assert!(features.contains("group.version") && features.contains("share.version"), "{features}");
-    assert_eq!(commands.map(|command| run(&broker, command))[2], "job\n");
-    join_consumer(&mut client, consumer("c", "m"));
-    assert_eq!(describe(&broker, "c")["partitions"][0]["committed_offset"], 0);
 }

@@ -7,7 +7,6 @@ use kafka_protocol::messages::*;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
-use ringlog_tests::released::fixture::SINGLE;
 use std::path::Path;
 
 const MEMBERS: usize = 100;
@@ -64,11 +63,12 @@ fn a_group_with_45_mb_of_subscriptions_becomes_stable_and_is_loaded_again() {
 }
 
 #[test]
-fn a_group_that_the_first_release_could_not_replicate_is_refused_and_logged() {
-    let mut opened = SINGLE.open();
-    opened.cluster.start_again(&[1]);
-    let broker = opened.cluster.broker(1);
-    assert_eq!(rebalance(broker, join(&["range"])), ErrorCode::UNKNOWN_SERVER_ERROR);
+fn a_group_whose_record_exceeds_the_memory_is_refused_and_logged() {
+    let data = folder();
+    // Each of these shards has memory for a batch of 32 MiB.
+    let start = start(data.path()).shards(4).set("ringlog.memory.total.bytes", 512 << 20);
+    let broker = start.set("ringlog.group.members.max.bytes", 128 << 20).ready();
+    assert_eq!(rebalance(&broker, join(&["range"])), ErrorCode::UNKNOWN_SERVER_ERROR);
     broker.wait_stderr("subscriptions and assignments: split the group", 1);
 }
 

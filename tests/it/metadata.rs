@@ -7,7 +7,7 @@ use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{contents, files, flip, unchanged};
-use ringlog_tests::old_metadata::to_format_3;
+use ringlog_tests::released::fixture::SINGLE;
 use ringlog_tests::requests::record;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
@@ -187,10 +187,8 @@ fn a_log_that_grows_by_counts_alone_begins_anew() {
 }
 
 #[test]
-fn a_folder_of_an_older_version_keeps_its_level_until_it_is_told_otherwise() {
-    let data = folder();
-    Start::new(data.path()).ready().stop();
-    to_format_3(data.path());
+fn an_upgraded_directory_keeps_its_level_until_it_is_told_otherwise() {
+    let data = SINGLE.extract(1);
     let features = |broker: &Broker, args: &[&str]| {
         run(&[&["cluster", "--bootstrap", &broker.address, "features"], args].concat())
     };
@@ -199,16 +197,16 @@ fn a_folder_of_an_older_version_keeps_its_level_until_it_is_told_otherwise() {
         let line = shown.lines().find(|line| line.starts_with(METADATA_LEVEL)).expect("it has one");
         line.split_whitespace().nth(1).map(str::to_owned)
     };
-    let broker = Start::new(data.path()).ready();
-    assert_eq!(level(&broker).as_deref(), Some("1"));
+    let broker = Start::new(data.path()).args(&["--upgrade"]).ready();
+    assert_eq!(level(&broker).as_deref(), Some("14"));
     let set = |level: i32| format!("{METADATA_LEVEL}={level}");
     let refused = features(&broker, &["--set", &set(99)]);
     assert!(refused.status == Some(1) && refused.err.contains("only supports versions"), "{refused:?}");
-    assert_eq!(features(&broker, &["--set", &set(2)]).status, Some(0));
-    assert_eq!(level(&broker).as_deref(), Some("2"));
+    assert_eq!(features(&broker, &["--set", &set(15)]).status, Some(0));
+    assert_eq!(level(&broker).as_deref(), Some("15"));
     broker.stop();
     let broker = Start::new(data.path()).ready();
-    assert_eq!(level(&broker).as_deref(), Some("2"));
+    assert_eq!(level(&broker).as_deref(), Some("15"));
     broker.stop();
 }
 

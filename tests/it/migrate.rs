@@ -6,7 +6,7 @@ use crate::transactions::producer::Producer;
 use ringlog_machine::data_plane::import::request::DescribeImports;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, Running, run};
-use ringlog_tests::old_metadata::to_format_3;
+use ringlog_tests::released::fixture::SINGLE;
 use ringlog_tests::requests::{batch, record};
 use ringlog_tests::sasl::with_users;
 use serde_json::{Value, json};
@@ -425,20 +425,14 @@ fn a_forced_cutover_ignores_the_drift() {
 }
 
 #[test]
-fn an_older_destination_gets_a_topic_only_with_its_denials() {
+fn a_destination_at_level_14_follows_the_rules_of_its_source() {
     let mut pair = Pair::start();
     add_rules(&pair.source);
-    let data = pair.data.path().join("older");
-    start(&data).ready().stop();
-    to_format_3(&data);
-    pair.destination = start(&data).ready();
+    let data = SINGLE.extract(1);
+    pair.destination = start(data.path()).args(&["--upgrade"]).ready();
     let Pair { source, destination, .. } = &pair;
-    cli(destination, "cluster features --set ringlog.metadata.level=13");
     cli(destination, "acl mode log");
-    let mirror = pair.spawn("--acls");
-    mirror.wait_err("topic t is not mirrored until its ACLs are copied");
-    assert!(!cli(destination, "acl list").contains("alice"));
-    cli(destination, "cluster features --set ringlog.metadata.level=14");
+    let _mirror = pair.spawn("--acls");
     pair.catch_up();
     assert_eq!(rules(destination), rules(source));
     for line in ["acl remove --principal Role:guests --all", "role delete guests"] {

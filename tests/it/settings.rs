@@ -3,7 +3,6 @@
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::files::segments;
-use ringlog_tests::released::fixture::SINGLE;
 use ringlog_tests::requests::{PRODUCE, Resource, Stored, produce, record};
 
 /// Changes a setting of one broker, or of all where the name is empty.
@@ -166,41 +165,5 @@ fn a_topics_segment_size_counts_from_the_next_produce_on() {
     eventually("there are segments of the new size", || {
         segments(&broker.data, id, 0).starts_with(&[0, 6, 8])
     });
-    broker.stop();
-}
-
-/// Below metadata level 7 a compacted topic is accepted, and the broker warns once that it keeps all records.
-#[test]
-fn topics_that_are_to_be_compacted_are_named_once() {
-    const NO_COMPACTION: &str = "cleanup.policy=compact keeps all records of a key";
-    let named = |broker: &Broker, name: &str| {
-        let line = format!("{NO_COMPACTION} topic={name}");
-        broker.stderr().lines().filter(|text| text.contains(&line)).count()
-    };
-    let data = SINGLE.extract(1);
-    let broker = Start::new(data.path()).ready();
-    let mut client = broker.client();
-    client.find_coordinator("group");
-    client.create_topic("from-the-start", 3, &[("cleanup.policy", "compact,delete")]);
-    client.create_topic("later", 3, &[]);
-    client.create_topic("never", 3, &[]);
-    for policy in ["compact", "delete", "compact"] {
-        assert_eq!(client.alter(Resource::Topic, "later", &[("cleanup.policy", Some(policy))]), 0);
-    }
-    client.create_topic("last", 1, &[("cleanup.policy", "compact")]);
-    broker.wait_stderr(&format!("{NO_COMPACTION} topic=last"), 1);
-    assert_eq!((named(&broker, "from-the-start"), named(&broker, "later")), (1, 1), "{}", broker.stderr());
-    broker.stop();
-    let broker = Start::new(data.path()).ready();
-    broker.wait_stderr(NO_COMPACTION, 4);
-    let mut client = broker.client();
-    assert_eq!(client.alter(Resource::Topic, "later", &[("retention.ms", Some("1000000"))]), 0);
-    let all_then = broker.stderr();
-    assert!(!all_then.contains("topic=never"), "{all_then}");
-    alter(&mut client, "", "log.cleanup.policy", Some("compact"));
-    broker.wait_stderr(&format!("{NO_COMPACTION} topic=never"), 1);
-    for (name, times) in [("from-the-start", 1), ("later", 1), ("never", 1), ("__consumer_offsets", 0)] {
-        assert_eq!(named(&broker, name), times, "{name}: {}", broker.stderr());
-    }
     broker.stop();
 }

@@ -131,7 +131,7 @@ fn connections_between_unequal_brokers_are_linear_in_their_shards() {
 }
 
 #[test]
-fn an_upgraded_cluster_needs_as_few_after_a_restart_at_level_4() {
+fn an_upgraded_cluster_needs_as_few() {
     let (ids, mut opened) = (CLUSTER.ids(), CLUSTER.open());
     let cluster = &mut opened.cluster;
     ids.iter().zip(SHARDS).for_each(|(id, shards)| cluster.use_shards(*id, shards));

@@ -8,10 +8,8 @@ use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRe
 use kafka_protocol::protocol::StrBytes;
 use ringlog_platform::clock::wall_ms;
 use ringlog_tests::broker::{Start, eventually, folder};
-use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
-use ringlog_tests::old_metadata::to_format_3;
 use ringlog_tests::requests::Resource::{self, Broker, Topic};
 use ringlog_tests::requests::{batch, create_topic, record};
 
@@ -108,74 +106,6 @@ fn the_listeners_connection_limit_and_a_cordoned_directory_take_effect() {
 
     set(&mut client, (Broker, ""), "listener.name.plaintext.max.connections", "1").unwrap();
     assert!(broker.client().is_closed());
-    broker.stop();
-}
-
-#[test]
-fn settings_that_release_0_2_0_does_not_know_need_level_9() {
-    let data = folder();
-    Start::new(data.path()).ready().stop();
-    to_format_3(data.path());
-    let broker = Start::new(data.path()).ready();
-    let mut client = broker.client();
-    client.create_topic("t", 1, &[]);
-    for level in [8, 9] {
-        let _ =
-            broker.cli(&["cluster", "features", "--set", &format!("ringlog.metadata.level={level}")]).done();
-        for (resource, name) in [
-            ((Topic, "t"), "remote.copy.lag.ms"),
-            ((Broker, ""), "max.decompressed.message.bytes"),
-            ((Broker, "1"), "sasl.kerberos.min.time.before.relogin"),
-            ((Broker, "1"), "listener.name.plaintext.sasl.login.refresh.buffer.seconds"),
-        ] {
-            match set(&mut client, resource, name, "7") {
-                Err(why) => assert!(level == 8 && why.contains("ringlog.metadata.level=9"), "{why}"),
-                Ok(()) => assert_eq!((level, entry(&mut client, resource, name).value), (9, Some(text("7")))),
-            }
-        }
-    }
-    broker.stop();
-}
-
-#[test]
-fn an_upgraded_cluster_refuses_new_settings_until_its_level_is_raised() {
-    let data = folder();
-    Start::new(data.path()).ready().stop();
-    to_format_3(data.path());
-    let broker = Start::new(data.path()).ready();
-    let raise = |level: i16| {
-        let set = format!("ringlog.metadata.level={level}");
-        let _ = run(&["cluster", "features", "--set", &set, "--bootstrap", &broker.address]).done();
-    };
-    raise(2);
-    let mut client = broker.client();
-    // Release 0.1.0 reads these once they are spelled canonically.
-    client.create_topic("t", 1, &[("max.message.bytes", "33554432"), ("remote.log.copy.disable", "FALSE")]);
-    let command = "ringlog cluster features --set ringlog.metadata.level=3";
-    let large = create_topic("large", 1, &[("max.message.bytes", "33554433")]);
-    let refused = client.call(&large, 6).topics.remove(0);
-    assert!(refused.error_code == INVALID_CONFIG && refused.error_message.unwrap().contains(command));
-    let new = [
-        ((Topic, "t"), "local.retention.ms", "3600000"),
-        ((Topic, "t"), "remote.log.copy.disable", "true"),
-        ((Topic, "t"), "min.cleanable.dirty.ratio", "NaN"),
-        ((Topic, "t"), "internal.segment.bytes", "100"),
-        ((Broker, ""), "message.max.bytes", INT_MAX),
-        ((Broker, ""), "num.io.threads", "16"),
-        ((Broker, ""), "log.flush.interval.ms", "-1"),
-        ((Broker, ""), "listener.name.plaintext.max.connections", "100"),
-        ((Broker, "1"), "leader.replication.throttled.rate", "0"),
-        ((Broker, "1"), "cordoned.log.dirs", data.path().to_str().unwrap()),
-    ];
-    for (resource, name, value) in new {
-        let refused = set(&mut client, resource, name, value).unwrap_err();
-        assert!(refused.contains(command), "{refused}");
-    }
-    raise(3);
-    assert_eq!(client.call(&large, 6).topics[0].error_code, 0);
-    for (resource, name, value) in new {
-        set(&mut client, resource, name, value).unwrap();
-    }
     broker.stop();
 }
 

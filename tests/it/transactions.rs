@@ -7,7 +7,7 @@ mod reused_sequences;
 
 use crate::{disk_full, replication};
 use kafka_protocol::messages::*;
-use producer::{Brokers, Producer, find_coordinator, text};
+use producer::{Brokers, Producer, text};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_storage::{PartitionKey, layout};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
@@ -15,8 +15,7 @@ use ringlog_tests::cli::{Ran, run};
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::ports::free_address;
-use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
-use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, PRODUCE, fetch, produced, record, topic};
+use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, fetch, produced, record, topic};
 use ringlog_tests::small_disk::{with_small_disk, with_small_disks};
 use ringlog_tests::tls::Ca;
 use serde_json::json;
@@ -357,34 +356,6 @@ fn transactions_end_with_one_of_three_disks_full_and_outlast_a_second() {
         second.end(&mut clients, ABORT);
         wait_committed(cluster.broker(healthy), &["a", "b"]);
     });
-}
-
-#[test]
-fn an_upgraded_broker_refuses_transactions_until_its_metadata_level_is_raised() {
-    const RAISE: &str = "cluster features --set ringlog.metadata.level=8";
-    let mut opened = SINGLE.open();
-    opened.cluster.start_again(&[1]);
-    let (broker, directory) = (opened.cluster.broker(1), &opened.directories[0]);
-    let (mut client, unknown) = (broker.client(), Producer::unknown("x"));
-    client.create_topic("t", 1, &[]);
-    assert!(client.call(&find_coordinator("x"), 3).error_message.unwrap().contains(RAISE));
-    assert_eq!(
-        ErrorCode(client.call(&unknown.init_request(1), 5).error_code),
-        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    );
-    assert_eq!(unknown.try_write(&mut client, 0, "a", PRODUCE), ErrorCode::INVALID_TXN_STATE);
-    assert!(!cli(broker, "cluster features").done().out.contains("transaction.version"));
-    assert_eq!(format_of(directory), FORMAT);
-
-    let features = cli(broker, &format!("{RAISE} --json")).json();
-    let feature =
-        json!({"feature": "transaction.version", "level": 2, "supported_min": 0, "supported_max": 2});
-    assert!(features["features"].as_array().unwrap().contains(&feature), "{features}");
-    let mut producer = Producer::init(&mut client, "x");
-    producer.write(&mut client, 0, "a");
-    assert_eq!(format_of(directory), 8);
-    producer.end(&mut client, COMMIT);
-    wait_committed(broker, &["a"]);
 }
 
 #[test]

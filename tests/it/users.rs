@@ -13,7 +13,6 @@ use ringlog_tests::broker::{Start, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
-use ringlog_tests::released::fixture::SINGLE;
 use ringlog_tests::sasl::{login, with_users};
 use std::os::unix::fs::PermissionsExt;
 
@@ -79,23 +78,6 @@ fn a_deleted_bootstrap_user_stays_deleted_and_a_created_one_can_log_in() {
     login(&mut client, "SCRAM-SHA-256", "bob", "password").unwrap();
     assert_eq!(users(&mut client), ["bob"]);
     broker.stop();
-}
-
-#[test]
-fn an_upgraded_broker_creates_its_bootstrap_users_once_the_level_is_raised() {
-    let (data, files) = (SINGLE.extract(1), folder());
-    let listeners = ["--listen", "PLAINTEXT://127.0.0.1:0", "--listen", "SASL_PLAINTEXT://127.0.0.1:0"];
-    let broker =
-        with_users(Start::new(data.path()).args(&listeners), files.path(), &[("admin", "first")]).ready();
-    let log_in =
-        || login(&mut Client::connect(&broker.listener("SASL_PLAINTEXT")), "SCRAM-SHA-256", "admin", "first");
-    let level = "ringlog.metadata.level=6";
-    broker.wait_stderr(level, 1);
-    log_in().unwrap_err();
-
-    let _ = run(&["cluster", "features", "--set", level, "--bootstrap", &broker.address]).done();
-    broker.wait_stderr("security bootstrap is complete", 1);
-    log_in().unwrap();
 }
 
 #[test]

@@ -262,7 +262,7 @@ impl Status {
         let mut members = members(&quorum, &brokers);
         let (mut warnings, balance) = match client.balance_status() {
             Ok(status) => (status.warnings.clone(), Some(status)),
-            // Kafka, and Ringlog before metadata level 5.
+            // Kafka has no balancer.
             Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => (Vec::new(), None),
             Err(error) => (vec![format!("the redundancy is unknown: {error}")], None),
         };

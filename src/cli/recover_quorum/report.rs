@@ -11,7 +11,6 @@ use serde_json::json;
 use super::RecoverQuorumArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{self, Table, counted};
-use ringlog_machine::cluster::metadata::features::LEVEL_13;
 use ringlog_machine::cluster::metadata::{id_text, is_internal};
 use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::control::recovery::{Recovery, Survival};
@@ -138,18 +137,13 @@ impl Report<'_> {
         let is_planned = self.args.import.is_none() && !self.is_resumed;
         let single = rows.iter().filter(|row| row.min_insync_replicas == Some(1)).count();
         // The durability may be set in a configuration file, which this command does not read.
-        let may_lack_tail = self.recovery.before.metadata_level() >= LEVEL_13
-            && rows.iter().any(|row| {
-                row.state == IN_SYNC.0 && row.previous_replicas.len() > 2 && row.replicas.len() == 1
-            });
+        let may_lack_tail = rows
+            .iter()
+            .any(|row| row.state == IN_SYNC.0 && row.previous_replicas.len() > 2 && row.replicas.len() == 1);
         let min_isr = format!(
-            "min.insync.replicas is capped at a partition's number of replicas, so acks=all needs only one disk in {}. {}",
+            "min.insync.replicas is capped at a partition's number of replicas, so acks=all needs only one disk in {}. \
+             Topics regain their replication factor as brokers join.",
             counted(single, "partition"),
-            match self.recovery.after.has_balancer() {
-                true => "Topics regain their replication factor as brokers join.",
-                false =>
-                    "Add brokers, and then reassign the partitions: this metadata level has no balancer.",
-            }
         );
         let warnings = [
             (
@@ -173,8 +167,8 @@ impl Report<'_> {
             ),
             (
                 is_planned && !self.recovery.after.archives().is_empty(),
-                "tiered partitions adopt their archives, and are offline until the store responds. From metadata level 13, \
-                 uploads and deletions wait for `ringlog remote take-over`. Below it, use a copy of a shared store.",
+                "tiered partitions adopt their archives, and are offline until the store responds. Uploads and deletions wait \
+                 for `ringlog remote take-over`.",
             ),
             (
                 is_planned && may_lack_tail,

@@ -290,7 +290,7 @@ impl Connection {
         // Ringlog's own APIs are not listed.
         let levels = response.supported_features.iter().find(|it| it.name.as_str() == METADATA_LEVEL);
         for api in SPECS {
-            if levels.zip(api.since_level).is_some_and(|(levels, since)| levels.max_version >= since) {
+            if !api.is_kafkas() && levels.is_some_and(|levels| levels.max_version >= api.since_level) {
                 self.versions.insert(api.key, (api.min, api.max));
             }
         }

@@ -1,21 +1,19 @@
 //! The conditions of a search, and which of them run in the client.
 
-use std::collections::BTreeSet;
 use std::mem::take;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
-use super::connections::lock;
 use super::field;
 use crate::failure::Failure;
 use crate::kafka::records::Record;
 use crate::schema::{Decoded, Decoder, Notation, Part};
 use crate::units::{self, Position};
 use ringlog_machine::data_plane::search::{
-    Binary, Conditions, Decimal, GapCause, HeaderCondition, Matcher, Outcome, Request, Response,
+    Binary, Conditions, Decimal, GapCause, HeaderCondition, Matcher, Outcome,
 };
 
 const HEADING: &str = "Conditions";
@@ -107,9 +105,6 @@ pub struct Filter {
     pub(super) stored: Conditions,
     /// Those on decoded records. Brokers never contact the schema registry.
     decoded: Vec<(Matcher, Arc<Decoder>, Notation)>,
-    /// The text and field conditions of `stored`, and the brokers that are too old to apply them.
-    contents: Option<Matcher>,
-    outdated: Mutex<BTreeSet<i32>>,
 }
 
 /// Removes the text and field conditions.
@@ -145,27 +140,7 @@ impl Filter {
                 decoded.extend(compile(some)?.map(|matcher| (matcher, Arc::clone(decoder), notation)));
             }
         }
-        let contents = compile(take_contents(&mut stored.clone()))?;
-        Ok(Filter { stored, decoded, contents, outdated: Mutex::default() })
-    }
-
-    /// Sends a request to the broker `node`. If that would miss records, it gets no text or field conditions, and
-    /// [`Self::test`] applies them.
-    pub(super) fn send<E>(
-        &self,
-        node: i32,
-        mut request: Request,
-        mut call: impl FnMut(Request) -> Result<Response, E>,
-    ) -> Result<Response, E> {
-        if !lock(&self.outdated).contains(&node) {
-            let response = call(request.clone())?;
-            if self.contents.as_ref().is_none_or(|it| response.matcher_version >= it.version_min()) {
-                return Ok(response);
-            }
-            lock(&self.outdated).insert(node);
-        }
-        take_contents(&mut request.conditions);
-        call(Request { matches_max: None, ..request })
+        Ok(Filter { stored, decoded })
     }
 
     /// Whether Fetch is no substitute for SearchRecords.
@@ -181,9 +156,6 @@ impl Filter {
     pub(super) fn test(&self, topic: &str, record: &Record) -> Result<Outcome, String> {
         if self.stored.since_ms.is_some_and(|ms| record.timestamp_ms < ms) {
             return Ok(Outcome::NoMatch);
-        }
-        if let Some(matcher) = self.contents.as_ref().filter(|_| !lock(&self.outdated).is_empty()) {
-            return Ok(apply(matcher, record, record.key.as_deref(), record.value.as_deref()));
         }
         let mut outcomes = self
             .decoded
@@ -235,41 +207,6 @@ fn is_binary(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_older_broker_gets_no_conditions_that_it_would_misread() {
-        let (fields, contains) = (vec!["/n>=90".into()], vec!["ü".into()]);
-        let args = ConditionArgs { key: Some("k".into()), fields, contains, ..ConditionArgs::default() };
-        let filter = Filter::new(&args, None, 0).unwrap();
-        let sent = |node, matcher_version| {
-            let (mut sent, conditions) = (Vec::new(), filter.stored.clone());
-            let request = Request {
-                topic: uuid::Uuid::nil(),
-                partition: 0,
-                offsets: 0..1,
-                last_epoch: -1,
-                read_committed: false,
-                remote: false,
-                conditions,
-                matches_max: None,
-            };
-            let call = |request: Request| {
-                sent.push(request.conditions);
-                Ok::<_, ()>(Response { matcher_version, ..Response::default() })
-            };
-            filter.send(node, request, call).unwrap();
-            sent
-        };
-        let both =
-            [filter.stored.clone(), Conditions { key: filter.stored.key.clone(), ..Conditions::default() }];
-        assert_eq!(sent(1, 0), both);
-        assert_eq!(sent(1, 0), both[1..]);
-        assert_eq!(sent(2, 1), both[..1]);
-        for (n, outcome) in [(100, Outcome::Match), (9, Outcome::NoMatch)] {
-            let value = Some(format!(r#"{{"n":{n},"s":"\u00fc"}}"#).into());
-            assert_eq!(filter.test("t", &Record { value, ..Record::default() }), Ok(outcome));
-        }
-    }
 
     #[test]
     fn a_time_is_an_age_a_date_or_milliseconds() {

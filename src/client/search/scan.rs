@@ -86,18 +86,15 @@ fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
     };
     let (peer, silence_ms) = (client.peer_of(scan.node)?, client.silence_ms().max(SILENCE_MS_MIN));
     let connection = client.connection(&peer)?;
-    let response = filter.send(scan.node, request, |request| -> Result<_> {
-        let response =
-            connection.call(&SearchRecordsRequest(request), caps::ANY, silence_ms)?.0.map_err(|error| {
-                ClientError::Kafka {
-                    code: error.code,
-                    what: format!("broker {}", scan.node),
-                    message: Some(error.message),
-                }
-            })?;
-        connection.throttle(response.throttle_ms);
-        Ok(response)
-    })?;
+    let response =
+        connection.call(&SearchRecordsRequest(request), caps::ANY, silence_ms)?.0.map_err(|error| {
+            ClientError::Kafka {
+                code: error.code,
+                what: format!("broker {}", scan.node),
+                message: Some(error.message),
+            }
+        })?;
+    connection.throttle(response.throttle_ms);
     let gaps = response.gaps.into_iter().map(|gap| (gap.offsets, describe(gap.cause, &gap.detail)));
     collector.scanned = Scanned {
         gaps: gaps.collect(),

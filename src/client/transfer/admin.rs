@@ -15,9 +15,10 @@ use crate::settings::{GROUP, alterable};
 use ringlog_api::create_acls;
 use ringlog_api::roles::DescribeRolesRequest;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{ApiError, LEVEL_MAX};
+use ringlog_machine::cluster::metadata::ApiError;
+use ringlog_machine::cluster::metadata::features::LEVEL_FLOOR;
 use ringlog_machine::cluster::security::quota::{Entity, QuotaKey};
-use ringlog_machine::cluster::security::request::{QuotaChange, check_role_level};
+use ringlog_machine::cluster::security::request::QuotaChange;
 use ringlog_machine::cluster::security::role::Members;
 use ringlog_transfer::contract::Reply;
 use ringlog_transfer::contract::kafka::{Access, ConfigChanges, ConfigEntry, Resource};
@@ -71,9 +72,10 @@ pub(super) fn alter_configs(client: &mut Client, changes: &[(Resource, ConfigCha
 /// allows, so the roles are read on both sides of the ACLs.
 pub(super) fn describe_access(client: &mut Client) -> Result<Reply> {
     let metadata_level = client.metadata_level()?;
-    let describe_roles = |client: &mut Client| match check_role_level(metadata_level) {
-        Ok(()) => client.call_roles(&DescribeRolesRequest {}, "listing roles", |it| it.0).map(|it| it.roles),
-        Err(_) => Ok(Members::new()),
+    // The source of a migration may be Kafka, or an older Ringlog without roles.
+    let describe_roles = |client: &mut Client| match metadata_level >= LEVEL_FLOOR {
+        true => client.call_roles(&DescribeRolesRequest {}, "listing roles", |it| it.0).map(|it| it.roles),
+        false => Ok(Members::new()),
     };
     let mut access = Access { metadata_level, ..Access::default() };
     access.rules.roles = describe_roles(client)?;
@@ -97,7 +99,7 @@ pub(super) fn describe_access(client: &mut Client) -> Result<Reply> {
             }
         }
     }
-    let checked = create_acls::plan(&acls::create_request(access.rules.acls.iter().cloned()), LEVEL_MAX);
+    let checked = create_acls::plan(&acls::create_request(access.rules.acls.iter().cloned()));
     for (acl, result) in access.rules.acls.iter().zip(checked) {
         access.invalid.extend(result.err().map(|error| (acl.clone(), error.message)));
     }

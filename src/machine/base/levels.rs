@@ -9,14 +9,10 @@ pub const LEVEL_MIN: i16 = 1;
 pub const LEVEL_FLOOR: i16 = 14;
 /// The highest.
 pub const LEVEL_MAX: i16 = LEVEL_15;
-/// The first level that release 0.1.0 cannot apply.
-pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
 pub const LEVEL_4: i16 = 4;
 /// The first level with a balancer.
 pub const LEVEL_5: i16 = 5;
-/// The first level with ACLs, SCRAM credentials and quotas.
-pub(crate) const LEVEL_6: i16 = 6;
 /// The first level with log compaction.
 pub const LEVEL_7: i16 = 7;
 /// The first level with transactions.

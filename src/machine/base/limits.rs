@@ -11,8 +11,8 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
 /// Largest batch, whatever `max.message.bytes` says: a batch is one frame of the write-ahead log.
 pub const MESSAGE_BYTES_MAX: i64 = 100 << 20;
-/// Largest batch below metadata level 3, and of an offset commit: release 0.1.0 replicates no larger one.
-pub(crate) const LEVEL_2_MESSAGE_BYTES_MAX: i64 = 32 << 20;
+/// Largest batch that a broker accepts whatever its number of shards. It also bounds an offset commit.
+pub(crate) const ORDINARY_BATCH_BYTES_MAX: i64 = 32 << 20;
 /// Producer ids handed out in one durable block (Kafka: 1,000).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 

@@ -380,7 +380,7 @@ impl Produce {
             shared.results().for_each(|(index, result)| self.set_result(index, result.clone()));
         }
         if self.transaction.is_some() && self.version == ABORTABLE_VERSION {
-            mark_abortable(&mut self.results.borrow_mut(), shard.replicas().image());
+            mark_abortable(&mut self.results.borrow_mut());
         }
         let mut error = None;
         for result in self.results.borrow().iter() {

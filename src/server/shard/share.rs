@@ -77,7 +77,7 @@ pub(super) async fn acknowledge(
 
 async fn try_fetch(call: &Call, request: ShareFetchRequest) -> Result<ShareFetchResponse, ApiError> {
     let (shard, client) = (&call.shard, Client::of(call)?);
-    let (mut plan, limits) = share_fetch::plan(&request, &shard.image())?;
+    let (mut plan, limits) = share_fetch::plan(&request)?;
     drop(request);
     let session = session::begin(&client, &mut plan).await;
     if session.as_ref().is_err_and(|error| error.code == ErrorCode::SHARE_SESSION_LIMIT_REACHED) {
@@ -107,7 +107,7 @@ async fn try_acknowledge(
     request: &ShareAcknowledgeRequest,
 ) -> Result<ShareAcknowledgeResponse, ApiError> {
     let (shard, client) = (&call.shard, Client::of(call)?);
-    let mut plan = share_acknowledge::plan(request, &shard.image())?;
+    let mut plan = share_acknowledge::plan(request)?;
     let member = session::begin(&client, &mut plan).await?.member;
     let results = client.acknowledge(&member, plan.acks, plan.epoch).await;
     let image = shard.image();

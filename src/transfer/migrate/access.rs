@@ -12,7 +12,7 @@ use crate::sink::Sequence;
 use aws_lc_rs::digest::{SHA256, digest};
 use ringlog_machine::base::escape::CommandLine;
 use ringlog_machine::cluster::security::acl::{Acl, Permission, ResourceType};
-use ringlog_machine::cluster::security::request::{check_principal, check_role_level};
+use ringlog_machine::cluster::security::request::check_principal;
 use ringlog_machine::cluster::security::role::Members;
 use ringlog_machine::data_plane::import::request::{Change, MARKS_MAX};
 use serde_json::{Value, json};
@@ -69,8 +69,7 @@ impl<'a> Comparison<'a> {
         let (from, to) = (&source.rules, &destination.rules);
         let roles = to.roles.keys().map(String::as_str).filter(|role| !from.roles.contains_key(*role));
         let mut copied_roles = from.roles.clone();
-        let has_roles = check_role_level(destination.metadata_level).is_ok();
-        copied_roles.retain(|role, _| has_roles && !is_own_role(role, from, to, marks));
+        copied_roles.retain(|role, _| !is_own_role(role, from, to, marks));
         let refused =
             from.acls.iter().filter_map(|acl| Some((acl, refusal(acl, source, destination, &copied_roles)?)));
         let mut comparison = Comparison {
@@ -171,8 +170,7 @@ fn is_own_role(role: &str, source: &Rules, destination: &Rules, marks: &BTreeSet
 fn refusal(acl: &Acl, source: &Access, destination: &Access, copied_roles: &Members) -> Option<Failure> {
     let cause = |reason: &str| format!("cannot copy the ACL {acl}: {}", reason.trim_end_matches('.'));
     let invalid = source.invalid.get(acl).cloned();
-    let reason =
-        invalid.or_else(|| Some(check_principal(destination.metadata_level, &acl.principal).err()?.message));
+    let reason = invalid.or_else(|| Some(check_principal(&acl.principal).err()?.message));
     if let Some(reason) = reason {
         return Some(Failure(cause(&reason)));
     }

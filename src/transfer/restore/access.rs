@@ -6,10 +6,9 @@ use crate::access::{Rules, placeholders};
 use crate::backup::catalog::{Point, StoredAcl};
 use crate::contract::kafka::Access;
 use crate::contract::{Call, CallId, CallResult, Calls, Failure, Reply, Request};
-use crate::sink::{Sequence, failure, unexpected};
+use crate::sink::{Sequence, unexpected};
 use ringlog_machine::cluster::security::Subject;
 use ringlog_machine::cluster::security::acl::{Acl, Permission};
-use ringlog_machine::cluster::security::request::check_role_level;
 
 const ACTION: &str = "restore the ACLs and roles";
 
@@ -80,10 +79,7 @@ fn check(rules: &Rules, destination: &Access) -> Result<(), Failure> {
             "turn ACLs on with `ringlog acl mode`, or restore without users, quotas and ACLs: --skip-security",
         ));
     }
-    if rules.roles.is_empty() && rules.acls.iter().all(|acl| acl.principal.starts_with("User:")) {
-        return Ok(());
-    }
-    check_role_level(destination.metadata_level).map_err(|error| failure(ACTION, &error))
+    Ok(())
 }
 
 #[cfg(test)]
@@ -93,7 +89,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn void_acls_are_reported_and_roles_need_their_level() {
+    fn void_acls_are_reported() {
         let acl =
             |principal: &str| Acl { principal: principal.into(), ..Acl::example(PatternType::Literal, "t") };
         let acls = ["Role:ops", "Team:a", "Role:gone", "Group:eng"].map(|it| StoredAcl::new(&acl(it))).into();
@@ -103,8 +99,6 @@ mod tests {
         assert_eq!(report.skipped_acls, ["Team:a", "Role:gone"].map(|it| acl(it).to_string()));
         let acls = &BTreeSet::from(["Role:ops", "Group:eng"].map(acl)) | &placeholders([&acl("Team:a")]);
         assert_eq!(rules, Rules { acls, roles: point.roles });
-        let accepts = |metadata_level| check(&rules, &Access { metadata_level, ..Access::default() }).is_ok();
-        assert_eq!([13, 14].map(accepts), [false, true]);
     }
 
     #[test]

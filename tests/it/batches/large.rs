@@ -9,7 +9,6 @@ use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{files, partition_folder};
-use ringlog_tests::old_metadata::to_format_3;
 use ringlog_tests::requests::{KEPT_FROM, PRODUCE, batch, produce, produced, record};
 use ringlog_tests::small_disk::with_small_disk;
 
@@ -102,26 +101,6 @@ fn followers_copy_large_batches_from_memory_and_from_files() {
         let segment = std::fs::read(&files(&partition_folder(data.path(), topic, 0), "log")[0]).unwrap();
         assert!(segment[KEPT_FROM..LARGE] == sent[KEPT_FROM..], "the copy of broker {id}");
     }
-}
-
-#[test]
-fn an_upgraded_cluster_takes_large_batches_only_from_level_3_on() {
-    let data = folder();
-    Start::new(data.path()).ready().stop();
-    to_format_3(data.path());
-    let broker = Start::new(data.path()).set("message.max.bytes", LARGEST).ready();
-    let raise = |level: &str| {
-        let feature = format!("ringlog.metadata.level={level}");
-        drop(run(&["cluster", "--bootstrap", &broker.address, "features", "--set", &feature]).done());
-    };
-    raise("2");
-    let mut client = broker.client();
-    client.create_topic("t", 1, &[]);
-    let sent = batch_of((32 << 20) + 1);
-    let (error, message) = refusal(&mut client, sent.clone());
-    assert!(error == MESSAGE_TOO_LARGE && message.contains("ringlog.metadata.level=3"), "{error}: {message}");
-    raise("3");
-    assert_eq!(client.produce("t", 0, sent), (0, 0));
 }
 
 #[test]

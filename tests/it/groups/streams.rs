@@ -1,4 +1,4 @@
-//! Streams groups in an upgraded cluster, after a restart, and in the metrics. `tests/clients` compares them with Kafka's.
+//! Streams groups after a restart, and in the metrics. `tests/clients` compares them with Kafka's.
 
 use super::*;
 use ringlog_net::messages::streams::{
@@ -30,20 +30,13 @@ fn heartbeat(broker: &Broker, member_epoch: i32) -> StreamsGroupHeartbeatRespons
 }
 
 #[test]
-fn a_streams_group_needs_level_13_and_survives_a_kill() {
+fn a_streams_group_survives_a_kill() {
     let data = folder();
-    start(data.path()).ready().stop();
-    to_format_3(data.path());
     let broker = start(data.path()).ready();
-    assert!(!run(&broker, "cluster features --set ringlog.metadata.level=12").contains("streams.version"));
     fill(&broker, 5);
     run(&broker, "group reset s --topic t --to 2");
     let configure =
         "group config set s streams.initial.rebalance.delay.ms=0 streams.assignment.interval.ms=0";
-    assert!(cli(&broker, configure).failed().contains("ringlog.metadata.level=13"));
-    assert_eq!(heartbeat(&broker, 0).error_code, ErrorCode::UNSUPPORTED_VERSION.0);
-
-    assert!(run(&broker, "cluster features --set ringlog.metadata.level=13").contains("streams.version"));
     run(&broker, configure);
     let mut epoch = heartbeat(&broker, 0).member_epoch;
     eventually("the group is counted while it waits for `u`", || {

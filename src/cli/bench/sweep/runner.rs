@@ -93,20 +93,13 @@ impl<'a> Runner<'a> {
             let ready = output.strip_prefix("ringlog ready: ").and_then(|rest| rest.split_once(' '));
             let Some((address, _)) = ready else { return Ok(false) };
             address.clone_into(&mut broker.address);
-            self.has_all_features(&broker)
+            Ok(true)
         })?;
         if is_ready {
             Ok(broker)
         } else {
             Err(Failure::failed("the broker did not start in time; raise --timeout"))
         }
-    }
-
-    /// A new broker raises its metadata level shortly after its start, and only then uses all its features.
-    fn has_all_features(&self, broker: &Broker) -> Result<bool, Failure> {
-        let printed = self.result(self.start_client(broker, "feature check", "cluster features")?)?;
-        let mut features = printed["features"].as_array().into_iter().flatten();
-        Ok(features.any(|it| it["feature"] == "ringlog.metadata.level" && it["level"] == it["supported_max"]))
     }
 
     fn run_load(&self, broker: &mut Broker, layout: Layout, load: Load) -> Result<Value, Failure> {

@@ -9,7 +9,6 @@ use crate::declared::model::{Key, Kind, ROLE};
 use crate::declared::verbatim;
 use ringlog_api::create_acls;
 use ringlog_client::kafka::acls;
-use ringlog_machine::cluster::metadata::LEVEL_MAX;
 use ringlog_machine::cluster::security::acl::{Acl, Acls, Permission, ResourceType};
 use ringlog_machine::cluster::security::role::RoleChange;
 use ringlog_transfer::access::{self, Rules, Support, role_of};
@@ -112,7 +111,7 @@ fn role(entry: &Entry) -> Option<&str> {
 
 /// CreateAcls cannot only validate, so this runs the broker's checks. It also refuses likely mistakes.
 fn check(planner: &mut Planner<'_>, added: &[&Entry]) {
-    let results = create_acls::plan(&acls::create_request(added.iter().map(|it| it.acl())), LEVEL_MAX);
+    let results = create_acls::plan(&acls::create_request(added.iter().map(|it| it.acl())));
     for (entry, result) in added.iter().zip(results) {
         let key = Key::Acl((*entry).clone());
         let exists = |role: &str| {

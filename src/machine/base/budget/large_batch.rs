@@ -1,11 +1,10 @@
 //! Whether a broker can take a large batch.
 //!
 //! A budget admits a request above its limit alone, and the WAL creates a file for a commit above its file size. So only
-//! the host and the other brokers bound a batch, and one that exceeds them is refused before it is appended.
+//! the host bounds a batch, and one that exceeds its memory or disk is refused before it is appended.
 
 use crate::base::error::ErrorCode;
-use crate::base::levels::{LEVEL_3, METADATA_LEVEL};
-use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::limits::ORDINARY_BATCH_BYTES_MAX;
 
 /// Batches up to this size always fit the smallest budgets and the disk's reserve.
 pub(crate) const SMALL_BYTES_MAX: u64 = 2 << 20;
@@ -17,7 +16,6 @@ const DISK_TIMES: u64 = 3;
 /// What bounds a batch on one shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Capacity {
-    pub metadata_level: i16,
     /// The memory total of the broker.
     pub memory_bytes: u64,
     pub shards: u64,
@@ -33,22 +31,15 @@ impl Capacity {
     /// # Errors
     /// The error code and the message for the producer.
     pub fn admit(&self, bytes: u64) -> Result<u64, (ErrorCode, String)> {
-        let level_2_max = LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs();
-        if bytes > level_2_max && self.metadata_level < LEVEL_3 {
-            let message = format!(
-                "The record batch has {bytes} bytes, and brokers of release 0.1.0 replicate at most {level_2_max}. \
-                 Upgrade all brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_3}`."
-            );
-            return Err((ErrorCode::MESSAGE_TOO_LARGE, message));
-        }
-        // Every shard may hold one at the same time. Sizes that level 2 allows do not depend on the number of shards.
+        let ordinary_max = ORDINARY_BATCH_BYTES_MAX.unsigned_abs();
+        // Every shard may hold one at the same time. Ordinary sizes do not depend on the number of shards.
         let alone = self.memory_bytes / MEMORY_TIMES;
-        let memory_max = (alone / self.shards).max(alone.min(level_2_max));
+        let memory_max = (alone / self.shards).max(alone.min(ordinary_max));
         if bytes > memory_max {
             let message = format!(
                 "The record batch has {bytes} bytes, and this broker has memory for at most {memory_max}. Send smaller \
                  batches, or give the broker {} bytes of memory (ringlog.memory.total.bytes) or fewer shards.",
-                bytes * MEMORY_TIMES * if bytes > level_2_max { self.shards } else { 1 }
+                bytes * MEMORY_TIMES * if bytes > ordinary_max { self.shards } else { 1 }
             );
             return Err((ErrorCode::MESSAGE_TOO_LARGE, message));
         }
@@ -70,19 +61,13 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
-    const AMPLE: Capacity = Capacity {
-        metadata_level: LEVEL_3,
-        memory_bytes: u64::MAX,
-        shards: 1,
-        disk_free_bytes: u64::MAX,
-        backlog_bytes: 0,
-    };
+    const AMPLE: Capacity =
+        Capacity { memory_bytes: u64::MAX, shards: 1, disk_free_bytes: u64::MAX, backlog_bytes: 0 };
 
     #[test]
     fn each_limit_holds_to_the_byte() {
         let (too_large, no_space) = (ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::KAFKA_STORAGE_ERROR);
         let cases = [
-            (Capacity { metadata_level: 2, ..AMPLE }, 32 * MIB, too_large),
             (Capacity { memory_bytes: 512 * MIB, shards: 2, ..AMPLE }, 64 * MIB, too_large),
             (Capacity { memory_bytes: 2048 * MIB, shards: 32, ..AMPLE }, 32 * MIB, too_large),
             (Capacity { memory_bytes: 120 * MIB, ..AMPLE }, 30 * MIB, too_large),

@@ -210,11 +210,11 @@ settings! {
         => max_connections_per_ip: u32,
     new("max.connections.per.ip.overrides", Kind::String, "",
         "Limits that replace max.connections.per.ip for single hosts, such as proxy:500,192.0.2.7:0. 0 blocks the host.")
-        .dynamic().since_level(3)
+        .dynamic()
         => max_connections_per_ip_overrides: Vec<Override> = Value::overrides,
     new("max.connection.creation.rate", Int, "2147483647",
         "Maximum number of new client connections per second; further ones wait in the listen backlog.")
-        .at_least(0).dynamic().since_level(3)
+        .at_least(0).dynamic()
         => max_connection_creation_rate: u32,
     new("connections.max.idle.ms", Long, "600000", "A connection without a request for this long is closed.")
         .unit(Milliseconds)
@@ -253,7 +253,7 @@ settings! {
         => metrics_cardinality_max: usize,
     new("ringlog.scrub.interval.ms", Long, "604800000",
         "Each replica's records are read and verified once in this period. With 0, only `ringlog disk scrub` does that.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(13)
+        .unit(Milliseconds).at_least(0).dynamic()
         => scrub_interval_ms: u64,
     // Replication.
     new("replica.lag.time.max.ms", Long, "",
@@ -268,7 +268,7 @@ settings! {
         => replica_fetch_max_bytes: u32 = |value| value.get::<u32>().min(REPLICA_FETCH_BYTES_MAX),
     new("replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807",
         "Bytes per second that this broker copies for all moves of replicas between its data directories.")
-        .unit(Bytes).at_least(0).dynamic().since_level(3)
+        .unit(Bytes).at_least(0).dynamic()
         => directory_move_rate: Option<u64> = Value::below_max,
     new("follower.replication.throttled.rate", Long, "9223372036854775807",
         "Bytes per second that this broker receives for the replicas in follower.replication.throttled.replicas. In-sync \
@@ -291,7 +291,7 @@ settings! {
     new("auto.leader.rebalance.enable", Boolean, "true",
         "Whether leadership returns to the preferred replica once it is in sync.")
         => auto_leader_rebalance: bool,
-    new("ringlog.leader.racks", List, "", "Default of the topic setting of this name.").agreed().since_level(14),
+    new("ringlog.leader.racks", List, "", "Default of the topic setting of this name.").agreed(),
     new("leader.imbalance.check.interval.seconds", Long, "300", "Interval of the check for preferred leader elections.")
         .at_least(1)
         => leader_check_interval_ms: u64 = |value| value.get::<u64>().saturating_mul(1_000),
@@ -303,34 +303,34 @@ settings! {
     new("ringlog.demotion.enable", Boolean, "true",
         "Whether a broker or drive that stays much slower than its peers gives up its leaderships and leaves the ISRs. \
          If false, it is only reported, unless its drive hangs.")
-        .dynamic().since_level(13)
+        .dynamic()
         => demotes: bool,
     // The balancer.
     new("ringlog.balance.mode", Kind::String, "",
         "What the controller does by itself: repair moves replicas off dead brokers and full disks and across racks, and \
          full also evens out the load. Defaults to full in a new cluster, and to off in an upgraded one.")
-        .null().one_of(&["off", "repair", "full"]).dynamic().since_level(5)
+        .null().one_of(&["off", "repair", "full"]).dynamic()
         => balance_mode: Option<BalanceMode> = |value| value.text().map(BalanceMode::from_setting),
     new("ringlog.balance.delay.ms", Long, "30000",
         "How long a broker must have served before it gets its share, and how long a move waits for a fenced target.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(5)
+        .unit(Milliseconds).at_least(0).dynamic()
         => balance_delay_ms: u64,
     new("ringlog.balance.dead.timeout.ms", Long, "900000",
         "How long a broker may be fenced before its replicas are copied to other brokers.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(5)
+        .unit(Milliseconds).at_least(0).dynamic()
         => balance_dead_timeout_ms: u64,
     new("ringlog.balance.disk.max.percent", Int, "80",
         "Replicas are moved off a disk that is fuller than this, until it is 10 points lower.")
-        .between(20, 100).dynamic().since_level(5)
+        .between(20, 100).dynamic()
         => balance_disk_percent_max: u64,
     new("ringlog.balance.rest.ms", Long, "1800000",
         "How long a moved partition is not moved again for bytes or traffic, and a cancelled one not at all. Traffic is \
          averaged over a sixth of this time. Balancing also waits this long for a rolling change of racks or capacities.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(5)
+        .unit(Milliseconds).at_least(0).dynamic()
         => balance_rest_ms: u64,
     new("ringlog.balance.shard.cpu.percent", Int, "10",
         "Partitions move off a shard with more than its part of the traffic if it uses more CPU than this. 100 turns that off.")
-        .between(0, 100).dynamic().since_level(13)
+        .between(0, 100).dynamic()
         => balance_shard_cpu_percent: u64,
     // The host.
     new("ringlog.io", Kind::String, "auto",

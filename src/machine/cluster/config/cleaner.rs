@@ -16,31 +16,31 @@ settings! {
     fn resolve(Layers<'_>);
 
     OptionDef::new("log.cleaner.backoff.ms", Long, "15000", "How often an idle cleaner looks for logs to compact.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(3)
+        .unit(Milliseconds).at_least(0).dynamic()
         => backoff_ms: u64,
     OptionDef::new("log.cleaner.dedupe.buffer.size", Long, "134217728",
         "Memory for the key maps of all passes together, at 16 bytes per key. More keys take more passes. Unless it is \
          set, it is at most a sixteenth of the memory total.")
-        .unit(Bytes).dynamic().since_level(3)
+        .unit(Bytes).dynamic()
         => dedupe_bytes: usize = dedupe_bytes,
     OptionDef::new("log.cleaner.enable", Boolean, "true", "False stops compaction on this broker, like 0 threads.")
         => is_enabled: bool,
     OptionDef::new("log.cleaner.io.buffer.load.factor", Double, "0.9",
         "The part of a key map that may fill. Values are limited to the range from 0.1 to 0.95.")
-        .dynamic().since_level(3)
+        .dynamic()
         => load_factor: f64,
     OptionDef::new("log.cleaner.io.buffer.size", Int, "524288",
         "A pass reads this much at a time while producers write, and four times this otherwise. At most 4 MiB count.")
-        .unit(Bytes).at_least(0).dynamic().since_level(3)
+        .unit(Bytes).at_least(0).dynamic()
         => buffer_bytes: usize,
     OptionDef::new("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308",
         "Limit on the reads and writes of all passes of a broker together. The cleaner also yields to producers by \
          itself.")
-        .dynamic().since_level(3)
+        .dynamic()
         => bytes_per_s: f64,
     OptionDef::new("log.cleaner.threads", Int, "1",
         "How many passes a broker runs at a time, at most one per shard. 0 stops compaction.")
-        .at_least(0).dynamic().since_level(3)
+        .at_least(0).dynamic()
         => threads: usize,
     OptionDef::new("ringlog.cleaner.replica.wait.ms", Long, "600000",
         "How long a leader keeps expired tombstones for an unreachable replica. One that returns later copies the \

@@ -9,7 +9,6 @@ use super::no_effect::UNLISTED_TOPIC_OPTIONS;
 use super::option::{OptionDef, Update};
 use super::topic::default_min_insync;
 use super::{BrokerConfig, Kind, QuorumConfig, TOPIC_OPTIONS};
-use crate::base::levels::LEVEL_11;
 
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,8 +67,7 @@ pub fn topic<'a>(
 ) -> Vec<Entry<'a>> {
     let layers = TopicLayers { topic: own, broker };
     let unlisted = UNLISTED_TOPIC_OPTIONS.iter().filter(|def| layers.set(def.name).is_some());
-    // A tool must be able to set all that is described, also before the cluster's level is raised.
-    let listed = TOPIC_OPTIONS.iter().filter(|def| def.level < LEVEL_11 || layers.set(def.name).is_some());
+    let listed = TOPIC_OPTIONS.iter().filter(|def| !def.is_listed_if_set || layers.set(def.name).is_some());
     selected(listed.chain(unlisted), keys)
         .map(|def| with_default_for(replicas, topic_entry(def, own, &layers)))
         .collect()
@@ -252,7 +250,7 @@ mod tests {
         let none = Settings::new();
         let layers = Layers { broker: &none, cluster: &none, file: &none };
         let entries = topic(&none, layers, 3, None);
-        assert_eq!(entries.len(), TOPIC_OPTIONS.iter().filter(|def| def.level < LEVEL_11).count());
+        assert_eq!(entries.len(), TOPIC_OPTIONS.iter().filter(|def| !def.is_listed_if_set).count());
         for entry in &entries {
             let source = if entry.name == "min.insync.replicas" {
                 Source::DynamicDefaultBroker
@@ -306,7 +304,7 @@ mod tests {
             let file = settings(&[(&*format!("log.retention.{unit}"), unlimited)]);
             let entries = topic(&none, Layers { broker: &none, cluster: &none, file: &file }, 1, None);
             assert_eq!(find(&entries, "retention.ms").value.as_deref(), Some("-1"), "{unit}");
-            for (def, entry) in TOPIC_OPTIONS.iter().filter(|def| def.level < LEVEL_11).zip(&entries) {
+            for (def, entry) in TOPIC_OPTIONS.iter().filter(|def| !def.is_listed_if_set).zip(&entries) {
                 assert_eq!((def.name, def.validate(entry.value.as_deref().unwrap())), (entry.name, Ok(())));
             }
         }

@@ -29,8 +29,7 @@ pub(super) const DEAD_LETTERS_OPTION: OptionDef = OptionDef::new(
     "false",
     "Whether share groups may write dead letters to this topic.",
 )
-.dynamic()
-.since_level(9);
+.dynamic();
 
 /// The settings in effect for one group on one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

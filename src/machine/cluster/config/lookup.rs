@@ -2,7 +2,7 @@
 
 use super::groups::{CONSUMER_GROUP_OPTIONS, DELIVERY_OPTIONS, SHARE_GROUP_OPTIONS, STREAMS_GROUP_OPTIONS};
 use super::listener::listener_option;
-use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::policy::POLICY_OPTIONS;
 use super::security::SECURITY_OPTIONS;
 use super::security::kerberos::RULES_OPTION;
@@ -43,7 +43,6 @@ pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(SECURITY_OPTIONS)
         .chain([&RULES_OPTION])
         .chain(NO_EFFECT_BROKER_OPTIONS)
-        .chain(LEVEL_9_BROKER_OPTIONS)
 }
 
 /// The topic option of this name.

@@ -21,15 +21,11 @@ const PEER_LOGIN: &str =
 const JAVA_TLS: &str =
     "No effect: it configures Java's TLS library. See ssl.enabled.protocols and ssl.cipher.suites.";
 
-const fn level_3(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
-    OptionDef::new(name, kind, default, doc).dynamic().no_effect().since_level(3)
+const fn ignored(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
+    OptionDef::new(name, kind, default, doc).dynamic().no_effect()
 }
 
-const fn level_9(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
-    level_3(name, kind, default, doc).since_level(9)
-}
-
-const DECOMPRESSED_BYTES: OptionDef = level_9(
+const DECOMPRESSED_BYTES: OptionDef = ignored(
     "max.decompressed.message.bytes",
     Int,
     "2147483639",
@@ -38,10 +34,9 @@ const DECOMPRESSED_BYTES: OptionDef = level_9(
 .unit(Bytes)
 .between(1, 2_147_483_639);
 
-/// Topic settings that DescribeConfigs shows only where they are set. Kafka does the same for the first. The others need
-/// metadata level 9, and a tool must be able to set all that is described at any level.
+/// Topic settings that DescribeConfigs shows only where they are set. Kafka does the same for the first.
 pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
-    level_3(
+    ignored(
         "internal.segment.bytes",
         Int,
         "",
@@ -51,11 +46,11 @@ pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
     .unit(Bytes),
     DEAD_LETTERS_OPTION,
     DECOMPRESSED_BYTES.synonym("max.decompressed.message.bytes"),
-    level_9("remote.copy.lag.bytes", Long, "-1", COPY_LAG)
+    ignored("remote.copy.lag.bytes", Long, "-1", COPY_LAG)
         .unit(Bytes)
         .at_least(-1)
         .synonym("log.remote.copy.lag.bytes"),
-    level_9("remote.copy.lag.ms", Long, "0", COPY_LAG)
+    ignored("remote.copy.lag.ms", Long, "0", COPY_LAG)
         .unit(Milliseconds)
         .at_least(-1)
         .synonym("log.remote.copy.lag.ms"),
@@ -63,14 +58,14 @@ pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
 
 /// Broker settings without effect, with Kafka's types and bounds.
 pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
-    level_3("background.threads", Int, "10", THREADS).at_least(1),
-    level_3("num.io.threads", Int, "8", THREADS).at_least(1),
-    level_3("num.network.threads", Int, "3", THREADS).at_least(1),
-    level_3("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
-    level_3("num.replica.fetchers", Int, "1", THREADS).at_least(1),
-    level_3("follower.fetch.last.tiered.offset.enable", Boolean, "false", SEEDS),
-    level_3("remote.log.manager.follower.thread.pool.size", Int, "2", SEEDS).at_least(1),
-    level_3(
+    ignored("background.threads", Int, "10", THREADS).at_least(1),
+    ignored("num.io.threads", Int, "8", THREADS).at_least(1),
+    ignored("num.network.threads", Int, "3", THREADS).at_least(1),
+    ignored("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
+    ignored("num.replica.fetchers", Int, "1", THREADS).at_least(1),
+    ignored("follower.fetch.last.tiered.offset.enable", Boolean, "false", SEEDS),
+    ignored("remote.log.manager.follower.thread.pool.size", Int, "2", SEEDS).at_least(1),
+    ignored(
         "remote.log.index.file.cache.total.size.bytes",
         Long,
         "1073741824",
@@ -78,7 +73,7 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Bytes)
     .at_least(1),
-    level_3(
+    ignored(
         "group.coordinator.cached.buffer.max.bytes",
         Int,
         "1048588",
@@ -86,52 +81,48 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Bytes)
     .at_least(512 * 1024),
-    level_3("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_STATE)
+    ignored("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_STATE)
         .unit(Bytes)
         .at_least(512 * 1024),
-    level_3(
+    ignored(
         "transaction.partition.verification.enable",
         Boolean,
         "true",
         "No effect: transactional writes are always verified.",
     ),
-    level_3(
+    ignored(
         "config.providers",
         List,
         "",
         "No effect at runtime. At the start, it names the providers that fill in `${...}` values.",
     ),
-    level_3("metric.reporters", List, "", PLUGINS),
-];
-
-/// More broker settings without effect. The metadata holds them only from level 9 on.
-pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
-    level_9("group.consumer.assignor.offload.enable", Boolean, "true", OFFLOAD),
-    level_9("group.share.assignor.offload.enable", Boolean, "true", OFFLOAD),
-    level_9("group.streams.assignor.offload.enable", Boolean, "true", OFFLOAD),
-    level_9("log.remote.copy.lag.bytes", Long, "-1", COPY_LAG).unit(Bytes).at_least(-1),
-    level_9("log.remote.copy.lag.ms", Long, "0", COPY_LAG).unit(Milliseconds).at_least(-1),
+    ignored("metric.reporters", List, "", PLUGINS),
+    ignored("group.consumer.assignor.offload.enable", Boolean, "true", OFFLOAD),
+    ignored("group.share.assignor.offload.enable", Boolean, "true", OFFLOAD),
+    ignored("group.streams.assignor.offload.enable", Boolean, "true", OFFLOAD),
+    ignored("log.remote.copy.lag.bytes", Long, "-1", COPY_LAG).unit(Bytes).at_least(-1),
+    ignored("log.remote.copy.lag.ms", Long, "0", COPY_LAG).unit(Milliseconds).at_least(-1),
     DECOMPRESSED_BYTES,
-    level_9("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
-    level_9("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),
-    level_9("sasl.kerberos.service.name", String, "", KERBEROS).per_broker(),
-    level_9("sasl.kerberos.ticket.renew.jitter", Double, "0.05", KERBEROS).per_broker(),
-    level_9("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", KERBEROS).per_broker(),
-    level_9("sasl.login.refresh.buffer.seconds", Int, "300", PEER_LOGIN)
+    ignored("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
+    ignored("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),
+    ignored("sasl.kerberos.service.name", String, "", KERBEROS).per_broker(),
+    ignored("sasl.kerberos.ticket.renew.jitter", Double, "0.05", KERBEROS).per_broker(),
+    ignored("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", KERBEROS).per_broker(),
+    ignored("sasl.login.refresh.buffer.seconds", Int, "300", PEER_LOGIN)
         .between(-32_768, 32_767)
         .per_broker(),
-    level_9("sasl.login.refresh.min.period.seconds", Int, "60", PEER_LOGIN)
+    ignored("sasl.login.refresh.min.period.seconds", Int, "60", PEER_LOGIN)
         .between(-32_768, 32_767)
         .per_broker(),
-    level_9("sasl.login.refresh.window.factor", Double, "0.8", PEER_LOGIN).per_broker(),
-    level_9("sasl.login.refresh.window.jitter", Double, "0.05", PEER_LOGIN).per_broker(),
-    level_9("sasl.mechanism.inter.broker.protocol", String, "GSSAPI", PEER_LOGIN).per_broker(),
-    level_9("ssl.endpoint.identification.algorithm", String, "https", PEER_LOGIN).per_broker(),
-    level_9("ssl.keymanager.algorithm", String, "SunX509", JAVA_TLS).per_broker(),
-    level_9("ssl.protocol", String, "TLSv1.3", JAVA_TLS).per_broker(),
-    level_9("ssl.provider", String, "", JAVA_TLS).per_broker(),
-    level_9("ssl.secure.random.implementation", String, "", JAVA_TLS).per_broker(),
-    level_9("ssl.trustmanager.algorithm", String, "PKIX", JAVA_TLS).per_broker(),
+    ignored("sasl.login.refresh.window.factor", Double, "0.8", PEER_LOGIN).per_broker(),
+    ignored("sasl.login.refresh.window.jitter", Double, "0.05", PEER_LOGIN).per_broker(),
+    ignored("sasl.mechanism.inter.broker.protocol", String, "GSSAPI", PEER_LOGIN).per_broker(),
+    ignored("ssl.endpoint.identification.algorithm", String, "https", PEER_LOGIN).per_broker(),
+    ignored("ssl.keymanager.algorithm", String, "SunX509", JAVA_TLS).per_broker(),
+    ignored("ssl.protocol", String, "TLSv1.3", JAVA_TLS).per_broker(),
+    ignored("ssl.provider", String, "", JAVA_TLS).per_broker(),
+    ignored("ssl.secure.random.implementation", String, "", JAVA_TLS).per_broker(),
+    ignored("ssl.trustmanager.algorithm", String, "PKIX", JAVA_TLS).per_broker(),
 ];
 
 #[cfg(test)]

@@ -114,6 +114,8 @@ pub struct OptionDef {
     pub has_effect: bool,
     /// The lowest `ringlog.metadata.level` at which the metadata may hold it.
     pub level: i16,
+    /// Whether DescribeConfigs lists this topic setting only where it is set.
+    pub is_listed_if_set: bool,
     /// Whether the value is converted to lower case where it enters.
     pub ignores_case: bool,
 }
@@ -140,6 +142,7 @@ impl OptionDef {
             doc,
             has_effect: true,
             level: LEVEL_MIN,
+            is_listed_if_set: false,
             ignores_case: false,
         }
     }
@@ -202,6 +205,11 @@ impl OptionDef {
 
     pub(super) const fn no_effect(mut self) -> Self {
         self.has_effect = false;
+        self
+    }
+
+    pub(super) const fn listed_if_set(mut self) -> Self {
+        self.is_listed_if_set = true;
         self
     }
 

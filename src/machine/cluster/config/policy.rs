@@ -6,7 +6,7 @@ use super::option::Unit::{Bytes, Milliseconds};
 use super::option::{OptionDef, split_list};
 use super::table::settings;
 use super::{Durability, TopicConfig, is_tiered};
-use crate::base::levels::{LEVEL_14, LEVEL_15};
+use crate::base::levels::LEVEL_15;
 use crate::base::pattern::{Pattern, PatternError};
 use crate::base::topics::{SCHEMAS_TOPIC, check_topic_name};
 use std::fmt;
@@ -29,7 +29,7 @@ pub const PROTECTED_TOPICS: &str = "ringlog.topic.policy.protected.topics";
 pub const UNPROTECTED_TOPICS: &str = "ringlog.topic.policy.unprotected.topics";
 
 const fn rule(name: &'static str, kind: Kind, doc: &'static str) -> OptionDef {
-    OptionDef::new(name, kind, "", doc).null().agreed().since_level(LEVEL_14)
+    OptionDef::new(name, kind, "", doc).null().agreed()
 }
 
 settings! {

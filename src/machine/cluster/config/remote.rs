@@ -17,9 +17,8 @@ const fn text(name: &'static str, default: &'static str, doc: &'static str) -> O
     OptionDef::new(name, Kind::String, default, doc)
 }
 
-/// Brokers store these from level 3 on, even if they have no tiered storage.
 const fn dynamic(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
-    OptionDef::new(name, kind, default, doc).dynamic().since_level(3)
+    OptionDef::new(name, kind, default, doc).dynamic()
 }
 
 settings! {
@@ -57,11 +56,11 @@ settings! {
         => cache_bytes: Option<u64> = Value::positive,
     dynamic("ringlog.remote.upload.interval.ms", Int, "600000",
         "How long records wait for an upload, unless 32 MiB have accumulated or local retention is due.")
-        .unit(Milliseconds).at_least(1).since_level(12)
+        .unit(Milliseconds).at_least(1)
         => upload_interval_ms: u64,
     dynamic("ringlog.remote.delete.delay.ms", Long, "3600000",
         "How long objects stay in the store after they have expired or their topic was deleted.")
-        .unit(Milliseconds).at_least(0).since_level(13) => delete_delay_ms: u64,
+        .unit(Milliseconds).at_least(0) => delete_delay_ms: u64,
     dynamic("log.local.retention.bytes", Long, "-2", "Default of a topic's local.retention.bytes.")
         .unit(Bytes).at_least(-2),
     dynamic("log.local.retention.ms", Long, "-2", "Default of a topic's local.retention.ms.")

@@ -1,5 +1,5 @@
 //! Kafka parses values with Java's rules, so one value has many spellings: `FALSE`, `+07`, `0.5f`. A value is rewritten to
-//! its canonical spelling where it enters. Stored settings then need one parser, and older brokers can read them.
+//! its canonical spelling where it enters. Stored settings then need one parser.
 
 use super::option::{Kind, OptionDef, parse_bool, split_list};
 use std::collections::BTreeSet;

@@ -148,11 +148,11 @@ settings! {
     new("ringlog.leader.racks", List, "",
         "Racks whose brokers should lead the topic's partitions, with equal preference; empty for any. Other replicas lead \
          while those cannot.")
-        .synonym("ringlog.leader.racks").since_level(14),
+        .synonym("ringlog.leader.racks").listed_if_set(),
     new("ringlog.search.index", Kind::String, "on_demand",
         "When keys are indexed for searches: \"on_demand\" as a search for a key scans them, \"always\" also in the \
          background on every replica. \"off\" deletes the index.")
-        .one_of(&["on_demand", "always", "off"]).since_level(11)
+        .one_of(&["on_demand", "always", "off"]).listed_if_set()
         => search_index: IndexMode = index_mode,
     new("segment.bytes", Int, "1073741824", "Size at which the log rolls to a new segment.")
         .unit(Bytes).at_least(1024 * 1024).synonym("log.segment.bytes")

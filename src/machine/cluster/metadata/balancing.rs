@@ -1,4 +1,4 @@
-//! The balancer's state in the image and in the metadata log. It needs metadata level 5.
+//! The balancer's state in the image and in the metadata log.
 
 use super::cow::CowMap;
 use super::features::LEVEL_5;
@@ -122,7 +122,7 @@ pub(super) struct Balancing {
     pub(super) is_founded: bool,
     pub(super) is_rebalancing: bool,
     modes: BTreeMap<i32, StoredMode>,
-    /// Every reassignment in progress. One that began below level 5 has no record.
+    /// Every reassignment in progress. One that release 0.1.0 began has no record.
     moves: Arc<BTreeMap<PartitionId, Option<Move>>>,
     manual: CowMap<Uuid, Arc<BTreeSet<i32>>>,
     factors: BTreeMap<Uuid, usize>,

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::degraded::HealthChange;
 use super::directories::{DirectoryChange, DirectoryReport};
 use super::durability::LogReport;
-use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15};
+use super::features::{BrokerFeatures, LEVEL_15};
 use super::record::{Capacity, Endpoint};
 use super::sharding::ShardMove;
 use crate::base::error::ErrorCode;
@@ -293,7 +293,7 @@ pub enum Command {
     ElectLeaders {
         /// Whether any replica in service may lead where there is no leader; else preferred leaders are to lead.
         unclean: bool,
-        /// Topics by name with indexes of partitions; none for all partitions, as brokers of an older version ask.
+        /// Topics by name with indexes of partitions; none for all partitions.
         partitions: Option<Vec<(String, Vec<i32>)>>,
     },
     /// A leader asks for other in-sync replicas: each partition for itself.
@@ -402,21 +402,12 @@ impl Command {
         }
     }
 
-    /// The metadata level from which every broker can decode the command and its reply, unless every release can. Below
+    /// The metadata level from which every broker can decode the command and its reply, if that is above the floor. Below
     /// that level its outcome is not stored, so a retry is decided again.
     pub(crate) fn min_level(&self) -> Option<i16> {
         match self {
-            Command::AlterSecurity(security::Request::AlterAccess(_)) => Some(LEVEL_15),
-            Command::AlterSecurity(security::Request::AlterRoles(_)) => Some(LEVEL_14),
-            Command::AlterSecurity(_)
-            | Command::AlterBalance(_)
-            | Command::StartMoves(_)
-            | Command::AlterDirectories(_) => Some(LEVEL_9),
-            Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
-            Command::AlterImports(import::Change::MarkAccess { .. }) => Some(LEVEL_15),
-            Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
-            Command::AlterArchives(_) => Some(LEVEL_12),
-            Command::SetHealth(_) | Command::CompareLogs { .. } | Command::MoveShards(_) => Some(LEVEL_13),
+            Command::AlterSecurity(security::Request::AlterAccess(_))
+            | Command::AlterImports(import::Change::MarkAccess { .. }) => Some(LEVEL_15),
             _ => None,
         }
     }

@@ -10,7 +10,7 @@
 //! | most voters | is lost, until a take-over |
 
 use super::command::Registration;
-use super::features::{BrokerFeatures, LEVEL_13};
+use super::features::BrokerFeatures;
 use super::image::Image;
 use super::record::{ArchiveRecord, Record};
 use crate::tiered::archive::owner::{Claim, ClaimState};
@@ -40,7 +40,7 @@ pub fn recognize(image: &Image, registration: &Registration, looks_copied: bool)
     let is_kept = |file: &FileId| before.iter().any(|known| known.matches(*file));
     let has_changed =
         if before.is_empty() { looks_copied } else { !registration.features.lock_files.iter().any(is_kept) };
-    let has_claim = image.metadata_level() >= LEVEL_13 && !image.archives().is_empty();
+    let has_claim = !image.archives().is_empty();
     (has_claim && (has_changed || is_copy(image, registration.id)))
         .then(|| image.archives().claim().generation)
 }
@@ -67,19 +67,17 @@ pub(super) fn lost_claim(
 mod tests {
     use super::*;
     use crate::cluster::metadata::fixture::{Cluster, registration};
-    use crate::cluster::metadata::{METADATA_LEVEL, supported_features};
     use uuid::Uuid;
 
     const ORIGINAL: FileId = FileId { inode: 12, born_ns: Some(1) };
     const COPY: FileId = FileId { born_ns: Some(2), ..ORIGINAL };
 
     /// Three voters and a fourth broker, with a tiered topic. They have registered without files.
-    fn tiered(level: i16) -> Cluster {
+    fn tiered() -> Cluster {
         let mut cluster = Cluster::of(4);
         cluster.voters = [1, 2, 3].into();
         let enabled = ArchiveRecord::Enabled { topic: cluster.topic("t", 1, 1), archive: Uuid::max() };
-        let feature = Record::Feature { name: METADATA_LEVEL.into(), level };
-        cluster.record(|_, _| Ok(vec![feature, enabled.into()])).unwrap();
+        cluster.record(|_, _| Ok(vec![enabled.into()])).unwrap();
         cluster
     }
 
@@ -87,7 +85,6 @@ mod tests {
     fn restart(cluster: &mut Cluster, id: i32, files: &[FileId], looks_copied: bool) -> bool {
         let incarnation = Uuid::from_u128(1_000 + cluster.log.len() as u128);
         let mut next = Registration { incarnation, ..registration(id) };
-        next.features.levels = supported_features();
         next.features.lock_files = files.iter().copied().collect();
         next.features.copied_at = recognize(&cluster.image, &next, looks_copied);
         cluster.register(next).unwrap();
@@ -105,7 +102,7 @@ mod tests {
             (ORIGINAL, vec![COPY], true),
             (timeless, vec![other], true),
         ] {
-            let mut cluster = tiered(LEVEL_13);
+            let mut cluster = tiered();
             assert!(!restart(&mut cluster, 1, &[before], false));
             assert_eq!(restart(&mut cluster, 1, &now, !expected), expected, "{before:?}, then {now:?}");
         }
@@ -113,13 +110,12 @@ mod tests {
 
     #[test]
     fn a_cluster_without_a_claim_has_no_copies() {
-        assert!(!restart(&mut tiered(LEVEL_13 - 1), 1, &[COPY], true));
         assert!(!restart(&mut Cluster::of(1), 1, &[COPY], true));
     }
 
     #[test]
     fn the_claim_is_lost_if_most_voters_are_copies_in_one_generation() {
-        let mut cluster = tiered(LEVEL_13);
+        let mut cluster = tiered();
         assert!(restart(&mut cluster, 1, &[COPY], true));
         let renewed = ArchiveRecord::Claim(Claim { generation: 1, ..Claim::default() });
         cluster.record(|_, _| Ok(vec![renewed.into()])).unwrap();

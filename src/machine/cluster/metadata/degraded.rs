@@ -22,9 +22,9 @@ pub enum Symptom {
     ProcessPauses,
     DriveStalls,
     DriveHangs,
-    /// On the links to most peers. Level 14.
+    /// On the links to most peers.
     PacketLoss,
-    /// Packet loss whose cause may be at either end. Level 14.
+    /// Packet loss whose cause may be at either end.
     LossyLink,
 }
 

@@ -7,7 +7,6 @@
 //!
 //! A replica that has lost durable records is *emptied*, and is no witness. Both marks end when the replica joins the ISR.
 
-use super::features::LEVEL_13;
 use super::image::{Health, Image};
 use super::record::{DurabilityRecord, Partition, Record};
 
@@ -44,7 +43,7 @@ pub enum Finding {
     End(LogEnd),
     /// From a witness: whether its log extends that of the unverified replica `node`.
     Compared { node: i32, extends: bool },
-    /// From any replica, for an [unclean election](super::leaderless). It needs metadata level 14.
+    /// From any replica, for an [unclean election](super::leaderless).
     Candidate(LogEnd),
 }
 
@@ -203,8 +202,7 @@ impl Health<'_> {
 
     /// Whether a replica still has every committed record that it has synced.
     pub fn is_witness(self, node: i32, key: &PartitionKey) -> bool {
-        self.0.metadata_level() >= LEVEL_13
-            && !self.0.health.durability.emptied.contains(&(*key, node))
+        !self.0.health.durability.emptied.contains(&(*key, node))
             && self
                 .0
                 .partition(key.topic, key.partition)
@@ -215,7 +213,6 @@ impl Health<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::metadata::METADATA_LEVEL;
     use crate::cluster::metadata::fixture::Cluster;
 
     #[test]
@@ -224,7 +221,6 @@ mod tests {
         let key = PartitionKey { topic: cluster.on("t", &[1, 2, 3]), partition: 0 };
         [3, 2, 1].into_iter().for_each(|id| cluster.fence(id));
         let mut image = cluster.image;
-        image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_13 });
         assert!(image.health().comparison_warnings(|_| true).is_empty());
         for (record, expected) in [
             (DurabilityRecord::Unverified { key, node: 1, end: None }, "broker 2 or 3 must run"),

@@ -17,7 +17,7 @@ use super::degraded::{Degradation, Subject};
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
 use super::durability::DurabilityState;
-use super::features::{LEVEL_10, LEVEL_11, LEVEL_13, LEVEL_15, LEVEL_MIN, METADATA_LEVEL};
+use super::features::{LEVEL_15, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
 use super::leader_racks::LeaderRacks;
@@ -258,7 +258,7 @@ impl Image {
         self.topic(topic)?.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// A partition's shard key. `None` if the partition is unknown, or was created below metadata level 4.
+    /// A partition's shard key. `None` if the partition is unknown, or was created before its cluster had shard keys.
     #[must_use]
     pub fn shard_key(&self, partition: &PartitionKey) -> Option<ShardKey> {
         self.shards.key(partition)
@@ -311,30 +311,16 @@ impl Image {
         self.groups.groups()
     }
 
-    /// Fails with UNSUPPORTED_VERSION while the metadata level allows only classic groups.
-    pub fn check_groups_level(&self) -> Result<(), ApiError> {
-        self.check_level(LEVEL_10, "The consumer protocol, share groups and group settings")
-    }
-
-    /// Fails with UNSUPPORTED_VERSION while the metadata level allows no streams groups.
-    pub fn check_streams_level(&self) -> Result<(), ApiError> {
-        self.check_level(LEVEL_13, "Streams groups and their settings")
-    }
-
-    /// Fails with UNSUPPORTED_VERSION while the metadata level allows no imports and backups.
-    pub fn check_import_level(&self) -> Result<(), ApiError> {
-        self.check_level(LEVEL_11, "Migration, backup and restore")
-    }
-
     /// Refuses a change of imports that some broker of the cluster may not know.
     pub fn check_import_change_level(&self, change: &Change) -> Result<(), ApiError> {
         match change {
             Change::MarkAccess { .. } => self.check_level(LEVEL_15, "Marks of copied ACLs"),
-            _ => self.check_import_level(),
+            _ => Ok(()),
         }
     }
 
-    fn check_level(&self, needed: i16, features: &str) -> Result<(), ApiError> {
+    /// Refuses `features` below the metadata level that they need.
+    pub(crate) fn check_level(&self, needed: i16, features: &str) -> Result<(), ApiError> {
         let level = self.metadata_level();
         if level >= needed {
             return Ok(());
@@ -473,7 +459,7 @@ impl Image {
             Some(Durability::Async) if topic.is_none_or(|it| self.has_ordinary_config(it)) => {
                 Durability::Async
             }
-            Some(Durability::Quorum) if self.metadata_level() >= LEVEL_13 => Durability::Quorum,
+            Some(Durability::Quorum) => Durability::Quorum,
             None if self.health.durability.defaults_to_quorum => Durability::Quorum,
             _ => Durability::Commit,
         }

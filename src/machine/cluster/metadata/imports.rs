@@ -1,7 +1,7 @@
 //! The imports of topics, the marks of copied ACLs and roles, and the time of the last backup, in the image.
 
 use super::cow::CowMap;
-use super::features::{LEVEL_12, LEVEL_15};
+use super::features::LEVEL_15;
 use super::image::Image;
 use super::record::{Record, TransferRecord};
 use crate::data_plane::import::request::{
@@ -103,7 +103,7 @@ impl Transfers {
             let (name, partitions) = (topic.name.to_string(), topic.partitions.len() as i32);
             topics.push(ImportedTopic { name, id, partitions, state: import.state.clone(), checkpoints });
         }
-        let can_tier = image.metadata_level() >= LEVEL_12 && image.broker_without_store().is_none();
+        let can_tier = image.broker_without_store().is_none();
         let source = request.marks_of.as_ref().filter(|_| image.metadata_level() >= LEVEL_15);
         let access_marks =
             source.map(|id| self.access_marks.get(id).map(|it| BTreeSet::clone(it)).unwrap_or_default());

@@ -4,7 +4,6 @@
 //! epoch, and then the longest log. A replica that cannot report is fenced after a session, which ends the wait for it.
 
 use super::durability::{LogEnd, WARNINGS_MAX};
-use super::features::LEVEL_14;
 use super::image::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,7 @@ pub(crate) fn reporters(image: &Image, key: PartitionKey) -> Vec<i32> {
     let replicas = partition.into_iter().flat_map(|it| it.replicas.iter().copied());
     let running: Vec<i32> =
         replicas.filter(|id| image.is_unfenced(*id) && !image.is_replica_offline(*id, &key)).collect();
-    if running.len() > 1 && image.metadata_level() >= LEVEL_14 { running } else { Vec::new() }
+    if running.len() > 1 { running } else { Vec::new() }
 }
 
 /// Whether an unclean election would have to do without the end of some running replica.

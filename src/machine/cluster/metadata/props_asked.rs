@@ -62,7 +62,7 @@ struct World {
 impl World {
     fn new() -> World {
         let nodes = (1..=NODES).map(|id| (id, Node::default())).collect();
-        let cluster = Cluster::unformed();
+        let cluster = Cluster::of(0);
         let mut world = World { cluster, nodes, sent: Vec::new(), answers: BTreeMap::new(), topics: 0 };
         (1..=NODES).for_each(|id| world.restart(id));
         // A node asks nothing before it is registered.

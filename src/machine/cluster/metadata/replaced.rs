@@ -5,9 +5,7 @@
 //! keeps a [`Claim`] of the old directory. A claim holds while the partition stays in the same leader epoch: no broker has
 //! led it, so nothing was acknowledged that the directory lacks.
 //!
-//! Claims travel as broker settings under a reserved name. Release 0.1.0 stores such a setting and ignores it, so they can
-//! be written at every metadata level. A claim is checked when it is used, so it is safe under a controller that ignores
-//! it. Such a controller refuses a non-incremental AlterConfigs for that broker, which would delete the unknown setting.
+//! Claims are stored as broker settings under a reserved name. A claim is checked when it is used.
 
 use super::record::{Partition, Record};
 use std::collections::BTreeMap;

@@ -1,9 +1,7 @@
-//! ACLs, SCRAM credentials and quotas in the image and in the metadata log. They need metadata level 6,
-//! and roles need level 14.
+//! ACLs, roles, SCRAM credentials and quotas in the image and in the metadata log.
 //!
 //! The ACL mode is the ordinary cluster setting `ringlog.acl.mode`.
 
-use super::features::{LEVEL_6, LEVEL_14, METADATA_LEVEL};
 use super::image::Image;
 use super::record::Record;
 use crate::cluster::security::acl::{Acl, AclMode, Acls};
@@ -131,38 +129,9 @@ impl Image {
         AclMode::from_name(self.cluster_settings.get(AclMode::SETTING)?)
     }
 
-    /// Whether the metadata level allows security state.
-    pub(crate) fn has_security(&self) -> bool {
-        self.metadata_level() >= LEVEL_6
-    }
-
-    /// Whether every registered broker supports that level.
-    pub fn do_brokers_support_security(&self) -> bool {
-        self.brokers().all(|broker| broker.features.get(METADATA_LEVEL).is_some_and(|it| it.1 >= LEVEL_6))
-    }
-
-    /// Whether this is a new cluster that will reach that level by itself, once all founders have registered.
-    pub fn is_founding_with_security(&self) -> bool {
-        let mut wanted = self.brokers().filter_map(|broker| broker.founder_level());
-        !self.has_security() && self.do_brokers_support_security() && wanted.any(|level| level >= LEVEL_6)
-    }
-
     /// Whether the cluster has ever had a SCRAM user, from a bootstrap file or from the admin API.
     pub fn has_had_users(&self) -> bool {
         self.security.login_secret.is_some()
-    }
-
-    /// Explains why the metadata level forbids security state, if it does.
-    pub fn check_security_level(&self) -> Result<(), String> {
-        if self.has_security() {
-            return Ok(());
-        }
-        Err(format!(
-            "ACLs, SCRAM users and quotas need {METADATA_LEVEL} {LEVEL_6}, but the cluster is at level {}. Upgrade all \
-             brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_6}`; after that the cluster cannot be \
-             rolled back.",
-            self.metadata_level()
-        ))
     }
 
     /// Explains why ACLs cannot be enforced, if a broker accepts unauthenticated peers: any peer can change the metadata.
@@ -180,8 +149,6 @@ impl Image {
     pub(super) fn check_security(&self) {
         let SecurityState { acls, credentials, login_secret, .. } = &self.security;
         assert_eq!(acls.len(), acls.iter().count(), "the count of ACLs is correct");
-        assert!(self.metadata_level() >= LEVEL_14 || acls.roles().counts().0 == 0, "roles need level 14");
         assert!(credentials.is_empty() || login_secret.is_some(), "the first credential brings the secret");
-        assert!(self.has_security() || self.security == SecurityState::default(), "it needs level 6");
     }
 }

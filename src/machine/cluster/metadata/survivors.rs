@@ -13,7 +13,6 @@
 
 use super::balancing::{factor_record, mode_record};
 use super::directories::choice::assign_new_replicas;
-use super::features::LEVEL_13;
 use super::image::Image;
 use super::record::{ArchiveRecord, Broker, BrokerState, DurabilityRecord, Partition, Record, Topic};
 use super::replaced::ReplacedDirectories;
@@ -59,13 +58,13 @@ pub(crate) fn for_survivors(
         // A partial copy becomes an ordinary replica, but is no witness.
         let is_partial =
             |id: &&i32| survivors.contains(id) && !before.isr.contains(id) && !before.elr.contains(id);
-        for &node in before.adding.iter().filter(is_partial).filter(|_| old.metadata_level() >= LEVEL_13) {
+        for &node in before.adding.iter().filter(is_partial) {
             records.push(Record::Durability(DurabilityRecord::Emptied { key, node }));
         }
         outcomes.insert(key, survival);
     }
     assign_new_replicas(old, &mut records);
-    if old.metadata_level() >= LEVEL_13 && !old.archives().is_empty() {
+    if !old.archives().is_empty() {
         // This may be a rehearsal beside the running cluster.
         records
             .push(ArchiveRecord::Claim(Claim { state: ClaimState::Lost, ..old.archives().claim() }).into());
@@ -103,9 +102,8 @@ fn unconfirmed_pointer(old: &Image, key: PartitionKey) -> Option<Record> {
 fn regrowth(old: &Image, topic: &Topic, survivors: &BTreeSet<i32>) -> Option<Record> {
     let is_intact =
         |it: &Partition| !it.is_reassigning() && it.replicas.iter().all(|id| survivors.contains(id));
-    let is_needed = old.has_balancer()
-        && !old.target_factors().contains_key(&topic.id)
-        && !topic.partitions.iter().all(|it| is_intact(it));
+    let is_needed =
+        !old.target_factors().contains_key(&topic.id) && !topic.partitions.iter().all(|it| is_intact(it));
     let factor = topic.partitions.iter().map(|it| it.replication_factor()).max();
     is_needed.then(|| factor_record(topic.id, factor))
 }

@@ -22,7 +22,7 @@ pub enum QuotaKey {
     RequestPercentage,
     /// Partitions created or deleted per second.
     ControllerMutationRate,
-    /// New connections per second. It is the only quota of an IP address, and needs metadata level 14.
+    /// New connections per second. It is the only quota of an IP address.
     ConnectionCreationRate,
 }
 
@@ -99,7 +99,7 @@ pub struct Entity {
     pub user: Selector,
     /// The client id.
     pub client_id: Selector,
-    /// The address, as [`canonical_ip`] spells it. It is left out if absent, so that older releases get the same bytes.
+    /// The address, as [`canonical_ip`] spells it. It is left out if absent, which keeps the stored names of the other quotas.
     #[serde(default, skip_serializing_if = "Selector::is_absent")]
     pub ip: Selector,
 }

@@ -11,7 +11,7 @@ use super::role::{RoleChange, Roles};
 use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::base::escape::CommandLine;
-use crate::base::levels::{LEVEL_14, LEVEL_15, METADATA_LEVEL};
+use crate::base::levels::LEVEL_15;
 use crate::cluster::metadata::security::{
     acl_record, credential_record, quota_record, role_record, secret_record,
 };
@@ -131,21 +131,17 @@ pub(crate) fn alter(
 
 /// Decides a request on the newest image. The response holds once the records are committed.
 pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response), ApiError> {
-    check_level(image)?;
     let mut records = Vec::new();
     let response = match request {
         Request::CreateAcls(acls) => create_acls(image, acls, &mut records)?,
         Request::DeleteAcls(filters) => delete_acls(image, filters, &mut records)?,
-        Request::AlterRoles(changes) => {
-            check_role_level(image.metadata_level())?;
-            alter_access(
-                image,
-                &AccessChange { roles: changes.clone(), ..AccessChange::default() },
-                &mut records,
-            )?
-        }
+        Request::AlterRoles(changes) => alter_access(
+            image,
+            &AccessChange { roles: changes.clone(), ..AccessChange::default() },
+            &mut records,
+        )?,
         Request::AlterAccess(change) => {
-            check_access_level(image.metadata_level())?;
+            check_access_level(image)?;
             alter_access(image, change, &mut records)?
         }
         Request::AlterQuotas { changes, validate_only } => {
@@ -169,47 +165,15 @@ pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response
     Ok((records, response))
 }
 
-/// Refuses every change below metadata level 6.
-pub fn check_level(image: &Image) -> Result<(), ApiError> {
-    image.check_security_level().map_err(|why| ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why))
-}
-
-/// Refuses a quota by IP address below metadata level 14. The broker that receives the request must check this too,
-/// because an older controller cannot decode the change.
-pub fn check_quota_level(level: i16, entity: &Entity) -> Result<(), ApiError> {
-    if entity.is_ip() { require_level(level, LEVEL_14, "Quotas by IP address") } else { Ok(()) }
-}
-
-/// Refuses roles, and ACLs for roles or groups, below metadata level 14: an older broker would ignore such a denial. The
-/// broker that receives the request must check this too, because an older controller does not.
-pub fn check_role_level(level: i16) -> Result<(), ApiError> {
-    require_level(level, LEVEL_14, "Roles and groups")
-}
-
 /// Refuses an [`AccessChange`] below metadata level 15. The broker that receives the request must check this too, because
 /// an older controller cannot decode it.
-pub fn check_access_level(level: i16) -> Result<(), ApiError> {
-    require_level(level, LEVEL_15, "Atomic changes of ACLs and roles")
+pub fn check_access_level(image: &Image) -> Result<(), ApiError> {
+    image.check_level(LEVEL_15, "Atomic changes of ACLs and roles")
 }
 
-fn require_level(level: i16, needed: i16, what: &str) -> Result<(), ApiError> {
-    if level >= needed {
-        return Ok(());
-    }
-    let message = format!(
-        "{what} need {METADATA_LEVEL} {needed}, but the cluster is at level {level}. Upgrade all brokers, \
-         then run `ringlog cluster features --set {METADATA_LEVEL}={needed}`; after that the cluster cannot be rolled back."
-    );
-    Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
-}
-
-/// Refuses the principal of a new ACL unless every broker evaluates it.
-pub fn check_principal(level: i16, principal: &str) -> Result<Subject<'_>, ApiError> {
-    let subject = Subject::parse(principal).map_err(|why| ApiError::new(ErrorCode::INVALID_REQUEST, why))?;
-    if matches!(subject, Subject::Group(_) | Subject::Role(_)) {
-        check_role_level(level)?;
-    }
-    Ok(subject)
+/// Refuses the principal of a new ACL if it would match no client.
+pub fn check_principal(principal: &str) -> Result<Subject<'_>, ApiError> {
+    Subject::parse(principal).map_err(|why| ApiError::new(ErrorCode::INVALID_REQUEST, why))
 }
 
 fn unknown_role(role: &str) -> ApiError {
@@ -236,7 +200,7 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     if acls.len() > ACLS_PER_REQUEST_MAX {
         return Err(too_large());
     }
-    let check = |acl: &Acl| check_new_acl(image, image.acls().roles(), acl).map(|()| Vec::new());
+    let check = |acl: &Acl| check_new_acl(image.acls().roles(), acl).map(|()| Vec::new());
     let response: Response = acls.iter().map(check).collect();
     let valid = acls.iter().zip(&response).filter_map(|(acl, result)| result.is_ok().then_some(acl));
     let new: BTreeSet<&Acl> = valid.filter(|acl| !image.acls().contains(acl)).cold_collect();
@@ -245,8 +209,8 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     Ok(response)
 }
 
-fn check_new_acl(image: &Image, roles: &Roles, acl: &Acl) -> Result<(), ApiError> {
-    match check_principal(image.metadata_level(), &acl.principal)? {
+fn check_new_acl(roles: &Roles, acl: &Acl) -> Result<(), ApiError> {
+    match check_principal(&acl.principal)? {
         Subject::Role(role) if !roles.contains(role, None) => Err(unknown_role(role)),
         _ => Ok(()),
     }
@@ -268,7 +232,7 @@ fn alter_access(
     if let Some(acl) = created.intersection(&deleted).next() {
         return Err(invalid(format!("The request both creates and deletes the ACL {acl}.")));
     }
-    created.iter().try_for_each(|acl| check_new_acl(image, &roles, acl))?;
+    created.iter().try_for_each(|acl| check_new_acl(&roles, acl))?;
     created.retain(|acl| !acls.contains(acl));
     deleted.retain(|acl| acls.contains(acl));
     // Otherwise a denial would end unnoticed, and a later role of that name would inherit the grants.
@@ -356,7 +320,6 @@ fn alter_quotas(
 ) -> Result<Response, ApiError> {
     let (mut added, mut removed) = (0, 0);
     for QuotaChange { entity, values } in changes {
-        check_quota_level(image.metadata_level(), entity)?;
         for (key, value) in values {
             let before = image.quotas().get(entity, *key);
             if before != *value {

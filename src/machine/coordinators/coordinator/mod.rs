@@ -37,7 +37,7 @@ pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
 use crate::base::error::ErrorCode;
-use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::limits::ORDINARY_BATCH_BYTES_MAX;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::Delta;
 use crate::coordinators::group::StateRecord;
@@ -46,7 +46,7 @@ use crate::data_plane::replica::{AppendTiming, InTransaction, Time};
 use ringlog_storage::transactions::{Outcome, Producer};
 
 /// The most bytes of keys and values in one append. The rest of the batch is left for the records' framing.
-pub const APPEND_BYTES_MAX: usize = LEVEL_2_MESSAGE_BYTES_MAX as usize / 4 * 3;
+pub const APPEND_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX as usize / 4 * 3;
 
 /// The state of one partition of an internal topic.
 ///

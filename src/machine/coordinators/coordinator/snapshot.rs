@@ -1,4 +1,4 @@
-//! Bounds a coordinator's log while it is not compacted, as below metadata level 7: the live state is appended again, and
+//! Bounds a coordinator's log if its `cleanup.policy` lacks `compact`: the live state is appended again, and
 //! the log before it is deleted.
 //!
 //! ```text

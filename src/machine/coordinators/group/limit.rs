@@ -13,7 +13,7 @@ pub(super) const PENDING_OFFSETS: &str =
 pub(crate) const IN_FLIGHT_BYTES: &str = "writes to __consumer_offsets that wait for replication: check its replicas with `ringlog cluster status`.";
 pub(super) const COMMIT_BYTES: &str = "size of one offset commit: commit fewer partitions at a time.";
 pub(super) const RECORD_BYTES: &str = "size of one group's subscriptions and assignments: split the group. It may have \
-     32 MiB, or up to 100 MiB with metadata level 3 and four times its size per shard in ringlog.memory.total.bytes.";
+     32 MiB, or up to 100 MiB with four times its size per shard in ringlog.memory.total.bytes.";
 
 impl Coordinator {
     pub(crate) fn set_member_bytes_max(&mut self, bytes: usize) {

@@ -1,6 +1,6 @@
 //! What a coordinator is configured with, and the limits on what it holds.
 
-use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::limits::ORDINARY_BATCH_BYTES_MAX;
 
 /// Longest string that a record of `__consumer_offsets` can hold: their strings carry a 16-bit length.
 pub(crate) const RECORD_STRING_BYTES_MAX: usize = i16::MAX as usize;
@@ -21,7 +21,7 @@ pub(crate) const MEMBERS_STAY_TIMES: usize = 4;
 pub(super) const EXPIRY_GROUPS_PER_TICK: usize = 256;
 
 /// Bytes of records in one append, so that they fit a batch. An OffsetCommit that would need more is refused.
-pub(crate) const APPEND_BYTES_MAX: usize = LEVEL_2_MESSAGE_BYTES_MAX as usize - 4096;
+pub(crate) const APPEND_BYTES_MAX: usize = ORDINARY_BATCH_BYTES_MAX as usize - 4096;
 /// Bytes that an offset's record takes in a batch besides group, topic and metadata, at most.
 pub(super) const OFFSET_RECORD_BYTES: usize = 80;
 

@@ -11,7 +11,7 @@ use super::streams::layout;
 use super::target::{self, Target};
 use super::{
     Description, GroupError, GroupReply, GroupRequest, GroupType, JOIN_EPOCH, Summary, describe, fencing,
-    limit, validate,
+    limit,
 };
 use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
@@ -137,7 +137,6 @@ impl GroupCoordinator {
         group_type: GroupType,
         id: &str,
     ) -> Result<Description, GroupError> {
-        validate::level(env, group_type)?;
         match self.groups.get(group_type, id) {
             Some(group) => {
                 let described = describe::description(group, self.default_assignor);
@@ -150,7 +149,6 @@ impl GroupCoordinator {
     }
 
     fn share_offsets(&mut self, now: Time, env: &Environment, request: &OffsetsRequest) -> OffsetsReply {
-        validate::level(env, GroupType::Share).map_err(|error| error.code)?;
         let id = request.group.as_str();
         if id.is_empty() || id.len() > limit::RECORD_STRING_BYTES_MAX {
             return Err(ErrorCode::INVALID_GROUP_ID);

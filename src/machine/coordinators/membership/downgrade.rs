@@ -10,7 +10,6 @@ use super::groups::Groups;
 use super::member::Member;
 use super::{GroupType, limit};
 use crate::cluster::metadata::Image;
-use crate::cluster::metadata::features::LEVEL_13;
 use crate::coordinators::group::{ClassicMember, Coordinator, Handover, Reply, Request, StateRecord};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -57,9 +56,7 @@ fn convert(
     id: &str,
     joining: Option<&str>,
 ) -> bool {
-    // An older broker would load the record of an unfinished rebalance as a stable group.
-    let is_allowed =
-        cx.env.config.consumer_groups.migration.allows_downgrade && cx.env.image.metadata_level() >= LEVEL_13;
+    let is_allowed = cx.env.config.consumer_groups.migration.allows_downgrade;
     let Some(group) = groups.get_mut(GroupType::Consumer, id).filter(|_| is_allowed && cx.can_write()) else {
         return false;
     };

@@ -6,17 +6,8 @@ use super::{GroupError, GroupType, Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Partition
 use crate::base::error::ErrorCode;
 use crate::coordinators::coordinator::Environment;
 
-pub(super) fn level(env: &Environment, group_type: GroupType) -> Result<(), GroupError> {
-    let result = match group_type {
-        GroupType::Consumer | GroupType::Share => env.image.check_groups_level(),
-        GroupType::Streams => env.image.check_streams_level(),
-    };
-    result.map_err(|error| GroupError::new(error.code, error.message))
-}
-
 pub(super) fn heartbeat(heartbeat: &Heartbeat, env: &Environment) -> Result<(), GroupError> {
     assert_eq!(heartbeat.streams.is_some(), heartbeat.group_type == GroupType::Streams);
-    level(env, heartbeat.group_type)?;
     let of_streams =
         || streams::invalid_field(heartbeat.streams.as_ref()?, heartbeat.member_epoch == JOIN_EPOCH);
     if let Some(problem) = invalid_string(heartbeat).or_else(|| missing_field(heartbeat)).or_else(of_streams)

@@ -7,9 +7,8 @@ use crate::cluster::security::credential::{ITERATIONS_MAX, ITERATIONS_MIN};
 use crate::cluster::security::request::{CredentialChange, NAME_BYTES_MAX};
 use crate::data_plane::fetch_session::FetchParams;
 
-/// The checks for every request. `partitions` is the number that it names.
-pub fn check(image: &Image, partitions: usize) -> Result<(), ApiError> {
-    image.check_import_level()?;
+/// Checks the number of partitions that a request names.
+pub fn check(partitions: usize) -> Result<(), ApiError> {
     if partitions > PARTITIONS_MAX {
         let message = format!("A request of a backup names at most {PARTITIONS_MAX} partitions.");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));

@@ -19,7 +19,7 @@ use super::{
 use crate::base::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::base::error::ErrorCode;
 use crate::base::latency::Appended;
-use crate::base::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::base::limits::{MESSAGE_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
 use crate::data_plane::call::share::{DeadLetter, ShareCall};
 use crate::data_plane::call::{Call, Marker};
 use bytes::Bytes;
@@ -496,7 +496,7 @@ impl<H: Host> PendingRequests<'_, H> {
     }
 }
 
-/// Checks that the disk, the memory and the cluster's metadata level allow a batch. An import has no `request`.
+/// Checks that the disk and the memory allow a batch. An import has no `request`.
 pub(super) fn admit<H: Host>(
     host: &H,
     metadata: &Metadata,
@@ -525,12 +525,11 @@ pub(super) fn admit<H: Host>(
     let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
         SMALL_BYTES_MAX
     } else {
-        LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs()
+        ORDINARY_BATCH_BYTES_MAX.unsigned_abs()
     };
     if info.size as u64 > unchecked_bytes_max {
         let identity = &metadata.identity;
         let capacity = Capacity {
-            metadata_level: metadata.image.metadata_level(),
             memory_bytes: metadata.config.memory_total_bytes.unwrap_or(u64::MAX),
             shards: identity.shards as u64,
             disk_free_bytes: host.disk_headroom(volume),

@@ -61,10 +61,6 @@ impl Field {
         Ok(Field { path, operator: *operator, text: value.clone(), string, number, time })
     }
 
-    pub fn has_time(&self) -> bool {
-        self.time.is_some()
-    }
-
     pub fn test(&self, document: &[u8]) -> Outcome {
         let json = str::from_utf8(document).map(|it| it.trim_start_matches('\u{feff}').trim_ascii_start());
         match json.map(|json| self.holds_at(&self.path, json)) {

@@ -103,11 +103,6 @@ impl Matcher {
         }
     }
 
-    /// The lowest [`MATCHER_VERSION`](super::MATCHER_VERSION) that applies these conditions correctly.
-    pub fn version_min(&self) -> u32 {
-        if self.fields.iter().any(Field::has_time) { 2 } else { 1 }
-    }
-
     pub fn conditions(&self) -> &Conditions {
         &self.conditions
     }

@@ -14,9 +14,7 @@ pub const REQUEST_MS_MAX: u64 = 250;
 pub const MATCH_BYTES_MAX: usize = 1 << 20;
 /// The largest request body. It has room for the largest conditions with every byte escaped.
 pub const REQUEST_BYTES_MAX: usize = 256 << 10;
-/// How a broker interprets text and field conditions. Version 0 ignores [`Operator`], reads `*` as a name, and misses
-/// escaped text. Version 1 tells the spellings of one time apart. A client discards a response that may be affected, and
-/// applies those conditions itself.
+/// How a broker interprets text and field conditions. A client of release 0.5.0 discards the matches of a lower version.
 pub const MATCHER_VERSION: u32 = 2;
 
 /// Searches one partition on its leader. It gets a `Result<Response, ApiError>`, and may be repeated.

@@ -14,9 +14,7 @@ use ringlog_api::{
 };
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::cluster::security::credential::LoginSecret;
-use ringlog_machine::cluster::security::request::{
-    ItemResult, Request, check_access_level, check_role_level,
-};
+use ringlog_machine::cluster::security::request::{ItemResult, Request, check_access_level};
 
 pub(super) async fn describe_acls(
     call: &Call,
@@ -32,7 +30,7 @@ pub(super) async fn create_acls(call: &Call, request: Authorized<CreateAclsReque
     if access::is_off(&call.shard) {
         return create_acls::reply(&request);
     }
-    let planned = create_acls::plan(&request, call.shard.image().metadata_level());
+    let planned = create_acls::plan(&request);
     create_acls::respond(&submit(call, planned, Request::CreateAcls).await)
 }
 
@@ -50,23 +48,20 @@ pub(super) async fn describe_roles(
     let image = call.shard.image();
     let mut validators =
         call.shard.security().listeners.iter().filter_map(|listener| listener.oauth.as_ref());
-    DescribeRolesResponse(check_role_level(image.metadata_level()).map(|()| DescribedRoles {
+    DescribeRolesResponse(Ok(DescribedRoles {
         roles: image.acls().roles().to_members(),
         has_groups_claim: validators.any(|validator| validator.has_groups_claim()),
     }))
 }
 
 pub(super) async fn alter_roles(call: &Call, request: Authorized<AlterRolesRequest>) -> AlterRolesResponse {
-    let altered = async {
-        check_role_level(call.shard.image().metadata_level())?;
-        controller::alter_security(&call.shard, Request::AlterRoles(request.into_inner().0)).await.map(drop)
-    };
-    AlterRolesResponse(altered.await)
+    let request = Request::AlterRoles(request.into_inner().0);
+    AlterRolesResponse(controller::alter_security(&call.shard, request).await.map(drop))
 }
 
 pub(super) async fn alter_access(call: &Call, request: Authorized<AlterAccessRequest>) -> AlterRolesResponse {
     let altered = async {
-        check_access_level(call.shard.image().metadata_level())?;
+        check_access_level(&call.shard.image())?;
         request.check(access::is_off(&call.shard))?;
         controller::alter_security(&call.shard, Request::AlterAccess(request.into_inner().0)).await.map(drop)
     };
@@ -86,7 +81,7 @@ pub(super) async fn alter_client_quotas(
 ) -> AlterClientQuotasResponse {
     let validate_only = request.validate_only;
     let alter = |changes| Request::AlterQuotas { changes, validate_only };
-    let planned = alter_client_quotas::plan(&request, call.shard.image().metadata_level());
+    let planned = alter_client_quotas::plan(&request);
     alter_client_quotas::respond(&request, &submit(call, planned, alter).await)
 }
 

@@ -223,12 +223,7 @@ async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource
 /// Proposes the changes of groups, and stores their results in `changes`.
 async fn alter_groups<C>(call: &Call, command: Option<Command>, changes: &mut Changes<C>) {
     let Some(command) = command else { return };
-    let decided = async {
-        // An older controller does not respond to the command.
-        call.shard.image().check_groups_level()?;
-        controller::propose(&call.shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)
-    };
-    match decided.await {
+    match controller::propose(&call.shard, command, PROPOSAL_MS).await.map_err(ApiError::bare) {
         Ok(Reply::GroupsAltered(results)) => {
             let mut errors = results.iter().filter_map(|result| result.as_ref().err());
             if let Some(error) = errors.find(|error| error.code == ErrorCode::POLICY_VIOLATION) {

@@ -6,7 +6,7 @@ use crate::runtime::task;
 use crate::shard::{access, coordinators};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
-use ringlog_api::groups::{check_assigned, check_level, limit_descriptions, once};
+use ringlog_api::groups::{check_assigned, limit_descriptions, once};
 use ringlog_api::{Client, consumer_group_describe, consumer_group_heartbeat};
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::coordinators::membership::{
@@ -47,7 +47,6 @@ pub(super) async fn describe(
 }
 
 pub(super) async fn send_heartbeat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatReply, GroupError> {
-    check_level(&call.shard.image(), heartbeat.group_type)?;
     let group = heartbeat.group.clone();
     let GroupReply::Heartbeat(result) = call_coordinator(call, &group, heartbeat.into()).await else {
         unreachable!("{MISMATCH}")
@@ -62,9 +61,6 @@ pub(super) async fn descriptions(
     groups: &[GroupId],
 ) -> Vec<(String, Result<Description, GroupError>)> {
     let groups = once(groups);
-    if let Err(error) = check_level(&call.shard.image(), group_type) {
-        return groups.into_iter().map(|group| (group, Err(error.clone()))).collect();
-    }
     let results = |reply| match reply {
         GroupReply::Describe(results) => results,
         _ => unreachable!("{MISMATCH}"),

@@ -46,7 +46,7 @@ pub(super) async fn alter(call: &Call, request: Authorized<AlterBackupRequest>) 
 }
 
 async fn try_export(call: &Call, request: &Export) -> Result<ExportResponse, ApiError> {
-    export::check(&call.shard.image(), request.partitions.len())?;
+    export::check(request.partitions.len())?;
     let Action::Read { max_bytes, partition_max_bytes } = request.action else {
         return Ok(ExportResponse(ExportHead(Ok(log_states(call, request).await))));
     };
@@ -81,8 +81,7 @@ async fn current_image(shard: &Shard) -> Result<Arc<Image>, ApiError> {
     queries::confirm_leadership(shard).await.map_err(|_| {
         ApiError::new(ErrorCode::REQUEST_TIMED_OUT, "The active controller cannot be reached.")
     })?;
-    let image = shard.image();
-    export::check(&image, 0).map(|()| image)
+    Ok(shard.image())
 }
 
 /// The metadata of a large cluster has megabytes, so a worker thread encodes it.
@@ -99,14 +98,13 @@ async fn encode_metadata(call: &Call) -> Result<(), ApiError> {
 }
 
 async fn hold(shard: &Rc<Shard>, coordinators: &[i32], input: Input) -> Altered {
-    export::check(&shard.image(), coordinators.len())?;
+    export::check(coordinators.len())?;
     let requests =
         coordinators.iter().map(|partition| transactions::request(shard, *partition, input.clone()));
     Ok(all(requests.collect()).await.into_iter().map(|result| result?.0.held()).collect())
 }
 
 async fn report(shard: &Shard) -> Altered {
-    export::check(&shard.image(), 0)?;
     let command = Command::ReportBackup { time_ms: shard.timing.read_time().wall_ms };
     match controller::propose(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)? {
         Reply::BackupReported(result) => result.map(|()| Vec::new()),

@@ -8,7 +8,6 @@ use crate::runtime::task;
 use crate::shard::{access, peers};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
-use ringlog_api::groups::check_level;
 use ringlog_api::{
     Client, alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
     share_group_describe, share_group_heartbeat,
@@ -86,7 +85,6 @@ pub(super) async fn delete_offsets(
 }
 
 async fn offsets(call: &Call, request: OffsetsRequest) -> Result<Vec<TopicOffsets>, GroupError> {
-    check_level(&call.shard.image(), GroupType::Share)?;
     let group = request.group.clone();
     let GroupReply::ShareOffsets(result) =
         call_coordinator(call, &group, GroupRequest::ShareOffsets(request)).await

@@ -49,7 +49,7 @@ settings! {
         .unit(Milliseconds).at_least(1) => max_heartbeat_interval_ms: u32,
     OptionDef::new("group.consumer.assignment.interval.ms", Int, "1000",
         "Minimum time between two assignments of a consumer group.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(3) => assignment_interval_ms: u32,
+        .unit(Milliseconds).at_least(0).dynamic() => assignment_interval_ms: u32,
     OptionDef::new("group.consumer.min.assignment.interval.ms", Int, "0",
         "The lowest consumer.assignment.interval.ms that a group may set.")
         .unit(Milliseconds).at_least(0) => min_assignment_interval_ms: u32,
@@ -106,7 +106,7 @@ settings! {
         .unit(Milliseconds).at_least(1) => max_heartbeat_interval_ms: u32,
     OptionDef::new("group.share.assignment.interval.ms", Int, "1000",
         "Minimum time between two assignments of a share group.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(3) => assignment_interval_ms: u32,
+        .unit(Milliseconds).at_least(0).dynamic() => assignment_interval_ms: u32,
     OptionDef::new("group.share.min.assignment.interval.ms", Int, "0",
         "The lowest share.assignment.interval.ms that a group may set.")
         .unit(Milliseconds).at_least(0) => min_assignment_interval_ms: u32,
@@ -155,10 +155,10 @@ settings! {
         .at_least(1) => max_share_sessions: usize,
     OptionDef::new("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false",
         "Whether a missing dead-letter topic is created when a share group needs it.")
-        .dynamic().since_level(9) => creates_dead_letter_topics: bool,
+        .dynamic() => creates_dead_letter_topics: bool,
     OptionDef::new("errors.deadletterqueue.topic.name.prefix", Kind::String, "dlq.",
         "The prefix that the name of every dead-letter topic must have; empty allows any name.")
-        .dynamic().since_level(9) => dead_letter_prefix: String,
+        .dynamic() => dead_letter_prefix: String,
 }
 
 settings! {
@@ -187,7 +187,7 @@ settings! {
         .unit(Milliseconds).at_least(1) => max_heartbeat_interval_ms: u32,
     OptionDef::new("group.streams.assignment.interval.ms", Int, "1000",
         "Minimum time between two assignments of a streams group.")
-        .unit(Milliseconds).at_least(0).dynamic().since_level(3) => assignment_interval_ms: u32,
+        .unit(Milliseconds).at_least(0).dynamic() => assignment_interval_ms: u32,
     OptionDef::new("group.streams.min.assignment.interval.ms", Int, "0",
         "The lowest streams.assignment.interval.ms that a group may set.")
         .unit(Milliseconds).at_least(0) => min_assignment_interval_ms: u32,

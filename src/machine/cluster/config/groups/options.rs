@@ -2,7 +2,6 @@
 
 use super::OffsetReset;
 use super::broker::RACK_TAGS_DOC;
-use crate::base::levels::{LEVEL_10, LEVEL_13};
 use crate::base::topics::check_topic_name;
 use crate::cluster::config::Kind::{Boolean, Int, List, Long};
 use crate::cluster::config::Unit::Milliseconds;
@@ -40,11 +39,7 @@ const RACK_TAGS_BYTES_MAX: usize = 1024;
 const WARM_UP: &str = "No effect: streams groups have no warm-up tasks.";
 
 const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
-    OptionDef::new(name, kind, default, doc).dynamic().since_level(LEVEL_10)
-}
-
-const fn level_13(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
-    new(name, kind, default, doc).since_level(LEVEL_13)
+    OptionDef::new(name, kind, default, doc).dynamic()
 }
 
 /// The group options.
@@ -93,28 +88,28 @@ pub const GROUP_OPTIONS: &[OptionDef] = &[
          errors.deadletterqueue.group.enable=true."),
     new(DEAD_LETTER_COPY, Boolean, "false",
         "Whether a dead letter has the record's key and value, in addition to the headers that locate the record."),
-    level_13(STREAMS_SESSION_TIMEOUT, Int, "45000",
+    new(STREAMS_SESSION_TIMEOUT, Int, "45000",
         "A member of a streams group is removed after this time without a heartbeat.")
         .unit(Milliseconds).at_least(1).synonym("group.streams.session.timeout.ms"),
-    level_13(STREAMS_HEARTBEAT_INTERVAL, Int, "5000",
+    new(STREAMS_HEARTBEAT_INTERVAL, Int, "5000",
         "How often the members of a streams group send a heartbeat.")
         .unit(Milliseconds).at_least(1).synonym("group.streams.heartbeat.interval.ms"),
-    level_13(STREAMS_ASSIGNMENT_INTERVAL, Int, "1000",
+    new(STREAMS_ASSIGNMENT_INTERVAL, Int, "1000",
         "Minimum time between two assignments of a streams group.")
         .unit(Milliseconds).at_least(0).synonym("group.streams.assignment.interval.ms"),
-    level_13("streams.assignor.offload.enable", Boolean, "true", OFFLOAD)
+    new("streams.assignor.offload.enable", Boolean, "true", OFFLOAD)
         .synonym("group.streams.assignor.offload.enable").no_effect(),
-    level_13(INITIAL_DELAY, Int, "3000",
+    new(INITIAL_DELAY, Int, "3000",
         "How long an empty streams group waits for more members before its first assignment.")
         .unit(Milliseconds).at_least(0).synonym("group.streams.initial.rebalance.delay.ms"),
-    level_13(STANDBY_REPLICAS, Int, "0", "Standby copies of each stateful task of a streams group.")
+    new(STANDBY_REPLICAS, Int, "0", "Standby copies of each stateful task of a streams group.")
         .at_least(0).synonym("group.streams.num.standby.replicas"),
-    level_13(RACK_TAGS, List, "", RACK_TAGS_DOC).synonym("group.streams.rack.aware.assignment.tags"),
-    level_13("streams.assignor.name", Kind::String, "sticky", "The assignor of a streams group.")
+    new(RACK_TAGS, List, "", RACK_TAGS_DOC).synonym("group.streams.rack.aware.assignment.tags"),
+    new("streams.assignor.name", Kind::String, "sticky", "The assignor of a streams group.")
         .one_of(&["sticky"]).synonym("group.streams.assignors"),
-    level_13("streams.num.warmup.replicas", Int, "2", WARM_UP).at_least(0).no_effect(),
-    level_13("streams.acceptable.recovery.lag", Long, "10000", WARM_UP).at_least(0).no_effect(),
-    level_13("streams.task.offset.interval.ms", Int, "60000", WARM_UP).unit(Milliseconds).at_least(1).no_effect(),
+    new("streams.num.warmup.replicas", Int, "2", WARM_UP).at_least(0).no_effect(),
+    new("streams.acceptable.recovery.lag", Long, "10000", WARM_UP).at_least(0).no_effect(),
+    new("streams.task.offset.interval.ms", Int, "60000", WARM_UP).unit(Milliseconds).at_least(1).no_effect(),
 ];
 
 /// The group option of this name.

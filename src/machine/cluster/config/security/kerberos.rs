@@ -17,8 +17,7 @@ pub(in crate::cluster::config) const RULES_OPTION: OptionDef = OptionDef::new(
     "DEFAULT",
     "Rules that turn a Kerberos principal into a user name. A value that is set at runtime is stored, but never applied.",
 )
-.per_broker()
-.since_level(9);
+.per_broker();
 
 /// Options that only tune how Java obtains and keeps its tickets.
 const JAVA_OPTIONS: [&str; 8] = [

@@ -122,8 +122,7 @@ pub const SECURITY_OPTIONS: &[OptionDef] = &[
     // ACLs.
     new(ACL_MODE, String, "off", "With log, what the ACLs deny is allowed and audited. At runtime it is set only for the whole cluster, and needs Alter on the cluster.")
         .one_of(&["off", "log", "enforce"])
-        .dynamic()
-        .since_level(6),
+        .dynamic(),
     text("authorizer.class.name", "Kafka's StandardAuthorizer or AclAuthorizer makes enforce the default of ringlog.acl.mode."),
     text("super.users", "Users that ACLs do not restrict, separated by semicolons: User:admin;User:ops."),
     new("allow.everyone.if.no.acl.found", Boolean, "false", "Whether a resource without any ACL is open to all users."),

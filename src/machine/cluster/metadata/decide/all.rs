@@ -96,8 +96,8 @@ fn is_deduplicated(image: &Image, origin: &Origin, command: &Command) -> bool {
     if mutant::on(Mutant::NotDeduplicated) && matches!(command, Command::AlterSecurity(_)) {
         return false;
     }
-    let can_store = |level| image.metadata_level() >= level && !origin.is_anonymous();
-    !command.is_idempotent() && command.min_level().is_none_or(can_store)
+    let can_store = command.min_level().is_none_or(|level| image.metadata_level() >= level);
+    can_store && !command.is_idempotent() && !origin.is_anonymous()
 }
 
 /// Whether this registers a process that is not the one whose answers are kept.

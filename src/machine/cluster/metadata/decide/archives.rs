@@ -6,7 +6,6 @@ mod tests;
 use super::Context;
 use crate::base::error::ErrorCode;
 use crate::cluster::config::{REMOTE_STORAGE, Settings, TopicConfig, is_tiered, split_list};
-use crate::cluster::metadata::features::{LEVEL_12, LEVEL_13};
 use crate::cluster::metadata::{ApiError, ArchiveRecord, Archives, Image, Partition, Record, is_internal};
 use crate::tiered::archive::pointer::{ArchiveChange, Pointer, PointerChange, Tombstone};
 use ringlog_storage::PartitionKey;
@@ -17,9 +16,6 @@ pub(super) fn alter(
     changes: &[ArchiveChange],
     records: &mut Vec<Record>,
 ) -> Vec<Result<(), ErrorCode>> {
-    if image.metadata_level() < LEVEL_12 {
-        return vec![Err(ErrorCode::UNSUPPORTED_VERSION); changes.len()];
-    }
     let mut archives = image.archives().clone();
     let results = changes.iter().map(|change| {
         if let Some(record) = decide_change(image, &archives, change)? {
@@ -38,12 +34,6 @@ fn decide_change(
     change: &ArchiveChange,
 ) -> Result<Option<ArchiveRecord>, ErrorCode> {
     Ok(match *change {
-        ArchiveChange::SetClaim { .. }
-        | ArchiveChange::Pointer { change: PointerChange::CatchUp { .. }, .. }
-            if image.metadata_level() < LEVEL_13 =>
-        {
-            return Err(ErrorCode::UNSUPPORTED_VERSION);
-        }
         ArchiveChange::SetClaim { from, to } if archives.claim() == from => Some(ArchiveRecord::Claim(to)),
         ArchiveChange::SetClaim { .. } => return Err(ErrorCode::INVALID_UPDATE_VERSION),
         ArchiveChange::Pointer { topic, partition, archive, leader_epoch, change } => {

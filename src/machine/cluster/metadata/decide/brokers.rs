@@ -18,7 +18,6 @@ use crate::cluster::metadata::balancing::{StoredMode, founded_record, mode_recor
 use crate::cluster::metadata::command::{ApiError, Registration};
 use crate::cluster::metadata::copies;
 use crate::cluster::metadata::election::{Departure, depart};
-use crate::cluster::metadata::features::{LEVEL_5, LEVEL_13};
 use crate::cluster::metadata::id_text;
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::mutant::{self, Mutant};
@@ -60,11 +59,10 @@ pub(super) fn register(
         let is_same = *directory == registration.directory;
         records.push(mode_record(id, is_same.then_some(StoredMode::Draining { voters: 0 })));
     }
-    let raised = raise_for_founders(image, context, registration);
-    let has_balancer = matches!(raised, Some(Record::Feature { level, .. }) if level >= LEVEL_5);
-    let has_quorum = matches!(raised, Some(Record::Feature { level, .. }) if level >= LEVEL_13);
-    records.extend(raised.into_iter().chain(has_balancer.then(founded_record)));
-    records.extend(has_quorum.then_some(Record::Durability(DurabilityRecord::DefaultsToQuorum)));
+    if let Some(raised) = raise_for_founders(image, context, registration) {
+        // Only a new cluster gets these defaults. An upgraded one keeps those that it had.
+        records.extend([raised, founded_record(), Record::Durability(DurabilityRecord::DefaultsToQuorum)]);
+    }
     Ok(epoch)
 }
 
@@ -81,7 +79,7 @@ fn restart_replicas(
     let [reported, unsynced, unverified] =
         [&registration.lost, &registration.unsynced, &registration.unverified]
             .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
-    // An older version does not say which: where the topic is `async` now, any may be.
+    // After some crashes the broker cannot name them. Then every partition of an `async` topic may be unsynced.
     let may_be_any = !registration.clean && unsynced.is_empty();
     let claims: Claims =
         claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).cold_collect();

@@ -98,8 +98,8 @@ fn create_topic(
         name: name.clone(),
         value: Some(value.clone()),
     }));
-    records.extend(progress.keys.record(id, &replicas));
-    if !topic.assignments.is_empty() && image.has_balancer() {
+    records.push(progress.keys.record(id, &replicas));
+    if !topic.assignments.is_empty() {
         records.push(manual_record(id, 0..created.partitions));
     }
     records.extend((0..).zip(replicas).map(|(index, replicas)| {
@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn nobody_in_service() {
-        let mut cluster = Cluster::unformed();
+        let mut cluster = Cluster::of(0);
         let fenced = Registration { unfenced: false, ..registration(1) };
         cluster.run(&Command::RegisterBroker(fenced));
         let (code, message) = refused(&mut cluster, topic("t", 1, 1));

@@ -1,6 +1,7 @@
 //! A small cluster to decide on, for tests.
 
 use super::*;
+use crate::base::levels::LEVEL_FLOOR;
 use crate::cluster::metadata::directories::{DirectoryReport, DirectoryState};
 use crate::cluster::metadata::{
     Asked, Batch, Capacity, ConfigResource, Endpoint, IsrChange, LEVEL_MAX, METADATA_LEVEL, Registration,
@@ -29,9 +30,11 @@ impl Cluster {
         }
     }
 
-    /// Brokers 1 to `brokers`, all in service.
+    /// Brokers 1 to `brokers`, all in service, at the lowest metadata level that serves.
     pub(crate) fn of(brokers: i32) -> Cluster {
         let mut cluster = Cluster::unformed();
+        let level = Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_FLOOR };
+        assert_eq!(cluster.record(|_, _| Ok(vec![level])), Ok(()));
         for id in 1..=brokers {
             assert!(matches!(
                 cluster.run(&Command::RegisterBroker(registration(id))),
@@ -132,7 +135,7 @@ pub(crate) fn registration(id: i32) -> Registration {
         start: 0,
         endpoints: vec![Endpoint { listener: "PLAINTEXT".into(), host: "127.0.0.1".into(), port: 9092 }],
         rack: None,
-        features: Default::default(),
+        features: supported_features().into(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),
@@ -242,7 +245,6 @@ impl Cluster {
         };
         Registration {
             incarnation: Uuid::from_u64_pair(start, 0),
-            features: supported_features().into(),
             directories: online.iter().map(report).collect(),
             ..registration(node)
         }

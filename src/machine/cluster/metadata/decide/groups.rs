@@ -27,7 +27,6 @@ pub(super) fn alter(
     let twice = repeated(groups.iter().map(|(group, _)| group));
     let (mut stored, mut changed) = (image.groups.bytes, 0);
     let alter_one = |(group, changes): &(String, Vec<SettingChange>)| {
-        image.check_groups_level()?;
         if group.is_empty() {
             return Err(invalid_request("Default group resources are not allowed."));
         }
@@ -36,9 +35,6 @@ pub(super) fn alter(
         }
         let before = image.group_settings(group);
         let after = apply(if replaces { Settings::new() } else { before.clone() }, changes, &broker)?;
-        if after.keys().any(|name| name.starts_with("streams.")) {
-            image.check_streams_level()?;
-        }
         let difference = difference(before, &after);
         let sizes = difference
             .iter()
@@ -90,17 +86,10 @@ fn check_limits(stored_bytes: usize, changed_bytes: usize) -> Result<(), ApiErro
 mod tests {
     use super::*;
     use crate::cluster::metadata::decide::fixture::Cluster;
-    use crate::cluster::metadata::features::{LEVEL_9, LEVEL_10, LEVEL_12, LEVEL_13};
-    use crate::cluster::metadata::{AlterOp, Command, METADATA_LEVEL, Reply};
+    use crate::cluster::metadata::{AlterOp, Command, Reply};
 
     const LIMIT: &str = "share.delivery.count.limit";
     const RENEW: &str = "share.renew.acknowledge.enable";
-
-    fn at_level(level: i16) -> Cluster {
-        let mut cluster = Cluster::of(1);
-        cluster.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level });
-        cluster
-    }
 
     fn command(groups: &[&str], settings: &[(&str, &str)], replaces: bool, validate_only: bool) -> Command {
         let change = |&(name, value): &(&str, &str)| SettingChange {
@@ -123,15 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_of_streams_groups_need_their_level() {
-        for (level, code) in [(LEVEL_12, ErrorCode::UNSUPPORTED_VERSION), (LEVEL_13, ErrorCode::NONE)] {
-            assert_eq!(set(&mut at_level(level), &["a"], &[("streams.num.standby.replicas", "1")]), [code]);
-        }
-    }
-
-    #[test]
     fn settings_are_merged_or_replaced_and_survive_a_snapshot() {
-        let mut cluster = at_level(LEVEL_10);
+        let mut cluster = Cluster::of(1);
         set(&mut cluster, &["a", "b"], &[(LIMIT, "+03")]);
         set(&mut cluster, &["a"], &[(RENEW, "FALSE")]);
         cluster.run(&command(&["a"], &[], true, true));
@@ -143,8 +125,7 @@ mod tests {
 
     #[test]
     fn a_refused_change_stores_nothing() {
-        assert_eq!(set(&mut at_level(LEVEL_9), &["a"], &[(LIMIT, "3")]), [ErrorCode::UNSUPPORTED_VERSION]);
-        let mut cluster = at_level(LEVEL_10);
+        let mut cluster = Cluster::of(1);
         assert_eq!(set(&mut cluster, &["", "a", "a"], &[(LIMIT, "3")]), [ErrorCode::INVALID_REQUEST; 3]);
         assert_eq!(set(&mut cluster, &["a"], &[(LIMIT, "3"), (LIMIT, "4")]), [ErrorCode::INVALID_REQUEST]);
         assert_eq!(set(&mut cluster, &["a"], &[(RENEW, "true"), (LIMIT, "11")]), [ErrorCode::INVALID_CONFIG]);
@@ -153,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_request_and_the_total_are_limited() {
-        let mut cluster = at_level(LEVEL_10);
+        let mut cluster = Cluster::of(1);
         let [a, b] = ["a", "b"].map(|letter| letter.repeat(CHANGED_BYTES_MAX / 2));
         assert_eq!(
             set(&mut cluster, &[&a, &b], &[(LIMIT, "3")]),

@@ -25,12 +25,6 @@ const STORED_MARKS_MAX: usize = 250_000;
 
 type Results = Vec<Result<Run, ApiError>>;
 
-pub(super) fn report_backup(image: &Image, time_ms: i64, records: &mut Vec<Record>) -> Result<(), ApiError> {
-    image.check_import_level()?;
-    records.push(Record::Transfer(TransferRecord::BackupFinished { time_ms }));
-    Ok(())
-}
-
 pub(super) fn alter(
     image: &Image,
     context: &mut Context<'_>,

@@ -31,7 +31,7 @@ use super::command::{ApiError, Command, Registration, Reply};
 use super::directories::DirectoryChange;
 use super::directories::choice::assign_new_replicas;
 use super::image::Image;
-use super::record::{Record, Topic};
+use super::record::{Record, Topic, TransferRecord};
 use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::base::limits::PRODUCER_ID_BLOCK;
@@ -175,7 +175,8 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
             Reply::ImportsAltered(imports::alter(image, context, change, records))
         }
         Command::ReportBackup { time_ms } => {
-            Reply::BackupReported(imports::report_backup(image, *time_ms, records))
+            records.push(Record::Transfer(TransferRecord::BackupFinished { time_ms: *time_ms }));
+            Reply::BackupReported(Ok(()))
         }
         Command::AlterArchives(changes) => Reply::ArchivesAltered(archives::alter(image, changes, records)),
         Command::CompareLogs { broker, epoch, reports } => {

@@ -224,8 +224,8 @@ fn add_partitions(
     policy.admit(&more.name, Some(shape(have)), shape(have + added))?;
     *left -= added;
     charge(candidates, &placed);
-    records.extend(keys.record(topic.id, &placed));
-    if more.assignments.is_some() && image.has_balancer() {
+    records.push(keys.record(topic.id, &placed));
+    if more.assignments.is_some() {
         records.push(manual_record(topic.id, (0..more.count).skip(have)));
     }
     records.extend((have..).zip(placed).map(|(index, replicas)| Record::Partition {

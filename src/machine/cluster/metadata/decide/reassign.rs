@@ -11,7 +11,6 @@ use super::held::partition_record;
 use super::partitions::check_cordoned;
 use super::repeated;
 use crate::base::error::ErrorCode;
-use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::balancing::{Move, Reason, manual_record, move_record};
 use crate::cluster::metadata::command::{ApiError, PartitionResult, Reassign};
 use crate::cluster::metadata::durability_mutant;
@@ -98,7 +97,7 @@ pub(crate) fn reassign_one(
     });
     let is_moving = after.is_reassigning();
     records.extend(partition_record(image, (topic, one.index), partition, after, false));
-    if image.has_balancer() && one.replicas.is_some() {
+    if one.replicas.is_some() {
         records.extend(is_moving.then(|| move_record((topic.id, one.index), &Move { reason, original })));
         if reason == Reason::Manual && !image.is_manual(topic.id, one.index) {
             records.push(manual_record(topic.id, [one.index].into_iter()));
@@ -159,9 +158,8 @@ pub(super) fn complete(
     behind: &BTreeSet<i32>,
     usable: impl Fn(i32) -> bool,
 ) {
-    let awaits_leader = image.metadata_level() >= LEVEL_13
-        && partition.is_leaving_quorum()
-        && !durability_mutant::on(durability_mutant::Mutant::ShrinksUnsynced);
+    let awaits_leader =
+        partition.is_leaving_quorum() && !durability_mutant::on(durability_mutant::Mutant::ShrinksUnsynced);
     if !awaits_leader {
         complete_synced(partition, image.copies(topic, partition), behind, usable);
     } else if partition.leader.is_none() {

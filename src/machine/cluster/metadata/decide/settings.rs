@@ -7,7 +7,7 @@ use crate::base::error::ErrorCode;
 use crate::cluster::config::policy::{self, UNPROTECTED_TOPICS};
 use crate::cluster::config::{
     Kind, Layers, OptionDef, Settings, Update, broker_option, broker_options, broker_setting, canonical,
-    check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
+    check_broker_settings, check_scope, check_topic_settings, split_list, topic_option,
 };
 use crate::cluster::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
 use crate::cluster::metadata::features::METADATA_LEVEL;
@@ -272,16 +272,19 @@ fn broker_layers(image: &Image) -> BTreeSet<&Settings> {
     image.brokers().map(|broker| image.broker_settings(broker.id)).chain([&NONE]).cold_collect()
 }
 
-/// Refuses settings that a broker of the cluster's metadata level might ignore.
+/// Refuses settings that are newer than the cluster's metadata level. An older broker would ignore them, and as the
+/// controller it would refuse every later change to that topic or broker.
 pub(super) fn check_level<'a>(
     image: &Image,
     mut settings: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), ApiError> {
     let level = image.metadata_level();
-    let Some((name, value)) = settings.find(|(name, value)| level < needed_level(name, value)) else {
+    let needed_level =
+        |name| topic_option(name).or_else(|| broker_setting(name)).map_or(level, |def| def.level);
+    let Some((name, value)) = settings.find(|(name, _)| level < needed_level(name)) else {
         return Ok(());
     };
-    let needed = needed_level(name, value);
+    let needed = needed_level(name);
     let message = format!(
         "{name}={value} needs {METADATA_LEVEL} {needed}, but the cluster is at level {level}. Upgrade all brokers, then \
          run `ringlog cluster features --set {METADATA_LEVEL}={needed}`; after that the cluster cannot be rolled back."

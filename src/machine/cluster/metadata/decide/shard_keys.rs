@@ -11,7 +11,6 @@
 //! totals spread small topics. Remaining ties, and the key within the interval, follow a low-discrepancy sequence, so that
 //! the partitions are still spread when a broker restarts with another number of shards.
 
-use crate::cluster::metadata::features::LEVEL_4;
 use crate::cluster::metadata::image::{Image, Load};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::metadata::sharding::{POSITIONS, ShardKey, Sharding, keys};
@@ -62,11 +61,7 @@ impl<'a> KeyChooser<'a> {
     }
 
     /// The record with the keys of a topic's next partitions, which have these replicas. It must precede their records.
-    /// `None` if the metadata level allows no keys.
-    pub(super) fn record(&mut self, topic: Uuid, placed: &[Vec<i32>]) -> Option<Record> {
-        if self.image.metadata_level() < LEVEL_4 {
-            return None;
-        }
+    pub(super) fn record(&mut self, topic: Uuid, placed: &[Vec<i32>]) -> Record {
         let first = self.count_existing(topic);
         // A busy record key has the same partition index in topics of equal size, so each topic starts with another index.
         let start = self.topics % placed.len().max(1);
@@ -74,7 +69,7 @@ impl<'a> KeyChooser<'a> {
         let mut keys: Vec<ShardKey> =
             placed[start..].iter().chain(&placed[..start]).map(|replicas| self.choose(replicas)).collect();
         keys.rotate_right(start);
-        Some(keys::record(topic, first, &keys))
+        keys::record(topic, first, &keys)
     }
 
     /// Starts a topic's counts with the partitions that it has, and returns their number.

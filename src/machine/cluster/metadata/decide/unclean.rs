@@ -2,7 +2,6 @@
 
 use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::cluster::metadata::election;
-use crate::cluster::metadata::features::LEVEL_14;
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::leaderless::reported_end;
 use crate::cluster::metadata::record::Partition;
@@ -34,7 +33,7 @@ impl UncleanElection<'_> {
         }
         let is_candidate = |id: &i32| is_running(*id) && (partition.elr.contains(id) || may_lead(*id));
         let mut candidates: Vec<i32> = partition.replicas.iter().copied().filter(is_candidate).collect();
-        if candidates.len() > 1 && image.metadata_level() >= LEVEL_14 && !mutant::on(Mutant::EndsIgnored) {
+        if candidates.len() > 1 && !mutant::on(Mutant::EndsIgnored) {
             let rank = |id: &i32| reported_end(image, key, *id).map(|end| (end.last_epoch, end.offset));
             if waits && candidates.iter().any(|id| rank(id).is_none()) {
                 return;
@@ -51,13 +50,12 @@ mod tests {
     use super::*;
     use crate::cluster::metadata::decide::fixture::Cluster;
     use crate::cluster::metadata::durability::{Finding, LogEnd, LogReport};
-    use crate::cluster::metadata::{Command, METADATA_LEVEL, Record, leaderless};
+    use crate::cluster::metadata::{Command, Record, leaderless};
     use uuid::Uuid;
 
     /// Broker 1 was the only replica in sync, and has failed.
     fn without_leader(is_automatic: bool) -> (Cluster, Uuid) {
         let mut cluster = Cluster::of(4).set("unclean.leader.election.enable", &is_automatic.to_string());
-        cluster.image.apply_record(&Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_14 });
         let topic = cluster.on("t", &[1, 2, 3, 4]);
         let partition = Partition {
             isr: vec![1],

@@ -371,12 +371,13 @@ fn an_invalid_rule_is_refused() {
 
 #[test]
 fn a_rule_in_the_controllers_file_is_stored_once_the_level_allows_it() {
-    let mut cluster = Cluster::unformed().set(MIN_FACTOR, "3");
+    let mut cluster = Cluster::of(0).set(MIN_FACTOR, "3").set(ALLOW_ASYNC, "false");
     cluster.restart(1, &[0]);
-    assert!(cluster.image.cluster_settings().is_empty());
-    assert!(set(&mut cluster, &format!("{MAX_TOPICS}=1")).unwrap_err().message.contains(METADATA_LEVEL));
+    assert!(cluster.image.cluster_settings().keys().eq([MIN_FACTOR]));
+    let newer = format!("{ALLOW_ASYNC}=false");
+    assert!(set(&mut cluster, &newer).unwrap_err().message.contains(METADATA_LEVEL));
     let updates =
         vec![FeatureUpdate { name: METADATA_LEVEL.into(), level: LEVEL_MAX, upgrade: UpgradeType::Upgrade }];
     cluster.run(&Command::UpdateFeatures { updates, validate_only: false });
-    assert_breaks(create(&mut cluster, topic("t", 1, 1), ""), MIN_FACTOR);
+    assert_eq!(cluster.image.cluster_settings()[ALLOW_ASYNC], "false");
 }

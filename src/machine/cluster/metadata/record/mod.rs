@@ -122,7 +122,7 @@ pub enum Record {
         /// The answer, as [`crate::cluster::metadata::Reply::encode`] makes it.
         reply: Bytes,
     },
-    /// The shard keys of a topic's next partitions. It precedes their records. Level 4.
+    /// The shard keys of a topic's next partitions. It precedes their records.
     ShardKeys {
         /// The topic's id.
         topic: Uuid,
@@ -140,18 +140,18 @@ pub enum Record {
         /// All its claims. Empty removes the directory.
         claims: Claims,
     },
-    /// Whether the cluster was created with a balancer, which is then on by default. Level 5.
+    /// Whether the cluster was created with a balancer, which is then on by default.
     FoundedWithBalancer(bool),
-    /// Whether an operator's rebalance is in progress. Level 5.
+    /// Whether an operator's rebalance is in progress.
     Rebalancing(bool),
-    /// The mode of a node. Level 5.
+    /// The mode of a node.
     BrokerMode {
         /// The node id.
         node: i32,
         /// `None` makes it active.
         mode: Option<StoredMode>,
     },
-    /// Describes a reassignment until it ends. It follows the partition's record. Level 5.
+    /// Describes a reassignment until it ends. It follows the partition's record.
     Move {
         /// The topic's id.
         topic: Uuid,
@@ -162,28 +162,28 @@ pub enum Record {
         /// The replicas before it, in the order that a cancel restores.
         original: Vec<i32>,
     },
-    /// The partitions of a topic that were assigned by hand. Level 5.
+    /// The partitions of a topic that were assigned by hand.
     ManualPartitions {
         /// The topic's id.
         topic: Uuid,
         /// At least one index, added to the earlier ones. `None` hands all partitions to the balancer.
         added: Option<Vec<i32>>,
     },
-    /// The replication factor that a topic is changing to. Level 5.
+    /// The replication factor that a topic is changing to.
     TargetFactor {
         /// The topic's id.
         topic: Uuid,
         /// `None` ends the change.
         factor: Option<usize>,
     },
-    /// Creates or deletes an ACL. Level 6.
+    /// Creates or deletes an ACL.
     Acl {
         /// The ACL.
         acl: Acl,
         /// False deletes it.
         exists: bool,
     },
-    /// Sets or deletes a SCRAM credential. Level 6.
+    /// Sets or deletes a SCRAM credential.
     Credential {
         /// The user name.
         user: String,
@@ -192,7 +192,7 @@ pub enum Record {
         /// `None` deletes it.
         credential: Option<Credential>,
     },
-    /// Sets or removes a quota. Level 6.
+    /// Sets or removes a quota.
     Quota {
         /// The clients that it applies to.
         entity: Entity,
@@ -201,16 +201,16 @@ pub enum Record {
         /// `None` removes it.
         value: Option<QuotaValue>,
     },
-    /// The login secret. It is written with the first credential, and never removed. Level 6.
+    /// The login secret. It is written with the first credential, and never removed.
     LoginSecret(LoginSecret),
-    /// A change to a node's data directories. Level 9, or earlier if every broker supports that level.
+    /// A change to a node's data directories.
     Directory {
         /// The node id.
         node: i32,
         /// The change.
         record: DirectoryRecord,
     },
-    /// A setting of a group, which need not exist. Level 10.
+    /// A setting of a group, which need not exist.
     GroupSetting {
         /// The group id.
         group: String,
@@ -219,25 +219,25 @@ pub enum Record {
         /// `None` removes the setting.
         value: Option<String>,
     },
-    /// A change to an import, or the report of a backup. Level 11.
+    /// A change to an import, or the report of a backup.
     Transfer(TransferRecord),
-    /// A change to the archives of tiered topics. Level 12.
+    /// A change to the archives of tiered topics.
     Archive(ArchiveRecord),
-    /// A change to what elections need for the durability `quorum`. Level 13.
+    /// A change to what elections need for the durability `quorum`.
     Durability(DurabilityRecord),
-    /// A broker or directory is degraded, or healthy again. Level 13.
+    /// A broker or directory is degraded, or healthy again.
     Health(HealthChange),
-    /// A partition has another shard key. Its record follows, with new epochs. Level 13.
+    /// A partition has another shard key. Its record follows, with new epochs.
     ShardKeyChanged(PartitionKey, ShardKey),
     /// A broker was fenced without a controlled shutdown. Only snapshots need it: in the log, the time is that of the
-    /// batch. It follows the broker's record. Level 14.
+    /// batch. It follows the broker's record.
     BrokerFailed {
         /// The node id.
         id: i32,
         /// When it was fenced, in milliseconds since 1970.
         at_ms: i64,
     },
-    /// Creates or deletes a role, or adds or removes one of its members. Level 14.
+    /// Creates or deletes a role, or adds or removes one of its members.
     Role {
         /// The role's name.
         role: String,

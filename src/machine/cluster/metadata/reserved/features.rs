@@ -16,7 +16,7 @@
 //! entry is safe at every metadata level.
 
 use crate::cluster::metadata::copies::FileId;
-use crate::cluster::metadata::features::{BrokerFeatures, LEVEL_8, METADATA_LEVEL};
+use crate::cluster::metadata::features::{BrokerFeatures, METADATA_LEVEL};
 use crate::cluster::metadata::record::Broker;
 use std::collections::BTreeMap;
 
@@ -120,7 +120,7 @@ impl Broker {
         let stated = self.features.keys().find_map(|name| name.strip_prefix(VERSION_PREFIX));
         stated.or(match self.features.get(METADATA_LEVEL) {
             Some((_, 2)) => Some("0.1.0"),
-            Some((_, LEVEL_8)) => Some("0.2.0"),
+            Some((_, 8)) => Some("0.2.0"),
             _ => None,
         })
     }

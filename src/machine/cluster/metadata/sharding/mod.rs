@@ -13,12 +13,12 @@
 //!
 //! | partition | position |
 //! |---|---|
-//! | created at metadata level 4 | its shard key, which the controller chose (`decide/shard_keys.rs`) |
-//! | older | in part number `hash % base` of `base` equal parts |
+//! | with a shard key | its shard key, which the controller chose (`decide/shard_keys.rs`) |
+//! | created by release 0.1.0, or before its level was raised | in part number `hash % base` of `base` equal parts |
 //!
-//! `base` is the broker's *hash base*. Below level 4 it is the broker's number of shards, which gives `hash % shards` as in
-//! release 0.1.0. From level 4 on, a starting broker adopts the base that most brokers use, and states it in its
-//! registration. Recovery assigns all partitions to shards at every start, so a new base moves no data.
+//! `base` is the broker's *hash base*. By default it is the broker's number of shards, which gives `hash % shards`. A
+//! starting broker adopts the base that most brokers use, and states it in its registration. Recovery assigns all
+//! partitions to shards at every start, so a new base moves no data.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -42,7 +42,6 @@ pub use map::{Holders, ShardMap};
 pub use moves::ShardMove;
 
 use super::cow::CowMap;
-use super::features::LEVEL_4;
 use super::image::Image;
 use super::record::Broker;
 use mutant::Mutant;
@@ -97,7 +96,7 @@ impl Sharding {
     #[must_use]
     pub fn for_start(image: &Image, node_id: i32, shards: usize) -> Sharding {
         let own = Sharding::new(shards);
-        if image.metadata_level() < LEVEL_4 || image.brokers().all(|broker| broker.id == node_id) {
+        if image.brokers().all(|broker| broker.id == node_id) {
             return own;
         }
         let mut users: BTreeMap<usize, usize> = BTreeMap::new();

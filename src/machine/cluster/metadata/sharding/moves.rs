@@ -1,7 +1,6 @@
 //! Changes of shard keys. `replica/shard_moves.rs` carries them out.
 
 use super::ShardKey;
-use crate::cluster::metadata::features::LEVEL_13;
 use crate::cluster::metadata::{Image, Partition, Record, is_internal};
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
@@ -23,8 +22,7 @@ pub(crate) fn may_move(image: &Image, key: &PartitionKey, partition: &Partition)
     let is_free = |node: &i32| {
         image.directory_move(*node, key).is_none() && !image.directories(*node).iter().any(|it| it.is_full)
     };
-    image.metadata_level() >= LEVEL_13
-        && image.shard_key(key).is_some()
+    image.shard_key(key).is_some()
         && image.topic(key.topic).is_some_and(|topic| !is_internal(&topic.name))
         && image.importing(key.topic).is_none()
         && partition.leader.is_some()

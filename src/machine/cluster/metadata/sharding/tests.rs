@@ -3,25 +3,28 @@
 use super::*;
 use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
 use crate::cluster::metadata::{
-    Batch, BrokerFeatures, Capacity, Command, ConfigResource, FeatureUpdate, METADATA_LEVEL, MorePartitions,
-    NewTopic, Reassign, Registration, Reply, TopicRef, UpgradeType, supported_features,
+    Batch, BrokerFeatures, Capacity, Command, ConfigResource, FeatureUpdate, MorePartitions, NewTopic,
+    Reassign, Record, Registration, Reply, TopicRef, UpgradeType, supported_features,
 };
 use crate::data_plane::partition::shard_of;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// Brokers 1, 2 and so on with these numbers of shards, below level 4.
-fn upgraded(shards: &[usize]) -> Cluster {
-    let mut cluster = Cluster::unformed();
-    (1..).zip(shards).for_each(|(id, shards)| restart(&mut cluster, id, *shards));
+/// Brokers 1, 2 and so on with these numbers of shards.
+fn keyed(shards: &[usize]) -> Cluster {
+    let mut cluster = Cluster::of(0);
+    (1..).zip(shards).for_each(|(id, shards)| register(&mut cluster, id, Sharding::new(*shards)));
     cluster
 }
 
-fn keyed(shards: &[usize]) -> Cluster {
-    let mut cluster = upgraded(shards);
-    assert!(finalize(&mut cluster, METADATA_LEVEL, LEVEL_4));
-    cluster
+/// Creates a topic without shard keys, as release 0.1.0 did.
+fn hashed_topic(cluster: &mut Cluster, name: &str, partitions: i32, factor: i16) -> Uuid {
+    let topics = vec![topic(name, partitions, factor)];
+    let mut records = cluster.decide(&Command::CreateTopics { topics, validate_only: false }).records;
+    records.retain(|record| !matches!(record, Record::ShardKeys { .. }));
+    cluster.record(|_, _| Ok(records)).unwrap();
+    cluster.image.topic_id(name).unwrap()
 }
 
 fn finalize(cluster: &mut Cluster, name: &str, level: i16) -> bool {
@@ -78,9 +81,8 @@ fn pairs(image: &Image, a: i32, b: i32) -> usize {
 #[test]
 fn eight_partitions_use_eight_shards_whatever_exists_already() {
     for brokers in [1, 3] {
-        let mut cluster = upgraded(&vec![8; brokers]);
-        cluster.topic("hashed", 50, 1);
-        finalize(&mut cluster, METADATA_LEVEL, LEVEL_4);
+        let mut cluster = keyed(&vec![8; brokers]);
+        hashed_topic(&mut cluster, "hashed", 50, 1);
         for round in 0..10 {
             cluster.topic(&format!("small-{round}"), 3, 1);
             let id = cluster.topic(&format!("t-{round}"), 8, brokers as i16);
@@ -149,12 +151,9 @@ fn partitions_stay_spread_when_the_number_of_shards_changes() {
 }
 
 #[test]
-fn partitions_from_below_level_4_keep_their_hash() {
-    let mut cluster = upgraded(&[5, 5]);
-    assert!(finalize(&mut cluster, METADATA_LEVEL, LEVEL_4 - 1));
-    let topic = cluster.topic("t", 4, 2);
-    grow(&mut cluster, "t", 6, None);
-    finalize(&mut cluster, METADATA_LEVEL, LEVEL_4);
+fn partitions_without_a_key_keep_their_hash() {
+    let mut cluster = keyed(&[5, 5]);
+    let topic = hashed_topic(&mut cluster, "t", 6, 2);
     grow(&mut cluster, "t", 9, None);
     restart(&mut cluster, 1, 5);
     for partition in 0..9 {
@@ -166,9 +165,8 @@ fn partitions_from_below_level_4_keep_their_hash() {
 
 #[test]
 fn keys_outlast_reassignments_settings_and_snapshots_and_go_with_their_topic() {
-    let mut cluster = upgraded(&[2, 3, 4]);
-    let topic = cluster.topic("t", 2, 2);
-    finalize(&mut cluster, METADATA_LEVEL, LEVEL_4);
+    let mut cluster = keyed(&[2, 3, 4]);
+    let topic = hashed_topic(&mut cluster, "t", 2, 2);
     grow(&mut cluster, "t", 4, None);
     grow(&mut cluster, "t", 7, None);
     let keys = |image: &Image| -> Vec<_> {
@@ -202,13 +200,11 @@ fn a_client_cannot_create_a_topic_with_keys() {
 }
 
 #[test]
-fn a_restart_at_level_4_makes_the_pairs_of_hashed_partitions_linear() {
+fn a_restart_makes_the_pairs_of_hashed_partitions_linear() {
     for together in [false, true] {
-        let mut cluster = upgraded(&[15, 16, 17]);
-        (0..30).for_each(|n| _ = cluster.topic(&format!("t{n}"), 30, 3));
-        restart(&mut cluster, 1, 15);
-        assert!(pairs(&cluster.image, 1, 2) > 100, "a released follower must find the leader's shard");
-        finalize(&mut cluster, METADATA_LEVEL, LEVEL_4);
+        let mut cluster = keyed(&[15, 16, 17]);
+        (0..30).for_each(|n| _ = hashed_topic(&mut cluster, &format!("t{n}"), 30, 3));
+        assert!(pairs(&cluster.image, 1, 2) > 100);
         cluster.topic("keyed", 100, 3);
         let before = cluster.image.clone();
         for (id, shards) in [(1, 15), (2, 16), (3, 17)] {
@@ -228,21 +224,6 @@ fn the_hash_base_cannot_be_finalized() {
     (1..=2).for_each(|id| restart(&mut cluster, id, 4));
     assert!(cluster.image.brokers().all(|broker| broker.hash_base() == Some(2)));
     assert!(!finalize(&mut cluster, "ringlog.shard.hash.base", 2));
-}
-
-/// The metadata were restored from a copy that lacks the last partitions, which are then created again.
-#[test]
-fn a_partition_is_opened_where_recovery_put_it_even_if_the_image_lacked_it() {
-    let mut cluster = keyed(&[8]);
-    let topic = cluster.topic("t", 2, 1);
-    let sharding = Sharding::for_start(&cluster.image, 1, 8);
-    let on_disk = (0..8).map(|partition| PartitionKey { topic, partition });
-    let recovered: Vec<_> =
-        on_disk.map(|key| (key, sharding.recovery_shard(&cluster.image, &key) as usize)).collect();
-    let map = ShardMap::new(&cluster.image, 1, 8, recovered.iter().copied());
-    grow(&mut cluster, "t", 8, None);
-    assert!(recovered.iter().any(|(key, shard)| sharding.shard_of(&cluster.image, key) != *shard));
-    assert!(recovered.iter().all(|(key, shard)| map.owner(&cluster.image, key) == *shard));
 }
 
 proptest! {

@@ -1,6 +1,7 @@
 //! The controller's decisions, and their limits.
 
 use super::*;
+use crate::base::levels::LEVEL_FLOOR;
 use crate::cluster::metadata::features::BrokerFeatures;
 use crate::cluster::metadata::fixture::{Cluster, registration};
 use crate::cluster::metadata::{
@@ -32,17 +33,11 @@ fn change(user: &str, is_set: bool) -> Vec<CredentialChange> {
 }
 
 #[test]
-fn changes_need_level_6() {
-    let refused = run(&mut at_level(5), &Request::CreateAcls(Vec::new()));
-    assert_eq!(refused, Err(ErrorCode::UNSUPPORTED_VERSION));
-}
-
-#[test]
-fn quotas_by_ip_address_need_level_14() {
+fn a_quota_by_ip_address_is_stored_and_sent() {
     let entity = Entity { ip: Selector::Named("::1".to_owned()), ..Entity::default() };
     let changes = vec![QuotaChange { entity, values: vec![(QuotaKey::ConnectionCreationRate, Some(5.0))] }];
-    let (request, mut image) = (Request::AlterQuotas { changes, validate_only: false }, at_level(LEVEL_14));
-    assert_eq!(run(&mut at_level(13), &request), Err(ErrorCode::UNSUPPORTED_VERSION));
+    let (request, mut image) =
+        (Request::AlterQuotas { changes, validate_only: false }, at_level(LEVEL_FLOOR));
     run(&mut image, &request).unwrap();
     assert_eq!(image.quotas().connection_rate("::1".parse().unwrap()), Some(5.0));
     let mut sent = Vec::new();
@@ -73,21 +68,17 @@ fn create_role(role: &str, members: &[&str]) -> RoleChange {
 }
 
 #[test]
-fn an_acl_needs_a_principal_that_every_broker_evaluates() {
+fn an_acl_needs_a_principal_that_can_match_a_client() {
     let create = |image: &mut Image, principal| {
         let result = run(image, &Request::CreateAcls(vec![acl_of(principal)])).unwrap().remove(0);
         assert_eq!(image.acls().contains(&acl_of(principal)), result.is_ok());
         result.err().map(|error| error.code)
     };
-    let (mut old, mut new) = (at_level(13), at_level(LEVEL_14));
+    let (mut old, mut new) = (at_level(LEVEL_FLOOR), at_level(LEVEL_FLOOR));
     for principal in ["a", "Team:a", "group:a", "Group:*", "Role:*", "User:", "Role:a b"] {
         assert_eq!(create(&mut new, principal), Some(ErrorCode::INVALID_REQUEST), "{principal}");
     }
-    for principal in ["Group:/eng", "Role:ops"] {
-        assert_eq!(create(&mut old, principal), Some(ErrorCode::UNSUPPORTED_VERSION));
-    }
     let role = Request::AlterRoles(vec![create_role("ops", &[])]);
-    assert_eq!(run(&mut old, &role), Err(ErrorCode::UNSUPPORTED_VERSION));
     assert_eq!(create(&mut new, "Role:ops"), Some(ErrorCode::RESOURCE_NOT_FOUND));
     run(&mut new, &role).unwrap();
     assert_eq!(["Role:ops", "Group:/eng"].map(|it| create(&mut new, it)), [None; 2]);
@@ -142,7 +133,7 @@ fn roles_and_acls_change_together_or_not_at_all() {
         Request::AlterAccess(AccessChange { roles: roles.to_vec(), create_acls, delete_acls })
     };
     let create = change(&[create_role("ops", &["User:a"])], &["Role:ops"], &[]);
-    assert_eq!(run(&mut at_level(LEVEL_14), &create), Err(ErrorCode::UNSUPPORTED_VERSION));
+    assert_eq!(run(&mut at_level(LEVEL_FLOOR), &create), Err(ErrorCode::UNSUPPORTED_VERSION));
     let mut image = at_level(LEVEL_15);
     run(&mut image, &create).unwrap();
     let mut sent = Vec::new();

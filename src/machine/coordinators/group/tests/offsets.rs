@@ -5,7 +5,7 @@ use ringlog_storage::compression::Codec;
 use ringlog_storage::transactions::{Outcome, Producer};
 
 use crate::base::error::ErrorCode;
-use crate::base::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::base::limits::ORDINARY_BATCH_BYTES_MAX;
 
 use super::super::settings::{APPEND_BYTES_MAX, OFFSET_RECORD_BYTES, RECORD_STRING_BYTES_MAX};
 use super::super::*;
@@ -150,7 +150,7 @@ fn a_commit_takes_one_batch_at_most() {
     for record in &lab.appends[0].1 {
         batch.push(record.timestamp_ms, Some(&record.key), record.value.as_deref(), &[]);
     }
-    assert!(batch.build(0, -1).len() as i64 <= LEVEL_2_MESSAGE_BYTES_MAX);
+    assert!(batch.build(0, -1).len() as i64 <= ORDINARY_BATCH_BYTES_MAX);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use super::migration::{OLD, assignment, classic_join, join_error, rejoin, sync};
 use super::*;
-use crate::cluster::metadata::features::LEVEL_12;
 use crate::coordinators::group::{
     HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, SyncRequest,
 };
@@ -179,13 +178,12 @@ fn members_that_cannot_form_a_classic_group_stay_in_the_consumer_group() {
 }
 
 #[test]
-fn the_conversion_waits_for_the_metadata_level_and_a_writable_log() {
+fn the_conversion_waits_for_the_policy_and_a_writable_log() {
     let (mut lab, epoch) = mixed();
-    let level = |level| [Record::Feature { name: METADATA_LEVEL.to_owned(), level }];
-    lab.apply(level(LEVEL_12));
+    lab.configure(POLICY, "upgrade");
     lab.holds_jobs = true;
     leave(&mut lab, epoch);
-    lab.apply(level(LEVEL_MAX));
+    lab.configure(POLICY, "bidirectional");
     for (is_under_min_isr, state) in [(true, None), (false, Some("PreparingRebalance"))] {
         lab.env.is_under_min_isr = is_under_min_isr;
         heartbeat(&mut lab, epoch);

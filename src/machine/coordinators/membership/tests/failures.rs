@@ -83,8 +83,6 @@ fn an_invalid_heartbeat_creates_no_group() {
         lab.heartbeat(Heartbeat { assignor: Some(long()), ..join("a") }),
         Err(ErrorCode::UNSUPPORTED_ASSIGNOR)
     );
-    lab.apply([Record::Feature { name: METADATA_LEVEL.to_owned(), level: 9 }]);
-    assert_eq!(lab.heartbeat(join("a")), Err(ErrorCode::UNSUPPORTED_VERSION));
     assert!(lab.log.is_empty());
 }
 

@@ -245,11 +245,3 @@ fn offsets_and_records_stay_until_the_empty_group_expires_or_is_deleted() {
         assert!(lab.is_log_empty() && lab.machine.summary("g").is_none());
     }
 }
-
-#[test]
-fn nothing_is_stored_while_an_older_broker_could_load_it() {
-    let mut lab = Lab::new();
-    lab.apply([Record::Feature { name: METADATA_LEVEL.to_owned(), level: 12 }]);
-    assert_eq!(lab.heartbeat(join("a")), Err(ErrorCode::UNSUPPORTED_VERSION));
-    assert!(lab.log.is_empty());
-}

@@ -3,7 +3,7 @@
 use super::*;
 use crate::cluster::metadata::fixture::{Cluster, registration, topic};
 use crate::cluster::metadata::{
-    AlterOp, Batch, Command, ConfigResource, Delta, METADATA_LEVEL, NewTopic, Reply, SettingChange, TopicRef,
+    AlterOp, Batch, Command, ConfigResource, Delta, NewTopic, Reply, SettingChange, TopicRef,
 };
 use crate::tiered::objects::{ManifestRef, ObjectId};
 use std::ops::Range;
@@ -12,14 +12,13 @@ use uuid::Uuid;
 const ENABLE: &str = "remote.storage.enable=true";
 const DISABLE: &str = "remote.storage.enable=false remote.log.delete.on.disable=true";
 
-fn cluster_at(level: i16, stores: [bool; 2]) -> Cluster {
-    let mut cluster = Cluster::unformed();
+fn cluster_with(stores: [bool; 2]) -> Cluster {
+    let mut cluster = Cluster::of(0);
     for (id, has_store) in (1..).zip(stores) {
         let mut broker = registration(id);
         broker.features.has_remote_store = has_store;
         cluster.register(broker).unwrap();
     }
-    cluster.record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level }])).unwrap();
     cluster
 }
 
@@ -64,7 +63,7 @@ struct Lab {
 
 impl Lab {
     fn new() -> Lab {
-        let mut cluster = cluster_at(LEVEL_12, [true; 2]);
+        let mut cluster = cluster_with([true; 2]);
         let topic = create(&mut cluster, "t", "remote.storage.enable=TRUE").unwrap();
         let archive = cluster.image.archives().id(topic).unwrap();
         let mut lab = Lab { cluster, key: PartitionKey { topic, partition: 0 }, archive };
@@ -200,13 +199,11 @@ fn the_marker_is_set_once_and_ends_with_the_last_tombstone() {
 }
 
 #[test]
-fn tiering_needs_the_level_a_store_on_every_broker_and_an_ordinary_topic() {
-    for (level, has_store, name, cause) in [
-        (LEVEL_12 - 1, true, "t", "needs ringlog.metadata.level 12"),
-        (LEVEL_12, false, "t", "disabled on broker 2"),
-        (LEVEL_12, true, "__consumer_offsets", "internal topic"),
-    ] {
-        let refusal = create(&mut cluster_at(level, [true, has_store]), name, ENABLE).unwrap_err();
+fn tiering_needs_a_store_on_every_broker_and_an_ordinary_topic() {
+    for (has_store, name, cause) in
+        [(false, "t", "disabled on broker 2"), (true, "__consumer_offsets", "internal topic")]
+    {
+        let refusal = create(&mut cluster_with([true, has_store]), name, ENABLE).unwrap_err();
         assert!(refusal.contains(cause), "{refusal}");
     }
 }

@@ -11,7 +11,6 @@ use crate::cluster::metadata::directories::mutant::{self, Mutant};
 use crate::cluster::metadata::directories::{
     Directory, DirectoryChange, DirectoryMove, DirectoryRecord, DirectoryState,
 };
-use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL};
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::record::Record;
 use crate::cluster::metadata::sharding;
@@ -26,14 +25,6 @@ pub(crate) fn alter_directories(
     changes: &[DirectoryChange],
     records: &mut Vec<Record>,
 ) -> Vec<Result<(), ApiError>> {
-    let level = image.metadata_level();
-    if level < LEVEL_9 {
-        let message = format!(
-            "Changing data directories needs {METADATA_LEVEL} {LEVEL_9}, but the cluster is at level {level}. Upgrade all \
-             brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_9}`."
-        );
-        return vec![Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message)); changes.len()];
-    }
     let mut draft = Draft::new(image);
     let results = changes.iter().map(|change| alter(&mut draft, context, change)).collect();
     records.append(&mut draft.records);

@@ -11,14 +11,12 @@
 
 use super::{Draft, claims, invalid};
 use crate::base::cold::ColdSort;
-use crate::base::error::ErrorCode;
 use crate::base::escape::CommandLine;
 use crate::cluster::metadata::command::{ApiError, Registration};
 use crate::cluster::metadata::decide::repeated;
 use crate::cluster::metadata::directories::{
     DIRECTORIES_MAX, Directory, DirectoryRecord, DirectoryReport, DirectoryState,
 };
-use crate::cluster::metadata::features::{LEVEL_9, METADATA_LEVEL};
 use crate::cluster::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 
@@ -35,7 +33,6 @@ pub(in crate::cluster::metadata::decide) fn register<'a>(
         Some(table) => (table.original, table.directories.clone()),
         None if reports.iter().all(|it| it.id == registration.directory) => return Ok(draft),
         None => {
-            check_level(image, node)?;
             let original = original(image, registration, &reports);
             (original.id, vec![new_directory(&original)])
         }
@@ -135,20 +132,6 @@ fn check_report(
         )),
         _ => Ok(()),
     }
-}
-
-/// Founders register before the level is raised, so a table only needs every broker to be able to decode it.
-fn check_level(image: &Image, node: i32) -> Result<(), ApiError> {
-    let mut others = image.brokers().filter(|other| other.id != node);
-    let Some(old) = others.find(|it| it.features.get(METADATA_LEVEL).is_some_and(|(_, max)| *max < LEVEL_9))
-    else {
-        return Ok(());
-    };
-    let message = format!(
-        "Several data directories need {METADATA_LEVEL} {LEVEL_9}, which broker {} does not support: upgrade it first.",
-        old.id
-    );
-    Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
 }
 
 /// The directory that has the broker's replicas when it gets a table.

@@ -2,7 +2,7 @@
 
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::directories::{self, DirectoryChange as Change, DirectoryState as State};
-use crate::cluster::metadata::fixture::{Cluster, dir, registration};
+use crate::cluster::metadata::fixture::{Cluster, dir};
 use crate::cluster::metadata::survivors::{EPOCH_GAP, for_survivors};
 use crate::cluster::metadata::*;
 use crate::control_plane::control::is_awaited;
@@ -474,21 +474,6 @@ fn unregistering_forgets_the_table_and_its_cordons() {
     assert_eq!(cluster.run(&Command::UnregisterBroker { id: 2 }), Reply::Unregistered(Ok(())));
     cluster.restart(2, &[0]);
     assert!(cluster.image.directories(2).is_empty() && !cluster.image.is_cordoned(2));
-}
-
-#[test]
-fn below_level_9_a_table_needs_every_broker_to_support_it() {
-    let mut cluster = Cluster::unformed();
-    let mut old = registration(2);
-    old.features.levels.insert(METADATA_LEVEL.into(), (1, 8));
-    cluster.register(old).unwrap();
-    assert_eq!(
-        cluster.register(cluster.next_process(1, &[0, 1])).unwrap_err().code,
-        ErrorCode::UNSUPPORTED_VERSION
-    );
-    cluster.restart(2, &[0]);
-    cluster.restart(1, &[0, 1]);
-    assert_eq!(refused(&mut cluster, drop_of(1, 1, false)).code, ErrorCode::UNSUPPORTED_VERSION);
 }
 
 #[test]

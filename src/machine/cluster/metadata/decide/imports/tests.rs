@@ -1,20 +1,12 @@
 //! The phases of an import, and its stored progress.
 
 use super::*;
-use crate::cluster::metadata::features::{LEVEL_11, LEVEL_15};
+use crate::cluster::metadata::features::LEVEL_15;
 use crate::cluster::metadata::fixture::{Cluster, topic};
 use crate::cluster::metadata::{Command, METADATA_LEVEL, OFFSETS_TOPIC, Reply};
 use crate::data_plane::import::request::{Checkpoint, DescribeImports, Kind};
 
 const FENCED: Result<Run, ErrorCode> = Err(ErrorCode::PRODUCER_FENCED);
-
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::of(1);
-    cluster
-        .record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_11 }]))
-        .unwrap();
-    cluster
-}
 
 fn creation<S: AsRef<str>>(names: impl IntoIterator<Item = S>, validate_only: bool) -> Change {
     let source =
@@ -37,7 +29,7 @@ fn stopped(cluster: &mut Cluster, name: &str) -> Run {
 #[test]
 fn an_import_needs_the_level_and_a_new_user_topic() {
     assert_eq!(change(&mut Cluster::of(1), creation(["t"], false)), Err(ErrorCode::UNSUPPORTED_VERSION));
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     assert!(change(cluster, creation(["t"], true)).is_ok());
     let topic = cluster.topic("t", 1, 1);
     assert_eq!(change(cluster, creation(["t"], false)), Err(ErrorCode::TOPIC_ALREADY_EXISTS));
@@ -49,7 +41,7 @@ fn an_import_needs_the_level_and_a_new_user_topic() {
 
 #[test]
 fn marks_need_level_15_belong_to_their_source_and_survive_a_snapshot() {
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     let [a, b] = [1, 2].map(Uuid::from_u128);
     let mark = |cluster: &mut Cluster, marks: &[Uuid], exists| {
         let change = Change::MarkAccess { cluster_id: "c".into(), marks: marks.to_vec(), exists };
@@ -73,7 +65,7 @@ fn marks_need_level_15_belong_to_their_source_and_survive_a_snapshot() {
 
 #[test]
 fn copying_resumes_until_the_seal() {
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     let first = stopped(cluster, "t");
     let resumed = change(cluster, Change::BeginRun(vec![first.topic])).unwrap();
     assert_eq!(change(cluster, Change::Seal(vec![resumed])), FENCED);
@@ -86,7 +78,7 @@ fn copying_resumes_until_the_seal() {
 
 #[test]
 fn topics_open_together_and_once_with_epochs_above_their_sources() {
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     let (a, b) = (stopped(cluster, "a"), stopped(cluster, "b"));
     let open = Change::Open(vec![(a, 40), (b, -1)]);
     change(cluster, Change::Seal(vec![a])).unwrap();
@@ -106,7 +98,7 @@ fn topics_open_together_and_once_with_epochs_above_their_sources() {
 
 #[test]
 fn a_topic_with_an_offline_partition_does_not_open() {
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     let run = stopped(cluster, "t");
     change(cluster, Change::Seal(vec![run])).unwrap();
     cluster.fence(1);
@@ -115,7 +107,7 @@ fn a_topic_with_an_offline_partition_does_not_open() {
 
 #[test]
 fn progress_survives_runs_and_snapshots_until_the_topic_is_deleted() {
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     let run = stopped(cluster, "t");
     let checkpoint = Checkpoint { offset: 7, ..Checkpoint::default() };
     let save = |index| {
@@ -148,7 +140,7 @@ fn progress_survives_runs_and_snapshots_until_the_topic_is_deleted() {
 
 #[test]
 fn many_imports_take_several_changes_and_pages() {
-    let cluster = &mut cluster();
+    let cluster = &mut Cluster::of(1);
     let create =
         |numbers: std::ops::Range<usize>| creation(numbers.map(|number| format!("t{number}")), false);
     assert_eq!(change(cluster, create(0..TOPICS_MAX + 1)), Err(ErrorCode::POLICY_VIOLATION));
