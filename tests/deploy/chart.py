@@ -62,6 +62,23 @@ def test_the_values_of_release_0_4_0_suffice() -> None:
     assert run(*template, "--set", ",".join(f"{it}=null" for it in added)) == run(*template)
 
 
+def test_an_upgrade_below_level_14_is_refused() -> None:
+    """The image has no older release, so a shell function gives the brokers' response."""
+
+    def check(ringlog: str, fails: bool = False) -> str:
+        script = f"RELEASE=ringlog; ringlog() {{ {ringlog}; }}; source {CHART}/scripts/level-check"
+        return run("bash", "-c", script, fails=fails)
+
+    def at(level: int) -> str:
+        features = [{"feature": "group.version", "level": 1}, {"feature": "ringlog.metadata.level", "level": level}]
+        return f"echo '{json.dumps({'features': features})}'"
+
+    assert "raiseLevel=true" in check(at(13), fails=True)
+    assert check(at(14)) == check("false") == ""
+    assert "needs 14" in run(*HELM, "template", CHART)
+    assert "name: RAISE_LEVEL" in run(*HELM, "template", CHART, "--set=raiseLevel=true")
+
+
 def test_the_http_token_follows_enforced_acls() -> None:
     for values, name, is_created in [
         ("replicas=3", "", False),
