@@ -4,7 +4,6 @@ pub mod awaited;
 pub mod backoff;
 pub mod budget;
 pub(crate) mod capacity;
-pub(crate) mod cold;
 pub mod connection;
 pub mod deadlines;
 pub mod disk_space;

@@ -14,7 +14,6 @@
 use std::cmp::Reverse;
 
 use crate::base::capacity::Capacity;
-use crate::base::cold::ColdSort;
 
 /// A broker that may get replicas, with what it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +91,7 @@ pub(crate) fn place_led_by(
     factor: usize,
 ) -> Vec<Vec<i32>> {
     assert!(factor >= 1 && factor <= candidates.len(), "as many brokers as replicas at least");
-    candidates.cold_sort_by_key(|candidate| candidate.id);
+    candidates.sort_by_key(|candidate| candidate.id);
     let racks = rack_numbers(&candidates);
     let weights = weights(&candidates);
     let mut given = vec![Given::default(); candidates.len()];

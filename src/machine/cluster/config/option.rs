@@ -1,7 +1,6 @@
 //! What an option is: its name, type, unit, default, bounds and documentation, and the check of a value
 //! against them. Messages are worded as Kafka words them, since tools show them as they are.
 
-use crate::base::cold::ColdCollect;
 use crate::base::levels::LEVEL_MIN;
 use std::collections::BTreeSet;
 
@@ -283,7 +282,7 @@ impl OptionDef {
 
     /// Whether the value is the default; the words of a list may be in any order.
     fn is_default(&self, value: &str) -> bool {
-        let words = |list| split_list(list).cold_collect::<BTreeSet<_>>();
+        let words = |list| split_list(list).collect::<BTreeSet<_>>();
         self.default.is_some_and(|default| words(default) == words(value))
     }
 

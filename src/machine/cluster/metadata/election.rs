@@ -6,7 +6,6 @@
 
 use super::mutant::{self, Mutant};
 use super::record::Partition;
-use crate::base::cold::ColdSort;
 use crate::base::rows;
 use std::collections::BTreeSet;
 
@@ -63,7 +62,7 @@ pub(super) fn elect(
     assert!(partition.leader.is_none(), "an election replaces nobody");
     let usable = |id: &i32| usable(*id) || mutant::on(Mutant::FencedLeads);
     let mut usable: Vec<i32> = partition.replicas.iter().copied().filter(usable).collect();
-    usable.cold_sort_by_key(|id| behind.contains(id));
+    usable.sort_by_key(|id| behind.contains(id));
     let candidates = || usable.iter().copied();
     let in_sync = candidates().find(|id| partition.isr.contains(id));
     let eligible = || candidates().find(|id| partition.elr.contains(id));

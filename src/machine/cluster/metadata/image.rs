@@ -28,7 +28,6 @@ use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::base::topics::{SCHEMAS_TOPIC, is_internal};
 use crate::cluster::config::policy::PolicyConfig;
@@ -285,7 +284,7 @@ impl Image {
     pub fn sole_copies(&self, node: i32) -> Vec<String> {
         let mut sole: Vec<_> =
             self.partitions().filter(|(_, _, partition)| has_sole_copy(partition, node)).collect();
-        sole.cold_sort_by_key(|(topic, index, _)| (is_internal(&topic.name), &topic.name, *index));
+        sole.sort_by_key(|(topic, index, _)| (is_internal(&topic.name), &topic.name, *index));
         sole.iter().map(|(topic, index, _)| format!("{}-{index}", topic.name)).collect()
     }
 

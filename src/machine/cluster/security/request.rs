@@ -8,7 +8,6 @@ use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
 use super::role::{RoleChange, Roles};
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::base::escape::CommandLine;
 use crate::base::levels::LEVEL_15;
@@ -203,7 +202,7 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     let check = |acl: &Acl| check_new_acl(image.acls().roles(), acl).map(|()| Vec::new());
     let response: Response = acls.iter().map(check).collect();
     let valid = acls.iter().zip(&response).filter_map(|(acl, result)| result.is_ok().then_some(acl));
-    let new: BTreeSet<&Acl> = valid.filter(|acl| !image.acls().contains(acl)).cold_collect();
+    let new: BTreeSet<&Acl> = valid.filter(|acl| !image.acls().contains(acl)).collect();
     check_count("ACLs", image.acls().len() + new.len(), ACLS_MAX)?;
     records.extend(new.into_iter().map(|acl| acl_record(acl, true)));
     Ok(response)
@@ -227,8 +226,8 @@ fn alter_access(
     }
     let (acls, invalid) = (image.acls(), |message| ApiError::new(ErrorCode::INVALID_REQUEST, message));
     let (roles, deleted_roles) = alter_roles(image, &change.roles, records)?;
-    let mut created: BTreeSet<&Acl> = change.create_acls.iter().cold_collect();
-    let mut deleted: BTreeSet<&Acl> = change.delete_acls.iter().cold_collect();
+    let mut created: BTreeSet<&Acl> = change.create_acls.iter().collect();
+    let mut deleted: BTreeSet<&Acl> = change.delete_acls.iter().collect();
     if let Some(acl) = created.intersection(&deleted).next() {
         return Err(invalid(format!("The request both creates and deletes the ACL {acl}.")));
     }
@@ -341,8 +340,7 @@ fn alter_credentials(
 ) -> Result<Response, ApiError> {
     let known = image.credentials();
     let set = changes.iter().filter(|change| change.credential.is_some());
-    let new: BTreeSet<&str> =
-        set.map(|it| it.user.as_str()).filter(|user| !known.has_user(user)).cold_collect();
+    let new: BTreeSet<&str> = set.map(|it| it.user.as_str()).filter(|user| !known.has_user(user)).collect();
     check_count("SCRAM users", known.users().len() + new.len(), USERS_MAX)?;
     if !new.is_empty() && !image.has_had_users() {
         records.push(secret_record(secret));

@@ -2,7 +2,6 @@
 
 use super::loads::Loads;
 use super::{Event, Move, MoveStatus, PartitionId, Reason, Step};
-use crate::base::cold::ColdSort;
 use crate::cluster::metadata::{Image, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +91,7 @@ impl Moves {
     pub fn status(image: &Image, loads: &Loads) -> Vec<MoveStatus> {
         let mut all: Vec<_> =
             image.moving().map(|(id, partition)| status(image, loads, id, partition)).collect();
-        all.cold_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        all.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         all
     }
 }

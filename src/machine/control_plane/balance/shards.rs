@@ -5,7 +5,6 @@
 //! and so moves end under constant load.
 
 use super::{Presence, Situation};
-use crate::base::cold::ColdSort;
 use crate::cluster::metadata::Partition;
 use crate::cluster::metadata::sharding::moves::may_move;
 use crate::cluster::metadata::sharding::{ShardKey, ShardMove, Sharding};
@@ -54,7 +53,7 @@ pub(super) fn plan(situation: &Situation) -> Vec<ShardMove> {
         return Vec::new();
     }
     let mut planner = Planner::new(situation);
-    sources.cold_sort_by(|a, b| planner.traffic(*b).total_cmp(&planner.traffic(*a)));
+    sources.sort_by(|a, b| planner.traffic(*b).total_cmp(&planner.traffic(*a)));
     sources.into_iter().filter_map(|source| planner.relieve(source)).collect()
 }
 

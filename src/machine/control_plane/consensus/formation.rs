@@ -48,7 +48,6 @@
 use super::log::Remembered;
 use super::member::{Members, Peer};
 use super::mutant::{self, Mutant};
-use crate::base::cold::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -211,7 +210,7 @@ fn decide_fresh(me: Peer, listed: &BTreeSet<i32>, answers: &BTreeMap<i32, Answer
     if !silent.is_empty() {
         Verdict::Wait(WaitFor::Voters(silent))
     } else if lowest == me.node {
-        voters.cold_sort();
+        voters.sort();
         Verdict::Found(voters)
     } else {
         Verdict::Wait(WaitFor::Founder(lowest))

@@ -5,7 +5,6 @@
 //! voted for or acknowledged.
 
 use super::mutant::{self, Mutant};
-use crate::base::cold::ColdCollect;
 use raft::eraftpb::{ConfChangeV2, ConfState};
 use ringlog_storage::codec::{Put, Take};
 use serde::{Deserialize, Serialize};
@@ -75,7 +74,7 @@ impl Members {
             cluster,
             founders: voters.to_vec(),
             voters: voters.iter().map(|peer| peer.node).collect(),
-            directories: voters.iter().map(|peer| (peer.node, peer.directory)).cold_collect(),
+            directories: voters.iter().map(|peer| (peer.node, peer.directory)).collect(),
             ..Members::default()
         }
     }
@@ -172,7 +171,7 @@ impl Members {
         let mut nodes = || Some(take.list(Take::i32)?.into_iter().collect::<BTreeSet<i32>>());
         let (voters, outgoing, learners, learners_next) = (nodes()?, nodes()?, nodes()?, nodes()?);
         let Folders { added, awaited } = Folders::decode(take)?;
-        let directories = added.into_iter().map(|peer| (peer.node, peer.directory)).cold_collect();
+        let directories = added.into_iter().map(|peer| (peer.node, peer.directory)).collect();
         let awaited = awaited.into_iter().collect();
         let members =
             Members { cluster, founders, voters, outgoing, learners, learners_next, directories, awaited };

@@ -3,7 +3,6 @@
 use super::action::Role;
 use super::member::{node_of, raft_id};
 use super::node::Consensus;
-use crate::base::cold::ColdSort;
 use bytes::Bytes;
 use raft::eraftpb::EntryType;
 use std::collections::BTreeSet;
@@ -84,7 +83,7 @@ impl Consensus {
                 let (matched, is_active) = (progress.matched, progress.recent_active);
                 peers.push(PeerStatus { node, matched, is_active, takes_snapshot });
             }
-            peers.cold_sort_by_key(|peer| peer.node);
+            peers.sort_by_key(|peer| peer.node);
         }
         Status {
             role: self.role,

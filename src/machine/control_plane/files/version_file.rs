@@ -1,6 +1,5 @@
 //! `VERSION` in the data folder: whose data these are, and in which format.
 
-use crate::base::cold::ColdSort;
 use ringlog_storage::disk::{Disk, read_file, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -190,7 +189,7 @@ pub fn mark_clean(disk: &dyn Disk) -> io::Result<()> {
 pub fn note_lost(disk: &dyn Disk, partitions: impl IntoIterator<Item = (Uuid, i32)>) -> io::Result<()> {
     let mut file = read_own(disk)?;
     file.lost.extend(partitions);
-    file.lost.cold_sort();
+    file.lost.sort();
     file.lost.dedup();
     write(disk, &file)
 }

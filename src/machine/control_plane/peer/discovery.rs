@@ -14,7 +14,6 @@
 
 use super::backoff::{Backoff, FIRST_MS};
 use super::line::Level;
-use crate::base::cold::{ColdCollect, ColdSort};
 use core::net::{IpAddr, SocketAddr};
 use ringlog_storage::random::SplitMix;
 use std::collections::{BTreeMap, BTreeSet};
@@ -257,7 +256,7 @@ impl Discovery {
         self.places = places;
         let nodes: BTreeSet<i32> = self.places.iter().filter_map(Place::node).collect();
         self.ways.retain(|node, _| nodes.contains(node));
-        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).cold_collect();
+        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).collect();
         self.names.retain(|name, _| wanted.contains(name.as_str()));
         for name in wanted {
             if !self.names.contains_key(name) {
@@ -385,7 +384,7 @@ impl Discovery {
         let random = self.random.draw();
         let mut addresses: Vec<IpAddr> =
             answer.unwrap_or_default().iter().map(IpAddr::to_canonical).collect();
-        addresses.cold_sort();
+        addresses.sort();
         addresses.dedup();
         if addresses.is_empty() {
             return name.failed(now_ms, text, random, out);
@@ -490,7 +489,7 @@ impl Discovery {
     /// Asserts every invariant.
     pub fn check(&self) {
         assert!(self.places.len() <= PLACES_MAX && self.sources.len() <= PLACES_MAX);
-        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).cold_collect();
+        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).collect();
         assert!(
             wanted.into_iter().eq(self.names.keys().map(String::as_str)),
             "every name of a place is looked up"

@@ -16,7 +16,6 @@ use super::Stream;
 use super::discovery::{Discovery, Host, Place, Source};
 use super::mutant::{self, Mutant};
 use super::table::{PEERS_MAX, Peer, Wanted};
-use crate::base::cold::{ColdCollect, ColdSort};
 use crate::cluster::metadata::{Broker, BrokerState, Image};
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,10 +70,9 @@ pub fn plan(situation: &Situation<'_>, discovery: &Discovery) -> Vec<Wanted> {
             addresses: discovery.addresses_of(id),
         });
     }
-    plan.cold_sort_by_key(|wanted| !wanted.urgent);
+    plan.sort_by_key(|wanted| !wanted.urgent);
     if situation.alone {
-        let known: BTreeSet<SocketAddr> =
-            plan.iter().flat_map(|wanted| &wanted.addresses).copied().cold_collect();
+        let known: BTreeSet<SocketAddr> = plan.iter().flat_map(|wanted| &wanted.addresses).copied().collect();
         let others = discovery.candidates().into_iter().filter(|address| !known.contains(address));
         plan.extend(others.map(|address| Wanted {
             peer: Peer::Seed(address),

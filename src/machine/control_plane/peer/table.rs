@@ -14,7 +14,6 @@ use super::limiter::Limiter;
 use super::line::Failure;
 use super::link::{Link, Purpose};
 use super::{Identity, Stream};
-use crate::base::cold::ColdSort;
 use core::net::SocketAddr;
 use ringlog_storage::random::SplitMix;
 use std::collections::BTreeMap;
@@ -319,7 +318,7 @@ impl Table {
                 }
             }
         }
-        due.cold_sort();
+        due.sort();
         for (_, _, peer, stream) in due {
             if !self.limiter.take(now_ms) {
                 break;
@@ -396,7 +395,7 @@ impl Table {
             }
         }
         let count = numbers.len();
-        numbers.cold_sort();
+        numbers.sort();
         numbers.dedup();
         assert_eq!(numbers.len(), count, "connections have numbers of their own");
         assert!(numbers.last().is_none_or(|last| *last <= self.connections));

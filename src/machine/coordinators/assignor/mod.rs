@@ -15,7 +15,6 @@ mod tests;
 
 pub use crate::base::pattern::{PATTERN_BYTES_MAX, Pattern, PatternError};
 
-use crate::base::cold::ColdSort;
 use pool::Pool;
 use ringlog_storage::PartitionKey;
 use spread::Spread;
@@ -84,7 +83,7 @@ fn uniform(pools: &[Pool], targets: &mut [Vec<PartitionKey>]) {
         |pool: &Pool| Spread::new(pool.members.len(), pool.partitions.len(), pool.current.iter().copied());
     let mut spreads: Vec<(&Pool, Spread)> = pools.iter().map(|pool| (pool, spread(pool))).collect();
     // Partitions with few possible owners go first, so that the others can fill the gaps.
-    spreads.cold_sort_by_key(|(pool, _)| pool.members.len());
+    spreads.sort_by_key(|(pool, _)| pool.members.len());
     let mut loads = vec![0; targets.len()];
     for (pool, spread) in &spreads {
         spread.pairs().for_each(|(member, _)| loads[pool.members[member]] += 1);

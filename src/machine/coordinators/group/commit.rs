@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 
 use super::coordinator::Cx;
@@ -172,7 +171,7 @@ impl Group {
             let partitions = asked.iter().map(|&partition| (partition, error)).collect();
             topics.push(TopicErrors { name: name.clone(), topic_id: NO_TOPIC_ID, partitions });
         }
-        doomed.cold_sort();
+        doomed.sort();
         doomed.dedup();
         let appends = self.append_tombstones(cx, doomed, false);
         let reply = Reply::OffsetDelete(OffsetDeleteReply { error: ErrorCode::NONE, topics });

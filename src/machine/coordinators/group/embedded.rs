@@ -11,7 +11,6 @@ use super::request::OffsetDeleteRequest;
 use super::settings::GroupSettings;
 use super::state::GroupState;
 use super::timers::TimerKey;
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::base::time::Time;
 use crate::cluster::config::BrokerConfig;
@@ -79,7 +78,7 @@ impl Coordinator {
             return;
         }
         let deleted: BTreeMap<&str, [u8; 16]> =
-            delta.deleted.iter().map(|topic| (&*topic.name, topic.id.into_bytes())).cold_collect();
+            delta.deleted.iter().map(|topic| (&*topic.name, topic.id.into_bytes())).collect();
         let is_deleted = |topic: &str, offset: &CommittedOffset| {
             deleted.get(topic).is_some_and(|id| [NO_TOPIC_ID, *id].contains(&offset.topic_id))
         };

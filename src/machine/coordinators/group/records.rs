@@ -18,7 +18,6 @@ use bytes::Bytes;
 pub use super::codec::CodecError;
 use super::codec::{Reader, Writer};
 use super::offsets::{CommittedOffset, NO_TOPIC_ID};
-use crate::base::cold::ColdCollect;
 
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;
@@ -83,7 +82,7 @@ impl GroupValue {
     /// Whether a coordinator can have written this: members are distinct and have agreed on a protocol.
     pub(super) fn is_consistent(&self) -> bool {
         let agreed = !self.protocol_type.is_empty() && self.protocol.is_some();
-        let ids: BTreeSet<&str> = self.members.iter().map(|member| &*member.member_id).cold_collect();
+        let ids: BTreeSet<&str> = self.members.iter().map(|member| &*member.member_id).collect();
         let mut instances = BTreeSet::new();
         let mut statics = self.members.iter().filter_map(|member| member.instance_id.as_deref());
         (agreed || self.members.is_empty())

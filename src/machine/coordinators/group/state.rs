@@ -16,7 +16,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 
 use super::consumer_protocol::{CONSUMER_PROTOCOL_TYPE, add_subscribed_topics};
@@ -468,7 +467,7 @@ impl Group {
             self.members.values().filter_map(|member| Some((member.instance_id.as_ref()?, &member.id)));
         assert_eq!(
             self.static_members,
-            statics.map(|(instance, id)| (instance.clone(), id.clone())).cold_collect::<BTreeMap<_, _>>()
+            statics.map(|(instance, id)| (instance.clone(), id.clone())).collect::<BTreeMap<_, _>>()
         );
         assert!(self.pending_joins.iter().all(|id| !self.members.contains_key(id)));
         assert!(self.pending_syncs.iter().all(|id| self.members.contains_key(id)));

@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 
 use super::coordinator::Cx;
@@ -44,7 +43,7 @@ impl Group {
             cx.io.reply(before, Reply::Sync(SyncReply::refused(ErrorCode::REBALANCE_IN_PROGRESS)));
         }
         if self.is_leader(&sync.member_id) && self.assignment_append.is_none() {
-            let assignments: BTreeMap<String, Bytes> = sync.assignments.into_iter().cold_collect();
+            let assignments: BTreeMap<String, Bytes> = sync.assignments.into_iter().collect();
             let value = self.encode(Some(&assignments));
             let then = Then::Assign { group: self.id.clone(), generation: self.generation, assignments };
             self.assignment_append = Some(cx.append_group(self, Some(value), then));

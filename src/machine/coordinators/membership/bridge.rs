@@ -6,7 +6,6 @@
 use super::context::{Cx, Shared, Timer};
 use super::groups::Groups;
 use super::{FetchingMember, GroupType, classic, describe, downgrade, fencing};
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::coordinators::coordinator::Output;
 use crate::coordinators::group::{
@@ -237,7 +236,7 @@ impl Amendment {
             (Amendment::List(listed), Reply::List(list)) => {
                 list.groups.retain(|group| is_classic(&group.group));
                 list.groups.extend(listed);
-                list.groups.cold_sort_by(|left, right| left.group.cmp(&right.group));
+                list.groups.sort_by(|left, right| left.group.cmp(&right.group));
             }
             (Amendment::Describe(is_error), Reply::Describe(described)) => {
                 for group in described.iter_mut().filter(|group| !is_classic(&group.group)) {

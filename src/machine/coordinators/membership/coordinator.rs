@@ -13,7 +13,6 @@ use super::{
     Description, GroupError, GroupReply, GroupRequest, GroupType, JOIN_EPOCH, Summary, describe, fencing,
     limit,
 };
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::{Delta, OFFSETS_TOPIC, Topic};
@@ -90,7 +89,7 @@ impl GroupCoordinator {
     pub fn membership_records(&self) -> Vec<StateRecord> {
         let live = self.groups.by_id.values().flat_map(|group| group.records(0));
         let mut records: Vec<StateRecord> = live.chain(self.replayed.records(0)).collect();
-        records.cold_sort_by(|left, right| left.key.cmp(&right.key));
+        records.sort_by(|left, right| left.key.cmp(&right.key));
         records
     }
 

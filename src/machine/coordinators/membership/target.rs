@@ -11,7 +11,6 @@ use super::mutant::{self, Mutant};
 use super::streams::{TaskOffset, assign};
 use super::subscriptions::Names;
 use super::{GroupType, Partitions, limit};
-use crate::base::cold::{ColdCollect, ColdSort};
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::Image;
 use crate::coordinators::assignor::{Assignor, MemberSpec};
@@ -137,7 +136,7 @@ fn start(group: &mut Group, cx: &mut Cx) {
     let members: Vec<Input> = members.collect();
     let patterns =
         group.subscriptions.patterns().map(|(text, topics)| (Arc::clone(text), Arc::clone(topics)));
-    let patterns: BTreeMap<Arc<str>, Names> = patterns.cold_collect();
+    let patterns: BTreeMap<Arc<str>, Names> = patterns.collect();
     let (image, default) = (Arc::clone(&cx.env.image), default_assignor(&cx.env.config));
     cx.shared.journal.push(Output::Job(Work::new(move || {
         let assignor = choose_assignor(group_type, members.iter().map(|member| &*member.profile), default);
@@ -160,15 +159,14 @@ fn compute(
     fn rank(member: &Input) -> &str {
         member.profile.instance_id.as_deref().unwrap_or(&member.id)
     }
-    members.cold_sort_by(|left, right| rank(left).cmp(rank(right)));
+    members.sort_by(|left, right| rank(left).cmp(rank(right)));
     let (mut counts, mut subscriptions) = (BTreeMap::new(), BTreeMap::new());
     let mut specs = Vec::with_capacity(members.len());
     for Input { profile, target, .. } in &members {
         let topics = subscriptions.entry((&profile.topics, &profile.pattern)).or_insert_with(|| {
             let matched = profile.pattern.iter().flat_map(|pattern| patterns[pattern].iter());
             let topics = profile.topics.iter().chain(matched).filter_map(|name| image.topic_named(name));
-            let topics: BTreeMap<Uuid, i32> =
-                topics.map(|it| (it.id, it.partitions.len() as i32)).cold_collect();
+            let topics: BTreeMap<Uuid, i32> = topics.map(|it| (it.id, it.partitions.len() as i32)).collect();
             counts.extend(topics.iter().map(|(id, count)| (*id, *count)));
             topics.into_keys().collect::<Arc<[Uuid]>>()
         });

@@ -5,7 +5,6 @@
 
 use super::journal::{Caller, Journal};
 use super::{Reply, Request};
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::coordinators::coordinator::Output;
 use crate::data_plane::export::mutant::{self, Mutant};
@@ -51,7 +50,7 @@ impl Hold {
             stamp: HoldStamp { leader_epoch, number: self.periods },
             deadline_ms: now_ms + HOLD_MS_MAX,
             holders: Vec::new(),
-            prepared: prepared.filter(|_| !mutant::on(Mutant::PreparedNotAwaited)).cold_collect(),
+            prepared: prepared.filter(|_| !mutant::on(Mutant::PreparedNotAwaited)).collect(),
             waiting: Vec::new(),
         });
     }

@@ -1,7 +1,6 @@
 //! What a restore point keeps of the cluster's metadata.
 
 use super::{Leader, Metadata, TopicMetadata};
-use crate::base::cold::ColdCollect;
 use crate::cluster::config::describe::{self, Source};
 use crate::cluster::config::{Layers, Settings};
 use crate::cluster::metadata::{Image, Topic, id_text};
@@ -29,7 +28,7 @@ impl Metadata {
             cluster_id: image.cluster_id().map(id_text).unwrap_or_default(),
             topics: image.topics_by_name().into_iter().map(|it| topic(image, it)).collect(),
             topic_defaults: topic_defaults(image.layers(node, file)),
-            group_settings: groups.cold_collect(),
+            group_settings: groups.collect(),
             acls: image.acls().iter().cloned().collect(),
             roles: image.acls().roles().to_members(),
             quotas: quotas.collect(),
@@ -60,7 +59,7 @@ fn topic_defaults(layers: Layers<'_>) -> Settings {
         "min.insync.replicas" => layers.cluster.contains_key(entry.name),
         name => entry.source != Source::Default || ALWAYS_KEPT.contains(&name),
     });
-    kept.filter_map(|entry| Some((entry.name.to_owned(), entry.value?))).cold_collect()
+    kept.filter_map(|entry| Some((entry.name.to_owned(), entry.value?))).collect()
 }
 
 #[cfg(test)]

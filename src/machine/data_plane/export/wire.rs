@@ -7,7 +7,6 @@
 //! The functions that only commands call are `#[inline]`, so their JSON code is not compiled with the broker.
 
 use super::{Alter, Exported, HoldStamp, LogState, Request, Response};
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::ApiError;
 use crate::cluster::security::request::CredentialChange;
@@ -71,7 +70,7 @@ impl Request {
     /// The requests that restore credentials. Those of one user stay together.
     #[inline]
     pub fn credentials(mut all: Vec<CredentialChange>) -> Vec<Request> {
-        all.cold_sort_by(|a, b| a.user.cmp(&b.user));
+        all.sort_by(|a, b| a.user.cmp(&b.user));
         let (mut chunks, mut room) = (Vec::<Vec<_>>::new(), 0);
         for user in all.chunk_by(|a, b| a.user == b.user) {
             let bytes = json(&user).len();

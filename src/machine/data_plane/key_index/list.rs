@@ -9,7 +9,6 @@
 
 use super::mutant::{self, Mutant};
 use super::{DIRECTORY, FileInfo};
-use crate::base::cold::ColdCollect;
 use bytes::{Buf, BufMut};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, Open, read_file, remove_tree};
@@ -50,7 +49,7 @@ pub fn load(disk: &dyn Disk, generation: u64) -> io::Result<List> {
     let Some((_, list)) = saved.filter(|(saved, _)| is_current(*saved)) else {
         return remove_tree(disk, DIRECTORY).map(|()| List::new());
     };
-    let listed: BTreeSet<String> = list.iter().map(|(key, file)| file.path(key)).cold_collect();
+    let listed: BTreeSet<String> = list.iter().map(|(key, file)| file.path(key)).collect();
     for entry in disk.list(DIRECTORY)? {
         let path = format!("{DIRECTORY}/{}", entry.name);
         if !entry.is_dir && path != PATH && !listed.contains(&path) {

@@ -12,7 +12,6 @@ pub(super) use job::READ_BYTES;
 pub use job::{ScrubJob, ScrubOutput};
 
 use super::{Damage, Host, Partition, ReplicaView, Time};
-use crate::base::cold::ColdSort;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::InvalidBatches;
 use ringlog_storage::disk::is_damage;
@@ -243,7 +242,7 @@ impl Scrubber {
         if rest.next().is_some() {
             self.scan = Some(scan);
         } else {
-            scan.tasks.cold_sort_by(|a, b| a.due_ms.cmp(&b.due_ms));
+            scan.tasks.sort_by(|a, b| a.due_ms.cmp(&b.due_ms));
             (self.tasks, self.scanned_ms) = (scan.tasks.into(), Some(scan.began_ms));
         }
     }

@@ -3,7 +3,6 @@
 use super::jaas::{self, Jaas};
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig, kerberos};
-use crate::base::cold::ColdCollect;
 use crate::cluster::config::{Settings, split_list};
 use crate::cluster::security::credential::ScramHash;
 use std::collections::BTreeMap;
@@ -42,7 +41,7 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
                 let user = |(option, password): (String, _)| {
                     Some((option.strip_prefix("user_")?.to_owned(), password))
                 };
-                config.plain_users = options.into_iter().filter_map(user).cold_collect();
+                config.plain_users = options.into_iter().filter_map(user).collect();
                 config.is_plain_jaas_only = match listener.find(JAAS_ONLY) {
                     Some(_) => listener.boolean(JAAS_ONLY),
                     None => !config.plain_users.is_empty(),

@@ -11,7 +11,6 @@ use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
 use super::settings::agree;
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::cluster::config::Durability;
 use crate::cluster::metadata::balancing::{StoredMode, founded_record, mode_record};
@@ -82,7 +81,7 @@ fn restart_replicas(
     // After some crashes the broker cannot name them. Then every partition of an `async` topic may be unsynced.
     let may_be_any = !registration.clean && unsynced.is_empty();
     let claims: Claims =
-        claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).cold_collect();
+        claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).collect();
     let (mut partitions, mut marks, mut lost_here) = (Vec::new(), Vec::new(), BTreeSet::new());
     each_held(image, context, id, &mut partitions, |held| {
         let partition = (held.topic.id, held.index);

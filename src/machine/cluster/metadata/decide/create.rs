@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::settings::check_level;
 use super::shard_keys::KeyChooser;
 use super::{Context, archives, partitions, repeated};
-use crate::base::cold::{ColdCollect, ColdSort};
 use crate::base::error::ErrorCode;
 use crate::base::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, check_topic_name};
@@ -174,7 +173,7 @@ fn check_settings(image: &Image, context: &Context<'_>, topic: &NewTopic) -> Res
     }
     let given = topic.settings.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
     let settings: Settings =
-        given.map(|(name, value)| (name.clone(), canonical(topic_option(name), value))).cold_collect();
+        given.map(|(name, value)| (name.clone(), canonical(topic_option(name), value))).collect();
     check_topic_settings(&settings, image.layers(context.node_id, context.settings)).map_err(invalid)?;
     archives::check_topic(image, context, &topic.name, &settings)?;
     check_level(image, settings.iter())?;
@@ -233,7 +232,7 @@ fn assigned(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<i32>>, ApiError> 
     }
     let invalid = |message: String| ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message);
     let mut assignments: Vec<&(i32, Vec<i32>)> = topic.assignments.iter().collect();
-    assignments.cold_sort_by_key(|(index, _)| *index);
+    assignments.sort_by_key(|(index, _)| *index);
     if let Some(pair) = assignments.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         return Err(invalid(format!(
             "Found multiple manual partition assignments for partition {}",

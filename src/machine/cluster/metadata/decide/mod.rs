@@ -32,7 +32,6 @@ use super::directories::DirectoryChange;
 use super::directories::choice::assign_new_replicas;
 use super::image::Image;
 use super::record::{Record, Topic, TransferRecord};
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::base::limits::PRODUCER_ID_BLOCK;
 use crate::cluster::config::{Settings, TopicConfig};
@@ -249,7 +248,7 @@ fn allocate_producer_ids(image: &Image, records: &mut Vec<Record>) -> Result<(i6
 /// The items that occur more than once.
 fn repeated<'a, T: Ord + ?Sized + 'a>(items: impl Iterator<Item = &'a T>) -> BTreeSet<&'a T> {
     let mut seen = BTreeSet::new();
-    items.filter(|item| !seen.insert(*item)).cold_collect()
+    items.filter(|item| !seen.insert(*item)).collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::create::new_partition;
 use super::shard_keys::KeyChooser;
 use super::{Context, repeated};
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::base::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::base::topics::is_internal;
@@ -98,7 +97,7 @@ pub(super) fn place(
         }
     }
     // A failover takes the next replica, so it stays in the leader racks if it can.
-    placed.iter_mut().for_each(|replicas| replicas.cold_sort_by_key(|id| !racks.has(*id)));
+    placed.iter_mut().for_each(|replicas| replicas.sort_by_key(|id| !racks.has(*id)));
     Ok(placed)
 }
 

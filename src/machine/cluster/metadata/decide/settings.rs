@@ -2,7 +2,6 @@
 
 use super::held::each_where;
 use super::{Context, archives, repeated};
-use crate::base::cold::ColdCollect;
 use crate::base::error::ErrorCode;
 use crate::cluster::config::policy::{self, UNPROTECTED_TOPICS};
 use crate::cluster::config::{
@@ -186,10 +185,10 @@ pub(super) fn apply_change(
 /// The list without the value's words, or with those that it lacks behind its own.
 fn change_list(before: &str, op: AlterOp, value: &str) -> String {
     let list: Vec<&str> = if op == AlterOp::Subtract {
-        let gone: BTreeSet<&str> = split_list(value).cold_collect();
+        let gone: BTreeSet<&str> = split_list(value).collect();
         split_list(before).filter(|word| !gone.contains(word)).collect()
     } else {
-        let mut known: BTreeSet<&str> = split_list(before).cold_collect();
+        let mut known: BTreeSet<&str> = split_list(before).collect();
         split_list(before).chain(split_list(value).filter(|word| known.insert(*word))).collect()
     };
     list.join(",")
@@ -269,7 +268,7 @@ fn alter(
 /// its own broker.
 fn broker_layers(image: &Image) -> BTreeSet<&Settings> {
     static NONE: Settings = Settings::new();
-    image.brokers().map(|broker| image.broker_settings(broker.id)).chain([&NONE]).cold_collect()
+    image.brokers().map(|broker| image.broker_settings(broker.id)).chain([&NONE]).collect()
 }
 
 /// Refuses settings that are newer than the cluster's metadata level. An older broker would ignore them, and as the

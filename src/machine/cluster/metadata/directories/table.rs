@@ -4,7 +4,6 @@
 //! an ISR copies nothing.
 
 use super::{Directory, DirectoryMove, DirectoryRecord, DirectoryState};
-use crate::base::cold::ColdCollect;
 use crate::cluster::metadata::cow::CowMap;
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::record::Record;
@@ -194,7 +193,7 @@ impl Table {
     fn changed_topics(&self, other: &Table) -> Vec<Uuid> {
         let candidates = self.assigned.changed_keys(&other.assigned).into_iter().copied();
         let mut topics: BTreeSet<Uuid> =
-            candidates.filter(|id| self.assigned.get(id) != other.assigned.get(id)).cold_collect();
+            candidates.filter(|id| self.assigned.get(id) != other.assigned.get(id)).collect();
         if !Arc::ptr_eq(&self.moves, &other.moves) {
             let keys = self.moves.keys().chain(other.moves.keys());
             topics

@@ -17,7 +17,6 @@ pub(super) use protected::protection_of;
 use super::command::ApiError;
 use super::image::Image;
 use super::record::Topic;
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::base::pattern::Pattern;
 use crate::base::topics::{INTERNAL, SCHEMAS_TOPIC, is_internal};
@@ -300,7 +299,7 @@ impl<'a> Policy<'a> {
         let is_bound = |name: &str| binds_all || config.protection(name).is_some();
         let mut topics: Vec<&Topic> =
             image.topics().map(|it| &**it).filter(|it| is_bound(&it.name)).collect();
-        topics.cold_sort_by_key(|topic| topic.name.clone());
+        topics.sort_by_key(|topic| topic.name.clone());
         let policy = Policy::with_rules(image, config);
         topics.into_iter().try_for_each(|topic| {
             let shape = |layers: Layers<'_>| Shape::of(self.image, topic, &topic.settings, layers);

@@ -8,7 +8,6 @@
 
 use super::Sharding;
 use super::mutant::{self, Mutant};
-use crate::base::cold::ColdCollect;
 use crate::cluster::metadata::features::LEVEL_13;
 use crate::cluster::metadata::image::Image;
 use ringlog_storage::PartitionKey;
@@ -40,7 +39,7 @@ impl ShardMap {
         let recovered = recovered
             .into_iter()
             .filter(|_| image.metadata_level() < LEVEL_13 && !mutant::on(Mutant::RecoveryIgnoresKeys));
-        ShardMap { sharding, pinned: recovered.filter(needs_pin).cold_collect() }
+        ShardMap { sharding, pinned: recovered.filter(needs_pin).collect() }
     }
 
     /// The shard that owns a partition. For one that the image lacks the result is some shard.

@@ -1,7 +1,6 @@
 //! What the active controller remembers about directories. It is not stored: a new controller starts the timers again.
 
 use crate::base::backoff::Backoff;
-use crate::base::cold::ColdCollect;
 use crate::cluster::config::BalanceConfig;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::balancing::BrokerMode;
@@ -41,7 +40,7 @@ pub(crate) struct History {
 
 impl History {
     pub fn on_image(&mut self, now_ms: u64, image: &Image) {
-        let targets = image.directory_moves().map(|(node, key, it)| ((node, key), it.target)).cold_collect();
+        let targets = image.directory_moves().map(|(node, key, it)| ((node, key), it.target)).collect();
         for ((node, key), target) in std::mem::replace(&mut self.targets, targets) {
             let exists =
                 image.partition(key.topic, key.partition).is_some_and(|it| it.replicas.contains(&node));
@@ -61,7 +60,7 @@ impl History {
             .filter(|(node, _)| image.broker_mode(*node) != BrokerMode::Maintenance)
             .map(|(node, directory)| (node, directory.id))
             .map(|id| (id, self.offline_since_ms.get(&id).copied().unwrap_or(now_ms)))
-            .cold_collect();
+            .collect();
     }
 
     /// An operator has named a replica's directory. If the replica is there already, no image shows that.
@@ -92,7 +91,7 @@ impl History {
         Timeouts {
             resting: self.ended_ms.clone(),
             backing_off: backing_off.map(|(node, _)| *node).collect(),
-            dead: dead.map(|(id, _)| *id).cold_collect(),
+            dead: dead.map(|(id, _)| *id).collect(),
         }
     }
 }

@@ -9,7 +9,6 @@ use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
 use super::queries::{BalanceResult, Sender};
 use super::retire::{self, Retirement};
-use crate::base::cold::ColdSort;
 use crate::base::error::ErrorCode;
 use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::balancing::StoredMode;
@@ -230,7 +229,7 @@ impl Balancer {
             |node| self.observations.brokers_that_are(cx.now_ms, Presence::Dead).any(|dead| dead == node);
         // The quorum lets a voter that is up go only after those that are down.
         let mut modes: Vec<_> = image.stored_modes().iter().collect();
-        modes.cold_sort_by_key(|(node, _)| image.is_active(**node));
+        modes.sort_by_key(|(node, _)| image.is_active(**node));
         for (node, mode) in modes {
             match retire::next_step(image, members, *node, *mode, is_dead) {
                 Some(_) if self.departed.contains(node) => {}

@@ -2,7 +2,6 @@
 
 use super::counters::{CounterFile, Counters};
 use super::membership::Membership;
-use crate::base::cold::{ColdCollect, ColdSort};
 use crate::cluster::metadata::directories::mutant::{self, Mutant};
 use crate::control_plane::files::version_file::{self, VersionFile};
 use ringlog_storage::disk::{Disk, Open};
@@ -139,7 +138,7 @@ pub fn inspect(node_id: i32, locations: &Locations<'_>) -> Result<Inventory, Str
     for (index, location) in locations.data.iter().enumerate() {
         data.push((index, location.path.to_owned(), Found::read(node_id, *location)?));
     }
-    data.cold_sort_by(|a, b| a.1.cmp(&b.1));
+    data.sort_by(|a, b| a.1.cmp(&b.1));
     let metadata = locations.metadata.map(|location| Found::read(node_id, location)).transpose()?;
     let has_separate_log =
         locations.metadata.is_some_and(|it| it.disk.open(SEPARATE_LOG, Open::Read).is_ok());
@@ -258,7 +257,7 @@ impl Inventory {
         };
         let membership = Membership {
             identity: version.directory_id,
-            retired: self.retired().into_iter().chain([newest.identity]).cold_collect(),
+            retired: self.retired().into_iter().chain([newest.identity]).collect(),
             is_rejoining: true,
             home_path: location.path.to_owned(),
             home_start: 0,
@@ -357,7 +356,7 @@ impl Inventory {
     }
 
     pub(super) fn retired(&self) -> BTreeSet<Uuid> {
-        self.memberships().flat_map(|it| &it.retired).copied().cold_collect()
+        self.memberships().flat_map(|it| &it.retired).copied().collect()
     }
 
     fn newest(&self) -> Option<&Membership> {

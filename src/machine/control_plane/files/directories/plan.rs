@@ -12,7 +12,6 @@
 use super::counters::Counters;
 use super::inventory::{Formatted, Found, Home, Inventory, Locations, new_version, write_both};
 use super::membership::{Membership, Sibling, mark_failed};
-use crate::base::cold::ColdSort;
 use crate::base::escape::CommandLine;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::directories::{DirectoryReport, DirectoryState};
@@ -332,7 +331,7 @@ impl Plan {
             .map(|it| report(it.id, &it.path, DirectoryState::Online, start, total_bytes(it)));
         let offline = self.offline.iter().map(|it| report(it.id, &it.path, it.state, it.registered_start, 0));
         let mut reports: Vec<_> = online.chain(offline).collect();
-        reports.cold_sort_by_key(|it| it.id != self.membership.original);
+        reports.sort_by_key(|it| it.id != self.membership.original);
         reports
     }
 

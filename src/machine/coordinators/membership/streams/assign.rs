@@ -2,7 +2,6 @@
 
 use super::layout::Layout;
 use super::task::Role;
-use crate::base::cold::{ColdCollect, ColdSort};
 use crate::coordinators::assignor::sticky::{self, TaskSpec};
 use crate::coordinators::membership::target::Input;
 use crate::coordinators::membership::{Partitions, TopicPartition};
@@ -23,8 +22,8 @@ pub(in crate::coordinators::membership) fn compute(
         layout.parts.iter().flat_map(|(key, part)| (0..part.tasks).map(move |index| ((*key, index), part)));
     let mut tasks: Vec<_> = tasks.collect();
     // Subtopologies differ in cost. Interleaving them gives each member a share of each.
-    tasks.cold_sort_by_key(|((_, index), part)| (i64::from(*index) << 32) / i64::from(part.tasks));
-    let positions: BTreeMap<TopicPartition, usize> = tasks.iter().map(|it| it.0).zip(0..).cold_collect();
+    tasks.sort_by_key(|((_, index), part)| (i64::from(*index) << 32) / i64::from(part.tasks));
+    let positions: BTreeMap<TopicPartition, usize> = tasks.iter().map(|it| it.0).zip(0..).collect();
     let mut specs: Vec<TaskSpec> = tasks
         .iter()
         .map(|(_, part)| TaskSpec { is_stateful: part.is_stateful, ..TaskSpec::default() })
@@ -45,7 +44,7 @@ pub(in crate::coordinators::membership) fn compute(
         }));
     }
     // A restarted instance has new member ids, and reports the state that it has found.
-    on_disk.cold_sort();
+    on_disk.sort();
     on_disk.into_iter().for_each(|(_, at, member)| specs[at].previous.standbys.push(member));
 
     let assigned = sticky::assign(&specs, &processes.into_values().collect::<Vec<_>>(), standbys);

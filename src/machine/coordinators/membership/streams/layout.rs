@@ -7,7 +7,6 @@
 
 use super::task::Role;
 use super::{CopartitionGroup, InternalTopic, Status, StatusCode, Subtopology, Topology};
-use crate::base::cold::{ColdCollect, ColdSort};
 use crate::cluster::metadata::Image;
 use crate::coordinators::membership::{Partitions, TopicPartition, limit};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +67,7 @@ impl Layout {
             let is_stateful = !part.changelog_topics.is_empty();
             (part.key(), PartLayout { tasks: tasks(part, &counts), is_stateful, inputs })
         });
-        Ok(Layout { parts: parts.cold_collect(), ..Layout::default() })
+        Ok(Layout { parts: parts.collect(), ..Layout::default() })
     }
 
     pub fn has(&self, (key, index): TopicPartition) -> bool {
@@ -108,7 +107,7 @@ fn tasks(part: &Subtopology, counts: &Counts) -> i32 {
 fn counts<'a>(topology: &'a Topology, image: &Image) -> Result<Counts<'a>, Status> {
     let parts = &topology.subtopologies;
     let sources = parts.iter().flat_map(|part| &part.source_topics).map(String::as_str);
-    let missing: BTreeSet<&str> = sources.filter(|name| existing(image, name) == 0).cold_collect();
+    let missing: BTreeSet<&str> = sources.filter(|name| existing(image, name) == 0).collect();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", listed(missing.into_iter()));
         return Err(Status { code: StatusCode::MissingSourceTopics, detail });
@@ -139,7 +138,7 @@ fn counts<'a>(topology: &'a Topology, image: &Image) -> Result<Counts<'a>, Statu
 /// The counts of the source topics, and of the repartition topics that have one or can be reached from one.
 pub(super) fn propagate<'a>(topology: &'a Topology, source_count: &dyn Fn(&str) -> i32) -> Counts<'a> {
     let mut parts: Vec<&Subtopology> = topology.subtopologies.iter().collect();
-    parts.cold_sort_by_key(|part| part.key());
+    parts.sort_by_key(|part| part.key());
     let (mut counts, mut readers) = (Counts::new(), BTreeMap::<&str, Vec<usize>>::new());
     for (at, part) in parts.iter().enumerate() {
         counts.extend(part.source_topics.iter().map(|name| (&**name, source_count(name))));
@@ -150,7 +149,7 @@ pub(super) fn propagate<'a>(topology: &'a Topology, source_count: &dyn Fn(&str) 
     }
     // A foreign-key join is a cycle, so a subtopology is visited as soon as one of its inputs has a count. The visits
     // have the order of repeated passes over all subtopologies.
-    let mut due: BTreeSet<(usize, usize)> = (0..parts.len()).map(|at| (0, at)).cold_collect();
+    let mut due: BTreeSet<(usize, usize)> = (0..parts.len()).map(|at| (0, at)).collect();
     let mut is_done = vec![false; parts.len()];
     while let Some((pass, at)) = due.pop_first() {
         let tasks = if is_done[at] { 0 } else { tasks(parts[at], &counts) };

@@ -21,7 +21,6 @@ pub use status::CompactionStatus;
 use super::effect::Outbox;
 use super::logs::Logs;
 use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time, Until};
-use crate::base::cold::ColdSort;
 use crate::base::io::Debt;
 use crate::base::limits::MESSAGE_BYTES_MAX;
 use crate::cluster::config::{CleanerConfig, CompactionConfig};
@@ -217,7 +216,7 @@ impl Cleaner {
             }
         }
         self.growth.observe(due_bytes);
-        due.cold_sort_by(|a, b| b.0.total_cmp(&a.0));
+        due.sort_by(|a, b| b.0.total_cmp(&a.0));
         self.queue.extend(due.into_iter().map(|(_, ix)| ix));
     }
 

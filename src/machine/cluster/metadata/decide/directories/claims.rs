@@ -1,6 +1,5 @@
 //! What a registration does to the claims of a node's replaced data directories ([`replaced`]).
 
-use crate::base::cold::ColdCollect;
 use crate::cluster::metadata::command::Registration;
 use crate::cluster::metadata::directories::DirectoryState;
 use crate::cluster::metadata::image::Image;
@@ -59,7 +58,7 @@ pub(in crate::cluster::metadata::decide) fn update(
         let Record::Partition { topic, index, partition } = record else { return None };
         Some(((*topic, *index), Claim::of(id, image.partition(*topic, *index)?, partition)?))
     };
-    let claims: Claims = partitions.iter().filter_map(claim).cold_collect();
+    let claims: Claims = partitions.iter().filter_map(claim).collect();
     records.extend((!claims.is_empty()).then(|| replaced::record(id, previous.directory, &claims)));
     records
 }

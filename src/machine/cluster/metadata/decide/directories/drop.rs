@@ -11,7 +11,6 @@
 //! | the dropped one | nothing else is left |
 
 use super::{Draft, invalid, replicas_in};
-use crate::base::cold::ColdSort;
 use crate::base::escape::CommandLine;
 use crate::base::topics::is_internal;
 use crate::cluster::config::Durability;
@@ -105,7 +104,7 @@ fn check_copies(
     if last.is_empty() {
         return Ok(());
     }
-    last.cold_sort();
+    last.sort();
     let mut named: Vec<String> =
         last.iter().take(NAMED_MAX).map(|(_, name, index)| format!("{name}-{index}")).collect();
     named.extend((last.len() > NAMED_MAX).then(|| "...".to_owned()));

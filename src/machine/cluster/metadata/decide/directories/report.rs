@@ -10,7 +10,6 @@
 //! assigned to the directory that has it.
 
 use super::{Draft, claims, invalid};
-use crate::base::cold::ColdSort;
 use crate::base::escape::CommandLine;
 use crate::cluster::metadata::command::{ApiError, Registration};
 use crate::cluster::metadata::decide::repeated;
@@ -79,7 +78,7 @@ fn reports(image: &Image, registration: &Registration) -> Vec<DirectoryReport> {
             misplaced: Vec::new(),
         });
     }
-    reports.cold_sort_by(|a, b| (&a.path, a.id).cmp(&(&b.path, b.id)));
+    reports.sort_by(|a, b| (&a.path, a.id).cmp(&(&b.path, b.id)));
     reports
 }
 
