@@ -13,7 +13,6 @@ pub mod io;
 pub mod latency;
 pub(crate) mod levels;
 pub mod limits;
-pub(crate) mod msgpack;
 pub(crate) mod pattern;
 pub mod rows;
 pub(crate) mod time;

@@ -81,4 +81,5 @@ pub(crate) use leader_racks::LeaderRacks;
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 pub use record::{ArchiveRecord, TransferRecord};
 pub use record::{Broker, BrokerState, Capacity, Endpoint, Partition, Record, Topic};
+pub(crate) use wire::from_msgpack;
 pub use wire::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};

@@ -16,9 +16,10 @@ use serde::de::DeserializeOwned;
 use super::codec::DecodeError;
 use super::command::{Command, Reply};
 use super::origin::Asked;
-use crate::base::msgpack;
 
 const VERSION: u8 = 1;
+/// Bounds the stack that an unknown field can use. No message is nested half as deep.
+const DEPTH_MAX: usize = 64;
 
 /// Most bytes of a command: creating 100,000 partitions with their brokers takes about two megabytes.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
@@ -55,7 +56,7 @@ coded! {
 
 fn encode(value: &impl Serialize) -> Bytes {
     let mut bytes = vec![VERSION];
-    msgpack::encode(&mut bytes, value);
+    rmp_serde::encode::write_named(&mut bytes, value).expect("a message has only plain data");
     bytes.into()
 }
 
@@ -70,7 +71,14 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str, max: usize) -> 
     if *version < VERSION {
         return Err(DecodeError::Invalid(what));
     }
-    msgpack::decode(rest).ok_or(DecodeError::Invalid(what))
+    from_msgpack(rest).ok_or(DecodeError::Invalid(what))
+}
+
+/// `None` if the bytes are not exactly one `T`.
+pub(crate) fn from_msgpack<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let mut decoder = rmp_serde::Deserializer::new(bytes);
+    decoder.set_max_depth(DEPTH_MAX);
+    T::deserialize(&mut decoder).ok().filter(|_| decoder.get_ref().is_empty())
 }
 
 #[cfg(test)]
@@ -143,5 +151,14 @@ mod tests {
             bytes.extend([0xdd, 0xff, 0xff, 0xff, 0xff]); // a list of 4 G
             assert_eq!(Command::decode(&bytes), Err(DecodeError::Invalid("command")));
         }
+    }
+
+    #[test]
+    fn an_unknown_field_is_skipped_only_up_to_the_depth_limit() {
+        #[derive(serde::Deserialize)]
+        struct NoFields {}
+        let nested = |depth| [&b"\x81\xa1a"[..], &vec![0x91; depth], &[0]].concat();
+        let is_read = |depth| from_msgpack::<NoFields>(&nested(depth)).is_some();
+        assert_eq!([DEPTH_MAX / 2, DEPTH_MAX, 1 << 20].map(is_read), [true, false, false]);
     }
 }

@@ -3,8 +3,7 @@
 
 use super::Token;
 use super::forwarding::Format;
-use crate::base::msgpack;
-use crate::cluster::metadata::{Asked, Origin, Reply};
+use crate::cluster::metadata::{Asked, Origin, Reply, from_msgpack};
 use crate::control_plane::consensus::Peer;
 use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
@@ -164,12 +163,10 @@ pub(super) struct JoinResponse {
 }
 
 pub fn encode(body: &impl Serialize) -> Bytes {
-    let mut bytes = Vec::new();
-    msgpack::encode(&mut bytes, body);
-    bytes.into()
+    rmp_serde::to_vec_named(body).expect("a message has only plain data").into()
 }
 
 /// `None` if the bytes are not exactly one `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    msgpack::decode(bytes)
+    from_msgpack(bytes)
 }

@@ -40,9 +40,8 @@ fn a_quota_by_ip_address_is_stored_and_sent() {
         (Request::AlterQuotas { changes, validate_only: false }, at_level(LEVEL_FLOOR));
     run(&mut image, &request).unwrap();
     assert_eq!(image.quotas().connection_rate("::1".parse().unwrap()), Some(5.0));
-    let mut sent = Vec::new();
-    crate::base::msgpack::encode(&mut sent, &request);
-    assert_eq!(crate::base::msgpack::decode(&sent), Some(request));
+    let sent = rmp_serde::to_vec_named(&request).unwrap();
+    assert_eq!(rmp_serde::from_slice(&sent).ok(), Some(request));
 }
 
 #[test]
@@ -112,9 +111,8 @@ fn role_changes_are_atomic_and_idempotent() {
         run(&mut image, &request).unwrap();
         assert!(!Arc::ptr_eq(&before, image.acls()), "caches of decisions see the change");
         assert_eq!(decide(&image, &request).unwrap().0, []);
-        let mut sent = Vec::new();
-        crate::base::msgpack::encode(&mut sent, &request);
-        assert_eq!(crate::base::msgpack::decode(&sent), Some(request));
+        let sent = rmp_serde::to_vec_named(&request).unwrap();
+        assert_eq!(rmp_serde::from_slice(&sent).ok(), Some(request));
     }
     assert_eq!(image.acls().roles().to_members(), [(role(), ["Group:a".to_owned()].into())].into());
     run(&mut image, &Request::CreateAcls(vec![acl_of("Role:ops")])).unwrap();
@@ -136,9 +134,8 @@ fn roles_and_acls_change_together_or_not_at_all() {
     assert_eq!(run(&mut at_level(LEVEL_FLOOR), &create), Err(ErrorCode::UNSUPPORTED_VERSION));
     let mut image = at_level(LEVEL_15);
     run(&mut image, &create).unwrap();
-    let mut sent = Vec::new();
-    crate::base::msgpack::encode(&mut sent, &create);
-    assert_eq!(crate::base::msgpack::decode(&sent), Some(create));
+    let sent = rmp_serde::to_vec_named(&create).unwrap();
+    assert_eq!(rmp_serde::from_slice(&sent).ok(), Some(create));
 
     let delete = [RoleChange::Delete { role: "ops".to_owned() }];
     for (refused, code) in [
