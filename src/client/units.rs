@@ -1,7 +1,7 @@
 //! Parsers of what people type: sizes, durations, rates, addresses, positions in a log, separators.
 //! Each answers a wrong value with a sentence that shows a right one.
 
-use chrono::NaiveDate;
+use chrono::{DateTime, Datelike, FixedOffset, NaiveDate, NaiveTime};
 
 use ringlog_platform::units::split_unit;
 pub use ringlog_platform::units::{bytes, duration_ms};
@@ -152,40 +152,13 @@ pub fn position(text: &str) -> Result<Position, String> {
 /// Milliseconds since 1970 of an RFC 3339 time, or of midnight UTC for `YYYY-MM-DD`. A time without a zone is ambiguous
 /// and is refused.
 fn rfc3339_ms(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00:00Z"));
-    let (time, zone) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
-    // Negative timestamps have special meanings in ListOffsets.
-    Some((utc_ms(date, time)? - zone_offset_ms(zone)?).max(0))
-}
-
-/// `Z`, `+HH:MM` or `-HH:MM`. The colon is optional, because `date +%z` omits it.
-fn zone_offset_ms(zone: &str) -> Option<i64> {
-    let (sign, offset) = match zone.split_at_checked(1)? {
-        ("Z" | "z", "") => return Some(0),
-        ("+", offset) => (1, offset),
-        ("-", offset) => (-1, offset),
-        _ => return None,
+    let time: DateTime<FixedOffset> = match text.parse::<NaiveDate>() {
+        Ok(date) => date.and_time(NaiveTime::MIN).and_utc().into(),
+        // Unlike `parse_from_rfc3339`, this accepts the `+0100` of `date +%z`.
+        Err(_) => text.parse().ok()?,
     };
-    let (hours, minutes) = offset.split_at_checked(2)?;
-    let minutes = Some(minutes.strip_prefix(':').unwrap_or(minutes)).filter(|minutes| minutes.len() == 2)?;
-    let (hours, minutes) = (digits(hours)?, digits(minutes)?);
-    (hours <= 23 && minutes <= 59).then(|| sign * (hours * 60 + minutes) * 60_000)
-}
-
-/// Milliseconds since 1970 of `YYYY-MM-DD` and `HH:MM:SS[.fraction]` in UTC.
-fn utc_ms(date: &str, time: &str) -> Option<i64> {
-    let (clock, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let ([year, month, day], [hour, minute, second]) = (triple(date, '-')?, triple(clock, ':')?);
-    let year = i32::try_from(year).ok().filter(|year| (1970..=9999).contains(year))?;
-    let time = NaiveDate::from_ymd_opt(year, month, day)?.and_hms_opt(hour, minute, second)?;
-    let millis = digits(fraction).and(digits(&format!("{fraction:0<3.3}")))?;
-    Some(time.and_utc().timestamp_millis() + millis)
-}
-
-/// Exactly three numbers, with `separator` between them.
-fn triple(text: &str, separator: char) -> Option<[u32; 3]> {
-    let numbers = text.split(separator).map(|number| u32::try_from(digits(number)?).ok());
-    numbers.collect::<Option<Vec<_>>>()?.try_into().ok()
+    // Negative timestamps have special meanings in ListOffsets.
+    (1970..=9999).contains(&time.year()).then(|| time.timestamp_millis().max(0))
 }
 
 /// A number of ASCII digits only (`parse` alone would take a sign).
@@ -405,7 +378,17 @@ mod tests {
         assert_eq!(position("@2026-01-31T12:00:00Z"), Ok(Position::Time(1_769_860_800_000)));
         assert_eq!(position("@2024-02-29"), Ok(Position::Time(1_709_164_800_000)));
         assert_eq!(position("@1970-01-01T00:00:00.25Z"), Ok(Position::Time(250)));
-        for text in ["", "x", "@", "@x", "@2025-02-29", "@2026-1-1T00:00Z", "@2026-01-01T24:00:00Z", "@+5"] {
+        for text in [
+            "",
+            "x",
+            "@",
+            "@x",
+            "@2025-02-29",
+            "@2026-1-1T00:00Z",
+            "@2026-01-01T24:00:00Z",
+            "@+5",
+            "26-01-31",
+        ] {
             assert!(position(text).is_err(), "{text}");
         }
     }

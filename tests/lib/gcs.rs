@@ -135,13 +135,7 @@ fn read_request(reader: &mut BufReader<&TcpStream>) -> Option<Request> {
 }
 
 fn decode(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for (hex, rest) in parts.map(|part| part.split_at(2)) {
-        bytes.push(u8::from_str_radix(hex, 16).expect("the escape is valid"));
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).expect("names are UTF-8")
+    percent_encoding::percent_decode_str(text).decode_utf8().expect("names are UTF-8").into_owned()
 }
 
 fn error(status: u16, code: &str) -> Response {

@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 
+use chrono::DateTime;
 use serde_json::{Map, Value, json};
 
 use ringlog_client::failure::Failure;
@@ -161,9 +162,7 @@ fn api_json(api: &ApiReport, took_ms: u64) -> Value {
 
 /// A time of day, UTC.
 fn clock(at_ms: i64) -> String {
-    let of_day = at_ms.rem_euclid(86_400_000);
-    let (seconds, ms) = (of_day / 1000, of_day % 1000);
-    format!("{:02}:{:02}:{:02}.{ms:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+    DateTime::from_timestamp_millis(at_ms).unwrap_or_default().format("%T%.3f").to_string()
 }
 
 /// Shows the slowest requests of the last minutes, the slowest first.

@@ -1,5 +1,6 @@
 //! The path, the query and the body of a request.
 
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
 use crate::error::{Code, Result};
@@ -97,14 +98,21 @@ pub(super) fn version_number(text: &str) -> Result<i32> {
 }
 
 fn unescape(text: &str) -> Result<String> {
-    let invalid = || Code::BadRequest.error("The URL is not percent-encoded UTF-8");
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) =
-            part.split_at_checked(2).filter(|_| !part.starts_with('+')).ok_or_else(invalid)?;
-        bytes.push(u8::from_str_radix(digits, 16).map_err(|_| invalid())?);
-        bytes.extend(rest.bytes());
+    // The library keeps a `%` that starts no escape. Each escape becomes two bytes shorter.
+    let is_complete = |decoded: &String| decoded.len() + 2 * text.matches('%').count() == text.len();
+    let decoded = percent_decode_str(text).decode_utf8().ok().map(String::from).filter(is_complete);
+    decoded.ok_or_else(|| Code::BadRequest.error("The URL is not percent-encoded UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_complete_escapes_of_utf_8_are_decoded() {
+        assert_eq!(unescape("a%2F%c3%BC+%2541").ok().as_deref(), Some("a/ü+%41"));
+        for text in ["100%", "%4", "%zz", "%+1", "%%41", "%ff"] {
+            assert!(unescape(text).is_err(), "{text}");
+        }
     }
-    String::from_utf8(bytes).map_err(|_| invalid())
 }

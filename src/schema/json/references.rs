@@ -3,9 +3,14 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
+use url::Url;
 
 use crate::{NAME_BYTES_MAX, check_size};
+
+/// The base of relative names. It is deep, so that `../a.json` and `a.json` are different names.
+const ROOT: &str = "registry:/_/_/_/_/_/_/_/_/";
 
 /// A document, or a part of one with its own `$id`.
 #[derive(Clone)]
@@ -29,7 +34,7 @@ impl<'a> Index<'a> {
     pub(super) fn add(&mut self, name: &str, root: &'a Value) -> Result<(), String> {
         check_size("the name of a reference", name.len(), NAME_BYTES_MAX)?;
         let applies_siblings = root["$schema"].as_str().is_some_and(|draft| draft.contains("/draft/20"));
-        let uri = join("", name);
+        let uri = join(ROOT, name);
         self.visit(root, &Resource { uri: uri.as_str().into(), root, applies_siblings })?;
         self.by_uri.insert(uri, root);
         Ok(())
@@ -45,9 +50,9 @@ impl<'a> Index<'a> {
             (reference(schema)?.as_str()?, self.owners.get(&std::ptr::from_ref(schema))?);
         let (uri, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let find = |base| self.by_uri.get(&join(base, uri)).copied();
-        let root = if uri.is_empty() { owner.root } else { find(&owner.uri).or_else(|| find(""))? };
+        let root = if uri.is_empty() { owner.root } else { find(&owner.uri).or_else(|| find(ROOT))? };
         let anchor = self.anchors.get(&(std::ptr::from_ref(root), fragment)).copied();
-        root.pointer(&percent_decode(fragment).unwrap_or_else(|| fragment.to_owned())).or(anchor)
+        root.pointer(&percent_decode_str(fragment).decode_utf8_lossy()).or(anchor)
     }
 
     fn visit(&mut self, value: &'a Value, outer: &Resource<'a>) -> Result<(), String> {
@@ -64,7 +69,7 @@ impl<'a> Index<'a> {
         let mut owner = outer.clone();
         if !uri.is_empty() {
             let uri = join(&outer.uri, uri);
-            check_size("an `$id`", uri.len(), NAME_BYTES_MAX)?;
+            check_size("an `$id`", percent_decode_str(uri.trim_start_matches(ROOT)).count(), NAME_BYTES_MAX)?;
             if *uri != *outer.uri {
                 (owner.uri, owner.root) = (uri.as_str().into(), value);
                 self.by_uri.entry(uri).or_insert(value);
@@ -87,34 +92,35 @@ pub(super) fn reference(schema: &Value) -> Option<&Value> {
     ["$ref", "$dynamicRef", "$recursiveRef"].into_iter().find_map(|keyword| schema.get(keyword))
 }
 
-/// Resolves `uri` against `base`, which may be relative too, and drops the fragment.
+/// Resolves `uri` against `base`, and drops the fragment. A name that is no URI stands for itself.
 fn join(base: &str, uri: &str) -> String {
     let uri = uri.split_once('#').map_or(uri, |(uri, _)| uri);
-    let mut segments: Vec<_> = base.split('/').collect();
-    // `scheme:`, an empty segment and the host.
-    let origin = if base.contains("://") { 3 } else { 0 };
-    match uri.split('/').next() {
-        Some(scheme) if scheme.contains(':') => return uri.to_owned(),
-        Some("") => segments.truncate(origin),
-        _ => segments.truncate(origin.max(segments.len() - 1)),
-    }
-    for segment in uri.trim_start_matches('/').split('/') {
-        match segment {
-            "." => {}
-            ".." if segments.len() > origin && segments.last() != Some(&"..") => _ = segments.pop(),
-            _ => segments.push(segment),
-        }
-    }
-    segments.join("/")
+    let (base, uri) = match Url::parse(base) {
+        Ok(base) if base.has_authority() || !(uri.starts_with('/') || base.cannot_be_a_base()) => (base, uri),
+        // Without a host, `/a.json` is `a.json`. A URN is the base of nothing.
+        _ => (Url::parse(ROOT).expect("it is a URL"), uri.trim_start_matches('/')),
+    };
+    base.join(uri).map_or_else(|_| uri.to_owned(), String::from)
 }
 
-fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reference_finds_the_document_of_that_name_and_no_other() {
+        for (id, reference, name, is_found) in [
+            ("", "./a b.json#/c", "a b.json", true),
+            ("", "/a.json", "a.json", true),
+            ("", "../a.json", "a.json", false),
+            ("b/c.json", "../a.json", "a.json", true),
+            ("b/c.json", "a.json", "b/a.json", true),
+            ("urn:b", "a.json", "a.json", true),
+            ("https://h/b/c.json", "/a.json", "https://h/a.json", true),
+            ("https://h/b/c.json", "a.json", "https://h/a.json", false),
+            ("https://h/", "http://no host/a", "http://no host/a", true),
+        ] {
+            assert_eq!(join(&join(ROOT, id), reference) == join(ROOT, name), is_found, "{id} {reference}");
+        }
     }
-    String::from_utf8(bytes).ok()
 }
