@@ -1,4 +1,4 @@
-//! What the broker and the commands share: clocks, logging, text files, TLS certificates, Kerberos and object stores.
+//! What the broker and the commands share: clocks, logging, text files, TLS certificates, HTTP, Kerberos and object stores.
 //!
 //! The broker is compiled after this crate, so code that only one side needs belongs to that side. A small function on the
 //! path of a request needs `#[inline]`, because the release build does not optimize across crates.
@@ -8,6 +8,7 @@
 
 pub mod address;
 pub mod clock;
+pub mod http;
 pub mod input;
 pub mod kerberos;
 pub mod logging;

@@ -4,15 +4,18 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use reqwest::Method;
 use serde::Deserialize;
+use url::form_urlencoded;
 
 use crate::secret;
 use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::http::HttpClient;
 
 /// The longest response of a token endpoint.
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Where a login gets its token.
 #[derive(Debug, Clone)]
@@ -33,7 +36,7 @@ pub trait RenewedToken: std::fmt::Debug + Send + Sync {
 /// An OAuth token endpoint, and this client's registration there.
 #[derive(Debug)]
 pub struct Endpoint {
-    pub agent: ureq::Agent,
+    pub http: HttpClient,
     pub url: String,
     pub client_id: String,
     pub client_secret: Secret,
@@ -92,22 +95,20 @@ impl Endpoint {
     }
 
     fn request(&self) -> Result<Grant, String> {
-        let credentials = STANDARD.encode(format!("{}:{}", self.client_id, self.client_secret.expose()));
         let scope = self.scope.as_deref().map(|scope| ("scope", scope));
         let audience = self.audience.as_deref().map(|audience| ("audience", audience));
-        let mut response = self
-            .agent
-            .post(&self.url)
-            .header("Authorization", format!("Basic {credentials}"))
+        let fields = [("grant_type", "client_credentials")].into_iter().chain(scope).chain(audience);
+        let request = (self.http.request(Method::POST, &self.url))
+            .basic_auth(&self.client_id, Some(self.client_secret.expose()))
             .header("Accept", "application/json")
-            .send_form([("grant_type", "client_credentials")].into_iter().chain(scope).chain(audience))
-            .map_err(|error| error.to_string())?;
+            .header("Content-Type", "application/x-www-form-urlencoded")
+            .body(form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish());
+        let response = self.http.send(request, RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
         if !response.status().is_success() {
             return Err(format!("HTTP {}", response.status()));
         }
-        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
         // The parser's message could quote the token.
-        serde_json::from_slice(&body.map_err(|error| error.to_string())?)
+        serde_json::from_slice(response.body())
             .map_err(|_| "the response is not JSON with an access_token".to_owned())
     }
 }
@@ -123,7 +124,7 @@ mod tests {
     fn endpoint(status: &str, body: &str) -> (TokenSource, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = Endpoint {
-            agent: ringlog_platform::tls::http_agent(None).unwrap(),
+            http: HttpClient::proxied(None).unwrap(),
             url: format!("http://{}/token", listener.local_addr().unwrap()),
             client_id: "id".to_owned(),
             client_secret: Secret::new("secret"),

@@ -227,8 +227,8 @@ fn endpoint(
     });
     let trust =
         take_pem(properties, &["https.ca.location", "https.ca.pem"], &Passwords::default()).or(in_jaas);
-    let agent = ringlog_platform::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?;
-    Ok(Endpoint { agent, url, client_id, client_secret, scope, audience, cached: Default::default() })
+    let http = ringlog_platform::http::HttpClient::proxied(trust.as_ref()).map_err(Failure::failed)?;
+    Ok(Endpoint { http, url, client_id, client_secret, scope, audience, cached: Default::default() })
 }
 
 fn take_option(options: &mut JaasOptions, name: &str) -> Option<String> {

@@ -61,6 +61,15 @@ pub fn trust_anchor_pem(listener: &TlsConfig) -> Option<String> {
     ))
 }
 
+/// The TLS of an object store's client. It trusts the certificates in `extra`, and with `uses_system` the system's CAs.
+pub(crate) fn store_config(extra: Option<&PemSource>, uses_system: bool) -> Result<ClientConfig, String> {
+    let mut listed = extra.map(read_trusted).transpose()?.unwrap_or_default();
+    if uses_system {
+        listed.extend(rustls_native_certs::load_native_certs().certs);
+    }
+    Ok(builder(Trust::new(None, &listed)?, true).with_no_client_auth())
+}
+
 pub fn builder(trust: Arc<Trust>, checks_host_name: bool) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_provider(Arc::new(super::provider()))
         .with_safe_default_protocol_versions()

@@ -6,21 +6,16 @@
 //! | `certificate` | the properties of one certificate |
 //! | `identity` | a key and its certificate chain |
 //! | `trust` | decides whether the other side's certificate is trusted |
-//! | `https` | the HTTP client for everything except object stores |
-//! | `proxy` | which of its requests use `HTTPS_PROXY` |
 //! | `client` | the configuration of a client |
 
 pub mod certificate;
 pub mod client;
-mod https;
 pub mod identity;
-mod proxy;
 pub mod store;
 pub mod trust;
 
+pub(crate) use client::store_config;
 pub use client::{client_config, trust_anchor_pem};
-pub(crate) use https::store_config;
-pub use https::{direct_http_agent, http_agent, http_agent_with};
 pub use store::parse_jks;
 pub use trust::{explain, explain_io};
 

@@ -17,9 +17,9 @@ use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
 use ringlog_machine::cluster::config::security::OAuthConfig;
 use ringlog_machine::cluster::security::Groups;
 use ringlog_machine::cluster::security::sasl::Token;
+use ringlog_platform::http::HttpClient;
 use ringlog_platform::input;
 use serde_json::Value;
-use std::io::Read;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -123,7 +123,7 @@ pub fn verify_es512(jwk: &Value, token: &str) -> Option<bool> {
 /// Where the JWKS document comes from.
 enum Source {
     File(String),
-    Http(ureq::Agent, String),
+    Http(HttpClient, String),
 }
 
 impl Source {
@@ -131,22 +131,17 @@ impl Source {
         let url = &config.jwks_url;
         Ok(match url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
             Some(path) => Source::File(path.to_owned()),
-            None => Source::Http(ringlog_platform::tls::http_agent(config.jwks_trust.as_ref())?, url.clone()),
+            None => Source::Http(HttpClient::proxied(config.jwks_trust.as_ref())?, url.clone()),
         })
     }
 
     fn load(&self) -> Result<Vec<Key>, String> {
-        let reader: Box<dyn Read> = match self {
-            Source::File(path) => Box::new(std::fs::File::open(path).map_err(|e| e.to_string())?),
-            Source::Http(agent, url) => {
-                let response = redirect::get(agent, url)?;
-                if !response.status().is_success() {
-                    return Err(format!("HTTP status {}", response.status()));
-                }
-                Box::new(response.into_body().into_reader())
+        let text = match self {
+            Source::File(path) => {
+                input::read_file(path.as_ref(), input::SMALL_FILE_MIB).map_err(|e| e.to_string())?
             }
+            Source::Http(http, url) => redirect::get(http, url)?,
         };
-        let text = input::read(reader, input::SMALL_FILE_MIB).map_err(|e| e.to_string())?;
         let document: Value = serde_json::from_slice(&text).map_err(|e| format!("it is not JSON: {e}"))?;
         let keys: Vec<Key> =
             document["keys"].as_array().into_iter().flatten().filter_map(Key::parse).collect();

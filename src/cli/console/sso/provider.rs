@@ -6,6 +6,7 @@ use oauth2::basic::{
     BasicErrorResponse, BasicErrorResponseType, BasicRevocationErrorResponse,
     BasicTokenIntrospectionResponse, BasicTokenType,
 };
+use oauth2::http::StatusCode;
 use oauth2::url::Url;
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
@@ -15,8 +16,6 @@ use oauth2::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use ureq::Agent;
-use ureq::http::{Request, StatusCode};
 
 use super::SsoArgs;
 use crate::serving::headers::is_loopback;
@@ -25,9 +24,10 @@ use ringlog_client::secret;
 use ringlog_machine::cluster::config::security::{Passwords, PemSource};
 use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::wall_ms;
+use ringlog_platform::http::HttpClient;
 use ringlog_server::security::oauth::signature::signed_claims;
 
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The longest text of the provider that an error quotes.
 const QUOTED_CHARS_MAX: usize = 500;
 /// Dex and Okta put a user's groups into a token only with this scope.
@@ -66,7 +66,7 @@ pub(super) struct Provider {
     pub offers_groups: bool,
     audience: Option<String>,
     jwks_url: Url,
-    agent: Agent,
+    http: HttpClient,
 }
 
 /// A response of the token endpoint.
@@ -94,9 +94,9 @@ impl Provider {
             path,
             passwords: Passwords::default(),
         });
-        let agent = ringlog_platform::tls::http_agent(trust.as_ref())?;
+        let http = HttpClient::proxied(trust.as_ref())?;
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let document = get_json(&agent, &url)
+        let document = get_json(&http, &url)
             .map_err(|why| format!("cannot load {url}: {why}; check --oidc-issuer and --oidc-ca"))?;
         let named = document["issuer"].as_str().unwrap_or_default();
         if named.trim_end_matches('/') != issuer.trim_end_matches('/') {
@@ -129,7 +129,7 @@ impl Provider {
             scopes,
             audience: args.oidc_audience.clone(),
             jwks_url: endpoint("jwks_uri")?,
-            agent,
+            http,
         })
     }
 
@@ -181,7 +181,7 @@ impl Provider {
     /// The claims of an ID token whose signature is right.
     pub fn signed_claims(&self, token: &Secret) -> Result<Value, String> {
         let url = self.jwks_url.as_str();
-        let claims = signed_claims(&self.agent, url, token.expose());
+        let claims = signed_claims(&self.http, url, token.expose());
         claims.map_err(|why| format!("cannot load {url}: {why}"))?.ok_or_else(|| {
             format!(
                 "no key of {url} has signed the ID token; let the provider sign with RSA, ECDSA or Ed25519"
@@ -191,16 +191,14 @@ impl Provider {
 
     fn post(&self, request: HttpRequest) -> io::Result<HttpResponse> {
         // A provider may close an idle connection, and a request with a code or a refresh token must not be repeated.
-        let (mut head, body) = request.into_parts();
-        head.headers.insert("connection", ureq::http::HeaderValue::from_static("close"));
-        let request = self.agent.configure_request(Request::from_parts(head, body));
-        let response = self.agent.run(request.http_status_as_error(false).build());
-        let (head, mut body) = response.map_err(io::Error::other)?.into_parts();
+        let (head, body) = request.into_parts();
+        let request = self.http.request(head.method, &head.uri.to_string()).headers(head.headers);
+        let response = self.http.send(request.header("connection", "close").body(body), RESPONSE_BYTES_MAX);
+        let (head, body) = response.map_err(|error| io::Error::other(error.to_string()))?.into_parts();
         // Such a response can have the body of a refusal.
         if head.status.is_server_error() || head.status == StatusCode::TOO_MANY_REQUESTS {
             return Err(io::Error::other(format!("HTTP status {}", head.status)));
         }
-        let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(io::Error::other)?;
         Ok(HttpResponse::from_parts(head, with_numeric_lifetime(&body).unwrap_or(body)))
     }
 
@@ -237,13 +235,12 @@ fn with_numeric_lifetime(body: &[u8]) -> Option<Vec<u8>> {
     serde_json::to_vec(&response).ok()
 }
 
-fn get_json(agent: &Agent, url: &str) -> Result<Value, String> {
-    let mut response = agent.get(url).call().map_err(|error| error.to_string())?;
+fn get_json(http: &HttpClient, url: &str) -> Result<Value, String> {
+    let response = http.send(http.get(url), RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
     if !response.status().is_success() {
         return Err(format!("HTTP status {}", response.status()));
     }
-    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
-    serde_json::from_slice(&body.map_err(|error| error.to_string())?).map_err(|_| "it is not JSON".to_owned())
+    serde_json::from_slice(response.body()).map_err(|_| "it is not JSON".to_owned())
 }
 
 fn confidential_url(text: &str) -> Result<Url, &'static str> {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use clap::Args;
-use ureq::http::Uri;
+use url::Url;
 
 use super::{Credentials, Registry};
 use crate::failure::Failure;
@@ -12,6 +12,7 @@ use crate::kafka::token::TokenSource;
 use crate::schema::Decoder;
 use crate::secret;
 use ringlog_machine::cluster::config::security::{Passwords, PemSource};
+use ringlog_platform::http::HttpClient;
 
 const HEADING: &str = "Schema registry options";
 
@@ -51,7 +52,7 @@ impl RegistryArgs {
         Ok(Some(Registry {
             url,
             credentials: self.credentials().map_err(Failure::failed)?,
-            agent: ringlog_platform::tls::direct_http_agent(trust.as_ref()).map_err(Failure::failed)?,
+            http: HttpClient::direct(trust.as_ref()).map_err(Failure::failed)?,
             access_advice: "; check --schema-registry-auth-file or --schema-registry-token-file",
             outage: Mutex::default(),
         }))
@@ -76,8 +77,8 @@ fn base_url(text: &str) -> Result<String, &'static str> {
     if text.contains('@') {
         return Err("move the user and password to --schema-registry-auth-file");
     }
-    let is_http = text.parse::<Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-    if !is_http || text.contains(['?', '#', ',']) {
+    let is_http = Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
+    if !is_http || text.contains(['?', '#', ',', ' ']) {
         return Err("write one URL like https://registry.example:8081");
     }
     Ok(text.trim_end_matches('/').to_owned())

@@ -15,15 +15,17 @@ use std::sync::Mutex;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use ureq::http::{Method, Request, Response, StatusCode, Uri};
+use url::Url;
 
 use crate::failure::Failure;
 use crate::kafka::token::TokenSource;
 pub use args::RegistryArgs;
 use ringlog_machine::cluster::security::Secret;
+use ringlog_platform::http::{HttpClient, HttpError};
 pub use source::Lookup;
 
 /// Enough for the names of several hundred thousand subjects.
@@ -35,7 +37,7 @@ const MESSAGE_CHARS_MAX: usize = 4_000;
 pub struct Registry {
     url: String,
     credentials: Option<Credentials>,
-    agent: ureq::Agent,
+    http: HttpClient,
     /// Ends the message of HTTP 401 and 403.
     access_advice: &'static str,
     /// The last connection failure of a lookup, and its time. Without it, every new schema id would wait for a timeout.
@@ -90,7 +92,7 @@ impl Registry {
         path: &str,
         body: Option<&Value>,
     ) -> Result<T, RegistryError> {
-        self.read(self.send(&method, path, body)?, RESPONSE_BYTES_MAX)
+        self.send(&method, path, body, RESPONSE_BYTES_MAX)?
     }
 
     /// The same registry for another user. `access_advice` ends the message when that user is refused.
@@ -99,71 +101,60 @@ impl Registry {
         credentials: Option<Credentials>,
         access_advice: &'static str,
     ) -> Registry {
-        let (url, agent) = (self.url.clone(), self.agent.clone());
-        Registry { url, credentials, agent, access_advice, outage: Mutex::default() }
+        let (url, http) = (self.url.clone(), self.http.clone());
+        Registry { url, credentials, http, access_advice, outage: Mutex::default() }
     }
 
     /// Whether requests are encrypted or stay on this host.
     pub fn is_confidential(&self) -> bool {
-        let uri: Uri = self.url.parse().expect("the URL was checked");
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        uri.scheme_str() == Some("https")
+        let url = Url::parse(&self.url).expect("the URL was checked");
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        url.scheme() == "https"
             || host == "localhost"
             || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
-    fn send(
+    /// The outer error means that the registry did not respond.
+    fn send<T: DeserializeOwned>(
         &self,
         method: &Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Response<ureq::Body>, RegistryError> {
-        let authorization = self.credentials.as_ref().map(Credentials::header).transpose()?;
+        bytes_max: usize,
+    ) -> Result<Result<T, RegistryError>, RegistryError> {
+        let (authorization, url) =
+            (self.credentials.as_ref().map(Credentials::header).transpose()?, &self.url);
         let call = || {
-            let mut request = Request::builder().method(method).uri(format!("{}/{path}", self.url));
+            let mut request = self.http.request(method.clone(), &format!("{url}/{path}"));
             request = request.header("Confluent-Accept-Unknown-Properties", "true");
             if let Some(value) = &authorization {
                 request = request.header("Authorization", value);
             }
-            let Some(body) = body else { return self.run(request.body(())?) };
-            self.run(
-                request
+            if let Some(body) = body {
+                request = request
                     .header("Content-Type", "application/vnd.schemaregistry.v1+json")
-                    .body(body.to_string())?,
-            )
+                    .body(body.to_string());
+            }
+            self.http.send(request, bytes_max)
         };
         let response = match call() {
             // The registry may have closed a pooled connection. Only a deletion is not idempotent.
-            Err(ureq::Error::Io(_)) if method != Method::DELETE => call(),
+            Err(HttpError::Failed(_)) if method != Method::DELETE => call(),
             other => other,
         };
-        response.map_err(|error| {
-            format!("{}: {error}; check that the schema registry runs there", self.url).into()
-        })
-    }
-
-    fn run(&self, request: Request<impl ureq::AsSendBody>) -> Result<Response<ureq::Body>, ureq::Error> {
-        self.agent.run(self.agent.configure_request(request).http_status_as_error(false).build())
-    }
-
-    fn read<T: DeserializeOwned>(
-        &self,
-        mut response: Response<ureq::Body>,
-        bytes_max: usize,
-    ) -> Result<T, RegistryError> {
-        let (body, url) =
-            (response.body_mut().with_config().limit(bytes_max as u64).read_to_vec(), &self.url);
-        let body = body.map_err(|error| match error {
-            ureq::Error::BodyExceedsLimit(_) => {
-                format!("the response is larger than {} MiB", bytes_max >> 20)
-            }
-            other => format!("{url}: {other}"),
-        })?;
-        if !response.status().is_success() {
-            return Err(self.refusal(response.status(), &body));
+        match response {
+            Ok(response) => Ok(self.read(response.status(), response.body())),
+            Err(error @ HttpError::TooLarge(_)) => Ok(Err(error.to_string().into())),
+            Err(error) => Err(format!("{url}: {error}; check that the schema registry runs there").into()),
         }
-        serde_json::from_slice(&body).map_err(|_| {
-            format!("{url} did not respond like a schema registry; check --schema-registry").into()
+    }
+
+    fn read<T: DeserializeOwned>(&self, status: StatusCode, body: &[u8]) -> Result<T, RegistryError> {
+        if !status.is_success() {
+            return Err(self.refusal(status, body));
+        }
+        serde_json::from_slice(body).map_err(|_| {
+            format!("{} did not respond like a schema registry; check --schema-registry", self.url).into()
         })
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::PoisonError;
 
-use ureq::http::Method;
+use reqwest::Method;
 use uuid::Uuid;
 
 use super::{Document, Reference, Registry, RegistryError, percent_encoded};
@@ -57,9 +57,9 @@ impl Registry {
         if let Some((error, _)) = outage().as_ref().filter(|(_, ms)| monotonic_ms() < ms + FAILURE_MS) {
             return Err(error.clone());
         }
-        let response = self.send(&Method::GET, path, None);
+        let response = self.send(&Method::GET, path, None, SOURCE_BYTES_MAX);
         let response = response.inspect_err(|error| *outage() = Some((error.clone(), monotonic_ms())))?;
-        super::optional(self.read(response, SOURCE_BYTES_MAX))
+        super::optional(response)
     }
 }
 
