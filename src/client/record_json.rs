@@ -15,7 +15,10 @@ use serde_json::{Map, Value, json};
 use super::schema::{Decoder, Part, SchemaId};
 use crate::kafka::TopicPartition;
 use crate::kafka::records::Record;
-use ringlog_platform::text::LINE_BYTES_MAX;
+
+/// The longest line of `produce`. It bounds the memory that input without line ends can use. A record of 100 MiB fits as
+/// JSON, with every character escaped or in base64.
+pub(crate) const LINE_BYTES_MAX: usize = 256 << 20;
 
 /// A record as a JSON document.
 pub fn to_json(at: &TopicPartition, record: &Record) -> Value {

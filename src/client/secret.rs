@@ -10,8 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::{input, text};
 
-/// The text of a small file, in any encoding that [`text::decode`] knows.
-pub(super) fn read_text(path: &Path) -> Result<String, String> {
+fn read_text(path: &Path) -> Result<String, String> {
     let file = File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     text_of(file, &path.display().to_string())
 }

@@ -2,8 +2,8 @@
 //!
 //! Only local configuration is expanded, never a value from the admin API: a client could read any file that way.
 
-use crate::properties;
-use java_properties::{LineContent, PropertiesIter};
+use crate::properties::{self, Invalid};
+use crate::text;
 use regex_lite::Regex;
 use ringlog_machine::cluster::config::split_list;
 use std::collections::BTreeMap;
@@ -81,10 +81,12 @@ impl Providers {
             (Some("FileConfigProvider" | "DirectoryConfigProvider"), "") => {
                 Err(format!("write ${{{provider}:PATH:KEY}}"))
             }
-            (Some("FileConfigProvider"), _) => property(&read(Path::new(path), allowed)?, key)
-                .ok_or_else(|| format!("{path} has no key {key}: add it")),
+            (Some("FileConfigProvider"), _) => {
+                let text = read(Path::new(path), allowed, text::read_settings)?;
+                property(path, &text, key)
+            }
             (Some("DirectoryConfigProvider"), _) => {
-                Ok(read(&Path::new(path).join(key), allowed)?.trim_end_matches('\n').to_owned())
+                Ok(read(&Path::new(path).join(key), allowed, text::read)?.trim_end_matches('\n').to_owned())
             }
             _ => Err(format!(
                 "Ringlog loads no Java classes: set {PROVIDERS}.{provider}.class to {PACKAGE}EnvVarConfigProvider, \
@@ -104,7 +106,11 @@ impl Providers {
     }
 }
 
-fn read(path: &Path, allowed: Option<&str>) -> Result<String, String> {
+fn read(
+    path: &Path,
+    allowed: Option<&str>,
+    read_text: fn(&Path) -> Result<String, String>,
+) -> Result<String, String> {
     let unreadable = |why: String| format!("cannot read {}: {why}", path.display());
     if let Some(allowed) = allowed {
         let real = path.canonicalize().map_err(|error| unreadable(error.to_string()))?;
@@ -112,17 +118,20 @@ fn read(path: &Path, allowed: Option<&str>) -> Result<String, String> {
             return Err(unreadable("it is outside the provider's allowed.paths".to_owned()));
         }
     }
-    properties::read_text(path).map_err(unreadable)
+    read_text(path).map_err(unreadable)
 }
 
 /// The last value of a key in a properties file.
-fn property(text: &str, key: &str) -> Option<String> {
-    let lines = PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8).flatten();
-    let values = lines.filter_map(|line| match line.content() {
-        LineContent::KVPair(name, value) if name == key => Some(value.clone()),
-        _ => None,
-    });
-    values.last()
+fn property(path: &str, text: &str, key: &str) -> Result<String, String> {
+    let mut last = None;
+    for (number, pair) in properties::parse(text) {
+        match pair {
+            Ok((name, value)) if name == key => last = Some(value),
+            Err(Invalid::Malformed) => return Err(format!("{path}:{number}: {}", text::MALFORMED)),
+            Ok(_) | Err(Invalid::Escape) => {}
+        }
+    }
+    last.ok_or_else(|| format!("{path} has no key {key}: add it"))
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ pub fn parse(text: &str, overrides: &[String]) -> Result<Settings, ConfigError> 
 pub fn check_properties(bytes: &[u8]) -> Result<Settings, Vec<String>> {
     let whole = Origin::File { path: "<text>".to_owned(), line: None };
     let text =
-        ringlog_platform::properties::decode(bytes).map_err(|why| vec![whole.problem(why).to_string()])?;
+        ringlog_platform::text::decode_settings(bytes).map_err(|why| vec![whole.problem(why).to_string()])?;
     let (mut entries, mut problems) = (Entries::default(), Vec::new());
     entries.extend(properties::read("<text>", &text, &mut problems));
     let listeners::Listeners { bound, advertised } = listeners::take(&mut entries, &mut problems);

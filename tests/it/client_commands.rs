@@ -4,6 +4,7 @@ use crate::cli::{done, fields};
 use ringlog_tests::broker::{Broker, Start, binary, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
+use ringlog_tests::saved::utf16;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Seek, Write};
 use std::net::TcpListener;
@@ -31,11 +32,6 @@ fn records(broker: &Broker, topic: &str, names: &[&str]) -> Vec<Vec<Value>> {
     ran.json_lines().iter().map(|record| fields(record, names)).collect()
 }
 
-/// The text with a byte order mark, in UTF-16.
-fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-    format!("\u{feff}{text}").encode_utf16().flat_map(to_bytes).collect()
-}
-
 #[test]
 fn saved_files_give_the_same_records_as_clean_ones() {
     let data = folder();
@@ -48,7 +44,6 @@ fn saved_files_give_the_same_records_as_clean_ones() {
         let crlf = clean.replace('\n', "\r\n");
         let files = [
             format!("\u{feff}{clean}").into_bytes(),
-            clean.replace('\n', "\r").into_bytes(),
             format!("\n{}", clean.replace('\n', "\n\n \r\n")).into_bytes(),
             clean.trim_end().as_bytes().to_vec(),
             utf16(&crlf, u16::to_le_bytes),
@@ -79,6 +74,12 @@ fn input_that_is_not_text_is_sent_unchanged() {
     assert_eq!(produce_file(&broker, "raw", &["--raw"], file), (Some(0), String::new()));
     let mut consume = Command::new(binary());
     assert_eq!(consume.args(["consume", "raw", "-e", "-b", &broker.address]).output().unwrap().stdout, file);
+    // Neither line ends nor UTF-16 without its mark are guessed.
+    for (topic, line) in [("cr", &b"a\rb\r"[..]), ("wide", b"a\0b\0")] {
+        let (code, errors) = produce_file(&broker, topic, &[], line);
+        assert!(code == Some(0) && errors.contains("to UTF-8 with LF or CRLF line ends"), "{errors}");
+        assert_eq!(records(&broker, topic, &["value"]), [[str::from_utf8(line).unwrap()]]);
+    }
     // A binary separator implies --raw.
     output(&broker, r"produce nul --key-separator \0", "k\0v\0\n");
     assert_eq!(records(&broker, "nul", &["key", "value"]), [["k", "v\0"]]);
@@ -113,7 +114,7 @@ fn a_line_on_an_open_pipe_is_sent_at_once() {
     output(&broker, "topic create t", "");
     let mut producer = broker.cli_started(&["produce", "t"]);
     let consumer = broker.cli_started(&["consume", "t"]);
-    for (typed, printed) in [("a\r", "a\n"), ("\nb\n", "a\nb\n")] {
+    for (typed, printed) in [("a\n", "a\n"), ("b\r\n", "a\nb\n")] {
         producer.write(typed);
         consumer.wait_out(printed);
     }

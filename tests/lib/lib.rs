@@ -22,6 +22,7 @@ pub mod rng;
 pub mod runner;
 pub mod s3;
 pub mod sasl;
+pub mod saved;
 pub mod small_disk;
 pub mod tls;
 pub mod writer;

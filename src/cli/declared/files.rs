@@ -47,6 +47,6 @@ fn visit(path: &Path, depth: usize, reader: &mut Reader) -> Result<(), String> {
     let bytes =
         if is_stdin { input::read(io::stdin(), FILE_MIB_MAX) } else { input::read_file(path, FILE_MIB_MAX) };
     let bytes = bytes.map_err(unreadable)?;
-    reader.file(&name, &text::decode(&bytes).map_err(|error| format!("{name}: {error}"))?);
+    reader.file(&name, &text::decode_settings(&bytes).map_err(|error| format!("{name}: {error}"))?);
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
+use ringlog_platform::text::{MALFORMED, is_malformed};
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
 const DEPTH_MAX: usize = 32;
@@ -178,8 +179,13 @@ pub(super) fn documents(file: &str, text: &str) -> Result<Vec<Node>> {
         let place = Place { file, line: 1 + text[..at].matches('\n').count() };
         return Err(place.remark("the line has a control character; remove it"));
     }
-    let mut loader =
-        Loader { file, parser: Parser::new_from_str(text), anchors: BTreeMap::new(), aliased_bytes: 0 };
+    let mut loader = Loader {
+        file,
+        parser: Parser::new_from_str(text),
+        anchors: BTreeMap::new(),
+        aliased_bytes: 0,
+        has_malformed: is_malformed(text),
+    };
     let mut documents = Vec::new();
     loop {
         match loader.next()? {
@@ -211,6 +217,8 @@ struct Loader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: BTreeMap<usize, Node>,
     aliased_bytes: usize,
+    /// Without a malformed byte in the file, a replacement character was written as an escape.
+    has_malformed: bool,
 }
 
 impl<'a> Loader<'a> {
@@ -230,6 +238,9 @@ impl<'a> Loader<'a> {
         }
         let (value, bytes, anchor, tag) = match event {
             Event::Alias(anchor) => return self.alias(anchor, place),
+            Event::Scalar(text, _, anchor, tag) if self.has_malformed && is_malformed(&text) => {
+                (Value::Doubtful(MALFORMED), text.len(), anchor, tag)
+            }
             Event::Scalar(text, style, anchor, tag) => {
                 (scalar(&text, style, span, tag.is_some()), text.len(), anchor, tag)
             }

@@ -17,7 +17,6 @@ use crate::property::{self, Property};
 use crate::schema::{Decoder, Part};
 use crate::{record_json, units};
 use ringlog_platform::escape;
-use ringlog_platform::text::LINE_BYTES_MAX;
 
 /// The most causes of undecodable records that get a warning.
 const WARNINGS_MAX: usize = 20;
@@ -136,7 +135,7 @@ impl Printer {
         if self.is_terminal && self.style == Style::Json {
             self.line = escape::json(&String::from_utf8_lossy(&self.line)).as_bytes().to_vec();
         }
-        if self.is_export && self.line.len() > LINE_BYTES_MAX {
+        if self.is_export && self.line.len() > crate::record_json::LINE_BYTES_MAX {
             return Err(incomplete(&format!(
                 "the record at offset {} of {at} is too large for `produce`; copy this topic with another client",
                 record.offset

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::lines::Lines;
+use super::lines::{Lines, is_text};
 use super::{InputFormat, LINES_AHEAD_MAX, ProduceArgs};
 use crate::failure::Failure;
 use crate::kafka::records::Record;
@@ -16,7 +16,6 @@ use crate::property;
 use crate::record_json::{self, Form, Line};
 use crate::schema::Part;
 use ringlog_platform::stderr;
-use ringlog_platform::text;
 
 /// From so many bytes of large records on, no other one is read ahead of the sender.
 const AHEAD_BYTES_MAX: usize = 32 << 20;
@@ -93,11 +92,11 @@ impl Input {
                 Ok(None) => return,
                 Ok(Some(line)) if self.skips(&line) => continue,
                 Ok(Some(line)) => {
-                    if warns && text::as_text(&line).is_err() {
+                    if warns && !is_text(&line) {
                         warns = false;
                         stderr::say(format_args!(
                             "ringlog: warning: line {number} is not UTF-8 text; sending such lines unchanged. \
-                             Convert the input to UTF-8, or use --raw for binary data"
+                             Convert the input to UTF-8 with LF or CRLF line ends, or use --raw for binary data"
                         ));
                     }
                     self.parse(line)
@@ -130,7 +129,10 @@ impl Input {
 
     fn parse(&self, line: Vec<u8>) -> Result<Line, String> {
         let mut parsed = match self.format {
-            InputFormat::Json => record_json::from_json(&line)?,
+            InputFormat::Json => record_json::from_json(&line).map_err(|error| match is_text(&line) {
+                true => error,
+                false => format!("{error}; convert the input to UTF-8 with LF or CRLF line ends"),
+            })?,
             InputFormat::Lines => {
                 Line { record: self.split(Bytes::from(line))?, partition: None, forms: Default::default() }
             }

@@ -39,7 +39,7 @@ use sender::Sender;
 pub use sender::send_one;
 
 const EXAMPLES: &str = "\
-Each line of standard input is one record. The input can be UTF-8 or UTF-16, with any line ends.
+Each line of standard input is one record. UTF-16 with a byte order mark is converted to UTF-8.
 
 Examples:
   echo hello | ringlog produce orders

@@ -23,7 +23,7 @@ use super::units;
 use crate::kafka::profile::{CLIENT_ID, Profile};
 use properties::Properties;
 use ringlog_machine::cluster::config::security::{Mechanism, Protocol};
-use ringlog_platform::properties::read_text;
+use ringlog_platform::text::read_settings;
 
 /// The heading of these options in `--help`.
 const HEADING: &str = "Security options";
@@ -175,7 +175,7 @@ impl HttpSecurityArgs {
     fn properties(&self) -> Result<Properties, Failure> {
         let mut properties = match &self.command_config {
             Some(path) => {
-                let text = read_text(path)
+                let text = read_settings(path)
                     .map_err(|why| Failure::failed(format!("cannot read {}: {why}", path.display())))?;
                 Properties::parse(&text)
                     .map_err(|why| Failure::failed(format!("{}: {why}", path.display())))?

@@ -1,10 +1,9 @@
 //! Kafka client properties, from `--command-config` and `-X`.
 
-use java_properties::{LineContent, PropertiesIter};
-
 use ringlog_machine::cluster::security::Secret;
-use ringlog_platform::properties::is_misspelling;
+use ringlog_platform::properties::{self, Invalid, is_misspelling};
 use ringlog_platform::providers::{self, Providers};
+use ringlog_platform::text::MALFORMED;
 
 /// How the names of the properties that commands read begin. The others may have any value.
 const USED: &[&str] = &[
@@ -27,40 +26,22 @@ pub(super) struct Properties(Vec<(String, Secret)>);
 impl Properties {
     /// Parses a file. An error never quotes the text, which may be a password.
     pub(super) fn parse(text: &str) -> Result<Properties, String> {
-        // The parser drops a last line that ends in a backslash.
-        let text = text.lines().map(in_java_syntax).collect::<Vec<_>>().join("\n") + "\n\n";
+        let text = text.lines().map(in_java_syntax).collect::<Vec<_>>().join("\n");
         let mut properties = Properties::default();
-        for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
-            match line {
-                Ok(line) => match line.content() {
-                    LineContent::KVPair(name, value) if is_used(name) && is_quoted(name, value) => {
-                        let number = line.line_number();
-                        return Err(format!(
-                            "line {number}: {name}: values are not quoted; remove the quotes"
-                        ));
-                    }
-                    LineContent::KVPair(name, value) if is_property(name, value) => {
-                        properties.add(name, value)
-                    }
-                    LineContent::KVPair(..) => {
-                        return Err(format!(
-                            "line {}: not a client property; write name=value, and end a line that continues with \\",
-                            line.line_number()
-                        ));
-                    }
-                    LineContent::Comment(_) => {}
-                },
-                Err(error) => {
-                    let number = error.line_number().unwrap_or(1);
-                    // Unlike Java, the parser also decodes escapes in comments.
-                    let is_comment = |line: &str| line.trim_start().starts_with(['#', '!']);
-                    if !text.lines().nth(number - 1).is_some_and(is_comment) {
-                        return Err(format!(
-                            r"line {number}: invalid \uXXXX escape; write a backslash as \\"
-                        ));
-                    }
+        for (number, pair) in properties::parse(&text) {
+            let cause = match pair {
+                Ok((name, value)) if is_used(&name) && is_quoted(&name, &value) => {
+                    &format!("{name}: values are not quoted; remove the quotes")
                 }
-            }
+                Ok((name, value)) if is_property(&name, &value) => {
+                    properties.add(&name, &value);
+                    continue;
+                }
+                Ok(_) => r"not a client property; write name=value, and end a line that continues with \",
+                Err(Invalid::Escape) => r"invalid \uXXXX escape; write a backslash as \\",
+                Err(Invalid::Malformed) => MALFORMED,
+            };
+            return Err(format!("line {number}: {cause}"));
         }
         Ok(properties)
     }

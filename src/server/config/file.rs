@@ -2,7 +2,7 @@
 
 use super::source::{Entry, Origin, Problem};
 use super::{properties, toml_file};
-use ringlog_platform::properties::read_text;
+use ringlog_platform::text::read_settings;
 use std::path::Path;
 
 /// The entries of a file. Mistakes in single lines are added to `problems`.
@@ -12,7 +12,7 @@ use std::path::Path;
 pub fn read(path: &Path, problems: &mut Vec<Problem>) -> Result<Vec<Entry>, Problem> {
     let name = path.display().to_string();
     let whole = Origin::File { path: name.clone(), line: None };
-    let text = read_text(path).map_err(|why| whole.problem(format!("cannot be read: {why}")))?;
+    let text = read_settings(path).map_err(|why| whole.problem(format!("cannot be read: {why}")))?;
     let read = if is_toml(path, &text) { toml_file::read } else { properties::read };
     Ok(read(&name, &text, problems))
 }

@@ -19,7 +19,7 @@ use super::environment::secures;
 use super::listeners::{ADVERTISED, LISTENERS};
 use super::properties;
 use super::source::{Entries, Entry, Origin, Problem};
-use ringlog_platform::properties::read_text;
+use ringlog_platform::text;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -54,8 +54,12 @@ impl Files<'_> {
         path.strip_prefix('/').map_or_else(|| path.into(), |below| self.root.join(below))
     }
 
-    fn read_text(self, path: &str) -> Result<String, String> {
-        read_text(&self.at(path)).map_err(|why| unreadable(path, &why))
+    fn read_settings(self, path: &str) -> Result<String, String> {
+        text::read_settings(&self.at(path)).map_err(|why| unreadable(path, &why))
+    }
+
+    fn read_password(self, path: &str) -> Result<String, String> {
+        text::read(&self.at(path)).map_err(|why| unreadable(path, &why))
     }
 }
 
@@ -73,7 +77,7 @@ pub fn read(
 ) -> Vec<Warning> {
     let (files, mut given, mut warnings) = (Files { root }, Entries::default(), Vec::new());
     let is_mounted = !files.at(MOUNTED).symlink_metadata().is_err_and(|it| it.kind() == ErrorKind::NotFound);
-    match is_mounted.then(|| files.read_text(MOUNTED)) {
+    match is_mounted.then(|| files.read_settings(MOUNTED)) {
         Some(Ok(text)) => given.extend(properties::read(MOUNTED, &text, problems)),
         Some(Err(why)) => problems.push(Origin::File { path: MOUNTED.to_owned(), line: None }.problem(why)),
         None => {}
@@ -123,7 +127,7 @@ pub fn refuse_unread_mount(root: &Path, entries: &Entries, problems: &mut Vec<Pr
     if is_config || files.at(MOUNTED).symlink_metadata().is_err() {
         return;
     }
-    let text = match files.read_text(MOUNTED) {
+    let text = match files.read_settings(MOUNTED) {
         Ok(text) => text,
         Err(why) => return problems.push(Origin::File { path: MOUNTED.to_owned(), line: None }.problem(why)),
     };

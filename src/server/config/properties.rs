@@ -2,47 +2,31 @@
 
 use super::settings::is_used;
 use super::source::{Entry, Origin, Problem};
-use java_properties::{Line, LineContent, PropertiesIter};
 use ringlog_machine::cluster::config::security::is_sensitive;
-
-const INVALID_ESCAPE: &str = r"invalid \uXXXX escape: write a backslash as \\";
+use ringlog_platform::properties::{self, Invalid, Pair};
+use ringlog_platform::text::MALFORMED;
 
 /// The entries in the order of the file. As in Java, the last entry of a name counts.
 pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
-    // The parser drops a last line that ends in a backslash.
-    let text = format!("{text}\n");
     let mut entries = Vec::new();
     // Set in PEM text whose lines lack the backslash. They are parts of a key, and must not be reported as unknown names.
     let mut is_in_pem = false;
-    for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
-        match line {
-            Ok(line) => {
-                if let LineContent::KVPair(name, value) = line.content() {
-                    let entry = Entry::new(name, value, Origin::line(path, line.line_number()));
-                    let text = format!("{name} {value}");
-                    let opens = text.rfind("-----BEGIN") > text.rfind("-----END");
-                    if is_in_pem || name.starts_with("-----BEGIN") {
-                        is_in_pem = !text.contains("-----END");
-                    } else if opens {
-                        is_in_pem = true;
-                    } else {
-                        entries.push(without_toml_syntax(entry, problems));
-                        continue;
-                    }
-                    if opens {
-                        let message = "PEM text is cut off: end every line but its last with a backslash";
-                        problems.push(entry.origin.problem(message));
-                    }
-                }
-            }
-            Err(error) => {
-                let number = error.line_number().unwrap_or(1);
-                // Unlike Java, the parser also decodes escapes in comments.
-                let is_comment = |line: &str| line.trim_start().starts_with(['#', '!']);
-                if !text.lines().nth(number - 1).is_some_and(is_comment) {
-                    problems.push(Origin::line(path, number).problem(INVALID_ESCAPE));
-                }
-            }
+    for (number, pair) in properties::parse(text) {
+        let origin = Origin::line(path, number);
+        let Some(entry) = entry(pair, origin, problems) else { continue };
+        let text = format!("{} {}", entry.name, entry.value);
+        let opens = text.rfind("-----BEGIN") > text.rfind("-----END");
+        if is_in_pem || entry.name.starts_with("-----BEGIN") {
+            is_in_pem = !text.contains("-----END");
+        } else if opens {
+            is_in_pem = true;
+        } else {
+            entries.push(without_toml_syntax(entry, problems));
+            continue;
+        }
+        if opens {
+            let message = "PEM text is cut off: end every line but its last with a backslash";
+            problems.push(entry.origin.problem(message));
         }
     }
     entries
@@ -55,17 +39,19 @@ pub(super) fn unescape(
     origin: Origin,
     problems: &mut Vec<Problem>,
 ) -> Option<Entry> {
-    let text = format!("key={}\n\n", value.replace('\r', "\\r").replace('\n', "\\n"));
-    let line = PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8).next();
-    match line.and_then(Result::ok).as_ref().map(Line::content) {
-        Some(LineContent::KVPair(_, value)) => {
-            Some(without_toml_syntax(Entry::new(name, value, origin), problems))
-        }
-        _ => {
-            problems.push(origin.problem(INVALID_ESCAPE));
-            None
-        }
-    }
+    let text = format!("key={}", value.replace('\r', "\\r").replace('\n', "\\n"));
+    let (_, pair) = properties::parse(&text).pop()?;
+    let entry = entry(pair.map(|(_, value)| (name.to_owned(), value)), origin, problems)?;
+    Some(without_toml_syntax(entry, problems))
+}
+
+fn entry(pair: Result<Pair, Invalid>, origin: Origin, problems: &mut Vec<Problem>) -> Option<Entry> {
+    problems.push(match pair {
+        Ok((name, value)) => return Some(Entry::new(&name, &value, origin)),
+        Err(Invalid::Escape) => origin.problem(r"invalid \uXXXX escape: write a backslash as \\"),
+        Err(Invalid::Malformed) => origin.problem(MALFORMED),
+    });
+    None
 }
 
 /// Reports quotes and trailing comments, which Java would make part of the value, and removes them.

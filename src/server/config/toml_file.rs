@@ -1,6 +1,7 @@
 //! TOML whose keys are setting names: dotted, quoted or in tables.
 
 use super::source::{Entry, Origin, PROBLEMS_MAX, Problem};
+use ringlog_platform::text::{MALFORMED, is_malformed};
 use std::collections::BTreeMap;
 use toml::de::{DeTable, DeValue};
 
@@ -19,6 +20,10 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<E
         let number = line_at(&text, error.span().map_or(0, |span| span.start));
         let line = std::mem::take(&mut lines[number - 1]);
         let origin = Origin::line(path, number);
+        if line.split('#').next().is_some_and(is_malformed) {
+            problems.push(origin.problem(MALFORMED));
+            continue;
+        }
         if let Some((name, corrected)) = quoted(&line) {
             let is_secret = SECRETS.iter().any(|part| name.contains(part));
             let shown = if is_secret { format!("{name} = \"...\"") } else { corrected.clone() };
@@ -65,6 +70,8 @@ fn entries(path: &str, text: &str, table: &DeTable<'_>, problems: &mut Vec<Probl
     let mut values = Vec::new();
     flatten("", table, &mut values);
     values.sort();
+    // Otherwise a replacement character was written as an escape.
+    let has_malformed = is_malformed(text);
     let (mut entries, mut seen) = (Vec::new(), BTreeMap::new());
     for (offset, name, value) in values {
         let line = line_at(text, offset);
@@ -74,6 +81,9 @@ fn entries(path: &str, text: &str, table: &DeTable<'_>, problems: &mut Vec<Probl
                 .push(origin.problem(format!("{name} is already set in line {first}: remove one of them")));
         }
         match value {
+            Some(value) if has_malformed && (is_malformed(&name) || is_malformed(&value)) => {
+                problems.push(origin.problem(MALFORMED));
+            }
             Some(value) => entries.push(Entry::new(&name, &value, origin)),
             None => problems.push(origin.problem(format!(
                 "{name}: write the value as text, a number, true, false or a list of those"

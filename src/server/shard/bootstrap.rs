@@ -76,7 +76,7 @@ pub(crate) fn read(path: &Path) -> Result<BTreeMap<String, Secret>, String> {
     let bytes = input::read_file(path, input::SMALL_FILE_MIB).map_err(|error| {
         format!("{error}; correct the path, or remove the setting if the cluster has its users")
     })?;
-    parse(&text::decode(&bytes).map_err(|error| error.to_string())?)
+    parse(&text::decode_settings(&bytes)?)
 }
 
 /// Parses `NAME=PASSWORD` lines. An error never quotes a line, which may be a password.
@@ -85,6 +85,9 @@ fn parse(text: &str) -> Result<BTreeMap<String, Secret>, String> {
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
+        }
+        if text::is_malformed(line) {
+            return Err(format!("line {number}: {}", text::MALFORMED));
         }
         let (user, password) = line.split_once('=').unwrap_or_default();
         let (user, password) = (user.trim_end(), password.trim_start());

@@ -6,7 +6,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ringlog_machine::cluster::config::security::{ClientAuth, SecurityConfig};
 use ringlog_machine::cluster::security::Secret;
 use ringlog_machine::cluster::security::acl::AclMode;
-use ringlog_platform::properties::read_text;
+use ringlog_platform::text;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -95,7 +95,7 @@ fn is_bearer(header: &str, token: &Secret) -> bool {
 
 fn read_token(path: &Path) -> Result<Secret, String> {
     let invalid = |why: String| format!("ringlog.http.token.file={}: {why}", path.display());
-    let text = read_text(path).map_err(|why| invalid(format!("cannot read it: {why}")))?;
+    let text = text::read(path).map_err(|why| invalid(format!("cannot read it: {why}")))?;
     let token = text.trim();
     if !TOKEN_BYTES.contains(&token.len()) || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(invalid(format!(

@@ -7,7 +7,7 @@ use object_store::azure::{
 };
 use object_store::client::HttpRequest;
 
-use super::credentials::{Credentials, KeyFile, Lookup, fixed, missing, parse_profile, read_text, unusable};
+use super::credentials::{Credentials, KeyFile, Lookup, fixed, missing, parse_profile, unusable};
 use super::errors::root_cause;
 use super::options::{BucketOptions, no_retries};
 
@@ -77,7 +77,7 @@ fn account_and_source(credentials: &Credentials, variable: Lookup) -> Result<(St
             let key = key(variable).map_err(|cause| missing("Azure", &cause))?;
             Ok((account(variable)?, Source::Key(key)))
         }
-        Credentials::File(path) => read_text(path)
+        Credentials::File(path) => crate::text::read_settings(path)
             .and_then(|text| {
                 let account = parse_file(&text, account)?;
                 Ok((account, Source::Key(KeyFile::open(path, |text| parse_file(text, key))?)))

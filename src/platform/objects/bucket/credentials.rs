@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 
-use crate::{input, text};
+use crate::text;
 
 /// The variables of each way to assume a role without the instance metadata service.
 const ROLE_SOURCES: [&[(&str, Key)]; 3] = [
@@ -120,13 +120,8 @@ fn access_key(value_of: Lookup) -> Result<AwsCredential, String> {
 
 /// The region of a profile in a credentials or config file.
 pub(super) fn region_in(path: &Path, profile: Option<&str>) -> Option<String> {
-    let mut values = parse_profile(&read_text(path).ok()?, profile).ok()?;
+    let mut values = parse_profile(&text::read_settings(path).ok()?, profile).ok()?;
     ["REGION", "AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().find_map(|name| values.remove(name))
-}
-
-pub(super) fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = input::read_file(path, input::SMALL_FILE_MIB).map_err(|error| error.to_string())?;
-    text::decode(&bytes).map_err(|error| error.to_string())
 }
 
 /// Parses AWS's shared credentials file, or a file of environment variables. Errors quote no line.
@@ -140,15 +135,19 @@ pub(super) fn parse_profile(text: &str, profile: Option<&str>) -> Result<BTreeMa
     let mut profiles: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     let mut section = "";
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        let checked = |part| match text::is_malformed(part) {
+            true => Err(format!("line {number}: {}", text::MALFORMED)),
+            false => Ok(part),
+        };
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            section = name.trim().trim_start_matches("profile ");
+            section = checked(name)?.trim().trim_start_matches("profile ");
         } else if !line.is_empty() && !line.starts_with(['#', ';']) {
             let (name, value) = (line.trim_start_matches("export ").split_once(['=', ':']))
                 .ok_or_else(|| format!("line {number} is not NAME = VALUE"))?;
-            profiles
-                .entry(section)
-                .or_default()
-                .insert(name.trim().to_ascii_uppercase(), unquote(value.trim()).to_owned());
+            profiles.entry(section).or_default().insert(
+                checked(name)?.trim().to_ascii_uppercase(),
+                checked(unquote(value.trim()))?.to_owned(),
+            );
         }
     }
     let wanted = profile.unwrap_or("default");
@@ -177,7 +176,7 @@ pub(super) struct KeyFile<C, P> {
 
 impl<C: 'static, P: Fn(&str) -> Result<Provider<C>, String> + Send + Sync + 'static> KeyFile<C, P> {
     pub(super) fn open(path: &Path, parse: P) -> Result<Provider<C>, String> {
-        let text = read_text(path)?;
+        let text = text::read_settings(path)?;
         let key = parse(&text)?;
         Ok(Arc::new(KeyFile { path: path.to_owned(), parse, last: Mutex::new((text, key)) }))
     }
@@ -196,7 +195,7 @@ impl<C, P: Fn(&str) -> Result<Provider<C>, String> + Send + Sync> CredentialProv
     async fn get_credential(&self) -> object_store::Result<Arc<C>> {
         let key = {
             let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            if let Ok(text) = read_text(&self.path)
+            if let Ok(text) = text::read_settings(&self.path)
                 && text != last.0
                 && let Ok(key) = (self.parse)(&text)
             {

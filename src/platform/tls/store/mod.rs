@@ -120,12 +120,8 @@ fn decode(bytes: &[u8], request: &Request<'_>) -> Result<Entries, String> {
         [0x30, 0x81 | 0x82, ..] => Err(format!(
             "this is DER; convert it to PEM with `openssl x509 -inform DER -in {name}`, or `openssl pkey` for a key"
         )),
-        _ => {
-            // The text around the sections may be in any encoding.
-            let text =
-                crate::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
-            pem::read(&text, request)
-        }
+        // The text around the sections may be in any encoding.
+        _ => pem::read(&crate::text::decode_lossy(bytes).0, request),
     }
 }
 

@@ -22,12 +22,10 @@ pub(super) fn read(
     let options =
         variables.iter().find(|(name, _)| name == OPTIONS).map(|(_, value)| value.to_string_lossy());
     let Some(path) = options.as_deref().and_then(path_in) else { return };
-    let text = files.read_text(path).map_err(|why| Origin::KafkaVariable(OPTIONS.to_owned()).problem(why));
-    // Java ends a line at a lone CR, also in a file whose other lines end with LF.
-    let parse = |text: String| {
-        jaas::parse_file(&text.replace('\r', "\n"))
-            .map_err(|(line, why)| Origin::line(path, line).problem(why))
-    };
+    let text =
+        files.read_settings(path).map_err(|why| Origin::KafkaVariable(OPTIONS.to_owned()).problem(why));
+    let parse =
+        |text: String| jaas::parse_file(&text).map_err(|(line, why)| Origin::line(path, line).problem(why));
     match text.and_then(parse) {
         Ok(entries) => apply(path, &entries, given, problems, warnings),
         Err(problem) => problems.push(problem),

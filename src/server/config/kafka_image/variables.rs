@@ -33,7 +33,7 @@ pub(super) fn read(
                 (format!("{store}.location"), opened.map(|_| path))
             }
             (store @ ("ssl.key" | "ssl.keystore" | "ssl.truststore"), "credentials") => {
-                (format!("{store}.password"), files.read_text(&path))
+                (format!("{store}.password"), files.read_password(&path))
             }
             // Backslashes are escapes, as in Kafka's image, except in passwords and JAAS entries.
             _ if key.ends_with(".password") || key.ends_with(".jaas.config") => {

@@ -65,7 +65,8 @@ pub fn parse(text: &str) -> Result<Jaas, String> {
     }
 }
 
-/// Parses a JAAS file, `SECTION { ENTRY ... }; ...`, whose lines end with LF.
+/// Parses a JAAS file, `SECTION { ENTRY ... }; ...`, whose lines end with LF. U+FFFD stands for a malformed byte,
+/// which only a comment may have.
 ///
 /// # Errors
 /// The line of the first mistake, what is wrong, and the fix.
@@ -162,6 +163,9 @@ fn tokens(text: &str, syntax: Syntax) -> Result<(Vec<Token>, Vec<Place<'_>>), Mi
         };
         let source = &rest[..rest.len() - after.as_str().len()];
         if let Some(token) = token {
+            if is_file && source.contains(char::REPLACEMENT_CHARACTER) {
+                return Err((line, "invalid UTF-8; save the file as UTF-8".into()));
+            }
             tokens.push(token);
             places.push((line, source));
         }
@@ -257,5 +261,12 @@ mod tests {
                 "{text}: {found}: {error}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_comment_of_a_file_may_have_a_malformed_byte() {
+        let file = |password| format!("S {{ // \u{fffd}\n M required /* \u{fffd} */\n p=\"{password}\"; }};");
+        assert_eq!(parse_file(&file("a")).unwrap().len(), 1);
+        assert_eq!(parse_file(&file("a\u{fffd}")), Err((3, "invalid UTF-8; save the file as UTF-8".into())));
     }
 }
