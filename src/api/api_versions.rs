@@ -62,16 +62,14 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
         return response;
     }
     let supported = view.image.broker(view.node_id).into_iter().flat_map(|broker| broker.feature_levels());
-    let implied = IMPLIED_FEATURES.iter().filter(|(_, _, since)| view.image.metadata_level() >= *since);
-    let implied = implied.map(|&(name, level, _)| (name, level));
-    let supported = supported.chain(implied.clone().map(|(name, level)| (name, (0, level))));
+    let supported = supported.chain(IMPLIED_FEATURES.map(|(name, level)| (name, (0, level))));
     let supported = supported.filter(|(_, (min, _))| *min > 0 || version >= FEATURE_LEVEL_ZERO_SINCE).map(
         |(name, (min, max))| {
             SupportedFeatureKey::default().with_name(text(name)).with_min_version(min).with_max_version(max)
         },
     );
     let finalized = view.image.features().iter().map(|(name, level)| (name.as_str(), *level));
-    let finalized = finalized.chain(implied).map(|(name, level)| {
+    let finalized = finalized.chain(IMPLIED_FEATURES).map(|(name, level)| {
         FinalizedFeatureKey::default()
             .with_name(text(name))
             .with_min_version_level(level)

@@ -230,24 +230,14 @@ fn mistakes_get_one_line_and_change_nothing() {
 }
 
 #[test]
-fn a_released_directory_gains_a_second_once_the_level_is_raised() {
+fn a_released_directory_gains_a_second_in_its_upgrade() {
     let fixture = SINGLE.of(V0_2);
     let mut opened = fixture.open();
     let (cluster, original) = (&mut opened.cluster, &opened.directories[0]);
     let added = cluster.add_data_dir(1);
-    let errors = cluster.refused(1);
-    assert!(errors.contains("ringlog cluster features --set ringlog.metadata.level=9"), "{errors}");
-    assert_eq!((format_of(original), contents(&added).len()), (V0_2.format, 0));
-
-    cluster.use_extra_dirs(1, Vec::new());
     cluster.start_again(&[1]);
-    let _ = cluster.broker(1).cli(&["cluster", "features", "--set", "ringlog.metadata.level=9"]).done();
-    let expected = Contents(&cluster.broker(1).address).read();
-    cluster.take(1).kill();
-    cluster.use_extra_dirs(1, vec![added.clone()]);
-    cluster.start_again(&[1]);
-    Contents(&cluster.broker(1).address).assert_equal(&expected);
-    assert_eq!([format_of(original), format_of(&added)], [9, 9]);
+    Contents(&cluster.broker(1).address).assert_equal(&fixture.expected());
+    assert_eq!(format_of(original), format_of(&added));
     assert_kept(cluster.broker(1), &fill(cluster.broker(1), [added]));
 }
 

@@ -5,7 +5,6 @@ use crate::transactions::producer::Producer;
 use kafka_protocol::messages::CreatePartitionsRequest;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
-use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
 use ringlog_tests::released::fixture::CLUSTER;
@@ -131,34 +130,16 @@ fn connections_between_unequal_brokers_are_linear_in_their_shards() {
 }
 
 #[test]
-fn an_upgraded_cluster_needs_as_few() {
+fn partitions_without_keys_keep_their_records_when_unequal_brokers_agree_on_a_hash_base() {
     let (ids, mut opened) = (CLUSTER.ids(), CLUSTER.open());
     let cluster = &mut opened.cluster;
     ids.iter().zip(SHARDS).for_each(|(id, shards)| cluster.use_shards(*id, shards));
     cluster.start_again(&ids);
-    let (address, name) = (cluster.broker(1).address.clone(), format!("{UNREAD_PREFIX}hashed"));
+    let (address, name) = (cluster.broker(1).address.clone(), format!("{UNREAD_PREFIX}keyed"));
     let contents = Contents(&address);
     contents.wait_in_sync(ids.len());
+    contents.assert_equal(&CLUSTER.expected());
     contents.create_topic(&name, PARTITIONS, &[("min.insync.replicas", "3")]);
     write_everywhere(cluster, &name, 0);
-    let before = sockets(cluster.broker(3));
-    assert!(
-        before > sockets_max(),
-        "hashed partitions join most pairs of shards, but there are {before} sockets"
-    );
-
-    let _ =
-        run(&["cluster", "features", "--set", "ringlog.metadata.level=4", "--bootstrap", &address]).done();
-    cluster.agreed();
-    let expected = contents.read();
-    // Broker 3 has the most shards, so the others adopt its hash base.
-    for (offset, id) in (1..).zip([1, 2]) {
-        cluster.take(id).kill();
-        cluster.start_again(&[id]);
-        contents.wait_in_sync(ids.len());
-        cluster.client(1).elect(&name, 0..PARTITIONS, 0);
-        write_everywhere(cluster, &name, offset);
-    }
     eventually("few sockets are open", || sockets(cluster.broker(3)) <= sockets_max());
-    contents.assert_equal(&expected);
 }

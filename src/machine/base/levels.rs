@@ -9,23 +9,12 @@ pub const LEVEL_MIN: i16 = 1;
 pub const LEVEL_FLOOR: i16 = 14;
 /// The highest.
 pub const LEVEL_MAX: i16 = LEVEL_15;
-/// The first level with shard keys and direct segment writes.
-pub const LEVEL_4: i16 = 4;
 /// The first level with a balancer.
 pub const LEVEL_5: i16 = 5;
 /// The first level with log compaction.
 pub const LEVEL_7: i16 = 7;
-/// The first level with transactions.
-pub const LEVEL_8: i16 = 8;
 /// The first level that release 0.2.0 cannot apply.
 pub const LEVEL_9: i16 = 9;
-/// The first level with consumer groups, share groups and group settings.
-pub const LEVEL_10: i16 = 10;
-/// The first level with imports and backups.
-pub const LEVEL_11: i16 = 11;
-/// The first level with tiered storage.
-pub const LEVEL_12: i16 = 12;
-
 /// The first level that release 0.3.0 cannot apply.
 pub const LEVEL_13: i16 = 13;
 /// The first level that release 0.4.0 cannot apply.

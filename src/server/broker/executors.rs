@@ -17,7 +17,6 @@ use crate::runtime::{blocking, reactor, timer};
 use crate::shard::{self, Commit, NodeState, Shard};
 use ringlog_machine::cluster::config::BrokerConfig;
 use ringlog_machine::cluster::metadata::Image;
-use ringlog_machine::cluster::metadata::sharding::ShardMap;
 use ringlog_storage::disk::block_floor;
 use ringlog_storage::recovery::{Recovered, reused_wal_files};
 use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
@@ -210,14 +209,12 @@ pub(super) fn start_shards(
     let settings = store_settings(&node.settings.broker, node.shards);
     let logs = recovered.iter().flat_map(|volume| volume.shards.iter().enumerate());
     let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
-    node.replicas.holders().add_recovered(logs.clone());
-    let map = Arc::new(ShardMap::new(image, node.node_id, node.shards, logs));
+    node.replicas.holders().add_recovered(logs);
     let backend = Backend::of(&node.settings.file);
     let mut handles = Vec::new();
     let mut states: Vec<_> = recovered.into_iter().map(|volume| volume.shards.into_iter()).collect();
     for id in 0..node.shards {
-        let (node, image, map, ready) =
-            (Arc::clone(node), Arc::clone(image), Arc::clone(&map), ready.clone());
+        let (node, image, ready) = (Arc::clone(node), Arc::clone(image), ready.clone());
         let states: Vec<_> = states
             .iter_mut()
             .map(|volume| volume.next().expect("every shard has a WAL in every volume"))
@@ -250,7 +247,7 @@ pub(super) fn start_shards(
                     blocking::keep_workers_on(&cpus);
                 }
                 let pulse = Arc::clone(&node.pulses[id]);
-                let is_written = shard::serve(Shard::new(id, node, store, &image, map), image, ready).await;
+                let is_written = shard::serve(Shard::new(id, node, store, &image), image, ready).await;
                 drop(reactor);
                 cancel_all(&pulse).await;
                 is_written

@@ -56,8 +56,7 @@ impl Topology {
 
     /// The default number of pinned shards, for data that had `stored` shards.
     ///
-    /// Releases up to 0.3.0 also used the control executor's siblings. Their data keep that count: below metadata level 4,
-    /// brokers with unequal counts connect every shard to every other.
+    /// Releases up to 0.3.0 also used the control executor's siblings. Their data keep that count.
     pub fn default_shards(&self, stored: Option<usize>) -> usize {
         let cores: BTreeSet<usize> = self.cpus.iter().map(|cpu| cpu.core).collect();
         let uses_siblings = cores.len() < WHOLE_CORE_FROM || stored == Some(self.free().count());

@@ -105,7 +105,7 @@ use peers::Peers;
 use ringlog_api::streams_group_heartbeat::internal_topics;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::config::BrokerConfig;
-use ringlog_machine::cluster::metadata::sharding::ShardMap;
+use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::cluster::metadata::{Image, ImageChange};
 use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse, RecentlyFenced};
 use ringlog_machine::control_plane::peer::Identity;
@@ -205,13 +205,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
 }
 
 impl Shard {
-    pub(crate) fn new(
-        id: usize,
-        node: Arc<NodeState>,
-        store: Store<Commit>,
-        image: &Image,
-        map: Arc<ShardMap>,
-    ) -> Shard {
+    pub(crate) fn new(id: usize, node: Arc<NodeState>, store: Store<Commit>, image: &Image) -> Shard {
         let config = image.resolve_broker_config(node.node_id, &node.settings.file);
         let volumes = node.data_dirs.online().len();
         let timing = Timing::new(Arc::clone(&node.counters[id]), node.data_dirs.devices(), volumes);
@@ -236,7 +230,7 @@ impl Shard {
             incarnation: node.identity.incarnation,
             shard: id,
             shards: node.shards,
-            map,
+            sharding: Sharding::of_process(image, node.node_id, node.shards),
             directories: node.data_dirs.online().iter().map(|dir| dir.id).collect(),
             static_settings: node.settings.file.clone(),
         };

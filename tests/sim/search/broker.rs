@@ -5,7 +5,7 @@ use crate::rng::Rng;
 use ringlog_machine::base::awaited::Awaited;
 use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
-use ringlog_machine::cluster::metadata::sharding::{Holders, ShardMap};
+use ringlog_machine::cluster::metadata::sharding::{Holders, Sharding};
 use ringlog_machine::cluster::metadata::{
     Batch, Capacity, Command, ConfigResource, Context, Endpoint, GivenSettings, Image, LEVEL_MAX,
     METADATA_LEVEL, NewTopic, Record, Registration, Reply, Reports, decide, supported_features,
@@ -175,7 +175,7 @@ fn start(
         incarnation: register(image, start, &DIRECTORIES),
         shard: 0,
         shards: 1,
-        map: Arc::new(ShardMap::new(image, 1, 1, [])),
+        sharding: Sharding::new(1),
         static_settings: [("log.cleaner.backoff.ms".to_owned(), "100".to_owned())].into(),
         directories: DIRECTORIES.into(),
     };

@@ -105,8 +105,8 @@ pub(crate) use throttle_settings::ThrottledPartitions;
 use crate::cluster::metadata::sharding;
 use ringlog_storage::PartitionKey;
 
-/// The shard of a partition below metadata level 4, on a broker with so many shards: a stable hash of topic id and
-/// partition index. From level 4 on, the shard also depends on the metadata.
+/// The shard of a partition without a shard key, on a broker with so many shards: a stable hash of topic id and
+/// partition index.
 #[must_use]
 pub fn shard_of(key: &PartitionKey, shards: usize) -> usize {
     (sharding::hash(key) >> 32) as usize % shards

@@ -10,7 +10,7 @@ use crate::cluster::config::Settings;
 use crate::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
 use crate::cluster::metadata::features::{LEVEL_MAX, METADATA_LEVEL, supported_features};
 use crate::cluster::metadata::fixture::{Cluster, registration};
-use crate::cluster::metadata::sharding::{Holders, ShardMap};
+use crate::cluster::metadata::sharding::{Holders, Sharding};
 use crate::cluster::metadata::{BrokerFeatures, Command, Record, Registration, Reply};
 use crate::data_plane::partition::{Ask, Leader, Quotas, fixture};
 pub use disk::MemoryDisk;
@@ -153,7 +153,6 @@ fn start(
         ..registration(1)
     }));
     assert!(matches!(reply, Reply::Registered(Ok(_))), "{reply:?}");
-    let map = Arc::new(ShardMap::new(&cluster.image, 1, 1, []));
     let static_settings = Settings::from([("ringlog.remote.delete.delay.ms".into(), "0".into())]);
     let config = cluster.image.resolve_broker_config(1, &static_settings);
     let identity = ShardIdentity {
@@ -161,7 +160,7 @@ fn start(
         incarnation,
         shard: 0,
         shards: 1,
-        map,
+        sharding: Sharding::new(1),
         static_settings,
         directories: online.into(),
     };

@@ -6,7 +6,7 @@ use crate::cluster::config::{
     BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
     TransactionConfig,
 };
-use crate::cluster::metadata::sharding::{ShardMap, Sharding};
+use crate::cluster::metadata::sharding::Sharding;
 use crate::cluster::metadata::{Command, Image, Partition as PartitionRecord, Topic};
 use crate::data_plane::partition::{Replication, Role, ThrottleRates, ThrottledPartitions};
 use ringlog_storage::PartitionKey;
@@ -30,7 +30,7 @@ pub struct ShardIdentity {
     /// The broker's number of shards.
     pub shards: usize,
     /// Which shard owns which partition.
-    pub map: Arc<ShardMap>,
+    pub sharding: Sharding,
     /// The settings that the process was started with.
     pub static_settings: Settings,
     /// The ids of the online data directories, by volume.
@@ -82,7 +82,7 @@ impl Metadata {
     /// The shard of this broker that owns a partition.
     #[inline]
     pub fn shard_of(&self, key: &PartitionKey) -> usize {
-        self.identity.map.owner(&self.image, key)
+        self.identity.sharding.shard_of(&self.image, key)
     }
 
     pub fn reload_config(&mut self) {

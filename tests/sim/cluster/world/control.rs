@@ -8,7 +8,7 @@ use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::sharding::{ShardMap, Sharding};
+use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::cluster::metadata::{Capacity, Command, Image, Registration, Reply};
 use ringlog_machine::control_plane::control::{self, DiskState, Effect, Planned, Token};
 use ringlog_machine::data_plane::replica::{ReplicaManager, ShardIdentity};
@@ -403,15 +403,15 @@ impl World {
         let shards = states[0].len();
         let logs = states.iter().flat_map(|volume| volume.iter().enumerate());
         let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
-        host.holders.borrow_mut().add_recovered(logs.clone());
+        host.holders.borrow_mut().add_recovered(logs);
         let volumes: Vec<_> =
             drives.iter().map(|drive| Volume::new(drive.directory, drive.disk.clone())).collect();
-        let map = Arc::new(ShardMap::new(image, node_id, shards, logs));
+        let sharding = Sharding::of_process(image, node_id, shards);
         for shard in 0..shards {
             let directories = drives.iter().map(|drive| drive.directory).collect();
-            let (map, static_settings) = (Arc::clone(&map), self.settings.clone());
+            let static_settings = self.settings.clone();
             let identity =
-                ShardIdentity { node_id, incarnation, shard, shards, map, static_settings, directories };
+                ShardIdentity { node_id, incarnation, shard, shards, sharding, static_settings, directories };
             let config = image.resolve_broker_config(node_id, &self.settings);
             let mut store = Store::new(self.sizes.store, states[0].remove(0), self.rng.next());
             for volume in &mut states[1..] {

@@ -31,8 +31,8 @@ pub(super) fn update(
 /// The level that clients see.
 fn level_in_force(image: &Image, name: &str) -> i16 {
     match IMPLIED_FEATURES.iter().find(|(feature, ..)| *feature == name) {
-        Some((_, implied, since)) if image.metadata_level() >= *since => *implied,
-        _ => image.features().get(name).copied().unwrap_or(0),
+        Some((_, implied)) => *implied,
+        None => image.features().get(name).copied().unwrap_or(0),
     }
 }
 
@@ -47,11 +47,11 @@ fn check(image: &Image, controller: i32, update: &FeatureUpdate, before: i16) ->
     if *level < 0 {
         return invalid("A feature version cannot be less than 0.");
     }
-    if let Some((_, implied, since)) = IMPLIED_FEATURES.iter().find(|(feature, ..)| feature == name) {
+    if let Some((_, implied)) = IMPLIED_FEATURES.iter().find(|(feature, ..)| feature == name) {
         if *level == before {
             return Ok(());
         }
-        return invalid(&format!("It cannot be set: it is {implied} from {METADATA_LEVEL}={since} on."));
+        return invalid(&format!("It cannot be set: it is always {implied}."));
     }
     if let Some(why) = who_lacks(image, controller, name, *level) {
         return invalid(&why);
@@ -223,10 +223,8 @@ mod tests {
 
     #[test]
     fn an_implied_feature_accepts_only_the_level_in_force() {
-        for (name, level, since) in IMPLIED_FEATURES {
+        for (name, level) in IMPLIED_FEATURES {
             let mut cluster = cluster(&[(0, 2)]);
-            assert!(update(&mut cluster, &[(name, level, UpgradeType::Upgrade)]).is_err());
-            update(&mut cluster, &[(METADATA_LEVEL, since, UpgradeType::Upgrade)]).unwrap();
             assert_eq!(update(&mut cluster, &[(name, level, UpgradeType::Upgrade)]), Ok(()));
             assert!(update(&mut cluster, &[(name, level + 1, UpgradeType::Upgrade)]).is_err());
             assert!(update(&mut cluster, &[(name, 0, UpgradeType::SafeDowngrade)]).is_err());

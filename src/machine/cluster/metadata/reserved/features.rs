@@ -108,12 +108,6 @@ impl Broker {
         })
     }
 
-    /// Whether it serves offset ranges on its peer port.
-    #[must_use]
-    pub fn serves_peer_offsets(&self) -> bool {
-        self.features.contains_key(PEER_OFFSETS)
-    }
-
     /// Its version. Releases before 0.3.0 state none, and are recognized by their highest metadata level.
     #[must_use]
     pub fn version(&self) -> Option<&str> {

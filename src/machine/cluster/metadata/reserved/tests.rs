@@ -188,9 +188,9 @@ fn a_broker_has_the_features_of_its_registration() {
     cluster.run(&Command::RegisterBroker(Registration { features: all_features(), ..registration(2) }));
     let fields = |id| {
         let it = cluster.image.broker(id).unwrap();
-        (it.founder_level(), it.hash_base(), it.has_secured_peers(), it.serves_peer_offsets(), it.version())
+        (it.founder_level(), it.hash_base(), it.has_secured_peers(), it.version())
     };
-    assert_eq!(fields(1), (None, None, false, false, None));
-    assert_eq!(fields(2), (Some(8), Some(4), true, true, Some("0.3.0")));
+    assert_eq!(fields(1), (None, None, false, None));
+    assert_eq!(fields(2), (Some(8), Some(4), true, Some("0.3.0")));
     assert!(cluster.image.broker(2).unwrap().feature_levels().eq([(METADATA_LEVEL, (1, 9))]));
 }

@@ -25,20 +25,20 @@
 //! | `mod` | [`Sharding`]: one broker's mapping from partitions to shards |
 //! | `keys` | shard keys in the image and in the metadata log |
 //! | `loads` | the number of replicas and preferred leaders on each shard of each broker |
-//! | `map` | [`ShardMap`]: the owner of each partition in a running process |
+//! | `holders` | [`Holders`]: the shard that has each log in a running process |
 //! | `moves` | changes of shard keys |
 //! | `mutant` | deliberate bugs for the simulator |
 
+mod holders;
 pub(super) mod keys;
 pub(super) mod loads;
-mod map;
 pub(crate) mod moves;
 pub mod mutant;
 #[cfg(test)]
 mod tests;
 
+pub use holders::Holders;
 pub use keys::ShardKey;
-pub use map::{Holders, ShardMap};
 pub use moves::ShardMove;
 
 use super::cow::CowMap;
@@ -87,6 +87,13 @@ impl Sharding {
         let own = Sharding::new(broker.capacity.cores as usize);
         let stated = broker.hash_base().and_then(|base| usize::try_from(base).ok());
         Sharding { hash_base: stated.filter(|base| *base > 0).unwrap_or(own.hash_base), ..own }
+    }
+
+    /// The mapping of a process with `shards` shards, from an image that holds its registration.
+    #[must_use]
+    pub fn of_process(image: &Image, node_id: i32, shards: usize) -> Sharding {
+        let registered = image.broker(node_id).map(|broker| Sharding::of(broker));
+        registered.filter(|it| it.shards == shards).unwrap_or(Sharding::new(shards))
     }
 
     /// The mapping for a process that is about to recover and register.

@@ -1,53 +1,14 @@
-//! The owner of each partition in a running process.
+//! The shard that has each partition's log in a running process.
 //!
 //! A partition must be opened on the shard that has its log. Any other shard would open an empty log over acknowledged
 //! records. So the image names the *owner*, which should have the log, and [`Holders`] names the shard that has it.
-//!
-//! Below metadata level 13 logs cannot move. If the metadata were restored from an older copy, a log may be on another shard than
-//! that of its key. It is then *pinned* there until the process ends.
 
 use super::Sharding;
 use super::mutant::{self, Mutant};
-use crate::cluster::metadata::features::LEVEL_13;
 use crate::cluster::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use uuid::Uuid;
-
-/// The same on all shards of a process, and constant.
-#[derive(Clone, Debug)]
-pub struct ShardMap {
-    sharding: Sharding,
-    pinned: BTreeMap<PartitionKey, usize>,
-}
-
-impl ShardMap {
-    /// The map of a process with `shards` shards, from an image that holds its registration. `recovered` lists the
-    /// partitions that recovery found, each with the shard that has its log.
-    #[must_use]
-    pub fn new(
-        image: &Image,
-        node_id: i32,
-        shards: usize,
-        recovered: impl IntoIterator<Item = (PartitionKey, usize)>,
-    ) -> ShardMap {
-        let registered = image.broker(node_id).map(|broker| Sharding::of(broker));
-        let sharding = registered.filter(|it| it.shards() == shards).unwrap_or(Sharding::new(shards));
-        let needs_pin = |(key, shard): &(PartitionKey, usize)| {
-            image.partition(key.topic, key.partition).is_none() || sharding.shard_of(image, key) != *shard
-        };
-        let recovered = recovered
-            .into_iter()
-            .filter(|_| image.metadata_level() < LEVEL_13 && !mutant::on(Mutant::RecoveryIgnoresKeys));
-        ShardMap { sharding, pinned: recovered.filter(needs_pin).collect() }
-    }
-
-    /// The shard that owns a partition. For one that the image lacks the result is some shard.
-    #[must_use]
-    pub fn owner(&self, image: &Image, partition: &PartitionKey) -> usize {
-        self.pinned.get(partition).copied().unwrap_or_else(|| self.sharding.shard_of(image, partition))
-    }
-}
 
 /// The shard that has each partition's logs, shared by all shards of a process. Their images cannot tell: each shard applies
 /// an image in its own time, and a move may outlast several.
