@@ -277,7 +277,7 @@ impl Broker {
         }
         self.node.security.audit.stop();
         // A full disk kept something from being written out.
-        for dir in self.node.data_dirs.online().iter().filter(|dir| is_clean && !dir.is_full()) {
+        for dir in self.node.data_dirs.online().iter().filter(|dir| is_clean && !dir.state().is_full) {
             dir.index_list.save(&*dir.disk);
             if let Err(error) = version_file::mark_clean(&*dir.disk) {
                 let directory = dir.path.display();

@@ -65,8 +65,9 @@ impl Source for Health {
             offline.iter().map(|path| format!("data directory {path} is offline")).collect();
         // The status already describes a single directory.
         if dirs.online().len() > 1 {
-            for dir in dirs.online().iter().filter(|dir| dir.is_full() || dir.is_stalled()) {
-                let fault = if dir.is_full() { "full" } else { "stalled" };
+            let states = dirs.online().iter().map(|dir| (dir, dir.state()));
+            for (dir, state) in states.filter(|(_, state)| state.is_full || state.is_stalled()) {
+                let fault = if state.is_full { "full" } else { "stalled" };
                 warnings.push(format!("data directory {} is {fault}", dir.path.display()));
             }
         }

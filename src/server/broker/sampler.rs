@@ -66,17 +66,10 @@ impl Sampler {
     }
 
     fn encode_disk(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let state = self.node.data_dirs.state();
         let flags = [
-            (
-                "disk_full",
-                "1 while produce requests are refused for lack of space.",
-                self.node.data_dirs.is_full(),
-            ),
-            (
-                "disk_stalled",
-                "1 while a write has been pending for too long.",
-                self.node.data_dirs.is_stalled(),
-            ),
+            ("disk_full", "1 while produce requests are refused for lack of space.", state.is_full),
+            ("disk_stalled", "1 while a write has been pending for too long.", state.is_stalled()),
         ];
         for (name, help, is_set) in flags {
             encoder
@@ -179,8 +172,7 @@ fn directory_samples(node: &NodeState, image: &Image) -> Vec<DirectorySample> {
             written_bytes: dir.written_bytes(),
             stalled_ms: dir.stalls.total_ms(),
             segment_opens: dir.segments.opens(),
-            is_full: dir.is_full(),
-            is_stalled: dir.is_stalled(),
+            state: dir.state(),
             headroom: dir.device.meter.headroom(),
         };
         sample(dir.id, dir.path.display().to_string(), Some(usage))

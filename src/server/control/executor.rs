@@ -27,8 +27,8 @@ use ringlog_machine::control_plane::consensus::{Peer, SnapshotPoint};
 use ringlog_machine::control_plane::control::QuorumResponse;
 use ringlog_machine::control_plane::control::rpc::Code;
 use ringlog_machine::control_plane::control::{
-    Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, PlanJob, Planned, Rejection,
-    Request, Sample, Token, Usage, encode_snapshot,
+    Call, ControlNode, Description, Effect, Event, Exit, PeerView, PlanJob, Planned, Rejection, Request,
+    Sample, Token, Usage, encode_snapshot,
 };
 use ringlog_machine::control_plane::peer::action::Hint;
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,11 +205,7 @@ impl Executor {
             connected: &self.connected(),
             log_bytes: self.writer.bytes(),
             log_has_reserve: self.writer.has_reserve(),
-            disk: DiskState {
-                is_full: node.data_dirs.is_full(),
-                is_stalled: node.data_dirs.online().iter().any(DataDir::is_hung),
-                is_slow: node.pulses.iter().any(|pulse| pulse.is_disk_slow()),
-            },
+            disk: node.data_dirs.state().into(),
             usage: usage(node),
             paused_ms: PAUSES.total_ms(),
             drives: &node.data_dirs.online().iter().map(DataDir::sample).collect::<Vec<_>>(),

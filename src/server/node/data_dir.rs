@@ -5,13 +5,14 @@ use crate::device::{Device, Padded, ReadWatch, ScheduledDisk, Trash};
 use crate::host;
 use crate::runtime::stalls::Stalls;
 use crate::telemetry::metrics::DiskRoom;
+use ringlog_machine::base::io::{DriveState, Writes};
 use ringlog_machine::control_plane::control::DriveSample;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use uuid::Uuid;
 
 pub(crate) struct DataDir {
@@ -34,10 +35,8 @@ pub(crate) struct DataDir {
     pub headroom: DiskHeadroom,
     /// One for each shard.
     pub shares: Vec<DiskShare>,
-    /// Whether each shard's store has recently run out of space.
-    pub stores_full: Vec<AtomicBool>,
-    /// Whether a commit of each shard has been pending for longer than `replica.lag.time.max.ms`.
-    pub stores_stalled: Vec<AtomicBool>,
+    /// What each shard has found at its last check.
+    findings: Vec<Finding>,
     pub stalls: Stalls,
     pub reads: Arc<ReadWatch>,
     /// The bytes written through `disk`, and through each shard's ring.
@@ -45,6 +44,13 @@ pub(crate) struct DataDir {
     /// Set from a failed write until the process has ended.
     pub has_failed: AtomicBool,
     pub index_list: IndexList,
+}
+
+/// A shard's [`DriveState`], for other threads.
+#[derive(Default)]
+struct Finding {
+    writes: AtomicU8,
+    is_full: AtomicBool,
 }
 
 /// What may still be written. The space thread sets it at each sample.
@@ -95,27 +101,35 @@ impl DataDir {
             is_low: Default::default(),
             headroom: DiskHeadroom { bytes: AtomicU64::new(u64::MAX), is_exhausted: AtomicBool::new(false) },
             shares: (0..shards).map(unlimited).collect(),
-            stores_full: per_shard(shards),
-            stores_stalled: per_shard(shards),
+            findings: per_shard(shards),
             stalls: Stalls::default(),
             index_list: IndexList::default(),
             has_failed: AtomicBool::new(false),
         }
     }
 
-    /// Whether a shard has run out of space, or produce requests are refused to prevent that.
-    pub fn is_full(&self) -> bool {
-        self.is_low.load(Ordering::Relaxed) || is_any_set(&self.stores_full)
+    /// The health of the directory's drive.
+    pub fn state(&self) -> DriveState {
+        let shared = DriveState {
+            writes: Writes::Healthy,
+            has_hung_read: self.reads.is_hung(),
+            is_full: self.is_low.load(Ordering::Relaxed),
+        };
+        self.shard_states().fold(shared, DriveState::worst)
     }
 
-    /// Whether a shard has waited for the disk for longer than a replica may lag.
-    pub fn is_stalled(&self) -> bool {
-        is_any_set(&self.stores_stalled)
+    /// The parts of that state that the shards have published.
+    pub fn shard_states(&self) -> impl Iterator<Item = DriveState> {
+        self.findings.iter().map(|it| DriveState {
+            writes: Writes::ALL[usize::from(it.writes.load(Ordering::Relaxed))],
+            has_hung_read: false,
+            is_full: it.is_full.load(Ordering::Relaxed),
+        })
     }
 
-    /// Whether a commit or a read waits for too long.
-    pub fn is_hung(&self) -> bool {
-        self.is_stalled() || self.reads.is_hung()
+    pub fn publish(&self, shard: usize, state: DriveState) {
+        self.findings[shard].writes.store(state.writes as u8, Ordering::Relaxed);
+        self.findings[shard].is_full.store(state.is_full, Ordering::Relaxed);
     }
 
     /// Counts a write through a shard's ring.
@@ -134,11 +148,7 @@ impl DataDir {
             directory: self.id,
             stalled_ms: self.stalls.total_ms(),
             written_bytes: self.written_bytes(),
-            hangs: self.is_hung(),
+            hangs: self.state().is_hung(),
         }
     }
-}
-
-fn is_any_set(flags: &[AtomicBool]) -> bool {
-    flags.iter().any(|flag| flag.load(Ordering::Relaxed))
 }

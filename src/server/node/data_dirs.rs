@@ -6,6 +6,7 @@ use crate::host::descriptors::Descriptors;
 use crate::host::{self, drives};
 use crate::logging;
 use crate::telemetry::metrics::DiskRoom;
+use ringlog_machine::base::io::DriveState;
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::cluster::metadata::directories::{Directory, DirectoryState};
 use ringlog_machine::control_plane::files::directories;
@@ -110,14 +111,9 @@ impl DataDirs {
         self.devices.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// Whether every online directory is full.
-    pub fn is_full(&self) -> bool {
-        self.online.get().is_some_and(|online| online.iter().all(DataDir::is_full))
-    }
-
-    /// Whether any directory is stalled.
-    pub fn is_stalled(&self) -> bool {
-        self.online().iter().any(DataDir::is_stalled)
+    /// The health of the online directories together.
+    pub fn state(&self) -> DriveState {
+        DriveState::of_broker(self.online().iter().map(DataDir::state))
     }
 
     /// Whether any device has foreground I/O.
@@ -190,12 +186,12 @@ mod tests {
         let paths = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let dirs = DataDirs::of_paths(&[paths[0].path(), paths[1].path()]);
         assert!(
-            !DataDirs::new(dirs.home_path.clone(), Arc::clone(&dirs.home_disk), 1).is_full(),
+            !DataDirs::new(dirs.home_path.clone(), Arc::clone(&dirs.home_disk), 1).state().is_full,
             "before recovery"
         );
         dirs[VolumeIx(0)].is_low.store(true, Relaxed);
-        assert!(!dirs.is_full());
-        dirs[VolumeIx(1)].stores_full[0].store(true, Relaxed);
-        assert!(dirs.is_full());
+        assert!(!dirs.state().is_full);
+        dirs[VolumeIx(1)].publish(0, DriveState { is_full: true, ..DriveState::default() });
+        assert!(dirs.state().is_full);
     }
 }

@@ -49,8 +49,6 @@ pub struct Pulse {
     turns: AtomicU64,
     /// How long the watchdog has seen no turn, ms. Only the watchdog writes it.
     still_ms: AtomicU64,
-    /// See [`Pulse::is_disk_slow`]. Only the executor writes it.
-    is_disk_slow: AtomicBool,
     /// The executor's thread; 0 before it registered, [`LEFT`] after it left.
     thread: AtomicI32,
     /// The clock of the time for which that thread has run.
@@ -86,15 +84,6 @@ impl Pulse {
     #[must_use]
     pub fn still_ms(&self) -> u64 {
         if self.thread.load(Ordering::Acquire) <= 0 { 0 } else { self.still_ms.load(Ordering::Relaxed) }
-    }
-
-    /// Whether a commit of the shard has waited for half the time after which its disk counts as stalled.
-    pub(crate) fn is_disk_slow(&self) -> bool {
-        self.is_disk_slow.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_disk_slow(&self, is_slow: bool) {
-        self.is_disk_slow.store(is_slow, Ordering::Relaxed);
     }
 
     /// For an executor that loses no wake-ups. The watchdog still measures its stalls.

@@ -57,11 +57,11 @@ pub(crate) fn ready(node: &NodeState) -> Result<(), String> {
         return Err("the broker is fenced: it cannot reach the controller".to_owned());
     }
     let dirs = node.data_dirs.iter().map(|(volume, dir)| {
-        has_space(node.is_disk_low(volume), dir.stores_full.iter().map(|full| full.load(Ordering::Relaxed)))
+        has_space(node.is_disk_low(volume), dir.shard_states().map(|state| state.is_full))
     });
     // One directory with space is enough.
     dirs.reduce(Result::or).transpose()?;
-    match node.data_dirs.online().iter().all(|dir| dir.is_stalled()) {
+    match node.data_dirs.online().iter().all(|dir| dir.state().is_stalled()) {
         true => Err("the disk is stalled: writes are not completing".to_owned()),
         false => Ok(()),
     }

@@ -10,6 +10,7 @@ use crate::host::memory::remote_bytes;
 use crate::runtime::oneshot;
 use ringlog_machine::base::awaited::Awaited;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::Writes;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::cluster::metadata::sharding::Holders;
 use ringlog_machine::data_plane::import::request::Imported;
@@ -53,7 +54,7 @@ pub struct ShardHost {
     node: Arc<NodeState>,
     shard: usize,
     /// By volume, as of the last tick.
-    pub(super) stalled_ms: Vec<Cell<u64>>,
+    pub(super) writes: Vec<Cell<Writes>>,
 }
 
 impl ShardHost {
@@ -61,7 +62,7 @@ impl ShardHost {
         ShardHost {
             node: Arc::clone(node),
             shard,
-            stalled_ms: vec![Cell::new(0); node.data_dirs.online().len()],
+            writes: vec![Cell::default(); node.data_dirs.online().len()],
         }
     }
 }
@@ -125,15 +126,15 @@ impl Host for ShardHost {
     }
 
     fn is_hung(&self, volume: VolumeIx) -> bool {
-        self.stalled_ms.len() > 1 && self.node.data_dirs[volume].is_hung()
+        self.writes.len() > 1 && self.node.data_dirs[volume].state().is_hung()
     }
 
     fn lacks_controller(&self) -> bool {
         self.node.control_plane.links.isolation().may_be_deposed()
     }
 
-    fn stalled_ms(&self, volume: VolumeIx) -> u64 {
-        self.stalled_ms.get(volume.index()).map_or(0, Cell::get)
+    fn writes(&self, volume: VolumeIx) -> Writes {
+        self.writes.get(volume.index()).map_or(Writes::Healthy, Cell::get)
     }
 
     fn is_disk_busy(&self, _: Time) -> bool {

@@ -237,11 +237,11 @@ mod tests {
             let (out, mut now) = (io.commits_in_flight.get(), shard.timing.now_ms());
             // The disk has just begun with one more.
             io.commits_in_flight.set(out + 1);
-            io.progress_ms.set(now);
+            io.watch.borrow_mut().on_progress(now);
             let mut is_stuck_after = |ms: u64| {
                 now += ms;
                 storage_io::check_disk(shard, now, ms);
-                shard.shared.data_dirs.is_stalled()
+                shard.shared.data_dirs.state().is_stalled()
             };
             let stood_still = is_stuck_after(10 * PATIENCE_MS);
             let looks = (1..=PATIENCE_MS).find(|_| is_stuck_after(BUSY_TICK_MS));

@@ -44,7 +44,7 @@ pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Resu
         Ok(ix) => (shard.store().volume_of(ix), shard.store().start_offset(ix)),
         Err(code) => return (Err(ApiError::bare(code)), 0),
     };
-    let is_hung = || shard.shared.data_dirs[volume].reads.is_hung();
+    let is_hung = || shard.shared.data_dirs[volume].state().has_hung_read;
     if is_hung() {
         return (
             Err(ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, "the partition's drive does not respond")),

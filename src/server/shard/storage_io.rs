@@ -20,8 +20,7 @@ use crate::runtime::perturb::{Step, pause};
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use resubmit::{is_written, resubmit};
-use ringlog_machine::base::io::{Class, Debt};
-use ringlog_machine::control_plane::control::DriveSample;
+use ringlog_machine::base::io::{Class, Debt, DriveCheck, DriveTimeouts, WriteWatch};
 use ringlog_machine::data_plane::replica::{TICK_INTERVAL_MS_MAX, hangs};
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::store::VolumeIx;
@@ -29,8 +28,6 @@ use ringlog_storage::wal::writer::{COMMIT_BYTES, CommitBuffer, Submission};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-/// How long a store counts as full after it found no room. It retries several times within that.
-const FULL_HOLD_MS: u64 = 1_000;
 /// The unused bytes that a shard's commits in flight may hold in several directories together: as many as in a single one.
 const SLACK_BYTES_MAX: usize = 4 * COMMIT_BYTES;
 
@@ -85,7 +82,7 @@ pub(super) async fn hold_unless_hung<T>(
         return work.await;
     }
     let release = async {
-        shard.timers.until(|| shard.shared.data_dirs[volume].is_hung()).await;
+        shard.timers.until(|| shard.shared.data_dirs[volume].state().is_hung()).await;
         drop(shared);
         std::future::pending().await
     };
@@ -131,7 +128,7 @@ async fn write_commit(
     shard.storage.slack_bytes.update(|bytes| bytes + slack);
     // Before the open, which a stalled drive can hold up too.
     if io.commits_in_flight.replace(io.commits_in_flight.get() + 1) == 0 {
-        io.progress_ms.set(monotonic_ms());
+        io.watch.borrow_mut().on_progress(monotonic_ms());
     }
     let handle = match open_wal_file(&shard, volume, file).await {
         Ok(handle) => Some(handle),
@@ -173,7 +170,8 @@ async fn write_commit(
     let now = shard.timing.read_time();
     device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
     device.meter.on_commit(shard.id, Completion { bytes, began_ns, ended_ns: now.monotonic_ns });
-    count_stall(dir, io.progress_ms.replace(now.ms()), now.ms());
+    count_stall(dir, &io.watch.borrow(), now.ms());
+    io.watch.borrow_mut().on_progress(now.ms());
     shard.input().replicas.on_commit(now, volume, commit);
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);
@@ -286,49 +284,37 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     shard.input().replicas.on_job(shard.timing.read_time(), id, output);
     if shard.storage[volume].held_commits.get() > 0 {
         // The disk makes progress, so their wait is no stall.
-        shard.storage[volume].progress_ms.set(shard.timing.now_ms());
+        shard.storage[volume].watch.borrow_mut().on_progress(shard.timing.now_ms());
     }
     shard.counters().segments_reused.set_total(shard.store().segments_reused());
     shard.storage.held_commits.take().iter().for_each(|commit| commit.set());
 }
 
-/// Publishes whether each directory is full, slow or stalled. `since_ms` is the time since the last call.
-#[inline]
+/// Publishes the state of each directory. `since_ms` is the time since the last call.
 pub(super) fn check_disk(shard: &Shard, now_ms: u64, since_ms: u64) {
-    let mut is_slow = false;
+    let timeouts = DriveTimeouts {
+        replica_lag_ms: shard.config().replica_lag_time_max_ms,
+        failure_ms: shard.config().directory_timeout_ms,
+    };
     for volume in shard.storage.volumes() {
-        is_slow |= check_volume(shard, volume, now_ms, since_ms);
+        let (io, dir) = (&shard.storage[volume], &shard.shared.data_dirs[volume]);
+        let check = DriveCheck {
+            is_waiting: io.commits_in_flight.get() > 0 || shard.store().volume(volume).wal().is_held(),
+            is_full: shard.store().volume(volume).is_full(),
+            paused_ms: since_ms.saturating_sub(TICK_INTERVAL_MS_MAX),
+        };
+        let state = io.watch.borrow_mut().check(now_ms, check, timeouts);
+        count_stall(dir, &io.watch.borrow(), now_ms);
+        dir.publish(shard.id, state);
+        let writes = hangs::next_state(shard.replicas().view(), volume, state.writes);
+        shard.replicas().host().writes[volume.index()].set(writes);
     }
-    shard.pulse().set_disk_slow(is_slow);
-}
-
-/// Returns whether the directory is slow.
-fn check_volume(shard: &Shard, volume: VolumeIx, now_ms: u64, since_ms: u64) -> bool {
-    let (io, dir) = (&shard.storage[volume], &shard.shared.data_dirs[volume]);
-    if shard.store().volume(volume).is_full() {
-        io.last_full_ms.set(Some(now_ms));
-    }
-    let is_full = io.last_full_ms.get().is_some_and(|at_ms| now_ms < at_ms + FULL_HOLD_MS);
-    dir.stores_full[shard.id].store(is_full, Ordering::Relaxed);
-    // A pause of the whole machine does not count against the disk.
-    io.progress_ms.update(|at_ms| now_ms.min(at_ms + since_ms.saturating_sub(TICK_INTERVAL_MS_MAX)));
-    let is_waiting = io.commits_in_flight.get() > 0 || shard.store().volume(volume).wal().is_held();
-    if !is_waiting {
-        io.progress_ms.set(now_ms);
-    }
-    count_stall(dir, io.progress_ms.get(), now_ms);
-    let stalled_ms = hangs::stalled_ms(shard.replicas().view(), volume, now_ms - io.progress_ms.get());
-    shard.replicas().host().stalled_ms[volume.index()].set(stalled_ms);
-    let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
-    let lag_ms = shard.config().replica_lag_time_max_ms;
-    dir.stores_stalled[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
-    has_waited(lag_ms / 2)
 }
 
 #[inline]
-fn count_stall(dir: &DataDir, progress_ms: u64, now_ms: u64) {
-    if now_ms >= progress_ms + DriveSample::STALL_MS_MIN {
-        dir.stalls.add(progress_ms, now_ms);
+fn count_stall(dir: &DataDir, watch: &WriteWatch, now_ms: u64) {
+    if let Some(stall) = watch.stall_ms(now_ms) {
+        dir.stalls.add(stall.start, stall.end);
     }
 }
 

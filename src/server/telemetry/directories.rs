@@ -2,7 +2,7 @@
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::base::io::{Headroom, Limit};
+use ringlog_machine::base::io::{DriveState, Headroom, Limit};
 use std::fmt;
 use uuid::Uuid;
 
@@ -23,8 +23,7 @@ pub(crate) struct Usage {
     pub written_bytes: u64,
     pub stalled_ms: u64,
     pub segment_opens: u64,
-    pub is_full: bool,
-    pub is_stalled: bool,
+    pub state: DriveState,
     /// Of its drive, which other directories may share.
     pub headroom: Headroom,
 }
@@ -38,10 +37,10 @@ const GAUGES: [(&str, &str, Value); 7] = [
     ("directory_bytes", "The directory's part of its file system.", |dir| Some(dir.usage?.total_bytes)),
     ("directory_free_bytes", "The directory's part of the free space.", |dir| Some(dir.usage?.free_bytes)),
     ("directory_full", "1 while the directory has no space for records.", |dir| {
-        Some(dir.usage?.is_full.into())
+        Some(dir.usage?.state.is_full.into())
     }),
     ("directory_stalled", "1 while a write has been pending for too long.", |dir| {
-        Some(dir.usage?.is_stalled.into())
+        Some(dir.usage?.state.is_stalled().into())
     }),
     ("directory_replicas", "Replicas that are assigned to the directory.", |dir| Some(dir.replicas)),
     ("directory_moves", "Replicas that are moving in from the broker's other directories.", |dir| {

@@ -6,14 +6,14 @@
 //! | `limits` | the drive's limits on bytes and operations, learned from completions |
 //! | `governor` | how producers' records are written, and how much room the drive has left |
 //! | `window`, `turns` | which shard has the next turn at a drive that is short of time; the turns that one volume holds |
-//! | `hang` | whether the drive's reads hang |
+//! | `health` | whether the drive is slow, stalled, hung or full |
 //! | `pressure` | whether a shard's writes are a load or a trickle |
 //! | `scheduler` | which request starts next, and with how many bytes |
 //! | `trash` | the steps that free a removed file, and their debt |
 
 mod cost;
 mod governor;
-mod hang;
+mod health;
 mod limits;
 mod pressure;
 mod scheduler;
@@ -23,7 +23,7 @@ mod window;
 
 pub use cost::Operation;
 pub use governor::{Governor, Headroom, PERIOD_NS, Policy, SMALL_COMMIT_BYTES};
-pub use hang::RunningReads;
+pub use health::{DriveCheck, DriveState, DriveTimeouts, RunningReads, WriteWatch, Writes, slow_ms};
 pub use limits::{Limit, Totals, operations, queued_ns};
 pub use pressure::Pressure;
 pub use ringlog_storage::background::{Class, ClassSet, Debt};

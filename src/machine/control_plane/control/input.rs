@@ -89,15 +89,17 @@ impl LinkSample {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DriveSample {
     pub directory: Uuid,
-    /// The total of the waits of at least [`STALL_MS_MIN`](Self::STALL_MS_MIN) in which a shard saw no commit complete.
+    /// The total of its [stalls](crate::base::io::WriteWatch::stall_ms).
     pub stalled_ms: u64,
     pub written_bytes: u64,
     /// As [`DiskState::is_stalled`].
     pub hangs: bool,
 }
 
-impl DriveSample {
-    pub const STALL_MS_MIN: u64 = 10;
+impl From<crate::base::io::DriveState> for DiskState {
+    fn from(state: crate::base::io::DriveState) -> DiskState {
+        DiskState { is_full: state.is_full, is_stalled: state.is_hung(), is_slow: state.is_slow() }
+    }
 }
 
 /// The state of the disk that holds the partitions. The default is a healthy disk.

@@ -31,6 +31,7 @@
 use super::mutant::{self, Mutant};
 use super::policy::Policy;
 use super::replication::LOOK_MS;
+use crate::base::io::slow_ms;
 use crate::base::rows;
 use crate::cluster::metadata::Partition as PartitionRecord;
 use std::collections::{BTreeMap, VecDeque};
@@ -49,8 +50,6 @@ const TOO_SLOW_MAX: u32 = 5;
 const PASSED_OVER_MS_MAX: u64 = 60_000;
 /// Of the lag time, the part in which a follower connects again if it can: that takes a few round trips, and so does the lag time.
 const RECONNECT_PART: u64 = 4;
-/// Of the lag time, the part without progress after which the leader's own disk is stalled.
-const STALLED_PART: u64 = 2;
 /// While records queue for a drive, this part of the time counts against a follower that keeps writing.
 const QUEUED_PART: u64 = 30;
 /// The time between two proposals of an unchanged ISR.
@@ -377,9 +376,9 @@ impl Leadership {
     ) -> Option<Vec<(i32, i64)>> {
         let before_ms = std::mem::replace(&mut self.looked_ms, now_ms);
         let due_ms = before_ms + LOOK_MS;
-        let is_stalled = self.own_end < self.log_end
-            && now_ms >= *self.unwritten_ms.get_or_insert(now_ms) + lag_ms / STALLED_PART;
-        if is_stalled {
+        let is_own_log_slow = self.own_end < self.log_end
+            && now_ms >= *self.unwritten_ms.get_or_insert(now_ms) + slow_ms(lag_ms);
+        if is_own_log_slow {
             self.allow_for_standstill(before_ms, now_ms, lag_ms);
         } else if now_ms >= due_ms + STILL_MS {
             self.allow_for_standstill(due_ms, now_ms, lag_ms);

@@ -517,9 +517,7 @@ pub(super) fn admit<H: Host>(
     if logs.is_read_only(host, volume) && !uses_reserve() {
         return Err(storage_error("The disk is full. Produce requests are rejected until space is freed."));
     }
-    if request.is_none_or(AppendRequest::is_client)
-        && hangs::refuses_appends(host, &metadata.config, &logs.store, volume)
-    {
+    if request.is_none_or(AppendRequest::is_client) && hangs::refuses_appends(host, &logs.store, volume) {
         return Err(storage_error("The drive of this partition completes no writes."));
     }
     let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {

@@ -6,6 +6,7 @@ mod tiered;
 use super::*;
 use crate::base::awaited::Awaited;
 use crate::base::error::ErrorCode;
+use crate::base::io::Writes;
 use crate::cluster::config::Settings;
 use crate::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
 use crate::cluster::metadata::features::{LEVEL_MAX, METADATA_LEVEL, supported_features};
@@ -31,8 +32,8 @@ pub const B: Uuid = Uuid::from_u128(7001);
 pub struct TestHost {
     pub full: Cell<Option<VolumeIx>>,
     pub used_percent: Cell<u64>,
-    /// Of the first volume, which completes no commit unless this is 0.
-    pub stalled_ms: Cell<u64>,
+    /// Of the first volume, which completes no commit unless this is healthy.
+    pub writes: Cell<Writes>,
     quotas: RefCell<Quotas>,
     rates: RefCell<archive::ArchiveRates>,
 }
@@ -49,8 +50,8 @@ impl Host for TestHost {
     fn disk_used_percent(&self, _: VolumeIx) -> u64 {
         self.used_percent.get()
     }
-    fn stalled_ms(&self, volume: VolumeIx) -> u64 {
-        if volume == VolumeIx::FIRST { self.stalled_ms.get() } else { 0 }
+    fn writes(&self, volume: VolumeIx) -> Writes {
+        if volume == VolumeIx::FIRST { self.writes.get() } else { Writes::Healthy }
     }
 
     fn disk_headroom(&self, _: VolumeIx) -> u64 {
@@ -290,7 +291,7 @@ impl Broker {
     }
 
     fn commit(&mut self, volume: VolumeIx) -> bool {
-        if self.manager.host.stalled_ms(volume) > 0 {
+        if self.manager.host.writes(volume) != Writes::Healthy {
             return false;
         }
         let Some(submission) = self.manager.next_commit(volume) else { return false };

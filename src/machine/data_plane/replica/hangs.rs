@@ -1,10 +1,10 @@
 //! Keeps one of several drives that hangs from using up what the drives of a shard share.
 //!
-//! | a volume completes nothing for | then |
+//! | the shard finds a volume's [`Writes`] | then |
 //! |---|---|
-//! | 100 ms, and holds its share of the replication budget | its followers drop their records, and fetch them later |
-//! | `replica.lag.time.max.ms` | it refuses appends, and those that wait release their request memory |
-//! | `log.dir.failure.timeout.ms` | the appends that wait fail |
+//! | late, and the volume holds its share of the replication budget | its followers drop their records, and fetch them later |
+//! | stalled | it refuses appends, and those that wait release their request memory |
+//! | timed out | the appends that wait fail |
 //!
 //! All of that ends once the drive completes a write and is within its share again.
 
@@ -12,14 +12,13 @@ use super::effect::Outbox;
 use super::waits::{Waiter, Waits};
 use super::{Host, Origin, ReplicaView, Until};
 use crate::base::error::ErrorCode;
+use crate::base::io::Writes;
 use crate::cluster::config::BrokerConfig;
 use ringlog_storage::store::{Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
 
-const ISOLATION_MS: u64 = 100;
-
-fn has_hung<H: Host>(host: &H, store: &Store<H::Buffer>, volume: VolumeIx, ms: u64) -> bool {
-    host.stalled_ms(volume) >= ms.max(1) && store.volumes().count() > 1
+fn has_reached<H: Host>(host: &H, store: &Store<H::Buffer>, volume: VolumeIx, state: Writes) -> bool {
+    host.writes(volume) >= state && store.volumes().count() > 1
 }
 
 pub(super) fn is_isolated<H: Host>(
@@ -28,41 +27,35 @@ pub(super) fn is_isolated<H: Host>(
     store: &Store<H::Buffer>,
     volume: VolumeIx,
 ) -> bool {
-    has_hung(host, store, volume, ISOLATION_MS) && exceeds_share(config, store, volume)
+    has_reached(host, store, volume, Writes::Late) && exceeds_share(config, store, volume)
 }
 
 fn exceeds_share<B: CommitBuffer>(config: &BrokerConfig, store: &Store<B>, volume: VolumeIx) -> bool {
     store.volume(volume).wal().backlog_bytes() > config.budget_peer_bytes / 2 / store.volumes().count() as u64
 }
 
-/// The next value of [`Host::stalled_ms`], for a volume whose last completion was `waited_ms` ago. A drive that crawls must
-/// not admit more records at each completion, because its backlog no longer holds request memory.
-pub fn stalled_ms<H: Host>(replicas: ReplicaView<'_, H>, volume: VolumeIx, waited_ms: u64) -> u64 {
+/// The next value of [`Host::writes`], for a volume that the shard has `found` in this state. A drive that crawls must not
+/// admit more records at each completion, because its backlog no longer holds request memory.
+pub fn next_state<H: Host>(replicas: ReplicaView<'_, H>, volume: VolumeIx, found: Writes) -> Writes {
     let (host, config, store) = (replicas.host, replicas.config(), replicas.store());
-    let is_draining = refuses_appends(host, config, store, volume) && exceeds_share(config, store, volume);
-    if is_draining { waited_ms.max(config.replica_lag_time_max_ms) } else { waited_ms }
+    let is_draining = refuses_appends(host, store, volume) && exceeds_share(config, store, volume);
+    if is_draining { found.max(Writes::Stalled) } else { found }
 }
 
 #[inline]
-pub(super) fn refuses_appends<H: Host>(
-    host: &H,
-    config: &BrokerConfig,
-    store: &Store<H::Buffer>,
-    volume: VolumeIx,
-) -> bool {
-    has_hung(host, store, volume, config.replica_lag_time_max_ms)
+pub(super) fn refuses_appends<H: Host>(host: &H, store: &Store<H::Buffer>, volume: VolumeIx) -> bool {
+    has_reached(host, store, volume, Writes::Stalled)
 }
 
 pub(super) fn release_appends<H: Host>(
     host: &H,
-    config: &BrokerConfig,
     store: &Store<H::Buffer>,
     waits: &mut Waits<H>,
     out: &mut Outbox<H>,
 ) {
-    for volume in store.volumes().filter(|volume| refuses_appends(host, config, store, *volume)) {
+    for volume in store.volumes().filter(|volume| refuses_appends(host, store, *volume)) {
         waits.release_memory(|ix| if store.volume_of(ix) == volume { i64::MAX } else { -1 }, out);
-        if !has_hung(host, store, volume, config.directory_timeout_ms) {
+        if !has_reached(host, store, volume, Writes::TimedOut) {
             continue;
         }
         let is_client = |waiter: &Waiter<H>| matches!(waiter, Waiter::Append(it) if matches!(it.origin, Origin::Client(_)));
@@ -91,23 +84,23 @@ mod tests {
         builder.push(1, None, Some(&[0; 2_000]), &[]);
         let (batch, refused) = (builder.build(0, -1), Err(ErrorCode::KAFKA_STORAGE_ERROR));
         Rc::make_mut(&mut broker.manager.metadata.config).budget_peer_bytes = 4_000;
-        broker.manager.host.stalled_ms.set(1);
+        broker.manager.host.writes.set(Writes::Late);
         broker.produce(hung, &batch);
-        broker.manager.host.stalled_ms.set(1_000);
+        broker.manager.host.writes.set(Writes::Stalled);
         [hung, healthy].into_iter().for_each(|key| broker.produce(key, &batch));
         broker.run_for(2_000);
         assert_eq!(broker.results, [refused, Ok(0)], "the first append still waits");
         assert_eq!(
-            stalled_ms(broker.manager.view(), VolumeIx::FIRST, 0),
-            1_000,
+            next_state(broker.manager.view(), VolumeIx::FIRST, Writes::Healthy),
+            Writes::Stalled,
             "one completion is not enough"
         );
-        broker.manager.host.stalled_ms.set(30_000);
+        broker.manager.host.writes.set(Writes::TimedOut);
         broker.run_for(2_000);
         assert_eq!(broker.results[2..], [refused]);
-        broker.manager.host.stalled_ms.set(0);
+        broker.manager.host.writes.set(Writes::Healthy);
         broker.settle();
-        broker.manager.host.stalled_ms.set(1_000);
-        assert_eq!(stalled_ms(broker.manager.view(), VolumeIx::FIRST, 0), 0);
+        broker.manager.host.writes.set(Writes::Stalled);
+        assert_eq!(next_state(broker.manager.view(), VolumeIx::FIRST, Writes::Healthy), Writes::Healthy);
     }
 }

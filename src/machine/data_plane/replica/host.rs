@@ -3,6 +3,7 @@
 use super::CleanerLimits;
 use super::archive::{ArchiveOptions, ArchiveRates};
 use crate::base::awaited::Awaited;
+use crate::base::io::Writes;
 use crate::base::time::Time;
 use crate::cluster::metadata::sharding::Holders;
 use crate::data_plane::partition::{Quotas, Settings};
@@ -75,9 +76,9 @@ pub trait Host {
         false
     }
 
-    /// How long this shard has waited for a volume without a completion.
-    fn stalled_ms(&self, _volume: VolumeIx) -> u64 {
-        0
+    /// The state of this shard's own writes to a volume.
+    fn writes(&self, _volume: VolumeIx) -> Writes {
+        Writes::Healthy
     }
 
     /// Whether the broker may have been fenced without learning it. A leader that has also lost all its followers then

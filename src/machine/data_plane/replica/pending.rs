@@ -134,7 +134,7 @@ impl<H: Host> PendingRequests<'_, H> {
     /// majority of the voters the ISR cannot shrink.
     pub fn release_request_memory(&mut self) {
         let store = &self.view.logs.store;
-        hangs::release_appends(self.view.host, &self.view.metadata.config, store, self.waits, self.out);
+        hangs::release_appends(self.view.host, store, self.waits, self.out);
         if self.view.logs.replication.is_restless() {
             self.waits.release_memory(|ix| store.durable_offset(ix), self.out);
         }

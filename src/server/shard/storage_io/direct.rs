@@ -52,7 +52,7 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     shard.input().replicas.on_job(now, id, output);
     device.end_foreground(shard.id, bytes, began_ns, now.monotonic_ns);
     device.meter.on_direct_write(shard.id, Completion { bytes, began_ns, ended_ns: now.monotonic_ns });
-    shard.storage[volume].progress_ms.set(now.ms());
+    shard.storage[volume].watch.borrow_mut().on_progress(now.ms());
     shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);
     // Until the released commit is submitted, the WAL looks as if it had no room for it.

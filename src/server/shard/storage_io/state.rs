@@ -4,7 +4,7 @@ use super::turns::Turns;
 use crate::node::DataDirs;
 use crate::runtime::file::DirectFile;
 use crate::runtime::signal::Signal;
-use ringlog_machine::base::io::{Class, Debt};
+use ringlog_machine::base::io::{Class, Debt, WriteWatch};
 use ringlog_storage::store::VolumeIx;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,9 +31,7 @@ pub(in crate::shard) struct VolumeIo {
     pub(super) resubmissions: Cell<usize>,
     /// Those among them that wait for segment writes.
     pub(super) held_commits: Cell<usize>,
-    /// When the disk last made progress with the commits in flight.
-    pub progress_ms: Cell<u64>,
-    pub(super) last_full_ms: Cell<Option<u64>>,
+    pub watch: RefCell<WriteWatch>,
     pub(super) turns: Turns,
     debts: [Cell<Debt>; Class::ALL.len()],
 }

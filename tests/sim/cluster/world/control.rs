@@ -8,6 +8,7 @@ use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::{DriveCheck, DriveState, DriveTimeouts, WriteWatch};
 use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::cluster::metadata::{Capacity, Command, Image, Registration, Reply};
 use ringlog_machine::control_plane::control::{self, DiskState, Effect, Planned, Token};
@@ -19,8 +20,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// A disk that has been slow for this long is reported as stalled. After half of it, it is reported as slow.
-const STALLED_US: u64 = 1_000_000;
 /// A control node's invariants are checked after one in this many inputs.
 const CHECK_EVERY: u64 = 8;
 
@@ -201,19 +200,22 @@ impl World {
         token
     }
 
+    /// A slow disk counts as one that completes nothing.
     fn disk_state(&self, at: usize) -> DiskState {
-        let node = &self.nodes[at];
-        let is_slow_for = |us: u64| (node.slow_us.start + us..node.slow_us.end).contains(&self.now_us);
+        let (node, mut watch) = (&self.nodes[at], WriteWatch::default());
         let is_full = |volume| node.shards().iter().any(|shard| shard.manager().view().is_read_only(volume));
-        DiskState {
+        let check = DriveCheck {
+            is_waiting: node.slow_us.contains(&self.now_us),
             is_full: node
                 .shards()
                 .first()
                 .is_some_and(|shard| shard.manager().store().volumes().all(is_full)),
-            is_stalled: is_slow_for(STALLED_US)
-                || node.hung_reads.as_ref().is_some_and(|it| it.is_hung(self.now_us)),
-            is_slow: is_slow_for(STALLED_US / 2),
-        }
+            paused_ms: 0,
+        };
+        let timeouts = DriveTimeouts { replica_lag_ms: self.sizes.replication.lag_ms, failure_ms: u64::MAX };
+        watch.on_progress(node.slow_us.start / 1_000);
+        let has_hung_read = node.hung_reads.as_ref().is_some_and(|it| it.is_hung(self.now_us));
+        DriveState { has_hung_read, ..watch.check(self.now_us / 1_000, check, timeouts) }.into()
     }
 
     /// Carries out a control node's effects until it has none, and schedules its next tick.
