@@ -448,7 +448,7 @@ mod tests {
         for at in 0..4 {
             cluster.hosts[at].crash(0);
             let (node, now_ms) = (cluster.hosts[(at + 1) % 4].node(), cluster.now_ms);
-            node.propose(now_ms, Token(1), Command::AllocateProducerIds, now_ms + 5_000);
+            node.submit(now_ms, Token(1), Command::AllocateProducerIds, now_ms + 5_000);
             cluster.run_until(|cluster| cluster.replies.len() > at);
             cluster.hosts[at].start(cluster.now_ms, id());
             cluster.run_until(Cluster::is_serving);

@@ -226,7 +226,7 @@ impl Executor {
                 let token = self.waiters.next_token();
                 self.waiters.proposals.insert(token, tell);
                 self.metrics.on_command_submitted(token);
-                self.machine.propose(now_ms, token, command, deadline_ms);
+                self.machine.submit(now_ms, token, command, deadline_ms);
             }
             ControlMessage::Quorum { ask, deadline_ms, tell } => {
                 let token = self.waiters.next_token();

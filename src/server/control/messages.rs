@@ -29,9 +29,6 @@ pub(super) fn log(me: i32, event: &Event) {
             warn!(%topic, partition, offline_partitions, "partition has no leader");
         }
         Event::AllPartitionsOnline => info!("every partition has a leader again"),
-        Event::CompactionDisabled(topic) => {
-            warn!(%topic, "log compaction needs `ringlog cluster features --set ringlog.metadata.level=7`: until then cleanup.policy=compact keeps all records of a key");
-        }
         Event::SettingOverridden { name, local, cluster } => warn!(
             setting = %name,
             local_value = local,

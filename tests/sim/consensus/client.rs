@@ -106,7 +106,7 @@ impl World {
         let process = running(&mut self.nodes[at]);
         let deadline_ms = process.latest_ms + timeout_ms;
         let (node, now_ms) = process.input(self.now_us);
-        node.propose(now_ms, token, command, deadline_ms);
+        node.submit(now_ms, token, command, deadline_ms);
     }
 
     fn open(&mut self, at: usize, purpose: Purpose) -> Token {

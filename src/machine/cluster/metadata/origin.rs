@@ -34,8 +34,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The origin that the controller gives to a command which has none: its balancer's, or one in a request of release
-    /// 0.2.0. It only matches the reply to the command, and is never stored.
+    /// The origin that the controller gives to a command that it queues itself, without retries. It only matches the reply
+    /// to the command, and is never stored.
     pub(crate) fn anonymous(sequence: u64) -> Origin {
         Origin { node: -1, incarnation: Uuid::nil(), sequence, low: sequence }
     }

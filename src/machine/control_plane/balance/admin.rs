@@ -8,10 +8,9 @@ use crate::base::escape::CommandLine;
 use crate::cluster::config::BalanceConfig;
 use crate::cluster::config::min_insync;
 use crate::cluster::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
-use crate::cluster::metadata::features::{LEVEL_5, LEVEL_9};
 use crate::cluster::metadata::policy::Policy;
 use crate::cluster::metadata::{
-    ApiError, Context, Image, METADATA_LEVEL, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
+    ApiError, Context, Image, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
 };
 use std::collections::BTreeSet;
 
@@ -19,32 +18,6 @@ type Records = Result<Vec<Record>, ApiError>;
 
 fn refuse<T>(message: String) -> Result<T, ApiError> {
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
-}
-
-/// Refuses if the metadata level has no balancer.
-pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
-    require_level(image, LEVEL_5)
-}
-
-impl Change {
-    /// Checks that every controller of the cluster can decode this change.
-    ///
-    /// # Errors
-    /// It is newer than the balancer, and than the metadata level.
-    pub fn check_level(&self, image: &Image) -> Result<(), ApiError> {
-        if matches!(self, Change::Directory { .. }) { require_level(image, LEVEL_9) } else { Ok(()) }
-    }
-}
-
-fn require_level(image: &Image, level: i16) -> Result<(), ApiError> {
-    if image.metadata_level() >= level {
-        return Ok(());
-    }
-    refuse(format!(
-        "This needs {METADATA_LEVEL} {level}, but the cluster is at level {}. Upgrade all brokers, then run `ringlog \
-         cluster features --set {METADATA_LEVEL}={level}`; after that the cluster cannot be rolled back.",
-        image.metadata_level()
-    ))
 }
 
 /// Appends the records of an operator's change, and returns whether it has any.
@@ -77,7 +50,6 @@ pub(crate) fn start_moves(
 
 /// Decides an operator's change.
 pub fn decide(image: &Image, context: &Context<'_>, change: &Change) -> Records {
-    check_level(image)?;
     match change {
         Change::Rebalance { include_manual } => {
             let released = image.release_manual_records().filter(|_| *include_manual);

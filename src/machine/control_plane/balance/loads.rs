@@ -48,9 +48,9 @@ pub struct LogSample {
 }
 
 impl LogSample {
-    /// Stands for a data directory. Earlier releases skip it as an unknown partition.
+    /// Stands for a data directory.
     const DIRECTORY: i32 = -1;
-    /// The same for a shard.
+    /// Stands for a shard.
     const SHARD: i32 = -2;
 
     /// The CPU time of a shard's thread since it started.

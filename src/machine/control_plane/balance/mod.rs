@@ -53,7 +53,7 @@ pub use plan::{Blocked, Plan, Situation, Step, plan};
 pub(crate) use presence::Presence;
 pub use request::{
     BrokerStatus, Change, DirectoryAction, DirectoryStatus, MoveStatus, PlanSummary, PlannedMoves, Query,
-    Request, Response, Status,
+    Response, Status,
 };
 
 /// Something that the balancer has done, for logs and metrics.

@@ -6,7 +6,7 @@ use super::{BalanceMode, BrokerMode, Reason, Step, Violation};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// A request to the balancer that changes nothing. It is encoded like the [`Request`] of the same name.
+/// A request to the balancer that changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -29,22 +29,6 @@ pub struct PlannedMoves {
     pub(crate) resized_topics: Vec<Uuid>,
     /// Whether a requested rebalance is over.
     pub(crate) ends_rebalance: bool,
-}
-
-/// A [`Query`] or a [`Change`], as release 0.2.0 sends it to the active controller.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Request {
-    /// Gets a [`Status`].
-    Describe,
-    /// Gets the [`PlanSummary`] of a rebalance, without starting it.
-    DryRun {
-        /// Whether manual assignments may move too.
-        include_manual: bool,
-    },
-    /// Gets [`Response::Done`] once the change is committed. The moves follow.
-    Change(Change),
 }
 
 /// What an operator can change. Each may be repeated.
@@ -101,7 +85,7 @@ pub enum Change {
         /// Only that of this partition.
         partition: Option<i32>,
     },
-    /// Changes a data directory. It needs metadata level 9.
+    /// Changes a data directory.
     Directory {
         /// The broker.
         node: i32,
@@ -136,11 +120,11 @@ pub enum DirectoryAction {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Response {
-    /// To [`Request::Describe`].
+    /// To [`Query::Describe`].
     Status(Status),
-    /// To [`Request::DryRun`].
+    /// To [`Query::DryRun`].
     Plan(PlanSummary),
-    /// To [`Request::Change`].
+    /// To a [`Change`], once it is committed.
     Done,
 }
 

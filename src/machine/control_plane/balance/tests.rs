@@ -423,9 +423,6 @@ fn what_cannot_be_met_is_refused() {
     lab.change(factor(2)).unwrap();
     lab.converge();
     assert_eq!(lab.start().resized_topics, [topic]);
-
-    let mut old = Lab { cluster: Cluster::of(3), ..lab };
-    assert!(old.refusal(Change::Rebalance { include_manual: false }).contains("ringlog.metadata.level=5"));
 }
 
 #[test]

@@ -3,54 +3,23 @@
 use super::context::Context;
 use super::{Effect, Event};
 use crate::cluster::config::{Update, broker_options};
-use crate::cluster::metadata::features::LEVEL_7;
-use crate::cluster::metadata::{Cause, Delta, Image, Topic, is_internal};
-use std::collections::BTreeSet;
+use crate::cluster::metadata::{Cause, Delta, Image};
 use std::sync::Arc;
-use uuid::Uuid;
 
-#[derive(Default)]
-pub(super) struct Changes {
-    /// The existing topics for which [`Event::CompactionDisabled`] was reported.
-    compacted: BTreeSet<Uuid>,
-}
-
-impl Changes {
-    pub(super) fn report(&mut self, cx: &mut Context, before: &Image) {
-        let after = Arc::clone(cx.image());
-        let delta = Delta::between(before, &after);
-        let is_reconfigured = delta.cluster_settings || delta.broker_settings.contains(&cx.node_id());
-        for topic in &delta.deleted {
-            self.compacted.remove(&topic.id);
-        }
-        if is_reconfigured {
-            self.report_compacted(cx, after.topics());
-            cx.emit(Effect::Reconfigure(Arc::clone(&after)));
-        } else {
-            let changed = delta.changed.iter().filter(|change| change.settings).map(|change| &change.topic);
-            self.report_compacted(cx, delta.created.iter().chain(changed));
-        }
-        if delta.cluster_settings {
-            report_overridden_settings(cx, before, &after);
-        }
-        // Changes from before this process registered are history that it replays.
-        if cx.loader.has_shards() {
-            report_brokers(cx, before, &after);
-            health_changes(before, &after).for_each(|event| cx.report(event));
-            report_leaders(cx, before, &after, &delta);
-        }
+pub(super) fn report(cx: &mut Context, before: &Image) {
+    let after = Arc::clone(cx.image());
+    let delta = Delta::between(before, &after);
+    if delta.cluster_settings || delta.broker_settings.contains(&cx.node_id()) {
+        cx.emit(Effect::Reconfigure(Arc::clone(&after)));
     }
-
-    fn report_compacted<'a>(&mut self, cx: &mut Context, topics: impl Iterator<Item = &'a Arc<Topic>>) {
-        if cx.image().metadata_level() >= LEVEL_7 {
-            return;
-        }
-        for topic in topics {
-            let config = cx.image().resolve_topic_config(topic, cx.node_id(), &cx.config.settings);
-            if config.cleanup_policy.compact && !is_internal(&topic.name) && self.compacted.insert(topic.id) {
-                cx.report(Event::CompactionDisabled(Arc::clone(&topic.name)));
-            }
-        }
+    if delta.cluster_settings {
+        report_overridden_settings(cx, before, &after);
+    }
+    // Changes from before this process registered are history that it replays.
+    if cx.loader.has_shards() {
+        report_brokers(cx, before, &after);
+        health_changes(before, &after).for_each(|event| cx.report(event));
+        report_leaders(cx, before, &after, &delta);
     }
 }
 

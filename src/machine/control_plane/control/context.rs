@@ -1,9 +1,11 @@
 //! The state that every part of a node uses.
 
+use super::controller::queries::{BalanceResult, Sender};
 use super::loader::Loader;
-use super::rpc::{self, Call, Purpose, Request};
-use super::{Config, Effect, Event, Token};
-use crate::cluster::metadata::Image;
+use super::proposals::Caller;
+use super::rpc::{self, Call, Purpose, Refused, Request};
+use super::{Config, Effect, Event, Token, VoterChange};
+use crate::cluster::metadata::{ApiError, Asked, Command, Image, Reply};
 use crate::control_plane::consensus::log::Stored;
 use crate::control_plane::consensus::{Actions, Consensus, Part, Settings, TICK_MS};
 use bytes::Bytes;
@@ -11,6 +13,23 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+
+/// Work that one part of a node passes to another.
+#[derive(Debug)]
+pub(super) enum Message {
+    /// To the controller: a command of this node.
+    Command(Asked),
+    /// To the proposals: the controller's result for it.
+    Result { sequence: u64, result: Result<Reply, Refused> },
+    /// To a command's caller. It has no sequence number if it was refused on submission.
+    Done { caller: Caller, sequence: Option<u64>, result: Result<Reply, ApiError> },
+    /// To the proposals: a command of the controller's own.
+    Submit(Command),
+    /// To the quorum: the balancer wants this change.
+    ChangeVoters(VoterChange),
+    /// To the queries: the balancer's response.
+    QueryResult(Sender, BalanceResult),
+}
 
 pub(super) struct Context {
     pub(super) config: Config,
@@ -24,6 +43,7 @@ pub(super) struct Context {
     /// The output queue of `consensus`.
     pub(super) actions: Actions,
     pub(super) loader: Loader,
+    pub(super) messages: VecDeque<Message>,
     pub(super) effects: VecDeque<Effect>,
     /// Whether an [`Effect::UpdatePeers`] is due.
     pub(super) is_peer_view_stale: bool,
@@ -49,6 +69,7 @@ impl Context {
             deferred_ticks: 0..0,
             actions,
             loader: Loader::default(),
+            messages: VecDeque::new(),
             effects: VecDeque::new(),
             is_peer_view_stale: true,
         }
@@ -80,6 +101,15 @@ impl Context {
 
     pub(super) fn image(&self) -> &Arc<Image> {
         self.loader.image()
+    }
+
+    pub(super) fn send(&mut self, message: Message) {
+        self.messages.push_back(message);
+    }
+
+    /// Submits commands of the controller's own.
+    pub(super) fn submit(&mut self, commands: impl IntoIterator<Item = Command>) {
+        self.messages.extend(commands.into_iter().map(Message::Submit));
     }
 
     pub(super) fn emit(&mut self, effect: Effect) {

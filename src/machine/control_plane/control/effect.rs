@@ -1,6 +1,6 @@
 //! What a [`ControlNode`](super::ControlNode) returns to its host.
 
-use super::{Call, Description, DiskState, PlanJob, Rejection, Request, Token};
+use super::{Call, Description, DiskState, Failover, PlanJob, QuorumResponse, Rejection, Request, Token};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::degraded::Degradation;
 use crate::cluster::metadata::{ApiError, Cause, Image, Reply};
@@ -8,7 +8,6 @@ use crate::control_plane::balance;
 use crate::control_plane::consensus::{
     Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint,
 };
-use crate::control_plane::control::{Failover, QuorumResponse};
 use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -74,7 +73,7 @@ pub enum Effect {
     SetIsolation(Isolation),
     /// The controlled shutdown is over.
     ShutdownComplete,
-    /// The result of `propose`. If the command was committed, every shard has applied it.
+    /// The result of `submit`. If the command was committed, every shard has applied it.
     Complete {
         /// The proposal's token.
         token: Token,
@@ -249,8 +248,6 @@ pub enum Event {
     },
     /// Every partition has a leader again.
     AllPartitionsOnline,
-    /// This topic has `cleanup.policy=compact`, but the metadata level is too low for that. Reported once for each topic.
-    CompactionDisabled(Arc<str>),
     /// The cluster's value of a cluster-wide setting overrides this broker's.
     SettingOverridden {
         /// The setting.

@@ -44,7 +44,7 @@ pub(super) struct Floor {
 }
 
 impl Floor {
-    /// The image is current. Returns whether recovery may begin; if not, the lifecycle catches up again.
+    /// The image is current. Returns whether recovery may begin; if not, the read is repeated.
     pub(super) fn on_caught_up(&mut self, cx: &Context) -> bool {
         self.is_current = true;
         cx.image().level_state() != LevelState::TooOld

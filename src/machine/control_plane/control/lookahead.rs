@@ -2,12 +2,11 @@
 //! keep leading partitions that have moved to other brokers. It fetches the committed entries from a peer instead, for the
 //! shards alone.
 
-use super::broker::lifecycle::Lifecycle;
+use super::broker::lifecycle::BrokerLifecycle;
 use super::context::Context;
 use super::rpc::{self, Purpose};
-use super::{Effect, Isolation, Sample, Token};
+use super::{Effect, Isolation, Sample, Stage, Token};
 use crate::cluster::metadata::BrokerState;
-use crate::control_plane::control::Stage;
 
 /// A write to the metadata log, or the arrival of an entry, that takes this long counts as stalled.
 const STALLED_MS: u64 = 500;
@@ -29,7 +28,7 @@ pub(super) struct Lookahead {
 
 impl Lookahead {
     /// Fetches from the leader, or from the other nodes in turn if this node leads or reaches no leader.
-    pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>, lifecycle: &Lifecycle) {
+    pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>, lifecycle: &BrokerLifecycle) {
         let is_out_of_touch = lifecycle.has_served() && !lifecycle.is_in_touch(cx);
         self.publish_isolation(cx, lifecycle, is_out_of_touch);
         self.last_leader = cx.consensus.role().leader.or(self.last_leader);
@@ -50,7 +49,7 @@ impl Lookahead {
         }
     }
 
-    fn publish_isolation(&mut self, cx: &mut Context, lifecycle: &Lifecycle, is_out_of_touch: bool) {
+    fn publish_isolation(&mut self, cx: &mut Context, lifecycle: &BrokerLifecycle, is_out_of_touch: bool) {
         let is_fenced =
             || cx.loader.newest().broker(cx.node_id()).is_some_and(|it| it.state == BrokerState::Fenced);
         let is_stale = lifecycle.has_served() && lifecycle.stage() == Stage::Fenced && !is_fenced();

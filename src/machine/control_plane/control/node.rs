@@ -1,15 +1,14 @@
 //! The node: its inputs, and the routing between its parts.
 
-use super::broker::health::HeartbeatRequest;
-use super::broker::lifecycle::Lifecycle;
+use super::broker::heartbeat::HeartbeatRequest;
+use super::broker::lifecycle::BrokerLifecycle;
 use super::broker::load_reports::{LoadReports, REPORT_TIMEOUT_MS};
 use super::broker::rejections::Rejections;
-use super::changes::Changes;
-use super::context::Context;
+use super::changes;
+use super::context::{Context, Message};
 use super::controller::queries::{Queries, Sender};
-use super::controller::{self, ActiveController};
+use super::controller::{Controller, Waiter};
 use super::floor::Floor;
-use super::forwarding;
 use super::lookahead::{self, Lookahead};
 use super::proposals::{self, Caller, Proposals};
 use super::quorum::membership::Membership;
@@ -19,7 +18,10 @@ use super::reads::{Reader, Reads};
 use super::rpc::{self, Code, Entries, JoinRequest, Purpose};
 use super::snapshots::Snapshots;
 use super::ticks::TickSchedule;
-use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
+use super::{
+    Call, Config, Description, Effect, Event, Exit, Planned, QuorumRequest, Rejection, Request, Sample,
+    Stage, Token,
+};
 use crate::cluster::metadata::{Command, Image, Registration};
 use crate::control_plane::balance::{LogSample, Query};
 use crate::control_plane::consensus::formation::Answer;
@@ -27,7 +29,6 @@ use crate::control_plane::consensus::log::{Snapshot, Stored};
 use crate::control_plane::consensus::{
     Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS,
 };
-use crate::control_plane::control::{QuorumRequest, Stage};
 use crate::control_plane::peer::Identity;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -53,10 +54,9 @@ pub struct ControlNode {
     actions: VecDeque<Action>,
     reads: Reads,
     proposals: Proposals,
-    controller: ActiveController,
-    lifecycle: Lifecycle,
+    controller: Controller,
+    lifecycle: BrokerLifecycle,
     floor: Floor,
-    changes: Changes,
     lookahead: Lookahead,
     snapshots: Snapshots,
     membership: Membership,
@@ -72,15 +72,15 @@ impl ControlNode {
     /// raised durably.
     #[must_use]
     pub fn new(now_ms: u64, config: Config, stored: Stored, log_bytes: u64) -> ControlNode {
-        let cx = Context::new(now_ms, config, stored);
+        let (mut cx, mut reads) = (Context::new(now_ms, config, stored), Reads::default());
+        reads.begin(&mut cx, Reader::CatchUp);
         ControlNode {
             actions: VecDeque::new(),
-            reads: Reads::default(),
-            proposals: Proposals::new(&cx),
-            controller: ActiveController::new(&cx),
-            lifecycle: Lifecycle::new(&cx),
+            reads,
+            proposals: Proposals::default(),
+            controller: Controller::new(&cx),
+            lifecycle: BrokerLifecycle::new(&cx),
             floor: Floor::default(),
-            changes: Changes::default(),
             lookahead: Lookahead::default(),
             snapshots: Snapshots::new(&cx, log_bytes),
             membership: Membership::new(&cx),
@@ -95,10 +95,10 @@ impl ControlNode {
 
     // Inputs from the broker.
 
-    /// Proposes a command, and retries it until the deadline. Ends in [`Effect::Complete`].
-    pub fn propose(&mut self, now_ms: u64, token: Token, command: Command, deadline_ms: u64) {
+    /// Submits a command to the active controller, and retries it until the deadline. Ends in [`Effect::Complete`].
+    pub fn submit(&mut self, now_ms: u64, token: Token, command: Command, deadline_ms: u64) {
         self.cx.advance(now_ms);
-        self.proposals.submit(&self.cx, Caller::Host(token), command, deadline_ms);
+        self.proposals.submit(&mut self.cx, Caller::Host(token), command, deadline_ms);
     }
 
     /// Makes one attempt at a linearizable read. Ends in [`Effect::CompleteRead`].
@@ -148,7 +148,7 @@ impl ControlNode {
     pub fn on_recovered(&mut self, now_ms: u64, mut registration: Registration) {
         self.cx.advance(now_ms);
         Floor::on_recovered(&self.cx, &mut registration);
-        self.lifecycle.on_recovered(registration);
+        self.lifecycle.on_recovered(&mut self.cx, registration);
     }
 
     /// A shard has applied the image with this offset.
@@ -234,11 +234,10 @@ impl ControlNode {
                 let asked = request.command()?;
                 let is_senders =
                     (asked.origin.node, asked.origin.incarnation) == (from.node_id, from.incarnation);
-                is_senders.then(|| self.controller.on_remote_command(cx, token, asked))?;
+                is_senders.then(|| self.controller.on_command(cx, Waiter::Peer(token), asked))?;
             }
             Some(Code::Heartbeat) => {
-                let request =
-                    rpc::decode::<HeartbeatRequest>(body).filter(|it| it.heartbeat().id == sender.node)?;
+                let request = rpc::decode::<HeartbeatRequest>(body).filter(|it| it.id == sender.node)?;
                 let response = self.controller.on_heartbeat(cx, request);
                 cx.respond(token, &response);
             }
@@ -247,15 +246,7 @@ impl ControlNode {
                 self.quorum.serve(cx, &mut self.reads, reply_to, rpc::decode(body)?, request.timeout_ms);
             }
             Some(Code::Fetch) => lookahead::serve(cx, token, rpc::decode(body)?),
-            Some(code @ (Code::Balance | Code::Security)) => {
-                match forwarding::decode_legacy_request(code, body) {
-                    Some((format, command)) => self.controller.on_legacy_command(token, format, command),
-                    None if code == Code::Balance => {
-                        self.controller.on_query(cx, Sender::Remote(token), rpc::decode(body)?)
-                    }
-                    None => return None,
-                }
-            }
+            Some(Code::Balance) => self.controller.on_query(cx, Sender::Remote(token), rpc::decode(body)?),
             Some(Code::LoadReport) => {
                 let is_taken =
                     self.controller.on_load_report(cx, sender.node, &rpc::decode::<Vec<LogSample>>(body)?);
@@ -274,9 +265,8 @@ impl ControlNode {
         let cx = &mut self.cx;
         cx.advance(now_ms);
         match call.purpose {
-            Purpose::Command(origin, format) => {
-                let response = body.and_then(|body| format.decode_response(body));
-                self.proposals.on_response(cx, call.to, origin, response);
+            Purpose::Command { sequence } => {
+                self.proposals.on_response(cx, call.to, sequence, body.and_then(rpc::decode));
             }
             Purpose::Heartbeat { number } => {
                 self.lifecycle.on_heartbeat_response(cx, number, body.and_then(rpc::decode).flatten());
@@ -374,11 +364,7 @@ impl ControlNode {
             && self.quorum.is_idle()
             && !self.reads.has_unsent();
         is_idle.then(|| {
-            let deadlines = [
-                self.proposals.next_deadline(),
-                self.controller.next_deadline(&self.cx),
-                self.lifecycle.next_deadline(),
-            ];
+            let deadlines = [self.controller.next_deadline(&self.cx), self.lifecycle.next_deadline()];
             deadlines.into_iter().flatten().min().unwrap_or(u64::MAX)
         })
     }
@@ -413,14 +399,13 @@ impl ControlNode {
             self.on_consensus(action);
         } else if let Some((reader, is_current)) = self.reads.pop_finished(self.cx.loader.applied_index()) {
             self.on_read(reader, is_current);
-        } else if let Some(output) = self.controller.poll() {
-            self.on_controller(output);
-        } else if let Some(output) = self.proposals.poll(&mut self.cx) {
-            self.on_proposals(output);
+        } else if let Some(message) = self.cx.messages.pop_front() {
+            self.on_message(message);
         } else {
-            let (cx, reads) = (&mut self.cx, &mut self.reads);
-            return self.controller.step(cx, reads)
-                || self.lifecycle.step(cx, reads, &mut self.proposals, &mut self.controller);
+            let cx = &mut self.cx;
+            return self.proposals.release_held(cx)
+                || self.controller.step(cx, &mut self.reads)
+                || self.lifecycle.step(cx, &mut self.proposals, &mut self.controller);
         }
         true
     }
@@ -473,7 +458,7 @@ impl ControlNode {
     fn install(&mut self, snapshot: &Snapshot) {
         let before = self.cx.loader.install(snapshot);
         self.on_image(&before);
-        self.controller.on_installed(snapshot.index);
+        self.controller.on_installed(&mut self.cx, snapshot.index);
         self.cx.consensus.applied(snapshot.index, &mut self.cx.actions);
         self.cx.report(Event::Installed(snapshot.index));
     }
@@ -492,7 +477,7 @@ impl ControlNode {
 
     fn on_image(&mut self, before: &Image) {
         self.cx.is_peer_view_stale = true;
-        self.changes.report(&mut self.cx, before);
+        changes::report(&mut self.cx, before);
         self.controller.on_image(&mut self.cx, before);
         if let Some((sequence, result)) = self.floor.on_image(&self.cx) {
             self.lifecycle.on_registered(&mut self.cx, sequence, result);
@@ -504,36 +489,27 @@ impl ControlNode {
         match reader {
             Reader::CatchUp => {
                 if self.floor.on_caught_up(cx) {
-                    self.lifecycle.on_caught_up();
+                    self.lifecycle.on_caught_up(cx);
+                } else {
+                    self.reads.retry_or_fail(reader);
                 }
             }
             Reader::Describe(reply_to) => {
                 self.quorum.describe(cx, &self.controller, &self.membership, reply_to)
             }
-            Reader::Controller(number) => self.controller.on_read(number, is_current),
+            Reader::Controller(number) => self.controller.on_read(cx, number, is_current),
             Reader::Host(token) => cx.emit(Effect::CompleteRead { token, is_current }),
         }
     }
 
-    fn on_controller(&mut self, output: controller::Output) {
+    fn on_message(&mut self, message: Message) {
         let cx = &mut self.cx;
-        match output {
-            controller::Output::Respond(sender, result) => self.queries.respond(cx, sender, result),
-            controller::Output::ChangeVoters(change) => self.quorum.begin_own_change(cx, change),
-            controller::Output::Submit(commands) => {
-                commands.into_iter().for_each(|command| self.proposals.submit_own(cx, command));
+        match message {
+            Message::Command(asked) => self.controller.on_command(cx, Waiter::Local, asked),
+            Message::Result { sequence, result } => {
+                self.proposals.on_result(cx, cx.node_id(), sequence, result)
             }
-            controller::Output::Result(origin, result) => {
-                self.proposals.on_result(cx, cx.node_id(), &origin, result)
-            }
-        }
-    }
-
-    fn on_proposals(&mut self, output: proposals::Output) {
-        let cx = &mut self.cx;
-        match output {
-            proposals::Output::Local(asked) => self.controller.on_local_command(cx, asked),
-            proposals::Output::Done { caller, sequence, result } => match caller {
+            Message::Done { caller, sequence, result } => match caller {
                 Caller::Host(token) => proposals::complete(cx, token, sequence, result),
                 Caller::Lifecycle => {
                     if let Some((sequence, result)) = self.floor.on_registered(cx, (sequence, result)) {
@@ -542,6 +518,9 @@ impl ControlNode {
                 }
                 Caller::Controller => self.controller.on_own_result(cx, result),
             },
+            Message::Submit(command) => self.proposals.submit_own(cx, command),
+            Message::ChangeVoters(change) => self.quorum.begin_own_change(cx, change),
+            Message::QueryResult(sender, result) => self.queries.respond(cx, sender, result),
         }
     }
 
@@ -598,12 +577,15 @@ impl ControlNode {
     pub fn check(&self) {
         let cx = &self.cx;
         assert!(
-            cx.effects.is_empty() && cx.actions.is_empty() && self.actions.is_empty(),
+            cx.effects.is_empty()
+                && cx.messages.is_empty()
+                && cx.actions.is_empty()
+                && self.actions.is_empty(),
             "the node is drained"
         );
         cx.consensus.check();
         cx.loader.check();
-        self.proposals.check();
+        self.proposals.check(cx);
         self.controller.check(cx);
         self.lifecycle.check();
         self.floor.check(cx);

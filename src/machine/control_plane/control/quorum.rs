@@ -1,31 +1,88 @@
 //! Admin requests that describe the quorum or change its voters. Only the Raft leader can answer them, so the node that
 //! receives one forwards it, and retries until it has a response or the request times out.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `voters` | on the leader: the queue of voter changes |
+//! | `figures` | Ringlog's own fields in DescribeQuorum |
+//! | `membership` | joining the Raft group, and admitting nodes that join |
+//! | `stability` | whether this node is ready for another broker to stop |
 
 pub(super) mod figures;
 pub(super) mod membership;
 pub(super) mod stability;
-pub(super) mod state;
 pub(super) mod voters;
 
 use super::context::Context;
-use super::controller::ActiveController;
-use super::quorum::membership::Membership;
+use super::controller::Controller;
 use super::reads::{Reader, Reads};
 use super::rpc::{self, Purpose};
 use super::{Effect, Token};
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::ApiError;
-use crate::control_plane::consensus::{Part, Role};
-use crate::control_plane::control::{
-    Followers, QuorumRequest, QuorumResponse, QuorumState, VoterChange, Wishes,
-};
+use crate::control_plane::consensus::{Members, Part, Peer, Role, Status};
+use figures::{LogFigures, MemberFigures};
+use membership::Membership;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use uuid::Uuid;
+use voters::{VoterChange, VoterChanges};
 
 /// The most requests of this node that wait for the leader. Any more time out at once.
 const PENDING_MAX: usize = 1_024;
 const RETRY_MS: u64 = 50;
 /// How long a change for the balancer may hold up those of operators.
 const OWN_CHANGE_MS: u64 = 3_000;
+
+/// A request to the Raft leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuorumRequest {
+    Describe,
+    /// `is_again` marks a retry: an earlier attempt may have made the change, perhaps under another leader.
+    Change {
+        change: VoterChange,
+        is_again: bool,
+    },
+}
+
+/// The response to a [`QuorumRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QuorumResponse {
+    /// The sender retries.
+    NotLeader,
+    Described(QuorumState),
+    Changed(Result<(), ApiError>),
+}
+
+/// The quorum as its leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumState {
+    pub leader: i32,
+    pub term: u64,
+    /// The commit index.
+    pub commit: u64,
+    /// The members, by node id.
+    pub replicas: Vec<QuorumReplica>,
+    /// Each voter's node id, and the host and port of its peer listener.
+    pub places: Vec<(i32, String, u16)>,
+    pub figures: LogFigures,
+}
+
+/// A member of the quorum. Times are milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumReplica {
+    pub node: i32,
+    pub directory: Uuid,
+    /// False for a learner.
+    pub is_voter: bool,
+    /// The index of the last entry that it is known to have.
+    pub last: Option<u64>,
+    /// When the leader last received a message from it.
+    pub heard_ms: Option<i64>,
+    /// When it last had all of the leader's entries.
+    pub caught_up_ms: Option<i64>,
+    pub figures: MemberFigures,
+}
 
 /// Where the leader's response goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,14 +122,36 @@ impl Pending {
     }
 }
 
+/// What the leader knows of a follower from its messages.
+#[derive(Default)]
+struct Follower {
+    contact_ms: u64,
+    /// The index of the leader's last entry at that time.
+    leader_last: u64,
+    caught_up_ms: Option<u64>,
+}
+
+impl Follower {
+    /// The follower has the log up to `matched`, and the leader's ends at `last`.
+    fn on_contact(&mut self, now_ms: u64, matched: u64, last: u64) {
+        if matched >= last {
+            self.caught_up_ms = Some(now_ms);
+        } else if self.leader_last > 0 && matched >= self.leader_last {
+            // It now has everything that the leader had at the previous contact.
+            self.caught_up_ms = self.caught_up_ms.max(Some(self.contact_ms));
+        }
+        (self.contact_ms, self.leader_last) = (now_ms, last);
+    }
+}
+
 #[derive(Default)]
 pub(super) struct QuorumAdmin {
     pending: BTreeMap<u64, Pending>,
     last_number: u64,
     /// On the leader: the voter changes in progress.
-    changes: Wishes<ReplyTo>,
-    /// On the leader: when each follower last responded and was last caught up.
-    followers: Followers,
+    changes: VoterChanges<ReplyTo>,
+    /// Empty except on the leader.
+    followers: BTreeMap<i32, Follower>,
 }
 
 impl QuorumAdmin {
@@ -124,7 +203,7 @@ impl QuorumAdmin {
 
     pub(super) fn on_role(&mut self, cx: &mut Context, reads: &mut Reads, role: Role) {
         if role.part != Part::Leader {
-            self.followers.forget();
+            self.followers.clear();
             for reply_to in self.changes.resign().collect::<Vec<_>>() {
                 self.reply(cx, reply_to, QuorumResponse::NotLeader);
             }
@@ -139,7 +218,7 @@ impl QuorumAdmin {
     /// A Raft frame has arrived from this node.
     pub(super) fn on_contact(&mut self, cx: &Context, node: i32) {
         if let Some((matched, last)) = cx.consensus.held_by(node) {
-            self.followers.heard(cx.now_ms, node, matched, last);
+            self.followers.entry(node).or_default().on_contact(cx.now_ms, matched, last);
         }
     }
 
@@ -219,21 +298,58 @@ impl QuorumAdmin {
     pub(super) fn describe(
         &mut self,
         cx: &mut Context,
-        controller: &ActiveController,
+        controller: &Controller,
         membership: &Membership,
         reply_to: ReplyTo,
     ) {
         if !cx.is_leader() {
             return self.reply(cx, reply_to, QuorumResponse::NotLeader);
         }
-        let (members, status) = (cx.consensus.members(), cx.consensus.status());
-        let mut state = self.followers.describe(cx.now_ms, cx.wall_ms(), cx.config.me, members, &status);
-        for replica in &mut state.replicas {
-            replica.figures.load = controller.load_of(cx, replica.node);
+        let (status, loads) = (cx.consensus.status(), controller.loads(cx));
+        let mut replicas = self.replicas(cx, cx.consensus.members(), &status);
+        for replica in &mut replicas {
+            replica.figures.load = loads.get(&replica.node).copied();
         }
-        state.places =
-            membership.voter_addresses(cx).into_iter().map(|at| (at.node, at.host, at.port)).collect();
+        let state = QuorumState {
+            leader: cx.node_id(),
+            term: status.role.term,
+            commit: status.commit,
+            replicas,
+            places: membership
+                .voter_addresses(cx)
+                .into_iter()
+                .map(|at| (at.node, at.host, at.port))
+                .collect(),
+            figures: LogFigures::default(),
+        };
         cx.emit(Effect::Describe(Box::new(Description { state, reply_to })));
+    }
+
+    fn replicas(&self, cx: &Context, members: &Members, status: &Status) -> Vec<QuorumReplica> {
+        let wall_ms = |at_ms: u64| cx.wall_offset_ms.saturating_add_unsigned(at_ms);
+        let replica = |Peer { node, directory }| {
+            let (last, contact_ms, caught_up_ms) = if node == cx.node_id() {
+                (Some(status.last), Some(cx.now_ms), Some(cx.now_ms))
+            } else {
+                let matched = status.peers.iter().find(|peer| peer.node == node).map(|peer| peer.matched);
+                let follower = self.followers.get(&node);
+                (
+                    matched.filter(|it| *it > 0),
+                    follower.map(|it| it.contact_ms),
+                    follower.and_then(|it| it.caught_up_ms),
+                )
+            };
+            QuorumReplica {
+                node,
+                directory,
+                is_voter: members.is_voter(node),
+                last,
+                heard_ms: contact_ms.map(wall_ms),
+                caught_up_ms: caught_up_ms.map(wall_ms),
+                figures: MemberFigures::default(),
+            }
+        };
+        members.peers().map(replica).collect()
     }
 
     pub(super) fn on_described(&mut self, cx: &mut Context, description: Description) {
@@ -260,4 +376,60 @@ impl QuorumAdmin {
 
 fn timed_out(token: Token) -> Effect {
     Effect::CompleteQuorum { token, result: Err(ErrorCode::REQUEST_TIMED_OUT) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::metadata::Image;
+    use crate::control_plane::consensus::PeerStatus;
+    use crate::control_plane::control::fixture::{ME, context, peer};
+
+    #[test]
+    fn voters_and_learners_are_described_with_their_progress() {
+        let mut cx = context(&[ME, 8], &Image::default());
+        (cx.now_ms, cx.wall_offset_ms) = (1_000, 49_000);
+        let mut members = cx.consensus.members().clone();
+        members.learners.insert(9);
+        members.directories.insert(9, peer(9).directory);
+        let peers = [(8, 5), (9, 0)].map(|(node, matched)| PeerStatus {
+            node,
+            matched,
+            is_active: true,
+            takes_snapshot: false,
+        });
+        let status = Status { last: 5, peers: peers.into(), ..cx.consensus.status() };
+        let mut quorum = QuorumAdmin::default();
+        quorum.followers.entry(8).or_default().on_contact(900, 5, 5);
+        let replicas = quorum.replicas(&cx, &members, &status);
+        let shown: Vec<_> = replicas
+            .iter()
+            .map(|it| (it.node, it.directory, it.is_voter, it.last, it.heard_ms, it.caught_up_ms))
+            .collect();
+        assert_eq!(
+            shown,
+            [
+                (ME, peer(ME).directory, true, Some(5), Some(50_000), Some(50_000)),
+                (8, peer(8).directory, true, Some(5), Some(49_900), Some(49_900)),
+                (9, peer(9).directory, false, None, None, None),
+            ]
+        );
+        quorum.on_role(
+            &mut cx,
+            &mut Reads::default(),
+            Role { part: Part::Follower, term: 2, leader: Some(8) },
+        );
+        assert_eq!(quorum.replicas(&cx, &members, &status)[1].heard_ms, None);
+    }
+
+    #[test]
+    fn a_follower_of_a_growing_log_was_caught_up_at_its_previous_contact() {
+        let mut follower = Follower::default();
+        for (now_ms, matched, last, caught_up_ms) in
+            [(100, 5, 5, 100), (200, 5, 9, 100), (300, 9, 12, 200), (400, 10, 12, 200)]
+        {
+            follower.on_contact(now_ms, matched, last);
+            assert_eq!((follower.contact_ms, follower.caught_up_ms), (now_ms, Some(caught_up_ms)));
+        }
+    }
 }

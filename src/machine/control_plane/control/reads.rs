@@ -41,7 +41,7 @@ impl Reads {
         }
     }
 
-    fn retry_or_fail(&mut self, reader: Reader) {
+    pub(super) fn retry_or_fail(&mut self, reader: Reader) {
         match reader {
             Reader::CatchUp | Reader::Describe(_) => self.unsent.push(reader),
             Reader::Controller(_) | Reader::Host(_) => self.failed.push(reader),
@@ -81,11 +81,6 @@ impl Reads {
         }
         let at = self.indexed.iter().position(|(index, _)| *index <= applied)?;
         Some((self.indexed.remove(at).1, true))
-    }
-
-    pub(super) fn contains(&self, reader: Reader) -> bool {
-        let mut sent = self.in_flight.values().chain(&self.indexed);
-        self.unsent.contains(&reader) || sent.any(|(_, other)| *other == reader)
     }
 
     pub(super) fn has_unsent(&self) -> bool {

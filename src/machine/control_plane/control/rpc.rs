@@ -2,8 +2,7 @@
 //! names are therefore part of the wire format.
 
 use super::Token;
-use super::forwarding::Format;
-use crate::cluster::metadata::{Asked, Origin, Reply, from_msgpack};
+use crate::cluster::metadata::{Asked, Reply, from_msgpack};
 use crate::control_plane::consensus::Peer;
 use crate::control_plane::peer::discovery::Place;
 use bytes::Bytes;
@@ -18,7 +17,7 @@ pub enum Code {
     Identify = 1,
     /// [`Asked`], answered with `CommandResponse`.
     Command = 2,
-    /// `HeartbeatRequest`, answered with `Option<Beaten>`: `None` from a node that is not the active controller.
+    /// `HeartbeatRequest`, answered with `Option<HeartbeatResponse>`: `None` from a node that is not the active controller.
     Heartbeat = 3,
     /// `JoinRequest`, answered with `JoinResponse`.
     Join = 4,
@@ -26,20 +25,18 @@ pub enum Code {
     Quorum = 5,
     /// An index, answered by any node with the committed `Entries` after it.
     Fetch = 6,
-    /// A `balance::Request`, answered with a `Result<balance::Response, ApiError>`. From level 9 on, only queries.
+    /// A `balance::Query`, answered with a `Result<balance::Response, ApiError>`.
     Balance = 7,
     /// A list of `LogSample`, answered with whether the receiver is the active controller.
     LoadReport = 8,
-    /// A `security::request::Request`, answered with the index that the result follows from, and the result. Sent
-    /// only below level 9.
-    Security = 9,
+    // 9 is retired.
 }
 
 impl Code {
     /// `None` if this version does not know the code.
     pub fn of(number: u16) -> Option<Code> {
         use Code::*;
-        let all = [Identify, Command, Heartbeat, Join, Quorum, Fetch, Balance, LoadReport, Security];
+        let all = [Identify, Command, Heartbeat, Join, Quorum, Fetch, Balance, LoadReport];
         all.into_iter().find(|code| *code as u16 == number)
     }
 }
@@ -79,7 +76,7 @@ impl Call {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
-    Command(Origin, Format),
+    Command { sequence: u64 },
     Heartbeat { number: u64 },
     Join,
     Quorum { number: u64 },
@@ -91,7 +88,7 @@ pub(super) enum Purpose {
 impl Purpose {
     pub(super) fn code(self) -> Code {
         match self {
-            Purpose::Command(_, format) => format.code(),
+            Purpose::Command { .. } => Code::Command,
             Purpose::Heartbeat { .. } => Code::Heartbeat,
             Purpose::Join => Code::Join,
             Purpose::Quorum { .. } => Code::Quorum,
@@ -105,17 +102,15 @@ impl Purpose {
 /// Consecutive committed entries of the metadata log, each with its index.
 pub(super) type Entries = Vec<(u64, Bytes)>;
 
-/// Why a command was not decided. The asker asks again, there or elsewhere, but for the last.
+/// Why a command was not decided. Its sender retries, except after `TooLarge`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refused {
-    /// This node does not lead, or not yet.
+pub(super) enum Refused {
+    /// The receiver is not the active controller. It names the leader, if it knows one.
     NotController {
-        /// Who does, as far as is known.
         leader: Option<i32>,
     },
-    /// Too much waits.
     Busy,
-    /// What the command would change is more than one entry of the log may hold.
+    /// The command's records do not fit into one entry.
     TooLarge,
 }
 

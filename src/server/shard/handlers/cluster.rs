@@ -153,10 +153,6 @@ pub(super) async fn describe_balance(
 
 pub(super) async fn alter_balance(call: &Call, request: Authorized<AlterBalanceRequest>) -> BalanceResponse {
     let AlterBalanceRequest(change) = &*request;
-    // An older controller would not respond.
-    if let Err(error) = change.check_level(&call.shard.image()) {
-        return BalanceResponse(Err(error));
-    }
     BalanceResponse(controller::alter_balance(&call.shard, change.clone()).await)
 }
 

@@ -4,8 +4,9 @@
 use super::World;
 use super::elastic::REST_MS;
 use super::loads::{modelled, percent_of_disk};
+use super::operator::Request;
 use ringlog_machine::cluster::metadata::Partition;
-use ringlog_machine::control_plane::balance::{BrokerMode, Change, PlanSummary, Request, Response};
+use ringlog_machine::control_plane::balance::{BrokerMode, Change, PlanSummary, Query, Response};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ impl World {
         let plan = self.dry_run();
         assert_eq!(plan.step_count, 0, "the plan is not empty: {plan:?}");
         assert_eq!(self.unmet_goal(true), None, "the plan is empty too early");
-        let Some(Response::Status(status)) = self.request(&Request::Describe) else {
+        let Some(Response::Status(status)) = self.request(&Request::Query(Query::Describe)) else {
             panic!("a balanced cluster does not describe itself");
         };
         let is_idle =
@@ -50,7 +51,7 @@ impl World {
     }
 
     fn dry_run(&mut self) -> PlanSummary {
-        match self.request(&Request::DryRun { include_manual: false }) {
+        match self.request(&Request::Query(Query::DryRun { include_manual: false })) {
             Some(Response::Plan(plan)) => plan,
             other => panic!("a dry run in a calm cluster gets {other:?}"),
         }
@@ -71,7 +72,7 @@ impl World {
             };
             let Some(unmet) = unmet else { return };
             if self.now_us >= deadline_us {
-                let status = self.request(&Request::Describe);
+                let status = self.request(&Request::Query(Query::Describe));
                 panic!("the cluster does not become balanced: {unmet}; {status:?}");
             }
         }

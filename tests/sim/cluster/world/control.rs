@@ -196,7 +196,7 @@ impl World {
         self.log(|| format!("broker {at} proposes {command:?}"));
         let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
         self.process(at).proposals.insert(token, proposer);
-        self.nodes[at].control.node().propose(now_ms, token, command, now_ms + timeout_ms);
+        self.nodes[at].control.node().submit(now_ms, token, command, now_ms + timeout_ms);
         token
     }
 

@@ -6,12 +6,18 @@ use super::{Event, Proposer, World};
 use crate::disk::Survives;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{Command, TopicRef};
-use ringlog_machine::control_plane::balance::{BrokerMode, Change, Query, Request, Response};
+use ringlog_machine::control_plane::balance::{BrokerMode, Change, Query, Response};
 use ringlog_machine::control_plane::control::Token;
 use ringlog_storage::PartitionKey;
 
 const TIMEOUT_MS: u64 = 1_000;
 const ATTEMPTS: usize = 3;
+
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    Query(Query),
+    Change(Change),
+}
 
 impl World {
     /// Sends a request through any broker. Returns `None` if it is refused or gets no response.
@@ -47,8 +53,7 @@ impl World {
             Request::Change(change) => {
                 return self.propose(at, Proposer::Operator, Command::AlterBalance(change), TIMEOUT_MS);
             }
-            Request::DryRun { include_manual } => Query::DryRun { include_manual },
-            _ => Query::Describe,
+            Request::Query(query) => query,
         };
         let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
         self.nodes[at].control.node().query_balance(now_ms, token, query, now_ms + TIMEOUT_MS);

@@ -10,7 +10,6 @@
 //! them all within half of that tolerance. So the goals never undo each other.
 
 use crate::cluster::metadata::directories::{self, Directory};
-use crate::cluster::metadata::features::LEVEL_9;
 use crate::control_plane::balance::goals::lowest;
 use crate::control_plane::balance::model::DISK_USAGE_MAX;
 use crate::control_plane::balance::plan::{LARGE_BYTES, Situation};
@@ -106,7 +105,7 @@ pub(in crate::control_plane::balance) fn plan(situation: &Situation) -> Director
     let (image, mut plan) = (&situation.image, DirectoryPlan::default());
     let nodes = image.brokers().map(|broker| broker.id).filter(|id| !image.directories(*id).is_empty());
     let mut layouts: BTreeMap<i32, Layout<'_>> = nodes.map(|id| (id, Layout::new(situation, id))).collect();
-    if layouts.is_empty() || image.metadata_level() < LEVEL_9 {
+    if layouts.is_empty() {
         return plan;
     }
     for (topic, partition, state) in image.partitions() {

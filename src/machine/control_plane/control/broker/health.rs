@@ -1,9 +1,7 @@
 //! How much time this broker loses to pauses and to stalling drives. Each heartbeat carries the summary.
 
 use super::links::{LinkHealth, LinkMeter};
-use crate::control_plane::balance::BrokerLoad;
 use crate::control_plane::control::{DriveSample, Sample};
-use crate::control_plane::control::{Heartbeat, Wants};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -22,7 +20,6 @@ pub(crate) struct Health {
     /// The record bytes received and sent. A shard that is busy with them sees its commits complete late.
     pub traffic_bytes: u64,
     pub drives: Vec<DriveHealth>,
-    #[serde(default)]
     pub links: LinkHealth,
 }
 
@@ -34,33 +31,6 @@ pub(crate) struct DriveHealth {
     pub stalled_ms_mean: u64,
     pub written_bytes: u64,
     pub hangs: bool,
-}
-
-/// A [`Heartbeat`] on the wire. Earlier releases ignore `health`.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct HeartbeatRequest {
-    id: i32,
-    epoch: i64,
-    metadata_offset: i64,
-    wants: Wants,
-    #[serde(default)]
-    disk_hangs: bool,
-    #[serde(default)]
-    load: BrokerLoad,
-    #[serde(default)]
-    pub health: Health,
-}
-
-impl HeartbeatRequest {
-    pub fn new(heartbeat: Heartbeat, health: Health) -> HeartbeatRequest {
-        let Heartbeat { id, epoch, metadata_offset, wants, disk_hangs, load } = heartbeat;
-        HeartbeatRequest { id, epoch, metadata_offset, wants, disk_hangs, load, health }
-    }
-
-    pub fn heartbeat(&self) -> Heartbeat {
-        let HeartbeatRequest { id, epoch, metadata_offset, wants, disk_hangs, load, .. } = *self;
-        Heartbeat { id, epoch, metadata_offset, wants, disk_hangs, load }
-    }
 }
 
 /// The growth of a counter per second, in each of the last intervals.
@@ -149,7 +119,6 @@ impl HealthMeter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control_plane::control::rpc;
 
     /// The pause and the stall of the summary, after seconds with these.
     fn summary_after(seconds: &[(u64, u64)]) -> (u64, u64) {
@@ -172,29 +141,5 @@ mod tests {
     #[test]
     fn a_pause_does_not_count_against_the_drive() {
         assert_eq!(summary_after(&[(200, 205); 3]), (200, 5));
-    }
-
-    #[test]
-    fn released_heartbeats_and_current_ones_decode_as_each_other() {
-        let heartbeat = Heartbeat {
-            id: 1,
-            epoch: 2,
-            metadata_offset: 3,
-            wants: Wants::Rest,
-            disk_hangs: true,
-            load: BrokerLoad::default(),
-        };
-        let request = HeartbeatRequest::new(
-            heartbeat,
-            Health {
-                paused_ms: 4,
-                paused_ms_mean: 4,
-                traffic_bytes: 5,
-                drives: vec![DriveHealth::default()],
-                links: LinkHealth { count: 2, losses: [(3, 50)].into() },
-            },
-        );
-        assert_eq!(rpc::decode(&rpc::encode(&request)), Some(heartbeat));
-        assert_eq!(rpc::decode::<HeartbeatRequest>(&rpc::encode(&heartbeat)).unwrap().heartbeat(), heartbeat);
     }
 }

@@ -1,6 +1,5 @@
 //! When this broker reports the sizes of its logs to the balancer.
 
-use crate::base::levels::LEVEL_13;
 use crate::control_plane::balance::can_move_replicas;
 use crate::control_plane::control::Effect;
 use crate::control_plane::control::context::Context;
@@ -27,11 +26,8 @@ impl LoadReports {
         if !is_full_due && cx.now_ms < self.next_moving_ms {
             return;
         }
-        if !(image.has_balancer()
-            && (can_move_replicas(image) || (cx.config.shards > 1 && image.metadata_level() >= LEVEL_13))
-            && role.leader.is_some()
-            && cx.loader.has_shards())
-        {
+        let has_choices = can_move_replicas(image) || cx.config.shards > 1;
+        if !has_choices || role.leader.is_none() || !cx.loader.has_shards() {
             return;
         }
         self.next_moving_ms = cx.now_ms + MOVING_INTERVAL_MS;

@@ -42,14 +42,14 @@ impl RecentlyFenced {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::levels::{LEVEL_13, LEVEL_14};
+    use crate::base::levels::LEVEL_14;
     use crate::cluster::metadata::fixture::Cluster;
     use crate::cluster::metadata::{METADATA_LEVEL, Record};
 
     /// Broker 2 has failed, and broker 3 has shut down.
-    fn after_failure(level: i16) -> Cluster {
+    fn after_failure() -> Cluster {
         let mut cluster = Cluster::of(3);
-        cluster.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level });
+        cluster.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_14 });
         cluster.fence(2);
         cluster.stop(3);
         cluster.fence(3);
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_restarted_broker_lists_a_failed_one_for_the_rest_of_the_time() {
-        let mut cluster = after_failure(LEVEL_14);
+        let mut cluster = after_failure();
         let failed_ms = cluster.image.failed_at_ms(2).unwrap();
         assert_eq!(failed_ms, cluster.log[cluster.log.len() - 3].timestamp_ms);
         let restored = Image::from_snapshot(&cluster.image.to_snapshot().unwrap());
@@ -70,12 +70,6 @@ mod tests {
         assert!(RecentlyFenced::new(100, failed_ms + 8_000, 1_000, &restored).at(100).is_empty());
         cluster.unfence(2);
         assert_eq!(cluster.image.failed_at_ms(2), None);
-    }
-
-    #[test]
-    fn a_snapshot_below_level_14_holds_no_failures() {
-        let snapshot = after_failure(LEVEL_13).image.to_snapshot().unwrap();
-        assert!(!snapshot.records.iter().any(|record| matches!(record, Record::BrokerFailed { .. })));
     }
 
     #[test]

@@ -7,20 +7,19 @@
 use super::demotions::Demotions;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
-use super::queries::{BalanceResult, Sender};
+use super::queries::Sender;
 use super::retire::{self, Retirement};
+use super::sessions::Sessions;
 use crate::base::error::ErrorCode;
-use crate::base::levels::LEVEL_13;
 use crate::cluster::metadata::balancing::StoredMode;
 use crate::cluster::metadata::directories::DirectoryChange;
 use crate::cluster::metadata::{ApiError, Asked, Command, Image, Origin, Reply, policy};
 use crate::control_plane::balance::{
     self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query,
-    Response, Situation, Status, Step, admin,
+    Response, Situation, Status, Step,
 };
 use crate::control_plane::control::Event;
-use crate::control_plane::control::context::Context;
-use crate::control_plane::control::{Sessions, VoterChange};
+use crate::control_plane::control::context::{Context, Message};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
@@ -28,15 +27,6 @@ use std::collections::BTreeSet;
 const CHECK_MS: u64 = 500;
 /// How long a change of health may take before the next is decided without it.
 const HEALTH_TIMEOUT_MS: u64 = 5_000;
-
-/// Something for another part of the node to do.
-pub(crate) enum Output {
-    Submit(Command),
-    /// Queue the command once, without retries. [`Balancer::on_plan_done`] must follow.
-    StartMoves(PlannedMoves),
-    ChangeVoters(VoterChange),
-    Respond(Sender, BalanceResult),
-}
 
 /// What one batch of records is for.
 enum Work {
@@ -60,7 +50,6 @@ pub(crate) struct Balancer {
     departed: BTreeSet<i32>,
     gauges: Gauges,
     next_check_ms: u64,
-    outputs: Vec<Output>,
 }
 
 fn report(cx: &mut Context, event: balance::Event) {
@@ -81,19 +70,11 @@ impl Balancer {
             departed: BTreeSet::new(),
             gauges: Gauges::default(),
             next_check_ms: 0,
-            outputs: Vec::new(),
         }
     }
 
-    /// Ends the term, and returns the last outputs.
-    pub(crate) fn resign(mut self, cx: &mut Context) -> Vec<Output> {
+    pub(crate) fn resign(mut self, cx: &mut Context) {
         self.set_gauges(cx, Gauges::default());
-        self.outputs.retain(|output| matches!(output, Output::Respond(..)));
-        self.outputs
-    }
-
-    pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
-        std::mem::take(&mut self.outputs)
     }
 
     pub(crate) fn on_image(&mut self, cx: &mut Context, before: &Image) {
@@ -129,11 +110,11 @@ impl Balancer {
     }
 
     /// The reply to any command of the controller's own.
-    pub(crate) fn on_reply(&mut self, reply: &Reply) {
+    pub(crate) fn on_reply(&mut self, cx: &mut Context, reply: &Reply) {
         if let Reply::HealthSet(_) = reply {
             self.next_health_ms = 0;
         }
-        self.outputs.extend(self.preferred.on_reply(reply).map(Output::Submit));
+        cx.submit(self.preferred.on_reply(reply));
     }
 
     pub(crate) fn on_query(&mut self, cx: &mut Context, sessions: &Sessions, sender: Sender, query: Query) {
@@ -142,26 +123,26 @@ impl Balancer {
         let has_loads = self.observations.has_loads(cx.now_ms, cx.image());
         let result = match query {
             Query::Describe => Ok(Response::Status(self.status(cx, sessions))),
-            _ if !cx.image().has_balancer() => admin::check_level(cx.image()).map(|()| Response::Done),
             Query::DryRun { .. } if self.planning.has_dry_run || !has_loads => busy(),
             Query::DryRun { include_manual } => {
                 let situation = self.situation(cx, sessions);
                 return self.planning.begin_dry_run(cx, situation.into_requested(include_manual), sender);
             }
         };
-        self.outputs.push(Output::Respond(sender, result));
+        cx.send(Message::QueryResult(sender, result));
     }
 
-    /// Handles the result of a job, of this term or an earlier one. Returns the response to a dry run.
+    /// Handles the result of a job, of this term or an earlier one. Returns the moves to start, after which
+    /// [`on_plan_done`](Self::on_plan_done) must follow.
     pub(crate) fn on_planned(
         balancer: Option<&mut Balancer>,
         cx: &mut Context,
         planned: Planned,
-    ) -> Option<Output> {
+    ) -> Option<PlannedMoves> {
         match (balancer.filter(|balancer| balancer.term == planned.term), planned.outcome) {
             (balancer, Outcome::DryRun(sender, summary)) => {
                 balancer.into_iter().for_each(|balancer| balancer.planning.has_dry_run = false);
-                return Some(Output::Respond(sender, Ok(Response::Plan(summary))));
+                cx.send(Message::QueryResult(sender, Ok(Response::Plan(summary))));
             }
             (Some(balancer), Outcome::Act(Actions { generation, moves, shard_moves }, outlook)) => {
                 if outlook.blocked != balancer.planning.outlook.blocked {
@@ -170,12 +151,12 @@ impl Balancer {
                 balancer.planning.end(cx.now_ms, generation, *outlook);
                 if !shard_moves.is_empty() && generation == balancer.planning.generation {
                     balancer.observations.on_shard_moves(cx.now_ms, &shard_moves);
-                    balancer.outputs.push(Output::Submit(Command::MoveShards(shard_moves)));
+                    cx.submit([Command::MoveShards(shard_moves)]);
                 }
                 if moves != PlannedMoves::default() {
                     assert!(balancer.submitted_plan.is_none(), "one plan at a time");
                     balancer.submitted_plan = Some(generation);
-                    balancer.outputs.push(Output::StartMoves(moves));
+                    return Some(moves);
                 }
             }
             (None, Outcome::Act(..)) => {}
@@ -184,7 +165,7 @@ impl Balancer {
     }
 
     pub(crate) fn tick(&mut self, cx: &mut Context, sessions: &Sessions) {
-        self.outputs.extend(self.preferred.tick(cx, sessions).map(Output::Submit));
+        cx.submit(self.preferred.tick(cx, sessions));
         if cx.now_ms >= self.next_check_ms {
             self.next_check_ms = cx.now_ms + CHECK_MS;
             self.planning.is_stale |= self.observations.refresh(cx.now_ms, &sessions.loads(cx.now_ms));
@@ -210,20 +191,19 @@ impl Balancer {
         self.observations.situation(cx.now_ms, cx.image(), &loads, &behind, &self.planning.outlook.overloaded)
     }
 
-    fn check_health(&mut self, cx: &Context) {
+    fn check_health(&mut self, cx: &mut Context) {
         let image = cx.image();
         let demotes = || image.resolve_broker_config(cx.node_id(), &cx.config.settings).demotes;
-        if image.metadata_level() >= LEVEL_13
-            && cx.now_ms >= self.next_health_ms
+        if cx.now_ms >= self.next_health_ms
             && let Some(change) = self.demotions.check((cx.now_ms, cx.wall_ms()), image, demotes)
         {
             self.next_health_ms = cx.now_ms + HEALTH_TIMEOUT_MS;
-            self.outputs.push(Output::Submit(Command::SetHealth(change)));
+            cx.submit([Command::SetHealth(change)]);
         }
     }
 
-    fn retire(&mut self, cx: &Context) {
-        let (image, members) = (cx.image(), cx.consensus.members());
+    fn retire(&mut self, cx: &mut Context) {
+        let (image, members) = (cx.loader.image(), cx.consensus.members());
         self.departed.retain(|node| image.broker(*node).is_none());
         let is_dead =
             |node| self.observations.brokers_that_are(cx.now_ms, Presence::Dead).any(|dead| dead == node);
@@ -233,9 +213,9 @@ impl Balancer {
         for (node, mode) in modes {
             match retire::next_step(image, members, *node, *mode, is_dead) {
                 Some(_) if self.departed.contains(node) => {}
-                Some(Retirement::Members(change)) => self.outputs.push(Output::ChangeVoters(change)),
+                Some(Retirement::Members(change)) => cx.messages.push_back(Message::ChangeVoters(change)),
                 Some(Retirement::Unregister(id)) => {
-                    self.outputs.push(Output::Submit(Command::UnregisterBroker { id }))
+                    cx.messages.push_back(Message::Submit(Command::UnregisterBroker { id }))
                 }
                 None if matches!(mode, StoredMode::Removed { .. }) => _ = self.departed.insert(*node),
                 None => {}
@@ -254,10 +234,10 @@ impl Balancer {
     }
 
     /// A command was decided for the first time, and its entry is about to be proposed.
-    pub(crate) fn on_decided(&mut self, now_ms: u64, asked: Asked, reply: &Reply) {
+    pub(crate) fn on_decided(&mut self, now_ms: u64, asked: &Asked, reply: &Reply) {
         assert!(!self.awaits_result(), "one entry at a time");
-        let work = match (asked.command, reply) {
-            (Command::AlterBalance(change), Reply::BalanceAltered(Ok(true))) => Work::Change(change),
+        let work = match (&asked.command, reply) {
+            (Command::AlterBalance(change), Reply::BalanceAltered(Ok(true))) => Work::Change(change.clone()),
             (_, Reply::MovesStarted(steps)) => {
                 steps.iter().for_each(|step| self.observations.moves.on_step(now_ms, step));
                 Work::Steps(steps.clone())
@@ -267,7 +247,7 @@ impl Balancer {
         self.proposed = Some((asked.origin, work));
     }
 
-    /// The command of [`Output::StartMoves`] was applied or refused.
+    /// The command that starts a plan's moves was applied or refused.
     pub(crate) fn on_plan_done(&mut self) {
         self.submitted_plan = None;
     }
@@ -372,7 +352,7 @@ fn config(cx: &Context) -> crate::cluster::config::BalanceConfig {
 /// A single broker with one directory has nothing to move, but its requests must end too.
 fn needs_plans(image: &Image) -> bool {
     let has_requests = image.is_rebalancing() || !image.target_factors().is_empty();
-    image.has_balancer() && (balance::can_move_replicas(image) || has_requests)
+    balance::can_move_replicas(image) || has_requests
 }
 
 /// In maintenance or while demoted, offers the controller role to each active voter in turn. A transfer that fails changes nothing.

@@ -5,7 +5,6 @@
 //! outliers are demoted on a minority of the brokers at most, and not while their symptom follows the leaderships.
 
 use super::outliers::{self, Evidence};
-use crate::base::levels::LEVEL_14;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::degraded::{Degradation, HealthChange, Subject, Symptom};
 use crate::control_plane::control::broker::health::Health;
@@ -64,9 +63,7 @@ impl Demotions {
             suspended: &self.suspended,
         };
         revise(&mut self.history, (now_ms, wall_ms), &rules, &found).or_else(|| {
-            let new = found.iter().filter(|(subject, it)| {
-                !image.health().degraded().contains_key(subject) && rules.reports(**subject, it)
-            });
+            let new = found.iter().filter(|(subject, _)| !image.health().degraded().contains_key(subject));
             let (&subject, evidence) = new.max_by_key(|(_, it)| (it.symptom.severity(), it.lost))?;
             let probation_ms = self.history.get_mut(&subject).map_or(PROBATION_MS_MIN, |history| {
                 history.last_seen_ms = now_ms;
@@ -121,14 +118,6 @@ impl Rules<'_> {
         let is_stuck = evidence.symptom == Symptom::PacketLoss && evidence.lost >= 1_000;
         let is_suspended = self.suspended.contains_key(&evidence.symptom) && !is_stuck;
         self.is_enabled && evidence.symptom != Symptom::LossyLink && !is_suspended
-    }
-
-    /// A controller of release 0.4.0 would demote every degraded subject.
-    fn reports(&self, subject: Subject, evidence: &Evidence) -> bool {
-        let nodes = || self.image.health().degraded().keys().map(|it| it.node).chain([subject.node]);
-        self.image.metadata_level() >= LEVEL_14
-            || evidence.symptom == Symptom::DriveHangs
-            || 2 * nodes().collect::<BTreeSet<_>>().len() < self.brokers
     }
 
     fn is_minority_with(&self, node: i32) -> bool {

@@ -6,11 +6,11 @@
 //!
 //! That takes one session at most. A failover from one controller to the next does not wait.
 
+use super::sessions::Sessions;
 use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::cluster::metadata::{Broker, Command};
+use crate::cluster::metadata::{Asked, Broker, Command};
 use crate::control_plane::control::context::Context;
-use crate::control_plane::control::{Controller, Sessions};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 #[derive(Default)]
 pub(crate) struct Outage {
@@ -49,11 +49,11 @@ impl Outage {
         &mut self,
         cx: &Context,
         sessions: &Sessions,
-        decider: &Controller,
+        queue: &VecDeque<Asked>,
     ) -> Option<Vec<(i32, i64)>> {
         let is_registering = |broker: &Broker| {
-            decider.queued_commands().any(|command| {
-                matches!(command, Command::RegisterBroker(new)
+            queue.iter().any(|asked| {
+                matches!(&asked.command, Command::RegisterBroker(new)
                     if (new.id, new.directory) == (broker.id, broker.directory) && new.start > broker.start)
             })
         };

@@ -9,7 +9,6 @@
 //!
 //! No latency is compared, so distance makes no outlier.
 
-use crate::base::levels::LEVEL_14;
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::degraded::{Subject, Symptom};
 use crate::control_plane::control::broker::health::{DriveHealth, Health};
@@ -64,11 +63,9 @@ pub(crate) fn find(reports: &BTreeMap<i32, Health>, image: &Image) -> BTreeMap<S
         let (subject, pauses) = (Subject { node, directory: None }, peers().map(|it| it.paused_ms_mean));
         found.extend(outlier(image, subject, Symptom::ProcessPauses, health.paused_ms, pauses));
     }
-    if image.metadata_level() >= LEVEL_14 {
-        let reports = reports.iter().map(|(node, it)| (*node, &it.links));
-        let lossy = links::find(reports, |node| image.health().loses_packets(node));
-        found.extend(lossy.into_iter().map(|(node, it)| (Subject { node, directory: None }, it)));
-    }
+    let reports = reports.iter().map(|(node, it)| (*node, &it.links));
+    let lossy = links::find(reports, |node| image.health().loses_packets(node));
+    found.extend(lossy.into_iter().map(|(node, it)| (Subject { node, directory: None }, it)));
     let mut worst = BTreeMap::<Subject, Evidence>::new();
     for (subject, evidence) in found {
         if worst.get(&subject).is_none_or(|it| it.symptom.severity() <= evidence.symptom.severity()) {

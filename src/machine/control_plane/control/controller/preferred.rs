@@ -1,8 +1,8 @@
 //! Moves leaderships back to the preferred replicas (`auto.leader.rebalance.enable`).
 
+use super::sessions::Sessions;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::{Command, Reply, restore_preferred_leaders};
-use crate::control_plane::control::Sessions;
 use crate::control_plane::control::context::Context;
 
 /// How long replicas that have kept up may take to join their ISRs.

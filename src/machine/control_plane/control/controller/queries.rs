@@ -1,7 +1,7 @@
 //! Read-only requests to the balancer. The node that receives one makes a single attempt to reach the active controller; the
 //! client retries.
 
-use super::ActiveController;
+use super::Controller;
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::ApiError;
 use crate::control_plane::balance::{Query, Response};
@@ -36,7 +36,7 @@ impl Queries {
     pub(crate) fn submit(
         &mut self,
         cx: &mut Context,
-        controller: &mut ActiveController,
+        controller: &mut Controller,
         token: Token,
         query: Query,
         deadline_ms: u64,

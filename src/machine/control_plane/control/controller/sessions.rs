@@ -7,8 +7,8 @@ use crate::cluster::metadata::balancing::StoredMode;
 use crate::cluster::metadata::mutant::{self, Mutant};
 use crate::cluster::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
 use crate::control_plane::balance::BrokerLoad;
-use crate::control_plane::control::broker::life::REST_MS;
-use crate::control_plane::control::{Beaten, Heartbeat, Wants};
+use crate::control_plane::control::broker::heartbeat::{HeartbeatRequest, HeartbeatResponse, Wants};
+use crate::control_plane::control::broker::lifecycle::REST_MS;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,8 +84,8 @@ struct Known {
 /// controller becomes active, [`resign`](Sessions::resign) when it does not lead any more; between them
 /// [`observe`](Sessions::observe) after every change of the image and [`tick`](Sessions::tick) no later than
 /// [`next_deadline`](Sessions::next_deadline), always with the newest image. Commands in the caller's queue are to be
-/// submitted to this node's requester, as [its controller's own](crate::control_plane::control::Requester::submit_own).
-pub struct Sessions {
+/// submitted as the controller's own.
+pub(super) struct Sessions {
     session_ms: u64,
     is_leading: bool,
     /// When it was looked last whose session has ended.
@@ -248,14 +248,14 @@ impl Sessions {
     pub fn heartbeat(
         &mut self,
         now_ms: u64,
-        heartbeat: &Heartbeat,
+        heartbeat: &HeartbeatRequest,
         image: &Image,
         out: &mut Vec<Command>,
-    ) -> Option<Beaten> {
+    ) -> Option<HeartbeatResponse> {
         if !self.is_leading {
             return None;
         }
-        let unknown = Beaten { epoch_is_known: false, fenced: true, may_stop: false };
+        let unknown = HeartbeatResponse { epoch_is_known: false, fenced: true, may_stop: false };
         let Some(broker) = image.broker(heartbeat.id).filter(|broker| broker.epoch == heartbeat.epoch) else {
             return Some(unknown);
         };
@@ -264,7 +264,7 @@ impl Sessions {
         let session = self.sessions.get_mut(&heartbeat.id).expect("every broker of the image has a session");
         if let Some(gone_ms) = session.gone_ms {
             if now_ms < gone_ms + self.session_ms / LATE_PART {
-                return Some(Beaten { epoch_is_known: true, fenced: true, may_stop: false });
+                return Some(HeartbeatResponse { epoch_is_known: true, fenced: true, may_stop: false });
             }
             session.gone_ms = None;
             self.mistaken_ms.insert(heartbeat.id, now_ms);
@@ -307,7 +307,11 @@ impl Sessions {
                 BrokerState::Fenced => true,
                 BrokerState::Stopping => left.is_some_and(|left| self.all_know(now_ms, id, left, image)),
             };
-        Some(Beaten { epoch_is_known: true, fenced: broker.state == BrokerState::Fenced, may_stop })
+        Some(HeartbeatResponse {
+            epoch_is_known: true,
+            fenced: broker.state == BrokerState::Fenced,
+            may_stop,
+        })
     }
 
     /// Whether everybody in service but this one holds the log up to there: nobody sends clients to it any more.
@@ -436,7 +440,7 @@ fn is_needed(image: &Image, id: i32) -> bool {
 /// Whether nobody leads a partition that this broker will lead once it is in service: it has everything, or led last where
 /// nobody has.
 #[must_use]
-pub fn is_awaited(image: &Image, id: i32) -> bool {
+pub(crate) fn is_awaited(image: &Image, id: i32) -> bool {
     let waits = |partition: &Partition| {
         let Partition { isr, elr, last_known_leader, .. } = partition;
         let led_last = isr.is_empty() && elr.is_empty() && *last_known_leader == Some(id);

@@ -7,7 +7,7 @@
 use crate::cluster::metadata::Image;
 use crate::control_plane::consensus::formation::difference;
 use crate::control_plane::consensus::membership::{Refused, Step, WhenReplaced, wanted, when_replaced};
-use crate::control_plane::control::broker::lifecycle::Lifecycle;
+use crate::control_plane::control::broker::lifecycle::BrokerLifecycle;
 use crate::control_plane::control::context::Context;
 use crate::control_plane::control::rpc::{self, Address, JoinRequest, JoinResponse, Purpose};
 use crate::control_plane::control::{Effect, Event, Exit, PeerView};
@@ -43,7 +43,7 @@ impl Membership {
     }
 
     #[inline]
-    pub(crate) fn tick(&mut self, cx: &mut Context, lifecycle: &Lifecycle, connected: &[i32]) {
+    pub(crate) fn tick(&mut self, cx: &mut Context, lifecycle: &BrokerLifecycle, connected: &[i32]) {
         // Without a peer listener the node would wait for the other voters for ever. By the first tick it has applied every
         // membership change that its log knows to be committed.
         if !cx.has_peer_listener() && cx.consensus.members().voting().any(|peer| peer.node != cx.node_id()) {
@@ -55,7 +55,7 @@ impl Membership {
         }
     }
 
-    fn join_if_due(&mut self, cx: &mut Context, lifecycle: &Lifecycle, connected: &[i32]) {
+    fn join_if_due(&mut self, cx: &mut Context, lifecycle: &BrokerLifecycle, connected: &[i32]) {
         let (me, members) = (cx.config.me, cx.consensus.members());
         let is_member = !self.is_joining && members.knows(me) && !members.awaited.contains(&me.node);
         let is_confirmed = is_member && lifecycle.is_serving() && lifecycle.is_in_touch(cx);
@@ -134,7 +134,7 @@ impl Membership {
         cx.consensus.members().voting().filter_map(|peer| address_of(peer.node)).collect()
     }
 
-    pub(crate) fn peer_view(&mut self, cx: &Context, lifecycle: &Lifecycle) -> PeerView {
+    pub(crate) fn peer_view(&mut self, cx: &Context, lifecycle: &BrokerLifecycle) -> PeerView {
         let (members, image) = (cx.consensus.members(), cx.image());
         self.joiners.retain(|_, at| !is_registered(image, at));
         // A serving broker finds the voters in its image.

@@ -1,5 +1,5 @@
-//! Wishes to change the members: the leader keeps them, takes one step after the other to the oldest, and says when it
-//! is done, refused, or late. What a step is, consensus decides (`consensus::membership`).
+//! The leader's queue of voter changes. It takes one step at a time towards the oldest, until that is done, refused or
+//! timed out. `consensus::membership` decides what each step is.
 
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::{ApiError, id_text};
@@ -8,17 +8,17 @@ use crate::control_plane::consensus::{Members, Peer, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Most wishes kept; one more is answered as if its time were over.
-pub const WISHES_MAX: usize = 64;
+/// The most queued changes. Any more time out at once.
+const CHANGES_MAX: usize = 64;
 
-/// A wanted change.
+/// A requested change of the quorum's members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VoterChange {
     /// The learner becomes a voter.
     Add(Peer),
-    /// The voter becomes a learner; where its node is no broker of the cluster any more it is no member either.
+    /// The voter becomes a learner; if its broker is not registered, it leaves the quorum.
     Remove(Peer),
-    /// The learner of a broker that was forgotten is no member any more.
+    /// The learner of an unregistered broker leaves the quorum.
     Leave(i32),
 }
 
@@ -30,7 +30,7 @@ impl VoterChange {
         }
     }
 
-    /// What Kafka calls the one that it is about.
+    /// The member's name in Kafka's messages.
     fn key(self) -> String {
         match self {
             VoterChange::Add(peer) | VoterChange::Remove(peer) => key(peer),
@@ -39,47 +39,45 @@ impl VoterChange {
     }
 }
 
-/// What came of a wish.
-pub type Changed = Result<(), ApiError>;
+type Changed = Result<(), ApiError>;
 
-/// What is to be done for a wish.
+/// What to do next for a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Verdict {
-    /// Take the next step to this.
+enum Next {
+    /// Take the next step towards this.
     Go(Change),
-    /// Nothing yet. This is said if its time is over before that changes.
+    /// The text is the error message if the change times out meanwhile.
     Wait(String),
-    /// It is over.
     Over(Changed),
 }
 
 #[derive(Debug)]
-struct Wish<K> {
+struct Queued<K> {
     change: VoterChange,
-    /// Whether it may have been begun: then what it wants may be so already.
+    /// Whether it may have begun, so that it may also have taken effect.
     is_begun: bool,
     deadline_ms: u64,
-    /// What is said if its time is over.
+    /// The error message if it times out.
     waits: String,
     key: K,
 }
 
-/// See the module's documentation. `K` is whoever waits.
+/// `K` identifies the caller that waits for a change.
 #[derive(Debug)]
-pub struct Wishes<K> {
-    queue: VecDeque<Wish<K>>,
+pub(super) struct VoterChanges<K> {
+    queue: VecDeque<Queued<K>>,
 }
 
-impl<K> Default for Wishes<K> {
+impl<K> Default for VoterChanges<K> {
     fn default() -> Self {
-        Wishes { queue: VecDeque::new() }
+        VoterChanges { queue: VecDeque::new() }
     }
 }
 
 const BEHIND_ANOTHER: &str = "Request timed out waiting for leader to handle previous voter change request";
 
-fn refuse(code: ErrorCode, message: impl Into<String>) -> Verdict {
-    Verdict::Over(Err(ApiError::new(code, message)))
+fn refuse(code: ErrorCode, message: impl Into<String>) -> Next {
+    Next::Over(Err(ApiError::new(code, message)))
 }
 
 fn key(Peer { node, directory }: Peer) -> String {
@@ -90,43 +88,43 @@ fn all_voters(members: &Members) -> String {
     format!("[{}]", members.voting().map(key).collect::<Vec<_>>().join(", "))
 }
 
-/// What is to be done for a wish, by who the members are.
+/// What to do next for a change, given the current members.
 ///
-/// | wish | the node | not begun | begun |
+/// | change | the node | not begun | begun |
 /// |---|---|---|---|
 /// | add | is a voter | DUPLICATE_VOTER | go on until that is settled |
-/// | add | is a learner on that folder | go | go |
-/// | add | is a learner on another | INVALID_VOTER_KEY | INVALID_VOTER_KEY |
+/// | add | is a learner with that directory | go | go |
+/// | add | is a learner with another | INVALID_VOTER_KEY | INVALID_VOTER_KEY |
 /// | add | is no member | wait for it to join | wait for it to join |
-/// | remove | is a voter on that folder | go | go |
-/// | remove | is a learner on that folder | VOTER_NOT_FOUND | go on until that is settled |
+/// | remove | is a voter with that directory | go | go |
+/// | remove | is a learner with that directory | VOTER_NOT_FOUND | go on until that is settled |
 /// | remove | is anything else | VOTER_NOT_FOUND | done |
 /// | leave | is a broker again | done | done |
 /// | leave | is a voter | INVALID_REQUEST | INVALID_REQUEST |
-/// | leave | is a learner, or awaited on its next folder | go | go |
+/// | leave | is a learner, or awaited with its next directory | go | go |
 /// | leave | is anything else | BROKER_ID_NOT_REGISTERED | done |
-fn judge(members: &Members, change: VoterChange, is_begun: bool, is_registered: bool) -> Verdict {
+fn next_for(members: &Members, change: VoterChange, is_begun: bool, is_registered: bool) -> Next {
     if members.is_joint() && !is_begun {
-        return Verdict::Wait(BEHIND_ANOTHER.to_owned());
+        return Next::Wait(BEHIND_ANOTHER.to_owned());
     }
     match change {
-        VoterChange::Add(voter) => judge_voter(members, voter, is_begun),
+        VoterChange::Add(voter) => next_for_new_voter(members, voter, is_begun),
         VoterChange::Remove(voter) if members.knows(voter) && (members.is_voter(voter.node) || is_begun) => {
-            Verdict::Go(if is_registered { Change::Learner(voter) } else { Change::Remove(voter.node) })
+            Next::Go(if is_registered { Change::Learner(voter) } else { Change::Remove(voter.node) })
         }
-        VoterChange::Remove(_) if is_begun => Verdict::Over(Ok(())),
+        VoterChange::Remove(_) if is_begun => Next::Over(Ok(())),
         VoterChange::Remove(voter) => refuse(ErrorCode::VOTER_NOT_FOUND, not_removed(members, voter)),
-        VoterChange::Leave(_) if is_registered => Verdict::Over(Ok(())),
-        VoterChange::Leave(node) if members.is_voter(node) => Verdict::Over(Err(ApiError::is_voter(node))),
+        VoterChange::Leave(_) if is_registered => Next::Over(Ok(())),
+        VoterChange::Leave(node) if members.is_voter(node) => Next::Over(Err(ApiError::is_voter(node))),
         VoterChange::Leave(node) if members.learners.contains(&node) || members.awaited.contains(&node) => {
-            Verdict::Go(Change::Remove(node))
+            Next::Go(Change::Remove(node))
         }
-        VoterChange::Leave(_) if is_begun => Verdict::Over(Ok(())),
-        VoterChange::Leave(node) => Verdict::Over(Err(ApiError::not_registered(node))),
+        VoterChange::Leave(_) if is_begun => Next::Over(Ok(())),
+        VoterChange::Leave(node) => Next::Over(Err(ApiError::not_registered(node))),
     }
 }
 
-fn judge_voter(members: &Members, voter: Peer, is_begun: bool) -> Verdict {
+fn next_for_new_voter(members: &Members, voter: Peer, is_begun: bool) -> Next {
     let is_same = members.knows(voter);
     if members.is_voter(voter.node) && !(is_begun && is_same) {
         let message = format!(
@@ -136,12 +134,12 @@ fn judge_voter(members: &Members, voter: Peer, is_begun: bool) -> Verdict {
         );
         refuse(ErrorCode::DUPLICATE_VOTER, message)
     } else if is_same {
-        Verdict::Go(Change::Voter(voter))
+        Next::Go(Change::Voter(voter))
     } else if members.directories.contains_key(&voter.node) {
-        // Kafka waits for that folder, in vain.
-        Verdict::Over(Err(ApiError::bare(ErrorCode::INVALID_VOTER_KEY)))
+        // Kafka waits for that directory until the timeout.
+        Next::Over(Err(ApiError::bare(ErrorCode::INVALID_VOTER_KEY)))
     } else {
-        Verdict::Wait(format!("New voter {} is not ready to receive requests", key(voter)))
+        Next::Wait(format!("New voter {} is not ready to receive requests", key(voter)))
     }
 }
 
@@ -149,18 +147,18 @@ fn not_removed(members: &Members, voter: Peer) -> String {
     format!("Cannot remove voter {} from the set of voters {}", key(voter), all_voters(members))
 }
 
-/// What a step says of its wish.
-fn after(step: Result<Step, Refusal>, members: &Members, change: VoterChange) -> Verdict {
-    let wait = |what: &str| Verdict::Wait(format!("Request timed out waiting for {what}"));
+/// What follows from the step that consensus has taken.
+fn after(step: Result<Step, Refusal>, members: &Members, change: VoterChange) -> Next {
+    let wait = |what: &str| Next::Wait(format!("Request timed out waiting for {what}"));
     match step {
-        Ok(Step::Done) => Verdict::Over(Ok(())),
+        Ok(Step::Done) => Next::Over(Ok(())),
         Ok(Step::Refuse(Refused::LastVoter)) => {
             let last = members.voting().next().expect("there is a last one");
             let message = format!("{}: it is the last voter", not_removed(members, last));
             refuse(ErrorCode::VOTER_NOT_FOUND, message)
         }
         Ok(Step::Refuse(Refused::DuplicateNode | Refused::Replaced)) => {
-            Verdict::Over(Err(ApiError::bare(ErrorCode::INVALID_VOTER_KEY)))
+            Next::Over(Err(ApiError::bare(ErrorCode::INVALID_VOTER_KEY)))
         }
         Ok(Step::Refuse(Refused::TooMany)) => refuse(
             ErrorCode::INVALID_REQUEST,
@@ -169,10 +167,9 @@ fn after(step: Result<Step, Refusal>, members: &Members, change: VoterChange) ->
         Err(Refusal::Size) => {
             refuse(ErrorCode::INVALID_REQUEST, format!("{} is not a valid node id.", change.node()))
         }
-        Ok(Step::CatchUp) => Verdict::Wait(format!(
-            "Aborted add voter operation for {} since it is lagging behind",
-            change.key()
-        )),
+        Ok(Step::CatchUp) => {
+            Next::Wait(format!("Aborted add voter operation for {} since it is lagging behind", change.key()))
+        }
         Ok(Step::WaitForVoters(silent)) => wait(&format!("unresponsive voters {silent:?}")),
         Ok(Step::HandOver) => wait("leadership to move to another voter"),
         Ok(
@@ -187,81 +184,76 @@ fn after(step: Result<Step, Refusal>, members: &Members, change: VoterChange) ->
     }
 }
 
-impl<K> Wishes<K> {
-    /// Whether nothing is wished for.
-    #[must_use]
+impl<K> VoterChanges<K> {
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// One more wish; `is_again` where it was begun before, perhaps by another leader.
-    ///
-    /// # Errors
-    /// There are too many.
+    /// Queues a change, unless the queue is full. `is_again` marks a retry.
     pub fn add(&mut self, change: VoterChange, is_again: bool, deadline_ms: u64, key: K) -> Result<(), K> {
-        if self.queue.len() >= WISHES_MAX {
+        if self.queue.len() >= CHANGES_MAX {
             return Err(key);
         }
         let waits = BEHIND_ANOTHER.to_owned();
-        self.queue.push_back(Wish { change, is_begun: is_again, deadline_ms, waits, key });
+        self.queue.push_back(Queued { change, is_begun: is_again, deadline_ms, waits, key });
         Ok(())
     }
 
-    /// Takes the next step to the oldest wish that can go on, with `take`, which asks consensus for it. Whoever is to
-    /// be told goes into `told`. To be called at every tick of a leader.
+    /// Takes the next step of the oldest change that can proceed, by calling `take`, and appends the changes that are over
+    /// to `finished`. The leader calls it at every tick.
     pub fn drive(
         &mut self,
         now_ms: u64,
         members: &Members,
         is_registered: impl Fn(i32) -> bool,
         take: impl FnOnce(Change) -> Result<Step, Refusal>,
-        told: &mut Vec<(K, Changed)>,
+        finished: &mut Vec<(K, Changed)>,
     ) {
-        self.end_late(now_ms, told);
-        while let Some(wish) = self.queue.front_mut() {
-            let node = wish.change.node();
-            match judge(members, wish.change, wish.is_begun, is_registered(node)) {
-                Verdict::Go(change) => {
-                    wish.is_begun = true;
-                    match after(take(change), members, wish.change) {
-                        Verdict::Over(changed) => self.end_first(changed, told),
-                        Verdict::Wait(what) => wish.waits = what,
-                        Verdict::Go(_) => unreachable!("a step was taken"),
+        self.end_late(now_ms, finished);
+        while let Some(queued) = self.queue.front_mut() {
+            let node = queued.change.node();
+            match next_for(members, queued.change, queued.is_begun, is_registered(node)) {
+                Next::Go(change) => {
+                    queued.is_begun = true;
+                    match after(take(change), members, queued.change) {
+                        Next::Over(changed) => self.end_first(changed, finished),
+                        Next::Wait(what) => queued.waits = what,
+                        Next::Go(_) => unreachable!("a step was taken"),
                     }
                     return;
                 }
-                Verdict::Wait(what) => {
-                    wish.waits = what;
-                    // One that waits for its node to come does not hold up the others.
+                Next::Wait(what) => {
+                    queued.waits = what;
+                    // A change that waits for its node to join does not hold up the others.
                     if !members.is_joint() {
                         self.queue.rotate_left(1);
                     }
                     return;
                 }
-                Verdict::Over(changed) => self.end_first(changed, told),
+                Next::Over(changed) => self.end_first(changed, finished),
             }
         }
     }
 
-    fn end_first(&mut self, changed: Changed, told: &mut Vec<(K, Changed)>) {
-        let wish = self.queue.pop_front().expect("it was the first");
-        told.push((wish.key, changed));
+    fn end_first(&mut self, changed: Changed, finished: &mut Vec<(K, Changed)>) {
+        let queued = self.queue.pop_front().expect("it was the first");
+        finished.push((queued.key, changed));
     }
 
-    fn end_late(&mut self, now_ms: u64, told: &mut Vec<(K, Changed)>) {
+    fn end_late(&mut self, now_ms: u64, finished: &mut Vec<(K, Changed)>) {
         for _ in 0..self.queue.len() {
-            let wish = self.queue.pop_front().expect("so many are there");
-            if now_ms < wish.deadline_ms {
-                self.queue.push_back(wish);
+            let queued = self.queue.pop_front().expect("the queue has this many");
+            if now_ms < queued.deadline_ms {
+                self.queue.push_back(queued);
             } else {
-                told.push((wish.key, Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, wish.waits))));
+                finished.push((queued.key, Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, queued.waits))));
             }
         }
     }
 
-    /// Leadership is lost: whoever wished asks the next leader.
+    /// The leadership is lost. Returns the callers, which retry with the next leader.
     pub fn resign(&mut self) -> impl Iterator<Item = K> {
-        std::mem::take(&mut self.queue).into_iter().map(|wish| wish.key)
+        std::mem::take(&mut self.queue).into_iter().map(|queued| queued.key)
     }
 }
 
@@ -278,7 +270,7 @@ mod tests {
         Peer { node, directory: Uuid::from_u128(7) }
     }
 
-    /// 1 and 2 vote, 3 learns, 5 lost its folder.
+    /// 1 and 2 vote, 3 learns, 5 lost its directory.
     fn members() -> Members {
         let mut members = Members::founding(Uuid::from_u128(1), &[peer(1), peer(2)]);
         members.learners.insert(3);
@@ -287,16 +279,17 @@ mod tests {
         members
     }
 
-    /// Every row of `judge`'s table.
+    /// Every row of `next_for`'s table.
     #[test]
-    fn what_is_done_for_a_wish() {
+    fn each_change_gets_the_step_of_its_row() {
         use VoterChange::{Add, Leave, Remove};
         let members = members();
-        let code = |change, is_begun| match judge(&members, change, is_begun, !matches!(change, Leave(_))) {
-            Verdict::Over(Ok(())) => "done".to_owned(),
-            Verdict::Over(Err(error)) => error.code.name().to_owned(),
-            Verdict::Go(_) => "go".to_owned(),
-            Verdict::Wait(_) => "wait".to_owned(),
+        let code = |change, is_begun| match next_for(&members, change, is_begun, !matches!(change, Leave(_)))
+        {
+            Next::Over(Ok(())) => "done".to_owned(),
+            Next::Over(Err(error)) => error.code.name().to_owned(),
+            Next::Go(_) => "go".to_owned(),
+            Next::Wait(_) => "wait".to_owned(),
         };
         for (change, fresh, begun) in [
             (Add(peer(2)), "DUPLICATE_VOTER", "go"),
@@ -322,20 +315,20 @@ mod tests {
     #[test]
     fn a_broker_of_the_cluster_stays_a_learner() {
         let remove = VoterChange::Remove(peer(2));
-        assert_eq!(judge(&members(), remove, false, true), Verdict::Go(Change::Learner(peer(2))));
-        assert_eq!(judge(&members(), remove, false, false), Verdict::Go(Change::Remove(2)));
+        assert_eq!(next_for(&members(), remove, false, true), Next::Go(Change::Learner(peer(2))));
+        assert_eq!(next_for(&members(), remove, false, false), Next::Go(Change::Remove(2)));
         assert_eq!(
-            judge(&members(), VoterChange::Leave(3), false, true),
-            Verdict::Over(Ok(())),
+            next_for(&members(), VoterChange::Leave(3), false, true),
+            Next::Over(Ok(())),
             "it is back"
         );
     }
 
     #[test]
     fn one_after_the_other_until_each_is_done() {
-        let (mut wishes, mut told) = (Wishes::default(), Vec::new());
-        wishes.add(VoterChange::Add(peer(3)), false, 100, 'a').unwrap();
-        wishes.add(VoterChange::Remove(peer(2)), false, 100, 'b').unwrap();
+        let (mut changes, mut finished) = (VoterChanges::default(), Vec::new());
+        changes.add(VoterChange::Add(peer(3)), false, 100, 'a').unwrap();
+        changes.add(VoterChange::Remove(peer(2)), false, 100, 'b').unwrap();
         let mut members = members();
         let add = Change::Voter(peer(3));
         for step in [Ok(Step::CatchUp), Err(Refusal::Busy), Ok(Step::Promote(3))] {
@@ -343,32 +336,32 @@ mod tests {
                 assert_eq!(change, add);
                 step
             };
-            wishes.drive(10, &members, |_| true, take, &mut told);
+            changes.drive(10, &members, |_| true, take, &mut finished);
         }
-        assert!(told.is_empty());
+        assert!(finished.is_empty());
         members.learners.remove(&3);
         members.voters.insert(3);
-        wishes.drive(20, &members, |_| true, |_| Ok(Step::Done), &mut told);
-        assert_eq!(told, [('a', Ok(()))]);
+        changes.drive(20, &members, |_| true, |_| Ok(Step::Done), &mut finished);
+        assert_eq!(finished, [('a', Ok(()))]);
         let demote = |change| {
             assert_eq!(change, Change::Learner(peer(2)));
             Ok(Step::Demote(2))
         };
-        wishes.drive(30, &members, |_| true, demote, &mut told);
-        assert!(wishes.resign().eq(['b']) && wishes.is_empty());
+        changes.drive(30, &members, |_| true, demote, &mut finished);
+        assert!(changes.resign().eq(['b']) && changes.is_empty());
     }
 
     #[test]
-    fn one_that_waits_for_its_node_holds_up_nobody() {
-        let (mut wishes, mut told) = (Wishes::default(), Vec::new());
-        wishes.add(VoterChange::Add(peer(4)), false, 100, 'a').unwrap();
-        wishes.add(VoterChange::Add(peer(3)), false, 100, 'b').unwrap();
+    fn one_that_waits_for_its_node_holds_up_no_other() {
+        let (mut changes, mut finished) = (VoterChanges::default(), Vec::new());
+        changes.add(VoterChange::Add(peer(4)), false, 100, 'a').unwrap();
+        changes.add(VoterChange::Add(peer(3)), false, 100, 'b').unwrap();
         for _ in 0..2 {
-            wishes.drive(10, &members(), |_| true, |_| Ok(Step::Done), &mut told);
+            changes.drive(10, &members(), |_| true, |_| Ok(Step::Done), &mut finished);
         }
-        assert_eq!(told, [('b', Ok(()))]);
-        wishes.drive(100, &members(), |_| true, |_| unreachable!("it is late"), &mut told);
-        let ('a', Err(error)) = &told[1] else { panic!("{told:?}") };
+        assert_eq!(finished, [('b', Ok(()))]);
+        changes.drive(100, &members(), |_| true, |_| unreachable!("it is late"), &mut finished);
+        let ('a', Err(error)) = &finished[1] else { panic!("{finished:?}") };
         assert_eq!(error.code, ErrorCode::REQUEST_TIMED_OUT);
         let name = "ReplicaKey(id=4, directoryId=AAAAAAAAAAAAAAAAAAAAaA)";
         assert_eq!(error.message, format!("New voter {name} is not ready to receive requests"));
@@ -382,8 +375,7 @@ mod tests {
             (Ok(Step::Refuse(Refused::TooMany)), ErrorCode::INVALID_REQUEST),
             (Err(Refusal::Size), ErrorCode::INVALID_REQUEST),
         ] {
-            let Verdict::Over(Err(error)) = after(step.clone(), &members(), VoterChange::Remove(peer(1)))
-            else {
+            let Next::Over(Err(error)) = after(step.clone(), &members(), VoterChange::Remove(peer(1))) else {
                 panic!("{step:?}")
             };
             assert_eq!(error.code, code);
@@ -391,11 +383,11 @@ mod tests {
     }
 
     #[test]
-    fn no_more_wishes_than_there_may_be() {
-        let mut wishes = Wishes::default();
-        for key in 0..WISHES_MAX {
-            wishes.add(VoterChange::Add(peer(4)), false, 1, key).unwrap();
+    fn the_queue_is_bounded() {
+        let mut changes = VoterChanges::default();
+        for key in 0..CHANGES_MAX {
+            changes.add(VoterChange::Add(peer(4)), false, 1, key).unwrap();
         }
-        assert_eq!(wishes.add(VoterChange::Add(peer(4)), false, 1, 999), Err(999));
+        assert_eq!(changes.add(VoterChange::Add(peer(4)), false, 1, 999), Err(999));
     }
 }

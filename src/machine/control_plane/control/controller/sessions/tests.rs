@@ -84,14 +84,15 @@ impl Leader {
     }
 
     /// A heartbeat, and the commands that it leads to.
-    fn beat(&mut self, id: i32, offset: i64, wants: Wants) -> (Beaten, Vec<Command>) {
-        let heartbeat = Heartbeat {
+    fn beat(&mut self, id: i32, offset: i64, wants: Wants) -> (HeartbeatResponse, Vec<Command>) {
+        let heartbeat = HeartbeatRequest {
             id,
             epoch: self.epoch(id),
             metadata_offset: offset,
             wants,
             disk_hangs: false,
             load: BrokerLoad::default(),
+            health: Default::default(),
         };
         let mut out = Vec::new();
         let answer = self.sessions.heartbeat(self.now_ms, &heartbeat, &self.image, &mut out);
@@ -104,7 +105,7 @@ impl Leader {
     }
 
     /// A heartbeat of a broker that holds everything; what it leads to is done.
-    fn serves(&mut self, id: i32) -> Beaten {
+    fn serves(&mut self, id: i32) -> HeartbeatResponse {
         let newest = self.newest();
         let (answer, commands) = self.beat(id, newest, Wants::Serve);
         commands.into_iter().for_each(|command| self.run(command));
@@ -257,7 +258,15 @@ fn after_an_election_every_broker_has_a_whole_session() {
     let mut leader = Leader::serving(2);
     leader.sessions.resign();
     let (wants, disk_hangs, load) = (Wants::Serve, false, BrokerLoad::default());
-    let heartbeat = Heartbeat { id: 1, epoch: 0, metadata_offset: 9, wants, disk_hangs, load };
+    let heartbeat = HeartbeatRequest {
+        id: 1,
+        epoch: 0,
+        metadata_offset: 9,
+        wants,
+        disk_hangs,
+        load,
+        health: Default::default(),
+    };
     let answer = leader.sessions.heartbeat(5_000, &heartbeat, &leader.image, &mut Vec::new());
     assert_eq!(answer, None, "it does not lead");
     assert_eq!(leader.tick(5_000), []);
@@ -308,7 +317,15 @@ fn what_brokers_carry_is_known_from_their_heartbeats() {
     let says = |leader: &mut Leader, disk_free_bytes, disk_hangs| {
         let load = BrokerLoad { disk_bytes: 1_000, disk_free_bytes, ..BrokerLoad::default() };
         let (epoch, metadata_offset) = (leader.epoch(2), leader.newest());
-        let heartbeat = Heartbeat { id: 2, epoch, metadata_offset, wants: Wants::Serve, disk_hangs, load };
+        let heartbeat = HeartbeatRequest {
+            id: 2,
+            epoch,
+            metadata_offset,
+            wants: Wants::Serve,
+            disk_hangs,
+            load,
+            health: Default::default(),
+        };
         leader.sessions.heartbeat(0, &heartbeat, &leader.image, &mut Vec::new());
         assert_eq!(leader.sessions.loads(0).remove(&2), Some(load));
         let Reports { crowded, hanging, .. } = leader.sessions.reports(0, &leader.image);
@@ -323,7 +340,15 @@ fn what_brokers_carry_is_known_from_their_heartbeats() {
     );
     let load = BrokerLoad { disk_bytes: 1_000, disk_free_bytes: 500, ..BrokerLoad::default() };
     let (epoch, metadata_offset) = (leader.epoch(1), leader.newest());
-    let heartbeat = Heartbeat { id: 1, epoch, metadata_offset, wants: Wants::Serve, disk_hangs: false, load };
+    let heartbeat = HeartbeatRequest {
+        id: 1,
+        epoch,
+        metadata_offset,
+        wants: Wants::Serve,
+        disk_hangs: false,
+        load,
+        health: Default::default(),
+    };
     leader.sessions.heartbeat(0, &heartbeat, &leader.image, &mut Vec::new());
     assert_eq!(says(&mut leader, 99, false), (it, none));
     assert_eq!(leader.sessions.loads(SESSION_MS).remove(&2), None, "it may be gone");
@@ -337,13 +362,21 @@ fn an_older_registration_is_not_known_and_does_not_keep_the_new_one_alive() {
     leader.run(Command::RegisterBroker(registration(1, 101)));
     assert_ne!(leader.epoch(1), old);
     let (wants, disk_hangs, load) = (Wants::Serve, false, BrokerLoad::default());
-    let stale = Heartbeat { id: 1, epoch: old, metadata_offset: 99, wants, disk_hangs, load };
+    let stale = HeartbeatRequest {
+        id: 1,
+        epoch: old,
+        metadata_offset: 99,
+        wants,
+        disk_hangs,
+        load,
+        health: Default::default(),
+    };
     let mut out = Vec::new();
     let answer = leader.sessions.heartbeat(900, &stale, &leader.image, &mut out).expect("it leads");
     assert_eq!((answer.epoch_is_known, out.len()), (false, 0));
     assert_eq!(leader.alive(1_499), [1]);
     assert!(leader.alive(1_500).is_empty(), "a whole session from its registration");
-    let unknown = Heartbeat { id: 9, ..stale };
+    let unknown = HeartbeatRequest { id: 9, ..stale };
     let answer = leader.sessions.heartbeat(900, &unknown, &leader.image, &mut out);
     assert!(answer.is_some_and(|answer| !answer.epoch_is_known));
 }

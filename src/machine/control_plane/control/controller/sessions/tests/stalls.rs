@@ -17,7 +17,8 @@ fn cluster() -> Leader {
 /// Delivers a heartbeat, and returns the commands that it caused. They are applied.
 fn report(leader: &mut Leader, id: i32, (wants, disk_hangs): (Wants, bool)) -> Vec<Command> {
     let (epoch, metadata_offset, load) = (leader.epoch(id), leader.newest(), BrokerLoad::default());
-    let heartbeat = Heartbeat { id, epoch, metadata_offset, wants, disk_hangs, load };
+    let heartbeat =
+        HeartbeatRequest { id, epoch, metadata_offset, wants, disk_hangs, load, health: Default::default() };
     let mut out = Vec::new();
     leader.sessions.heartbeat(leader.now_ms, &heartbeat, &leader.image, &mut out);
     out.iter().cloned().for_each(|command| leader.run(command));
