@@ -222,7 +222,7 @@ impl Executor {
 
     fn handle_message(&mut self, now_ms: u64, message: ControlMessage) {
         match message {
-            ControlMessage::Propose { command, deadline_ms, tell } => {
+            ControlMessage::Submit { command, deadline_ms, tell } => {
                 let token = self.waiters.next_token();
                 self.waiters.proposals.insert(token, tell);
                 self.metrics.on_command_submitted(token);

@@ -13,8 +13,8 @@ use std::sync::mpsc;
 /// A message to the control executor.
 #[expect(clippy::large_enum_variant, reason = "only a few commands are queued")]
 pub enum ControlMessage {
-    /// Propose a metadata command. The result is sent once it is committed and every shard has applied it.
-    Propose {
+    /// Submit a metadata command. The result is sent once it is committed and every shard has applied it.
+    Submit {
         /// The command.
         command: Command,
         /// When the proposal times out, in ms of the monotonic clock.

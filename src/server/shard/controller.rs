@@ -17,11 +17,11 @@ const BALANCE_TIMEOUT_MS: u64 = 5_000;
 /// The pause before a security change that found no room is submitted again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Proposes a command, which the control node retries until the timeout. If this returns a reply, the command is committed
+/// Submits a command, which the control node retries until the timeout. If this returns a reply, the command is committed
 /// and every shard has applied it.
-pub(super) async fn propose(shard: &Shard, command: Command, timeout_ms: u64) -> Result<Reply, ErrorCode> {
+pub(super) async fn submit(shard: &Shard, command: Command, timeout_ms: u64) -> Result<Reply, ErrorCode> {
     let deadline_ms = monotonic_ms() + timeout_ms;
-    let result = call(shard, |tell| ControlMessage::Propose { command, deadline_ms, tell }).await;
+    let result = call(shard, |tell| ControlMessage::Submit { command, deadline_ms, tell }).await;
     result.unwrap_or(Err(ErrorCode::BROKER_NOT_AVAILABLE))
 }
 
@@ -32,7 +32,7 @@ pub(super) async fn alter_security(
 ) -> Result<security::Response, ApiError> {
     let deadline_ms = monotonic_ms() + PROPOSAL_MS;
     while let Some(timeout_ms) = deadline_ms.checked_sub(monotonic_ms()) {
-        match propose(shard, Command::AlterSecurity(request.clone()), timeout_ms).await {
+        match submit(shard, Command::AlterSecurity(request.clone()), timeout_ms).await {
             Ok(Reply::SecurityAltered(result)) => return result,
             Ok(_) => return Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
             // Too many commands are in flight, so this one was not sent. Kafka's clients would not retry it.
@@ -53,7 +53,7 @@ pub(super) async fn alter_balance(shard: &Shard, change: Change) -> Result<balan
         ),
         code => ApiError::bare(code),
     };
-    match propose(shard, Command::AlterBalance(change), BALANCE_TIMEOUT_MS).await.map_err(explain)? {
+    match submit(shard, Command::AlterBalance(change), BALANCE_TIMEOUT_MS).await.map_err(explain)? {
         Reply::BalanceAltered(result) => result.map(|_| balance::Response::Done),
         _ => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
     }

@@ -192,7 +192,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Propose { id, command, timeout_ms } => {
             let shard = Rc::clone(shard);
             begin_later(async move {
-                let result = controller::propose(&shard, command, timeout_ms).await;
+                let result = controller::submit(&shard, command, timeout_ms).await;
                 shard.pulse().beat();
                 shard.input().replicas.on_proposal(shard.timing.read_time(), id, result);
             });

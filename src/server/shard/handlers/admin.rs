@@ -41,14 +41,14 @@ pub(super) fn change_ms(call: &Call, timeout_ms: i32) -> u64 {
     u64::try_from(timeout_ms).unwrap_or(0).max(CHANGE_MS_MIN)
 }
 
-/// Proposes a command, and waits for at most [`change_ms`].
-pub(super) async fn propose(call: &Call, timeout_ms: i32, command: Command) -> Result<Reply, ErrorCode> {
-    propose_for(call, change_ms(call, timeout_ms), command).await
+/// Submits a command, and waits for at most [`change_ms`].
+pub(super) async fn submit(call: &Call, timeout_ms: i32, command: Command) -> Result<Reply, ErrorCode> {
+    submit_for(call, change_ms(call, timeout_ms), command).await
 }
 
-/// Proposes a command, and waits for at most `limit_ms`, even if the control executor is busy.
-pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
-    let decided = controller::propose(&call.shard, command, limit_ms);
+/// Submits a command, and waits for at most `limit_ms`, even if the control executor is busy.
+pub(super) async fn submit_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
+    let decided = controller::submit(&call.shard, command, limit_ms);
     call.shard.timers.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> Outcomes<
         return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
     }
     let command = Command::CreateTopics { topics, validate_only: false };
-    match propose_for(call, AUTO_CREATE_MS, command).await? {
+    match submit_for(call, AUTO_CREATE_MS, command).await? {
         Reply::Created(created) => Ok(created),
         _ => unreachable!("{MISMATCH}"),
     }
@@ -87,7 +87,7 @@ pub(super) async fn create_topics(
     request: Authorized<CreateTopicsRequest>,
 ) -> CreateTopicsResponse {
     let command = create_topics::to_command(&request);
-    let decided = propose(call, request.timeout_ms, command).await;
+    let decided = submit(call, request.timeout_ms, command).await;
     let created = decided.map(|reply| match reply {
         Reply::Created(created) => created,
         _ => unreachable!("{MISMATCH}"),
@@ -104,7 +104,7 @@ pub(super) async fn delete_topics(
 ) -> DeleteTopicsResponse {
     let version = call.version;
     let command = delete_topics::to_command(version, &request);
-    let decided = propose(call, request.timeout_ms, command).await;
+    let decided = submit(call, request.timeout_ms, command).await;
     let deleted = decided.map(|reply| match reply {
         Reply::Deleted(deleted) => deleted,
         _ => unreachable!("{MISMATCH}"),
@@ -117,7 +117,7 @@ pub(super) async fn create_partitions(
     request: Authorized<CreatePartitionsRequest>,
 ) -> CreatePartitionsResponse {
     let command = create_partitions::to_command(&request);
-    let decided = propose(call, request.timeout_ms, command).await;
+    let decided = submit(call, request.timeout_ms, command).await;
     let results = decided.map(|reply| match reply {
         Reply::Partitions(results) => results,
         _ => unreachable!("{MISMATCH}"),
@@ -214,16 +214,16 @@ async fn reload_certificates<C>(
 /// The result for each resource of the command. There is no command if planning refused every resource.
 async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource, ()> {
     let Some(command) = command else { return Ok(Vec::new()) };
-    match controller::propose(&call.shard, command, PROPOSAL_MS).await? {
+    match controller::submit(&call.shard, command, PROPOSAL_MS).await? {
         Reply::Altered(results) => Ok(results),
         _ => unreachable!("{MISMATCH}"),
     }
 }
 
-/// Proposes the changes of groups, and stores their results in `changes`.
+/// Submits the changes of groups, and stores their results in `changes`.
 async fn alter_groups<C>(call: &Call, command: Option<Command>, changes: &mut Changes<C>) {
     let Some(command) = command else { return };
-    match controller::propose(&call.shard, command, PROPOSAL_MS).await.map_err(ApiError::bare) {
+    match controller::submit(&call.shard, command, PROPOSAL_MS).await.map_err(ApiError::bare) {
         Ok(Reply::GroupsAltered(results)) => {
             let mut errors = results.iter().filter_map(|result| result.as_ref().err());
             if let Some(error) = errors.find(|error| error.code == ErrorCode::POLICY_VIOLATION) {

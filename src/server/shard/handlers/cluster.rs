@@ -1,6 +1,6 @@
 //! The cluster: its metadata quorum, brokers, features, reassignments and leader elections.
 
-use super::admin::{change_ms, propose, propose_for};
+use super::admin::{change_ms, submit, submit_for};
 use super::{Call, MISMATCH};
 use crate::clock::monotonic_ms;
 use crate::shard::{PROPOSAL_MS, access, controller};
@@ -82,7 +82,7 @@ pub(super) async fn unregister_broker(
     request: Authorized<UnregisterBrokerRequest>,
 ) -> UnregisterBrokerResponse {
     let command = unregister_broker::to_command(&request);
-    let unregistered = match controller::propose(&call.shard, command, QUORUM_MS).await {
+    let unregistered = match controller::submit(&call.shard, command, QUORUM_MS).await {
         Ok(Reply::Unregistered(result)) => result,
         Ok(_) => unreachable!("{MISMATCH}"),
         Err(code) => Err(ApiError::bare(code)),
@@ -114,7 +114,7 @@ pub(super) async fn update_features(
 ) -> UpdateFeaturesResponse {
     let version = call.version;
     let command = update_features::to_command(version, &request);
-    let result = match propose(call, request.timeout_ms, command).await {
+    let result = match submit(call, request.timeout_ms, command).await {
         Ok(Reply::FeaturesUpdated(result)) => result,
         Ok(_) => unreachable!("{MISMATCH}"),
         Err(code) => Err(ApiError::bare(code)),
@@ -127,7 +127,7 @@ pub(super) async fn alter_partition_reassignments(
     request: Authorized<AlterPartitionReassignmentsRequest>,
 ) -> AlterPartitionReassignmentsResponse {
     let results = match alter_partition_reassignments::to_command(call.version, &request) {
-        Ok(command) => propose(call, request.timeout_ms, command).await.map(|reply| match reply {
+        Ok(command) => submit(call, request.timeout_ms, command).await.map(|reply| match reply {
             Reply::Reassigned(results) => results,
             _ => unreachable!("{MISMATCH}"),
         }),
@@ -196,7 +196,7 @@ async fn elect_in_steps(
     let deadline_ms = monotonic_ms() + change_ms(call, timeout_ms);
     for step in steps {
         let left_ms = deadline_ms.checked_sub(monotonic_ms()).ok_or(ErrorCode::REQUEST_TIMED_OUT)?;
-        match propose_for(call, left_ms, step).await? {
+        match submit_for(call, left_ms, step).await? {
             Reply::Elected(elected) => results.extend(elected),
             _ => unreachable!("{MISMATCH}"),
         }

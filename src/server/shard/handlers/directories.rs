@@ -1,6 +1,6 @@
 //! The broker's data directories.
 
-use super::admin::propose_for;
+use super::admin::submit_for;
 use super::{Call, MISMATCH};
 use crate::clock::monotonic_ms;
 use crate::host;
@@ -84,7 +84,7 @@ pub(super) async fn alter_replica_log_dirs(
     let (mut results, deadline_ms) = (Vec::new(), monotonic_ms() + ALTER_TIMEOUT_MS);
     for chunk in moves.chunks(MOVES_MAX) {
         let timeout_ms = deadline_ms.saturating_sub(monotonic_ms());
-        match propose_for(call, timeout_ms, Command::AlterDirectories(chunk.to_vec())).await {
+        match submit_for(call, timeout_ms, Command::AlterDirectories(chunk.to_vec())).await {
             Ok(Reply::DirectoriesAltered(all)) => {
                 results.extend(all.into_iter().map(|it| it.map_err(|error| error.code)))
             }

@@ -106,7 +106,7 @@ async fn hold(shard: &Rc<Shard>, coordinators: &[i32], input: Input) -> Altered 
 
 async fn report(shard: &Shard) -> Altered {
     let command = Command::ReportBackup { time_ms: shard.timing.read_time().wall_ms };
-    match controller::propose(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)? {
+    match controller::submit(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)? {
         Reply::BackupReported(result) => result.map(|()| Vec::new()),
         _ => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
     }
@@ -118,7 +118,7 @@ async fn take_over(shard: &Shard) -> Altered {
         let to = from.taking_over(shard.timing.read_time().wall_ms, uuid::Uuid::new_v4().as_u64_pair().0);
         // Only a concurrent take-over refuses it.
         let command = Command::AlterArchives(vec![ArchiveChange::SetClaim { from, to }]);
-        controller::propose(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)?;
+        controller::submit(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)?;
     }
     Ok(Vec::new())
 }

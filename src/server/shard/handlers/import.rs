@@ -31,15 +31,15 @@ pub(super) async fn import(call: &Call, request: Authorized<ImportMessage>) -> I
 }
 
 pub(super) async fn alter(call: &Call, request: Authorized<AlterImportsRequest>) -> AlterImportsResponse {
-    let changed = propose(&call.shard, request.into_inner().0).await;
+    let changed = submit(&call.shard, request.into_inner().0).await;
     log_limit(changed.as_ref().err().into_iter());
     AlterImportsResponse(changed)
 }
 
-async fn propose(shard: &Shard, change: Change) -> Changed {
+async fn submit(shard: &Shard, change: Change) -> Changed {
     // An older controller does not respond to the command.
     shard.image().check_import_change_level(&change)?;
-    match controller::propose(shard, Command::AlterImports(change), PROPOSAL_MS)
+    match controller::submit(shard, Command::AlterImports(change), PROPOSAL_MS)
         .await
         .map_err(ApiError::bare)?
     {

@@ -75,7 +75,7 @@ async fn new_producer_ids(shard: &Rc<Shard>) {
 }
 
 async fn allocate_producer_ids(shard: Rc<Shard>) {
-    match controller::propose(&shard, Command::AllocateProducerIds, PROPOSAL_MS).await {
+    match controller::submit(&shard, Command::AllocateProducerIds, PROPOSAL_MS).await {
         Ok(Reply::ProducerIds(Ok((first, count)))) => {
             shard.requests.producer_ids.block.set((first, first + count))
         }

@@ -99,7 +99,7 @@ async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
         return;
     }
     let command = Command::CreateTopics { topics: vec![topic], validate_only: false };
-    if let Ok(Reply::Created(created)) = controller::propose(&shard, command, PROPOSAL_MS).await {
+    if let Ok(Reply::Created(created)) = controller::submit(&shard, command, PROPOSAL_MS).await {
         handlers::log_not_created(&Ok(created));
     }
     creating.borrow_mut().remove(&name);

@@ -16,7 +16,7 @@ fn create(lab: &Lab, name: &str) -> Receiver<Outcome> {
         NewTopic { name: name.to_owned(), partitions: 1, replication_factor: 1, ..NewTopic::default() };
     let command = Command::CreateTopics { topics: vec![topic], validate_only: false };
     let (tell, told) = oneshot::channel();
-    lab.node().control.send(ControlMessage::Propose { command, deadline_ms: u64::MAX, tell });
+    lab.node().control.send(ControlMessage::Submit { command, deadline_ms: u64::MAX, tell });
     told
 }
 
