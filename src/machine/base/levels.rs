@@ -9,14 +9,6 @@ pub const LEVEL_MIN: i16 = 1;
 pub const LEVEL_FLOOR: i16 = 14;
 /// The highest.
 pub const LEVEL_MAX: i16 = LEVEL_15;
-/// The first level with a balancer.
-pub const LEVEL_5: i16 = 5;
-/// The first level with log compaction.
-pub const LEVEL_7: i16 = 7;
-/// The first level that release 0.2.0 cannot apply.
-pub const LEVEL_9: i16 = 9;
-/// The first level that release 0.3.0 cannot apply.
-pub const LEVEL_13: i16 = 13;
 /// The first level that release 0.4.0 cannot apply.
 pub const LEVEL_14: i16 = 14;
 /// The first level that release 0.5.0 cannot apply.

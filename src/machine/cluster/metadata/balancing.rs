@@ -1,7 +1,6 @@
 //! The balancer's state in the image and in the metadata log.
 
 use super::cow::CowMap;
-use super::features::LEVEL_5;
 use super::image::Image;
 use super::record::{Partition, Record};
 use serde::{Deserialize, Serialize};
@@ -219,11 +218,6 @@ impl Balancing {
 }
 
 impl Image {
-    /// Whether the metadata level allows the balancer's records.
-    pub fn has_balancer(&self) -> bool {
-        self.metadata_level() >= LEVEL_5
-    }
-
     /// Whether the cluster was created by a version with a balancer.
     pub(crate) fn is_founded_with_balancer(&self) -> bool {
         self.balancing.is_founded
