@@ -24,12 +24,13 @@
 //! The test at the end of this file is a complete small world.
 
 use bytes::Bytes;
+use ringlog_machine::base::io::DriveState;
 use ringlog_machine::cluster::config::{QuorumConfig, Settings};
 use ringlog_machine::cluster::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
 use ringlog_machine::control_plane::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control_plane::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
 use ringlog_machine::control_plane::control::{
-    Call, Config, ControlNode, DiskState, Effect, IdConflict, Request, Sample, Token, Usage, encode_snapshot,
+    Call, Config, ControlNode, Effect, IdConflict, Request, Sample, Token, Usage, encode_snapshot,
     founding_snapshot,
 };
 use ringlog_machine::control_plane::control::{DriveSample, LinkSample};
@@ -199,7 +200,7 @@ pub struct ControlHost {
     pub wall_offset_ms: i64,
     /// The other nodes that this one can reach. It sends them join requests, and fetches if its disk is stalled.
     pub connected: Vec<i32>,
-    pub disk: DiskState,
+    pub disk: DriveState,
     pub drive: DriveSample,
     pub links: Vec<LinkSample>,
     pub paused_ms: u64,
@@ -222,7 +223,7 @@ impl ControlHost {
             stalled_until_ms: 0,
             wall_offset_ms: 0,
             connected,
-            disk: DiskState::default(),
+            disk: DriveState::default(),
             drive: DriveSample::default(),
             links: Vec::new(),
             paused_ms: 0,

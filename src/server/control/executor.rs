@@ -205,7 +205,7 @@ impl Executor {
             connected: &self.connected(),
             log_bytes: self.writer.bytes(),
             log_has_reserve: self.writer.has_reserve(),
-            disk: node.data_dirs.state().into(),
+            disk: node.data_dirs.state(),
             usage: usage(node),
             paused_ms: PAUSES.total_ms(),
             drives: &node.data_dirs.online().iter().map(DataDir::sample).collect::<Vec<_>>(),

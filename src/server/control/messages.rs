@@ -3,12 +3,13 @@
 use crate::logging::{debug, info, warn};
 use crate::shard::NodeState;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::io::DriveState;
 use ringlog_machine::cluster::metadata::degraded::Degradation;
 use ringlog_machine::cluster::metadata::{LEVEL_FLOOR, METADATA_LEVEL};
 use ringlog_machine::control_plane::balance;
 use ringlog_machine::control_plane::consensus::{Part, RefusedFolder, Role};
 use ringlog_machine::control_plane::control::Isolation;
-use ringlog_machine::control_plane::control::{DiskState, Event, Exit, Rejection};
+use ringlog_machine::control_plane::control::{Event, Exit, Rejection};
 use ringlog_machine::control_plane::files::directories::Inventory;
 use ringlog_machine::control_plane::peer::admit::Refusal;
 
@@ -125,8 +126,8 @@ fn log_role(me: i32, Role { part, term, leader }: Role) {
     }
 }
 
-fn log_disk(disk: DiskState) {
-    if disk.is_full || disk.is_stalled {
+fn log_disk(disk: DriveState) {
+    if disk.is_full || disk.is_hung() {
         let reason = if disk.is_full { "the disk is full" } else { "the disk is stalled" };
         warn!(reason, "moving partition leadership to other brokers where possible");
     } else {

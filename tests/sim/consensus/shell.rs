@@ -10,11 +10,10 @@ use super::world::{World, running};
 use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
+use ringlog_machine::base::io::DriveState;
 use ringlog_machine::cluster::metadata::{Batch, BrokerState, Image, Record, Reply};
 use ringlog_machine::control_plane::consensus::{Committed, Members, Part, Role};
-use ringlog_machine::control_plane::control::{
-    DiskState, Effect, Event, Exit, Sample, Usage, encode_snapshot,
-};
+use ringlog_machine::control_plane::control::{Effect, Event, Exit, Sample, Usage, encode_snapshot};
 use std::sync::Arc;
 
 impl World {
@@ -55,7 +54,7 @@ impl World {
             connected: &connected,
             log_bytes: process.log.bytes(),
             log_has_reserve: true,
-            disk: DiskState::default(),
+            disk: DriveState::default(),
             usage: Usage::default(),
             paused_ms: 0,
             drives: &[],

@@ -1,7 +1,8 @@
 //! What a [`ControlNode`](super::ControlNode) returns to its host.
 
-use super::{Call, Description, DiskState, Failover, PlanJob, QuorumResponse, Rejection, Request, Token};
+use super::{Call, Description, Failover, PlanJob, QuorumResponse, Rejection, Request, Token};
 use crate::base::error::ErrorCode;
+use crate::base::io::DriveState;
 use crate::cluster::metadata::degraded::Degradation;
 use crate::cluster::metadata::{ApiError, Cause, Image, Reply};
 use crate::control_plane::balance;
@@ -219,7 +220,7 @@ pub enum Event {
     /// This broker has suspended its heartbeats because a shard is stuck, or has resumed them.
     StuckChanged(bool),
     /// This broker gives up its partition leaderships because of its disk, or can lead again.
-    DiskChanged(DiskState),
+    DiskChanged(DriveState),
     /// Another broker was fenced, or began a controlled shutdown.
     BrokerFenced(i32),
     /// Another broker was unfenced.

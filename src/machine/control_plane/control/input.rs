@@ -1,6 +1,7 @@
 //! Values that the host passes to a [`ControlNode`](super::ControlNode).
 
 use super::{IdConflict, Usage};
+use crate::base::io::DriveState;
 use crate::cluster::config::{QuorumConfig, Settings};
 use crate::control_plane::consensus::{Journal, Limits, Peer};
 use std::collections::BTreeSet;
@@ -52,8 +53,8 @@ pub struct Sample<'a> {
     pub log_bytes: u64,
     /// Whether the Raft log has its reserved disk space.
     pub log_has_reserve: bool,
-    /// The state of the data disk.
-    pub disk: DiskState,
+    /// The data directories [together](DriveState::of_broker).
+    pub disk: DriveState,
     /// Disk usage and traffic.
     pub usage: Usage,
     /// The total time for which the process has been paused.
@@ -92,23 +93,6 @@ pub struct DriveSample {
     /// The total of its [stalls](crate::base::io::WriteWatch::stall_ms).
     pub stalled_ms: u64,
     pub written_bytes: u64,
-    /// As [`DiskState::is_stalled`].
+    /// See [`DriveState::is_hung`].
     pub hangs: bool,
-}
-
-impl From<crate::base::io::DriveState> for DiskState {
-    fn from(state: crate::base::io::DriveState) -> DiskState {
-        DiskState { is_full: state.is_full, is_stalled: state.is_hung(), is_slow: state.is_slow() }
-    }
-}
-
-/// The state of the disk that holds the partitions. The default is a healthy disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskState {
-    /// Records are refused for lack of space.
-    pub is_full: bool,
-    /// A commit has been waiting for longer than a replica may lag, or a read hangs.
-    pub is_stalled: bool,
-    /// A commit is late, but may not count as stalled yet.
-    pub is_slow: bool,
 }

@@ -34,7 +34,7 @@ impl Lookahead {
         self.last_leader = cx.consensus.role().leader.or(self.last_leader);
         let is_log_stalled =
             cx.consensus.writes_since_ms().is_some_and(|since| cx.now_ms >= since + STALLED_MS);
-        if !(is_log_stalled || sample.disk.is_stalled || is_out_of_touch) || cx.now_ms < self.next_fetch_ms {
+        if !(is_log_stalled || sample.disk.is_hung() || is_out_of_touch) || cx.now_ms < self.next_fetch_ms {
             return;
         }
         self.next_fetch_ms = cx.now_ms + FETCH_INTERVAL_MS;

@@ -56,7 +56,7 @@ pub use controller::sessions::Failover;
 pub(crate) use controller::sessions::is_awaited;
 pub use effect::{Effect, Event, Exit, Isolation, PeerView};
 pub use floor::stated_levels;
-pub use input::{Config, DiskState, DriveSample, LinkSample, Sample, Token};
+pub use input::{Config, DriveSample, LinkSample, Sample, Token};
 pub use loader::{committed_image, stored_image};
 pub use loader::{encode_snapshot, founding_snapshot};
 pub use node::ControlNode;

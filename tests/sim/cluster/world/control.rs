@@ -11,7 +11,7 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::base::io::{DriveCheck, DriveState, DriveTimeouts, WriteWatch};
 use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::cluster::metadata::{Capacity, Command, Image, Registration, Reply};
-use ringlog_machine::control_plane::control::{self, DiskState, Effect, Planned, Token};
+use ringlog_machine::control_plane::control::{self, Effect, Planned, Token};
 use ringlog_machine::data_plane::replica::{ReplicaManager, ShardIdentity};
 use ringlog_machine::shard::ShardMachine;
 use ringlog_storage::recovery::{Plan, Recovered, recover};
@@ -201,7 +201,7 @@ impl World {
     }
 
     /// A slow disk counts as one that completes nothing.
-    fn disk_state(&self, at: usize) -> DiskState {
+    fn disk_state(&self, at: usize) -> DriveState {
         let (node, mut watch) = (&self.nodes[at], WriteWatch::default());
         let is_full = |volume| node.shards().iter().any(|shard| shard.manager().view().is_read_only(volume));
         let check = DriveCheck {
@@ -215,7 +215,7 @@ impl World {
         let timeouts = DriveTimeouts { replica_lag_ms: self.sizes.replication.lag_ms, failure_ms: u64::MAX };
         watch.on_progress(node.slow_us.start / 1_000);
         let has_hung_read = node.hung_reads.as_ref().is_some_and(|it| it.is_hung(self.now_us));
-        DriveState { has_hung_read, ..watch.check(self.now_us / 1_000, check, timeouts) }.into()
+        DriveState { has_hung_read, ..watch.check(self.now_us / 1_000, check, timeouts) }
     }
 
     /// Carries out a control node's effects until it has none, and schedules its next tick.

@@ -12,6 +12,7 @@ use super::health::HealthMeter;
 use super::heartbeat::{HeartbeatRequest, HeartbeatResponse, HeartbeatSchedule, Wants};
 use super::load::LoadMeter;
 use crate::base::error::ErrorCode;
+use crate::base::io::DriveState;
 use crate::cluster::metadata::{ApiError, Command, Registration, Reply};
 use crate::control_plane::balance::BrokerLoad;
 use crate::control_plane::consensus::Members;
@@ -240,18 +241,17 @@ impl BrokerLifecycle {
         let mut disk = sample.disk;
         if sample.drives.len() > 1 && !sample.drives.iter().all(|it| it.hangs) {
             // The controller demotes single drives.
-            (disk.is_stalled, disk.is_slow) = (false, false);
+            disk = DriveState { is_full: disk.is_full, ..DriveState::default() };
         }
         // A full disk that is merely slow is not stalled: eligible replicas can still copy from it before they lead.
-        self.disk_hangs = disk.is_stalled || (disk.is_slow && !disk.is_full);
+        self.disk_hangs = disk.is_hung() || (disk.is_slow() && !disk.is_full);
         if !matches!(self.stage, Stage::Fenced | Stage::Serving) {
             return;
         }
         if disk.is_full {
             self.full_until_ms = cx.now_ms + REST_MS;
         }
-        let wants =
-            if disk.is_stalled || cx.now_ms < self.full_until_ms { Wants::Rest } else { Wants::Serve };
+        let wants = if disk.is_hung() || cx.now_ms < self.full_until_ms { Wants::Rest } else { Wants::Serve };
         if self.want(cx, wants) && cx.image().has_unfenced_but(cx.node_id()) {
             cx.report(Event::DiskChanged(disk));
         }

@@ -1,6 +1,6 @@
 use super::*;
+use crate::base::io::{DriveState, Writes};
 use crate::cluster::metadata::fixture::{Cluster, registration};
-use crate::control_plane::control::DiskState;
 use crate::control_plane::control::fixture::{ME, context};
 
 const UNFENCED: HeartbeatResponse =
@@ -13,7 +13,7 @@ struct Lab {
     lifecycle: BrokerLifecycle,
     proposals: Proposals,
     controller: Controller,
-    disk: DiskState,
+    disk: DriveState,
 }
 
 impl Lab {
@@ -22,7 +22,7 @@ impl Lab {
         let (mut lifecycle, mut proposals) = (BrokerLifecycle::new(&cx), Proposals::default());
         lifecycle.on_leader(&cx, Some(1));
         proposals.on_leader(&mut cx, Some(1));
-        Lab { controller: Controller::new(&cx), cx, lifecycle, proposals, disk: DiskState::default() }
+        Lab { controller: Controller::new(&cx), cx, lifecycle, proposals, disk: DriveState::default() }
     }
 
     fn registering() -> Lab {
@@ -154,7 +154,7 @@ fn a_broker_rests_until_its_disk_has_had_room_for_a_while() {
 fn a_stalled_broker_wants_to_serve_as_soon_as_its_disk_recovers() {
     let mut lab = Lab::registered();
     for (now_ms, is_stalled, wants) in [(20, true, Wants::Rest), (30, false, Wants::Serve)] {
-        lab.disk.is_stalled = is_stalled;
+        lab.disk.writes = if is_stalled { Writes::Stalled } else { Writes::Healthy };
         let (heartbeat, _) = lab.heartbeat(now_ms);
         assert_eq!((heartbeat.id, heartbeat.wants, heartbeat.disk_hangs), (ME, wants, is_stalled));
     }
