@@ -371,10 +371,9 @@ mod tests {
 
     #[test]
     fn a_groups_own_settings_override_the_brokers() {
-        use ringlog_machine::cluster::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
+        use ringlog_machine::cluster::metadata::Record;
         let mut fixture = Fixture::new().set("group.share.delivery.count.limit", "4");
         let name = "share.delivery.count.limit";
-        fixture.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX });
         fixture.image.apply_record(&Record::GroupSetting {
             group: "own".into(),
             name: name.into(),
@@ -392,12 +391,6 @@ mod tests {
             assert_eq!(config.synonyms.iter().map(|it| it.source).collect::<Vec<_>>(), sources);
         }
         assert_eq!(resource::names(&fixture.image, resource::GROUP).unwrap(), ["own"]);
-    }
-
-    #[test]
-    fn groups_have_no_settings_below_level_10() {
-        let result = describe(4, resource::GROUP, "g", None);
-        assert_eq!((result.error_code, result.configs.len()), (0, 0));
     }
 
     #[test]

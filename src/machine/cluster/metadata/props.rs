@@ -145,11 +145,8 @@ fn update_features() -> impl Strategy<Value = Command> {
         UpgradeType::Unknown,
     ]);
     let feature = prop::sample::select(vec![METADATA_LEVEL, "example.version"]);
-    let one = (feature, -1..4i16, upgrade).prop_map(|(name, level, upgrade)| FeatureUpdate {
-        name: name.to_owned(),
-        level,
-        upgrade,
-    });
+    let one = (feature, prop_oneof![-1..4i16, 13..17i16], upgrade)
+        .prop_map(|(name, level, upgrade)| FeatureUpdate { name: name.to_owned(), level, upgrade });
     (prop::collection::vec(one, 1..3), any::<bool>())
         .prop_map(|(updates, validate_only)| Command::UpdateFeatures { updates, validate_only })
 }

@@ -131,8 +131,8 @@ fn answered(reply: &[u8]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::metadata::Registration;
     use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
-    use crate::cluster::metadata::{METADATA_LEVEL, Registration};
     use crate::cluster::security::acl::{Acl, AclFilter, PatternType};
     use crate::cluster::security::request::Request;
     use crate::control_plane::balance::Change;
@@ -169,35 +169,28 @@ mod tests {
 
     #[test]
     fn each_is_decided_on_the_image_that_the_one_before_left() {
-        let mut cluster = Cluster::unformed();
+        let mut cluster = Cluster::of(0);
         let ids = |sequence| asked(7, sequence, 0, Command::AllocateProducerIds);
         let replies = cluster.ask(&[asked(7, 0, 0, registering(7, 1)), ids(1), ids(2), ids(1)]);
         assert_eq!(replies[1..].iter().map(first_id).collect::<Vec<_>>(), [0, 1000, 0]);
-        assert_eq!(cluster.log.len(), 1, "one batch");
-        assert_eq!((cluster.log[0].base, cluster.log[0].offset), (None, 0));
+        assert_eq!(cluster.log.len(), 2, "the level, and one batch");
+        assert_eq!((cluster.log[1].base, cluster.log[1].offset), (Some(0), 1));
         assert_eq!(cluster.image.next_producer_id(), 2000);
     }
 
     #[test]
     fn what_is_asked_again_gets_the_same_answer_until_it_is_settled() {
-        let mut cluster = Cluster::unformed();
+        let mut cluster = Cluster::of(0);
         let ids = |sequence, low| asked(7, sequence, low, Command::AllocateProducerIds);
         cluster.ask(&[asked(7, 0, 0, registering(7, 1)), ids(1, 0)]);
         assert_eq!(first_id(&cluster.ask(&[ids(1, 0)])[0]), 0);
-        assert_eq!(cluster.log.len(), 1, "asking again makes no batch");
+        assert_eq!(cluster.log.len(), 2, "asking again makes no batch");
         assert_eq!(first_id(&cluster.ask(&[ids(3, 2)])[0]), 1000);
         assert_eq!(refused(&cluster.ask(&[ids(1, 0)])[0]), ErrorCode::OPERATION_NOT_ATTEMPTED);
         assert_eq!(first_id(&cluster.ask(&[ids(2, 0)])[0]), 2000, "one that was overtaken still counts");
         assert_eq!(cluster.image.standing(&ids(1, 0).origin), Standing::Settled);
         let lies = ids(4, 5);
         assert_eq!(refused(&cluster.ask(&[lies])[0]), ErrorCode::OPERATION_NOT_ATTEMPTED);
-    }
-
-    fn at_level(level: i16) -> Cluster {
-        let mut cluster = Cluster::unformed();
-        let feature = Record::Feature { name: METADATA_LEVEL.to_owned(), level };
-        cluster.record(|_, _| Ok(vec![feature])).expect("the record is given");
-        cluster
     }
 
     fn create_acl() -> Command {
@@ -211,12 +204,12 @@ mod tests {
     const REBALANCE: Command = Command::AlterBalance(Change::Rebalance { include_manual: false });
 
     #[test]
-    fn security_and_balance_outcomes_need_level_9_and_an_origin() {
+    fn security_and_balance_outcomes_need_an_origin() {
         for command in [create_acl(), REBALANCE] {
             let named = asked(7, 0, 0, command.clone());
             let anonymous = Asked { origin: Origin::anonymous(0), command };
-            for (level, asked, is_stored) in [(8, &named, false), (9, &anonymous, false), (9, &named, true)] {
-                let mut cluster = at_level(level);
+            for (asked, is_stored) in [(&anonymous, false), (&named, true)] {
+                let mut cluster = Cluster::of(0);
                 let decision = cluster.decide(&asked.command);
                 let outcome = is_stored
                     .then(|| Record::Outcome { origin: asked.origin, reply: decision.reply.encode() });
@@ -231,7 +224,7 @@ mod tests {
 
     #[test]
     fn an_abandoned_security_change_does_not_overtake_the_next() {
-        let mut cluster = at_level(9);
+        let mut cluster = Cluster::of(0);
         cluster.ask(&[asked(7, 1, 1, create_acl())]);
         let late = cluster.ask(&[asked(7, 0, 0, delete_acls(vec![AclFilter::default()]))]);
         assert_eq!(refused(&late[0]), ErrorCode::OPERATION_NOT_ATTEMPTED);
@@ -240,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_balance_change_is_alone_in_its_batch_and_a_long_acl_scan_ends_one() {
-        let mut cluster = at_level(9);
+        let mut cluster = Cluster::of(0);
         let acls = (0..400).map(|name| Acl::example(PatternType::Literal, &name.to_string()));
         let create = Command::AlterSecurity(Request::CreateAcls(acls.collect()));
         let scan =
@@ -252,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_refusal_stands() {
-        let mut cluster = Cluster::unformed();
+        let mut cluster = Cluster::of(0);
         cluster.ask(&[asked(7, 0, 0, registering(7, 1))]);
         cluster.ask(&[asked(7, 1, 0, create("a"))]);
         let again = asked(7, 2, 0, create("a"));
@@ -276,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_process_begins_with_its_registration_and_ends_the_one_before() {
-        let mut cluster = Cluster::unformed();
+        let mut cluster = Cluster::of(0);
         let ids = |incarnation, sequence| asked(incarnation, sequence, 0, Command::AllocateProducerIds);
         cluster.ask(&[asked(7, 0, 0, registering(7, 1)), ids(7, 1)]);
         assert_eq!(refused(&cluster.ask(&[ids(8, 1)])[0]), ErrorCode::OPERATION_NOT_ATTEMPTED);
@@ -294,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_node_may_unregister_itself_behind_what_it_asked_later() {
-        let mut cluster = Cluster::unformed();
+        let mut cluster = Cluster::of(0);
         let registration = Registration { incarnation: process(7), unfenced: false, ..registration(1) };
         let ids = asked(7, 2, 0, Command::AllocateProducerIds);
         cluster.ask(&[asked(7, 0, 0, Command::RegisterBroker(registration)), ids]);

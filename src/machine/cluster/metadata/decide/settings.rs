@@ -591,7 +591,7 @@ mod tests {
     fn what_brokers_agree_on_is_the_first_controllers_and_is_not_set_for_one() {
         let min_insync =
             |cluster: &Cluster| cluster.image.cluster_settings().get("min.insync.replicas").cloned();
-        let mut cluster = Cluster::unformed().set("min.insync.replicas", "3");
+        let mut cluster = Cluster::of(0).set("min.insync.replicas", "3");
         cluster.run(&Command::RegisterBroker(registration(1)));
         assert_eq!(min_insync(&cluster).as_deref(), Some("3"));
         let mut cluster = cluster.set("min.insync.replicas", "1");

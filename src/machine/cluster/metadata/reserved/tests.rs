@@ -184,7 +184,8 @@ fn unknown_feature_names_and_ranges_are_kept() {
 
 #[test]
 fn a_broker_has_the_features_of_its_registration() {
-    let mut cluster = Cluster::of(1);
+    let mut cluster = Cluster::unformed();
+    cluster.run(&Command::RegisterBroker(registration(1)));
     cluster.run(&Command::RegisterBroker(Registration { features: all_features(), ..registration(2) }));
     let fields = |id| {
         let it = cluster.image.broker(id).unwrap();

@@ -27,8 +27,7 @@ fn stopped(cluster: &mut Cluster, name: &str) -> Run {
 }
 
 #[test]
-fn an_import_needs_the_level_and_a_new_user_topic() {
-    assert_eq!(change(&mut Cluster::of(1), creation(["t"], false)), Err(ErrorCode::UNSUPPORTED_VERSION));
+fn an_import_needs_a_new_user_topic() {
     let cluster = &mut Cluster::of(1);
     assert!(change(cluster, creation(["t"], true)).is_ok());
     let topic = cluster.topic("t", 1, 1);
