@@ -137,6 +137,9 @@ fn property(path: &str, text: &str, key: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use ringlog_tests::saved::{damaged, forms};
 
     /// `@` stands for a directory, of which only `in` may be read.
     fn expand(text: &str) -> Result<(String, bool), String> {
@@ -165,6 +168,18 @@ mod tests {
         providers.expand(&text.replace('@', root)).map(|it| (it.value, it.has_placeholder))
     }
 
+    /// Expands a reference to the key `k` of a file with these bytes, or to the whole file.
+    fn expand_file(class: &str, bytes: &[u8]) -> Result<String, String> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("k");
+        std::fs::write(&path, bytes).unwrap();
+        let place = if class == "File" { &path } else { directory.path() };
+        let class = format!("{PACKAGE}{class}ConfigProvider");
+        let providers =
+            Providers::new([(PROVIDERS, "p"), ("config.providers.p.class", &class)].into_iter(), []);
+        providers.expand(&format!("<${{p:{}:k}}>", place.display())).map(|it| it.value)
+    }
+
     #[test]
     fn references_are_filled_in_once() {
         assert_eq!(
@@ -189,6 +204,37 @@ mod tests {
         ] {
             let error = expand(&format!("hunter2 {reference}")).unwrap_err();
             assert!(error.contains(part) && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_value_is_filled_in_unchanged(value in ".{0,8}(\\$\\{e:A\\})?", around in "[^$]{0,5}") {
+            let class = format!("{PACKAGE}EnvVarConfigProvider");
+            let declarations = [(PROVIDERS, "e"), ("config.providers.e.class", &class)];
+            let providers = Providers::new(declarations.into_iter(), [("A".into(), value.clone().into())]);
+            let expanded = providers.expand(&format!("<{around}${{e:A}}{around}${{e:A}}>")).unwrap();
+            prop_assert_eq!(expanded.value, format!("<{around}{value}{around}{value}>"));
+            prop_assert!(!expanded.has_placeholder);
+        }
+
+        #[test]
+        fn every_form_of_a_file_gives_the_same_secret(secret in "[a-z][a-z#=:${} é🦀]{0,10}", form: prop::sample::Index) {
+            let (text, expected) = (format!("# ¤\nk={secret}\n"), Ok(format!("<{secret}>")));
+            prop_assert_eq!(&expand_file("File", &damaged(&text)), &expected);
+            prop_assert_eq!(&expand_file("File", form.get::<Vec<u8>>(&forms(&text))), &expected);
+            prop_assert_eq!(&expand_file("Directory", form.get::<Vec<u8>>(&forms(&format!("{secret}\n")))), &expected);
+        }
+
+        #[test]
+        fn a_malformed_secret_names_its_line(before in 0..4usize, secret in "[a-z]{0,4}¤[a-z]{0,4}") {
+            let file = damaged(&format!("{}k={secret}\n", "j=1\n".repeat(before)));
+            for class in ["File", "Directory"] {
+                let error = expand_file(class, &file).unwrap_err();
+                prop_assert!(error.ends_with(&format!("{}: {}", before + 1, text::MALFORMED)), "{}", error);
+            }
         }
     }
 }

@@ -25,7 +25,7 @@ mod properties;
 pub mod settings;
 pub mod source;
 pub mod templates;
-mod toml_file;
+pub mod toml_file;
 mod units;
 mod unknown;
 

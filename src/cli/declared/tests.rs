@@ -26,7 +26,7 @@ fn manual_example() -> &'static str {
 #[test]
 fn an_export_reads_back_as_the_same_state() {
     let odd = r#"
-topics: [{name: "null", settings: {a: "", b: "~", c: " x: #y", d: "\"\\\n\u00a0\u007f\U0001f600é"}}, {name: 1e3}]
+topics: [{name: "null", settings: {a: "", b: "~", c: " x: #y", d: "\"\\\n\u00a0\ufffd\u007f\U0001f600é"}}, {name: 1e3}]
 acls:
   - {principal: "User:CN=a, O=b", resource: subject, name: "*", operations: [all, read], permission: deny}
   - {principal: "User:*", resource: topic, name: ":subject:*", operations: [read], host: "::1"}
@@ -94,6 +94,7 @@ fn an_error_names_its_file_and_line() {
         ("# nothing", "the input declares nothing"),
         (&format!("{acl}  name: *\n"), "a:4: invalid YAML"),
         (&format!("{acl}  name: “a”\n"), "a:4: the text has a typographic quote"),
+        (&format!("# \u{fffd}\n{acl}  name: a\u{fffd}\n"), "a:5: invalid UTF-8"),
         (&format!("{acl}  name: a\n  operations: []"), "a:2: the ACL has no operation"),
         (&format!("{acl}  operations: [read]"), "a:2: the key `name` is missing"),
         (&format!("{strimzi}spec:\n  replica: 1"), "a:6: unknown key `replica`"),

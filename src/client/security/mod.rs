@@ -6,7 +6,7 @@
 //! | `tls` | the TLS flags and the `ssl.*` properties |
 //! | `sasl` | the SASL flags and the `sasl.*` properties |
 
-mod properties;
+pub mod properties;
 mod sasl;
 #[cfg(test)]
 mod tests;

@@ -21,11 +21,11 @@ const LIBRDKAFKA_CREDENTIALS: &[&str] = &["sasl.username", "sasl.password", "sas
 
 /// The properties that have not been taken yet, in the order in which they were given.
 #[derive(Debug, Default)]
-pub(super) struct Properties(Vec<(String, Secret)>);
+pub struct Properties(Vec<(String, Secret)>);
 
 impl Properties {
     /// Parses a file. An error never quotes the text, which may be a password.
-    pub(super) fn parse(text: &str) -> Result<Properties, String> {
+    pub fn parse(text: &str) -> Result<Properties, String> {
         let text = text.lines().map(in_java_syntax).collect::<Vec<_>>().join("\n");
         let mut properties = Properties::default();
         for (number, pair) in properties::parse(&text) {
@@ -58,7 +58,7 @@ impl Properties {
     }
 
     /// The same, but only its value. An empty value unsets a property.
-    pub(super) fn take(&mut self, names: &[&str]) -> Option<String> {
+    pub fn take(&mut self, names: &[&str]) -> Option<String> {
         self.take_named(names).map(|(_, value)| value.expose().to_owned()).filter(|value| !value.is_empty())
     }
 
@@ -83,7 +83,7 @@ impl Properties {
     }
 
     /// The names that are left.
-    pub(super) fn names(&self) -> Vec<&str> {
+    pub fn names(&self) -> Vec<&str> {
         self.0.iter().map(|(name, _)| name.as_str()).collect()
     }
 }
@@ -128,6 +128,10 @@ fn is_quoted(name: &str, value: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use ringlog_platform::text::decode_settings;
+    use ringlog_tests::saved::{damaged, forms};
 
     #[test]
     fn the_last_of_several_synonyms_counts() {
@@ -146,6 +150,35 @@ mod tests {
         ] {
             let error = Properties::parse(text).unwrap_err();
             assert!(error.starts_with("line 2: ") && !error.contains("unter2"), "{error}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn every_form_of_a_file_gives_the_same_password(
+            name in "(sasl|ssl\\.key)\\.password",
+            separator in "( ?[=:] ?| )",
+            password in "[a-z][ -~é日🦀]{0,12}[a-z]",
+        ) {
+            // As Java writes it, and continued after its first letter.
+            let rest = password[1..].replace('\\', r"\\").replace(' ', r"\ ");
+            let text = format!("# ¤\n{name}{separator}{}\\\n  {rest}\n! ¤", &password[..1]);
+            for file in forms(&text).into_iter().chain([damaged(&text)]) {
+                let mut properties = Properties::parse(&decode_settings(&file).unwrap()).unwrap();
+                prop_assert_eq!(properties.take(&[&name]), Some(password.clone()));
+                prop_assert!(properties.names().is_empty());
+            }
+        }
+
+        #[test]
+        fn a_malformed_key_or_value_names_its_line(before in 0..4usize, at in 0..=21usize) {
+            let mut line = "sasl.password=hunter2".to_owned();
+            line.insert(at, '¤');
+            let file = damaged(&format!("{}{line}\n", "# ¤\n".repeat(before)));
+            let error = Properties::parse(&decode_settings(&file).unwrap()).unwrap_err();
+            prop_assert_eq!(error, format!("line {}: {MALFORMED}", before + 1));
         }
     }
 }

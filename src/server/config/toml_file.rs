@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 const SECRETS: [&str; 4] = ["password", "secret", "jaas", "key"];
 
 /// The entries of a file. Each invalid line is reported, then corrected or removed, so that the rest is still checked.
-pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
+pub fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
     let mut lines: Vec<String> = text.split('\n').map(str::to_owned).collect();
     for _ in 0..PROBLEMS_MAX {
         let text = lines.join("\n");
@@ -125,6 +125,10 @@ fn as_text(value: &DeValue<'_>) -> Option<String> {
 mod tests {
     use super::*;
     use crate::config::source::report;
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use ringlog_platform::text::decode_settings;
+    use ringlog_tests::saved::{damaged, forms};
 
     #[test]
     fn every_invalid_line_is_reported_and_the_rest_is_read() {
@@ -144,6 +148,43 @@ mod tests {
         assert_eq!(problems.len(), expected.len(), "{problems:?}");
         for (problem, (place, part)) in problems.iter().zip(expected) {
             assert!(problem.starts_with(place) && problem.contains(part), "{problem}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn every_form_of_a_file_gives_the_same_entries(
+            values in prop::collection::btree_map("[a-z]{1,4}", "[^\u{fffd}]{0,10}", 1..5),
+            form in 0..3usize,
+        ) {
+            let lines = values.iter().map(|(key, value)| {
+                let key = [format!("t.{key}"), format!("\"t.{key}\""), key.clone()][form].clone();
+                let escaped: String = value.chars().map(|c| format!("\\U{:08x}", u32::from(c))).collect();
+                format!("{key} = \"{escaped}\" # ¤\n")
+            });
+            let text = format!("{}# ¤\n{}", if form == 2 { "[t]" } else { "" }, lines.collect::<String>());
+            let entry = |(line, (key, value)): (usize, (&String, &String))| {
+                Entry::new(&format!("t.{key}"), value, Origin::line("f", line))
+            };
+            let expected: Vec<Entry> = (2..).zip(&values).map(entry).collect();
+            for file in forms(&text).into_iter().chain([damaged(&text)]) {
+                let mut problems = Vec::new();
+                prop_assert_eq!(&read("f", &decode_settings(&file).unwrap(), &mut problems), &expected);
+                prop_assert_eq!(problems, []);
+            }
+        }
+
+        #[test]
+        fn a_malformed_key_or_value_names_its_line(
+            before in 0..4usize,
+            line in "(\"a¤\" = 1|a¤ = 1|a = \"[a-z#]{0,3}¤\"|a = \\['¤'\\]|a = b¤)",
+        ) {
+            let (text, mut problems) = (format!("{}{line}\nz = 1", "# ¤\n".repeat(before)), Vec::new());
+            let entries = read("f", &decode_settings(&damaged(&text)).unwrap(), &mut problems);
+            prop_assert_eq!(entries, [Entry::new("z", "1", Origin::line("f", before + 2))]);
+            prop_assert_eq!(report(problems), [format!("f:{}: {MALFORMED}", before + 1)]);
         }
     }
 }

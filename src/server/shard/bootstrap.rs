@@ -163,14 +163,20 @@ mod tests {
 
     #[test]
     fn a_password_may_hold_any_character_but_outer_whitespace() {
-        let users = parse("# first users\n\n admin = a=b #c\\ \nbob=x\n").unwrap();
+        let users = parse("# first users \u{fffd}\n\n admin = a=b #c\\ \nbob=x\n").unwrap();
         let users: Vec<_> = users.iter().map(|(user, password)| (user.as_str(), password.expose())).collect();
         assert_eq!(users, [("admin", "a=b #c\\"), ("bob", "x")]);
     }
 
     #[test]
     fn errors_name_the_line_but_not_its_text() {
-        for text in ["a=1\nhunter2\n", "a=1\n=hunter2\n", "a=1\nhunter2=\n", "a=1\na=hunter2\n"] {
+        for text in [
+            "a=1\nhunter2\n",
+            "a=1\n=hunter2\n",
+            "a=1\nhunter2=\n",
+            "a=1\na=hunter2\n",
+            "a=1\nb=hunter2\u{fffd}",
+        ] {
             let error = parse(text).unwrap_err();
             assert!(error.starts_with("line 2: ") && !error.contains("hunter2"), "{error}");
         }

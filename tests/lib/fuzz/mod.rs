@@ -17,6 +17,7 @@
 //! | `key_index` | `key_index` |
 //! | `metadata`, `groups` | `metadata` |
 //! | `properties` | `properties`, `values` |
+//! | `settings` | `toml`, `client_properties`, `providers`, `pem` |
 //! | `credentials`, `metrics` | `credentials` |
 //! | `deployment` | `deployment` |
 //! | `schema`, `encoder` | `schema` |
@@ -42,6 +43,7 @@ mod requests;
 mod sasl;
 mod schema;
 mod search;
+mod settings;
 mod wal;
 
 /// One fuzz target.
@@ -55,7 +57,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 24] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -70,6 +72,10 @@ pub const TARGETS: [Target; 20] = [
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds },
     Target { name: "properties", run: properties::run, seeds: properties::seeds },
     Target { name: "values", run: properties::run_value, seeds: properties::value_seeds },
+    Target { name: "toml", run: settings::run_toml, seeds: settings::toml_seeds },
+    Target { name: "client_properties", run: settings::run_client, seeds: settings::client_seeds },
+    Target { name: "providers", run: settings::run_providers, seeds: settings::provider_seeds },
+    Target { name: "pem", run: settings::run_pem, seeds: settings::pem_seeds },
     Target { name: "credentials", run: credentials::run, seeds: credentials::seeds },
     Target { name: "deployment", run: deployment::run, seeds: deployment::seeds },
     Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },

@@ -218,6 +218,7 @@ mod tests {
         for (text, profile) in [
             (format!("[other]\naws_session_token=x\n; comment\n[default]\n{KEY}"), None),
             (format!("[only]\n{KEY}"), None),
+            (format!("# \u{fffd}\nregion=x ; \u{fffd}\n{KEY}"), None),
             (format!("[default]\nregion=x\n[profile backup]\n{KEY}"), Some("backup")),
             (
                 "export AWS_ACCESS_KEY_ID='id'\nAWS_SECRET_ACCESS_KEY=a/b#c= # new\nAWS_SESSION_TOKEN="
@@ -235,6 +236,7 @@ mod tests {
         let error = |text: &str| parse_file(text, None).unwrap_err();
         assert_eq!(error(""), "AWS_ACCESS_KEY_ID is not set");
         assert_eq!(error("\nsecret"), "line 2 is not NAME = VALUE");
+        assert_eq!(error("\nsecret=\u{fffd}"), format!("line 2: {}", text::MALFORMED));
         assert!(error(&format!("[a]\n{KEY}[b]\n{KEY}")).contains("AWS_PROFILE"));
         assert!(error("aws_access_key_id=\u{201c}id\u{201d}").contains("ASCII"));
     }

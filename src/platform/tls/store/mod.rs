@@ -132,6 +132,13 @@ pub fn parse_jks(bytes: &[u8]) -> bool {
     parse(Wanted::Keys) | parse(Wanted::Trusted)
 }
 
+/// The certificates of a PEM file whose keys are well-formed too, for fuzzing.
+pub fn parse_pem(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let request =
+        Request { wanted: Wanted::Keys, passwords: &Passwords::default(), file_name: String::new() };
+    Ok(pem::read(&crate::text::decode_lossy(bytes).0, &request)?.certificates)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
