@@ -10,7 +10,7 @@ use super::licence;
 
 /// Packages of which the tree holds more than one version, each with who brings them.
 const TWICE: &[(&str, &str)] = &[
-    ("base64", "hdrhistogram is on 0.22; jsonwebtoken, pem and ureq are on 0.23"),
+    ("base64", "hdrhistogram is on 0.22; jsonwebtoken, pem and reqwest are on 0.23"),
     ("bit-set", "fancy-regex is on 0.8; proptest is on 0.11"),
     ("bit-vec", "fancy-regex is on 0.8; yasna (by way of rcgen) is on 0.9; proptest is on 0.10"),
     ("bitflags", "build time only: raft-proto's build script is on 1"),
