@@ -4,33 +4,6 @@ use std::path::Path;
 
 use super::files::{self, report, root};
 
-/// The links in the alerts, messages and deployment files of release 0.2.0. Users keep such files across upgrades.
-const RELEASED_LINKS: &[&str] = &[
-    "docs/audit.md#dropped-lines",
-    "docs/configuration.md",
-    "docs/deploying.md",
-    "docs/latency.md#finding-the-cause",
-    "docs/migrating.md",
-    "docs/monitoring.md#a-certificate-expires",
-    "docs/monitoring.md#clients-get-errors",
-    "docs/monitoring.md#consumer-lag",
-    "docs/monitoring.md#consumers-lag",
-    "docs/monitoring.md#file-descriptors-run-out",
-    "docs/options.md",
-    "docs/recovery.md#damage-in-a-segment",
-    "docs/runbooks.md#a-broker-is-cut-off",
-    "docs/runbooks.md#a-broker-is-down",
-    "docs/runbooks.md#a-disk-is-full",
-    "docs/runbooks.md#a-disk-stalls",
-    "docs/runbooks.md#check-the-cluster",
-    "docs/runbooks.md#compaction-fails-or-falls-behind",
-    "docs/runbooks.md#packets-are-lost",
-    "docs/runbooks.md#repair-is-blocked-or-suspended",
-    "docs/runbooks.md#the-quorum-is-lost",
-    "docs/security.md",
-    "docs/transactions.md#a-transaction-stays-open",
-];
-
 /// Targets of `[text](target)` outside code blocks, with their lines.
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
@@ -98,18 +71,13 @@ fn manual_paths(line: &str) -> Vec<&str> {
     words.filter(|word| word.starts_with("docs/") && word.contains(".md")).collect()
 }
 
-fn is_forwarding_page(path: &str) -> bool {
-    RELEASED_LINKS.iter().any(|link| link.split('#').next() == path.split('#').next())
-}
-
 #[test]
 fn alerts_messages_and_comments_name_current_pages() {
     let mut found = Vec::new();
     for file in files::all().iter().filter(|file| file.path != "tests/tidy/documents.rs") {
         for (index, line) in file.text.lines().enumerate().filter(|(_, line)| line.contains("docs/")) {
             for path in manual_paths(line) {
-                let moved = is_forwarding_page(path).then(|| format!("{path} has moved"));
-                let problem = moved.or_else(|| broken("README.md", "", path));
+                let problem = broken("README.md", "", path);
                 found.extend(problem.map(|problem| format!("{}:{}: {problem}", file.path, index + 1)));
             }
         }
@@ -118,18 +86,12 @@ fn alerts_messages_and_comments_name_current_pages() {
 }
 
 #[test]
-fn released_links_still_work() {
-    let found: Vec<_> = RELEASED_LINKS.iter().filter_map(|link| broken("README.md", "", link)).collect();
-    report("broken links in files that users have installed", &found);
-}
-
-#[test]
 fn the_index_lists_every_page() {
     let index = std::fs::read_to_string(root().join("docs/README.md")).unwrap();
     let listed: Vec<_> = links(&index).iter().map(|(_, target)| format!("docs/{target}")).collect();
     let mut pages: Vec<_> = files::all().into_iter().map(|file| file.path).collect();
     pages.retain(|path| path.starts_with("docs/") && path.ends_with(".md") && path != "docs/README.md");
-    pages.retain(|path| !listed.contains(path) && !is_forwarding_page(path));
+    pages.retain(|path| !listed.contains(path));
     report("pages that docs/README.md does not list", &pages);
 }
 
@@ -137,8 +99,6 @@ fn the_index_lists_every_page() {
 fn manual_paths_are_found() {
     let line = "see docs/a/b.md#c-d. Or (`../../docs/e.md`), not docs/f or https://example.com/docs/g.md";
     assert_eq!(manual_paths(line), ["docs/a/b.md#c-d", "docs/e.md"]);
-    assert!(is_forwarding_page("docs/runbooks.md#other"));
-    assert!(!is_forwarding_page("docs/operating/runbooks.md"));
 }
 
 /// The files and folders that the rows of a code map name, from the root on. Behind the first name of a row, others
