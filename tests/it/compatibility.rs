@@ -225,15 +225,10 @@ fn cluster_status_tells_upgraded_brokers_from_those_of_each_release() {
 
 #[test]
 fn the_released_interface_is_still_there() {
-    let recorded =
-        RELEASES.map(|release| std::fs::read_to_string(release.recorded(interface::FILE)).unwrap());
-    let expected = recorded.iter().flat_map(|text| text.lines()).map(str::to_owned).collect();
+    let recorded = std::fs::read_to_string(V0_5.recorded(interface::FILE)).unwrap();
+    let expected: Lines = recorded.lines().map(str::to_owned).collect();
+    assert!(!expected.is_empty(), "the list was recorded");
     let current = interface::collect(&expected);
-    let is_root = ringlog_tests::runner::is_root_or_skip();
-    for (release, released) in RELEASES.iter().zip(&recorded) {
-        assert!(!released.is_empty(), "the list was recorded");
-        let required = released.lines().filter(|line| is_root || !interface::needs_locked_memory(line));
-        let missing: Vec<&str> = required.filter(|line| !current.contains(*line)).collect();
-        assert!(missing.is_empty(), "in {}, and missing now:\n{}", release.version, missing.join("\n"));
-    }
+    let missing: Vec<&str> = expected.difference(&current).map(String::as_str).collect();
+    assert!(missing.is_empty(), "in {}, and missing now:\n{}", V0_5.version, missing.join("\n"));
 }

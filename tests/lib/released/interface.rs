@@ -16,8 +16,7 @@ use std::time::Duration;
 pub const FILE: &str = "interface.txt";
 const ROUTES: [&str; 5] = ["/metrics", "/latency", "/health/live", "/health/ready", "/health/synced"];
 
-/// Whether a line is a key below a stall's `rings`, which is null under an ordinary user's limit of locked memory. Only
-/// the lists of 0.1.0 and 0.2.0 have such lines.
+/// Whether a line is a key below a stall's `rings`, which is null under an ordinary user's limit of locked memory.
 #[must_use]
 pub fn needs_locked_memory(line: &str) -> bool {
     line.contains(".rings.")
