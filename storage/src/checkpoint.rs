@@ -37,12 +37,7 @@ pub(crate) const INCOMPLETE: Lsn = 0;
 pub(crate) const FORGOTTEN: Lsn = Lsn::MAX;
 
 const MAGIC: &[u8; 8] = b"RLCHKPNT";
-/// Version 1 had no high watermarks, version 2 did not say of segments when they were written, and version 3 not where
-/// records count in memory: all are read.
 const VERSION: u16 = 4;
-const VERSION_MIN: u16 = 1;
-const SEGMENT_TIMES_SINCE: u16 = 3;
-const IN_MEMORY_SINCE: u16 = 4;
 
 /// Whether a file holds everything or only what changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -312,14 +307,14 @@ impl Checkpoint {
             return Err(Bad::Damaged);
         }
         let version = u16::from_le_bytes([bytes[12], bytes[13]]);
-        if !(VERSION_MIN..=VERSION).contains(&version) {
-            return Err(Bad::Newer(version));
+        if version != VERSION {
+            return Err(if version > VERSION { Bad::Newer(version) } else { Bad::Damaged });
         }
-        decode_body(bytes, version).ok_or(Bad::Damaged)
+        decode_body(bytes).ok_or(Bad::Damaged)
     }
 }
 
-fn decode_body(bytes: &[u8], version: u16) -> Option<Checkpoint> {
+fn decode_body(bytes: &[u8]) -> Option<Checkpoint> {
     let mut take = Take(&bytes[14..]);
     let kind = if take.u16()? == 0 { Kind::Base } else { Kind::Delta };
     take.u32()?;
@@ -328,7 +323,7 @@ fn decode_body(bytes: &[u8], version: u16) -> Option<Checkpoint> {
     let count = take.u32()?;
     let mut entries = Vec::new();
     for _ in 0..count {
-        entries.push(decode_entry(&mut take, version)?);
+        entries.push(decode_entry(&mut take)?);
     }
     take.is_done().then_some(Checkpoint { kind, generation, shard, sequence, covered, durable, entries })
 }
@@ -360,7 +355,7 @@ fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
     out.put_bytes(&state.producers);
 }
 
-fn decode_entry(take: &mut Take<'_>, version: u16) -> Option<Entry> {
+fn decode_entry(take: &mut Take<'_>) -> Option<Entry> {
     let topic = take.uuid()?;
     let key = PartitionKey { topic, partition: take.u32()?.cast_signed() };
     let (is_deleted, applied) = (take.u8()? != 0, take.u64()?);
@@ -368,12 +363,12 @@ fn decode_entry(take: &mut Take<'_>, version: u16) -> Option<Entry> {
         return Some(Entry::Deleted { key, applied });
     }
     let log_start = take.i64()?;
-    let high_watermark = if version == VERSION_MIN { log_start } else { take.i64()? };
-    let in_memory = version >= IN_MEMORY_SINCE && take.u8()? != 0;
+    let high_watermark = take.i64()?;
+    let in_memory = take.u8()? != 0;
     let count = take.u32()?;
     let mut segments = Vec::new();
     for _ in 0..count {
-        segments.push(decode_segment(take, version)?);
+        segments.push(decode_segment(take)?);
     }
     let (epochs, producers) = (take.bytes()?.to_vec(), take.bytes()?.to_vec());
     (!segments.is_empty()).then_some(Entry::State(PartitionState {
@@ -388,19 +383,16 @@ fn decode_entry(take: &mut Take<'_>, version: u16) -> Option<Entry> {
     }))
 }
 
-fn decode_segment(take: &mut Take<'_>, version: u16) -> Option<SegmentState> {
-    let mut segment = SegmentState {
+fn decode_segment(take: &mut Take<'_>) -> Option<SegmentState> {
+    Some(SegmentState {
         base: take.i64()?,
         end: take.i64()?,
         bytes: take.u64()?,
         max_timestamp: take.i64()?,
-        ..SegmentState::empty(0)
-    };
-    if version >= SEGMENT_TIMES_SINCE {
-        segment.first_timestamp = take.i64()?;
-        (segment.created_ms, segment.appended_ms) = (take.i64()?, take.i64()?);
-    }
-    Some(segment)
+        first_timestamp: take.i64()?,
+        created_ms: take.i64()?,
+        appended_ms: take.i64()?,
+    })
 }
 
 #[cfg(test)]
@@ -448,43 +440,6 @@ mod tests {
             let checkpoint = checkpoint(partitions);
             assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
         }
-    }
-
-    /// The entry begins at 60; before the high watermark come key, tag, LSN and log start.
-    const WATERMARK_AT: usize = 60 + 20 + 1 + 8 + 8;
-    const IN_MEMORY_AT: usize = WATERMARK_AT + 8;
-    const SEGMENTS_AT: usize = IN_MEMORY_AT + 1 + 4;
-
-    /// The bytes of a checkpoint of one partition with two segments, as an older version wrote them.
-    fn older(checkpoint: &Checkpoint, version: u8) -> Vec<u8> {
-        let mut bytes = checkpoint.encode();
-        for segment in if version < 3 { &[1, 0][..] } else { &[] } {
-            let times = SEGMENTS_AT + segment * 56 + 32;
-            bytes.drain(times..times + 24);
-        }
-        bytes.remove(IN_MEMORY_AT);
-        if version == 1 {
-            bytes.drain(WATERMARK_AT..WATERMARK_AT + 8);
-        }
-        bytes[12] = version;
-        let len = u32::try_from(bytes.len()).unwrap();
-        bytes[16..20].copy_from_slice(&len.to_le_bytes());
-        let crc = crc32fast::hash(&bytes[12..]);
-        bytes[8..12].copy_from_slice(&crc.to_le_bytes());
-        bytes
-    }
-
-    #[test]
-    fn older_versions_say_less() {
-        let mut checkpoint = checkpoint(1);
-        assert_eq!(Checkpoint::decode(&older(&checkpoint, 3)), Ok(checkpoint.clone()));
-        let Entry::State(state) = &mut checkpoint.entries[0] else { panic!("a state") };
-        let times = SegmentState { end: 19, bytes: 4321, max_timestamp: 77, ..SegmentState::empty(7) };
-        state.segments[1] = times;
-        assert_eq!(Checkpoint::decode(&older(&checkpoint, 2)), Ok(checkpoint.clone()));
-        let Entry::State(state) = &mut checkpoint.entries[0] else { panic!("a state") };
-        (state.log_start, state.high_watermark) = (3, 3);
-        assert_eq!(Checkpoint::decode(&older(&checkpoint, 1)), Ok(checkpoint));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use ringlog_tests::broker::{Start, binary, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::confine;
 use ringlog_tests::files::{contents, files, flip, unchanged};
-use ringlog_tests::old_metadata::{log_path, to_format_3};
 use ringlog_tests::requests::{KEPT_FROM, record};
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -340,38 +339,21 @@ fn the_data_of_others() {
 }
 
 #[test]
-fn a_folder_of_an_earlier_format_is_taken_over() {
-    for format in ["format = 3", "format = 1"] {
-        let data = folder();
-        let broker = Start::new(data.path()).shards(1).ready();
-        let mut client = broker.client();
-        client.create_topic("t", 1, &[]);
-        for n in 0..3 {
-            assert_eq!(client.produce("t", 0, record(b"before")), (0, n));
-        }
-        broker.stop();
-        let version = data.path().join("VERSION");
-        // A directory that is taken over did not found its cluster with this version.
-        let founder = format!("founder_level = {}\n", ringlog_machine::cluster::metadata::LEVEL_MAX);
-        let now = std::fs::read_to_string(&version).unwrap().replace(&founder, "");
-        to_format_3(data.path());
-        let then = std::fs::read_to_string(&version).unwrap();
-        std::fs::write(&version, then.replace("format = 3", format)).unwrap();
-        let log = data.path().join(log_path(1));
-        let dumped = run(&["dump", "metadata", log.to_str().unwrap()]);
-        assert!(dumped.out.contains("  topic name=t "), "{dumped:?}");
-        let checked = run(&["check", "--data-dir", data.path().to_str().unwrap()]);
-        assert!(checked.out.ends_with("bytes: no problems found\n"), "{checked:?}");
-        for next in 3..5 {
-            let broker = Start::new(data.path()).ready();
-            // Left in order is what no process has.
-            assert_eq!(std::fs::read_to_string(&version).unwrap(), now.replace("clean = true\n", ""));
-            assert_eq!(broker.client().produce("t", 0, record(b"next")), (0, next));
-            assert_eq!(broker.client().read_all("t", 0, 0).len() as i64, next + 1);
-            broker.stop();
-            assert_eq!(std::fs::read_to_string(&version).unwrap(), now);
-        }
-        assert!(!log.exists(), "it is carried over once");
+fn a_directory_from_before_the_first_release_is_refused() {
+    let data = folder();
+    Start::new(data.path()).ready().stop();
+    let version = data.path().join("VERSION");
+    let text = std::fs::read_to_string(&version).unwrap();
+    let (_, rest) = text.split_once('\n').expect("the first line has the format");
+    for format in ["format = 5", "format = 6\nleft_in = 5"] {
+        std::fs::write(&version, format!("{format}\n{rest}")).unwrap();
+        let before = contents(data.path());
+        let why = "has format 5, which predates release 0.1.0";
+        refused(Start::new(data.path()), why);
+        assert!(
+            run(&["check", "--repair", "--data-dir", data.path().to_str().unwrap()]).failed().contains(why)
+        );
+        unchanged(data.path(), &before);
     }
 }
 

@@ -12,7 +12,6 @@ pub mod files;
 pub mod fuzz;
 pub mod gcs;
 pub mod loop_device;
-pub mod old_metadata;
 pub mod ports;
 pub mod process;
 pub mod registry;

@@ -25,8 +25,6 @@ mod kill_tests;
 mod meter;
 mod model;
 mod mutants;
-#[path = "../lib/old_metadata_files.rs"]
-mod old_metadata;
 mod pace;
 mod page_cache;
 mod reference_tests;

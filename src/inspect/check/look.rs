@@ -19,7 +19,7 @@ use ringlog_client::output;
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::control_plane::control::committed_image;
 use ringlog_machine::control_plane::files::directories::{Counters, Membership};
-use ringlog_machine::control_plane::files::version_file::{RAFT_FORMAT, VersionFile};
+use ringlog_machine::control_plane::files::version_file::VersionFile;
 use ringlog_server::control;
 
 const RESTORE: &str = "restore it from a backup; or, if every partition has another in-sync replica, start this \
@@ -155,10 +155,7 @@ fn check_membership(disk: &dyn Disk, folder: &mut Folder, report: &mut Report) -
         folder.has_image &= folder.image.cluster_id().is_some();
     }
     if folder.has_image && folder.image.cluster_id().is_none() {
-        let has_lost = folder
-            .version
-            .as_ref()
-            .is_some_and(|version| version.was_format() >= RAFT_FORMAT && version.cluster_id.is_some());
+        let has_lost = folder.version.as_ref().is_some_and(|version| version.cluster_id.is_some());
         let what = match layout::holds_data(disk)? {
             true => Some("the data directory has data but no metadata: the broker refuses to start"),
             false => has_lost.then_some(
@@ -311,7 +308,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         }
     }
     for (name, is_dir) in names(disk, "metadata")? {
-        let is_known = if is_dir { name == "raft" } else { name == "snapshot" || name.ends_with(".log") };
+        let is_known = is_dir && name == "raft";
         let path = format!("metadata/{name}");
         if !is_known && path != control::recovery::EXPORT {
             strangers.push(path);

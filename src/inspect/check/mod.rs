@@ -81,7 +81,7 @@ fn lock(dir: &Path, repairs: bool) -> Result<Option<File>, Failure> {
 }
 
 fn check<'a>(dir: &'a Path, args: &CheckArgs) -> Result<Checked<'a>, Failure> {
-    version_file::refuse_newer(&RealDisk::new(dir))
+    version_file::check_format(&RealDisk::new(dir))
         .map_err(|why| name_dir(Failure::failed(why), dir, args))?;
     let disk = directories::disk(dir, &args.data_dir)?;
     let failed = |e: io::Error| {

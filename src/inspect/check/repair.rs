@@ -242,7 +242,6 @@ fn cut_log(disk: &dyn Disk, folder: &Folder, current: Current, shard: u32) -> Re
 
 /// Recovers the data as a start does, so that all that is good is in segments and in one checkpoint a shard.
 fn drain(disk: &dyn Disk, folder: &Folder, current: Current) -> Result<u64, Failure> {
-    version_file::upgrade(disk).map_err(|e| Failure::failed(format!("cannot write VERSION: {e}")))?;
     let mut plan = Plan {
         shards: current.shards,
         shard_of: &|key| folder.shard_of(key),

@@ -8,7 +8,7 @@ use super::look::look;
 use super::report::{Repair, Report};
 use super::segments::check_partition;
 use indicatif::ProgressBar;
-use lab::{CLUSTER, Lab, TOPIC, bases, filled, key, log_settings};
+use lab::{Lab, TOPIC, bases, filled, key, log_settings};
 use ringlog_machine::cluster::metadata::{Batch, Image, OFFSETS_TOPIC, Record};
 use ringlog_machine::control_plane::files::version_file::{self, BASE_FORMAT, FORMAT};
 use ringlog_storage::disk::Disk;
@@ -85,18 +85,6 @@ fn a_log_that_was_emptied_has_no_findings() {
     // The checkpoint still names the segment, as the one that is appended to.
     assert!(bases(&lab, 1).is_empty());
     assert_eq!(lab.findings(), []);
-}
-
-#[test]
-fn a_repair_takes_a_folder_of_an_earlier_format_over() {
-    let lab = filled();
-    let old = std::fs::read_to_string(lab.path("VERSION")).unwrap().replace("format = 6", "format = 1");
-    std::fs::write(lab.path("VERSION"), &old).unwrap();
-    assert_eq!(lab.findings(), [], "an earlier format is none");
-    lab.flip(&layout::segment_file(&key(0), bases(&lab, 0)[1]), 2_500);
-    lab.repair(&["t/0"]).unwrap();
-    let now = version_file::read(&lab.disk, 1).unwrap().unwrap();
-    assert_eq!((now.format, now.cluster_id), (BASE_FORMAT, Some(CLUSTER)));
 }
 
 #[test]

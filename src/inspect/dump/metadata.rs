@@ -1,4 +1,4 @@
-//! The metadata: Raft's log and snapshot, and what a single node wrote before there was one.
+//! The metadata: Raft's log and snapshot.
 
 use ringlog_storage::wal::format::{COMMIT_HEAD, FileUse};
 use serde_json::{Map, Value, json};
@@ -8,7 +8,6 @@ use super::{Lines, Source};
 use ringlog_client::failure::Failure;
 use ringlog_machine::cluster::metadata::{Batch, DecodeError, Record};
 use ringlog_machine::control_plane::consensus::log::{HardState, LogRecord, Snapshot};
-use ringlog_machine::control_plane::files::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use ringlog_machine::control_plane::files::raft_log;
 use ringlog_platform::escape;
 
@@ -30,12 +29,6 @@ pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
             None => damage(0, bytes.len() as u64, "invalid snapshot checksum or content", out),
         };
     }
-    if source.name == "snapshot" || bytes.starts_with(SNAPSHOT_MAGIC) {
-        return match snapshot_body(&bytes) {
-            Some(body) => print_batch("snapshot", 12, body, out),
-            None => damage(0, bytes.len() as u64, "invalid snapshot magic or checksum", out),
-        };
-    }
     let usage = FileUse::decode(&bytes);
     print_head(usage.as_ref(), out)?;
     for part in parts(&bytes, usage.as_ref()) {
@@ -45,7 +38,9 @@ pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
                 let body = &bytes[start..start + info.body_len as usize];
                 match LogRecord::all(body) {
                     Some(records) => print_records(start, &records, out)?,
-                    None => print_batch("batch", start, body, out)?,
+                    None => {
+                        damage(start as u64, (start + body.len()) as u64, "invalid Raft log records", out)?
+                    }
                 }
             }
             Part::Gap { kind: GapKind::Damaged, from, to } => {

@@ -19,7 +19,7 @@ use ringlog_machine::cluster::metadata::{Endpoint, Image, Registration, supporte
 use ringlog_machine::control_plane::files::directories::Membership;
 use ringlog_machine::control_plane::files::directories::report_misplaced;
 use ringlog_machine::control_plane::files::version_file::{
-    self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile,
+    self, BASE_FORMAT, UNFINISHED_REPAIR, VersionFile,
 };
 use ringlog_machine::control_plane::peer;
 use ringlog_storage::disk::{Disk, Open};
@@ -56,9 +56,7 @@ pub(super) fn look(
                 .flag("--accept-data-loss")
         ));
     }
-    let carried = if read.stored.is_fresh() { raft_log::carried_over(disk).map_err(cannot)? } else { None };
-    let formed = read.stored.snapshot().map(|snapshot| snapshot.members.cluster);
-    let cluster = formed.or(carried.as_ref().map(|carried| carried.cluster));
+    let cluster = read.stored.snapshot().map(|snapshot| snapshot.members.cluster);
     // A home that replaces a lost one has no metadata until the cluster sends them.
     let is_rejoining = membership.is_some_and(|it| it.is_rejoining);
     let cluster = cluster.or(known.as_ref().filter(|_| is_rejoining).and_then(|known| known.cluster_id));
@@ -68,13 +66,9 @@ pub(super) fn look(
         }
         None => why,
     })?;
-    // Before anything of this format is written: a binary that does not know it must not open the folder any more. And
-    // before anyone is told the folder's name.
-    let was_format = known.as_ref().map_or(BASE_FORMAT, VersionFile::was_format);
-    let known = known.map(VersionFile::upgraded);
+    // Durable before any peer learns the directory's id.
     let version = VersionFile {
         format: known.as_ref().map_or(BASE_FORMAT, |known| known.format),
-        left_in: known.as_ref().and_then(|known| known.left_in),
         several_directories: known.as_ref().is_some_and(|known| known.several_directories),
         cluster_id: known.as_ref().and_then(|known| known.cluster_id),
         founder_level: known.as_ref().and_then(|known| known.founder_level),
@@ -87,7 +81,7 @@ pub(super) fn look(
     };
     version_file::write(disk, &version).map_err(|e| format!("VERSION cannot be written: {e}"))?;
     elsewhere.map_or(Ok(()), |elsewhere| elsewhere.tie(&version))?;
-    Ok(DataFolder { version, was_format, read, carried })
+    Ok(DataFolder { version, read })
 }
 
 /// Refuses a folder whose repair was interrupted: this process would go on without what only the repair remembers.
@@ -123,9 +117,8 @@ fn check_whole(disk: &dyn Disk, known: Option<&VersionFile>, cluster: Option<Uui
             "the data directory has data but no metadata: restore metadata/ from a copy; nothing was changed"
                 .to_owned(),
         ),
-        // A folder that counts as a voter's and has forgotten its votes must not vote. Older formats named the cluster
-        // before they had written anything else.
-        (Some(version), None) if named.is_some() && version.was_format() >= RAFT_FORMAT => Err(
+        // A folder that counts as a voter's and has forgotten its votes must not vote.
+        (_, None) if named.is_some() => Err(
             "the data directory belongs to a cluster but has no metadata: restore metadata/ from a copy, or start with \
              an empty data directory; nothing was changed"
                 .to_owned(),
@@ -283,9 +276,7 @@ pub(super) fn registration(
         features,
         capacity: node.identity.capacity,
         lost,
-        // A folder of an older format does not say where.
-        clean: may_lack.is_empty()
-            && volumes.iter().all(|(it, _)| it.clean || it.was_format() >= IN_MEMORY_FORMAT),
+        clean: may_lack.is_empty(),
         unsynced: may_lack,
         unverified,
         directories,

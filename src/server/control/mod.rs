@@ -24,7 +24,7 @@ pub mod start;
 mod writer;
 
 pub use ringlog_machine::control_plane::files::recovery;
-pub use ringlog_machine::control_plane::files::{log_file, metadata_log, raft_log};
+pub use ringlog_machine::control_plane::files::{log_file, raft_log};
 
 use crate::runtime::oneshot;
 use crate::runtime::watchdog::Pulse;
@@ -83,7 +83,7 @@ pub(crate) async fn serve(
 pub fn read_image(disk: &dyn Disk) -> io::Result<Image> {
     let stored = raft_log::read(disk)?.stored;
     if stored.is_fresh() {
-        return metadata_log::read(disk);
+        return Ok(Image::default());
     }
     stored_image(&stored)
         .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, format!("metadata/raft: {e}")))

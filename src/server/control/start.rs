@@ -2,7 +2,7 @@
 
 use super::log_file::random_draw;
 use super::peers::{Event, Peers, Setup};
-use super::raft_log::{self, CarriedOver, RaftLog, Read};
+use super::raft_log::{RaftLog, Read};
 use super::{messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
 use crate::logging;
@@ -12,9 +12,8 @@ use crate::runtime::task;
 use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
-use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::cluster::metadata::{Batch, Image, LEVEL_MAX};
+use ringlog_machine::cluster::metadata::LEVEL_MAX;
 use ringlog_machine::control_plane::consensus::formation::{
     Answer, Folder, LookAround, Refused, Verdict, WaitFor, decide,
 };
@@ -22,7 +21,7 @@ use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::consensus::{Journal, Level, Limits, Members, Peer};
 use ringlog_machine::control_plane::control::rpc::{self, Code};
 use ringlog_machine::control_plane::control::{
-    Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot, stated_levels,
+    Config, ControlNode, IdConflict, Rejection, founding_snapshot, stated_levels,
 };
 use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_machine::control_plane::peer::Identity;
@@ -62,12 +61,8 @@ pub struct Peering {
 pub struct DataFolder {
     /// Its name; durable.
     pub version: VersionFile,
-    /// The format in which the process before this one left the folder.
-    pub was_format: u32,
     /// What the Raft log's files hold.
     pub read: Read,
-    /// What a single node wrote before there was a Raft log.
-    pub carried: Option<CarriedOver>,
 }
 
 /// A member that runs.
@@ -97,14 +92,6 @@ const JOURNAL: Journal = Journal {
 /// A level as the handshake has it.
 pub(super) fn level(level: i16) -> u16 {
     u16::try_from(level).expect("levels are not negative")
-}
-
-/// What a single node wrote before there was a Raft log, as the first entry of one.
-fn carried_image(carried: &CarriedOver) -> Result<Bytes, String> {
-    let batch = Batch::decode(&carried.image)
-        .map_err(|e| format!("cannot migrate the metadata to the Raft log: {e}"))?;
-    let image = Image::from_snapshot(&Batch { offset: 1, ..batch });
-    Ok(encode_snapshot(&image))
 }
 
 impl DataFolder {
@@ -181,9 +168,6 @@ fn refused(why: &Refused) -> String {
 /// # Errors
 /// One line that says why it must not.
 pub fn begin(folder: &DataFolder, me: Peer) -> Result<Stored, String> {
-    if let Some(carried) = &folder.carried {
-        return Ok(Stored::founding(Members::founding(carried.cluster, &[me]), carried_image(carried)?));
-    }
     let verdict = decide(me, &folder.state(), &BTreeSet::from([me.node]), &BTreeMap::new());
     outcome(folder, &verdict)?.ok_or_else(|| format!("cannot initialize the metadata log: {verdict:?}"))
 }
@@ -310,19 +294,16 @@ fn say_waiting(verdict: &Verdict, (since_ms, said): &mut (u64, Option<WaitFor>))
 /// # Errors
 /// One line that says what the disk says.
 pub fn open_log(disk: &Arc<dyn Disk>, folder: DataFolder, stored: &Stored) -> Result<RaftLog, String> {
-    let DataFolder { version, read, carried, .. } = folder;
+    let DataFolder { version, read } = folder;
     let cannot = |e: std::io::Error| format!("cannot write the metadata log: {e}");
     let log = RaftLog::open(Arc::clone(disk), &read, stored, random_draw());
     let log = log.and_then(|log| log.with_reserve(LOG_RESERVE_BYTES)).map_err(cannot)?;
-    if carried.is_some() {
-        raft_log::remove_carried_over(&**disk).map_err(cannot)?;
-    }
     let cluster_id = stored.snapshot().map(|snapshot| snapshot.members.cluster);
     if version.cluster_id.is_none() && cluster_id.is_some() {
         // Only now: a folder that names a cluster and has no metadata has lost them.
         let me = Peer { node: version.node_id, directory: version.directory_id };
         let is_founder = stored.snapshot().is_some_and(|snapshot| snapshot.members.founders.contains(&me));
-        let founder_level = (is_founder && carried.is_none()).then_some(LEVEL_MAX);
+        let founder_level = is_founder.then_some(LEVEL_MAX);
         let named = VersionFile { cluster_id, founder_level, ..version };
         version_file::write(&**disk, &named).map_err(|e| format!("VERSION cannot be written: {e}"))?;
     }
@@ -359,7 +340,7 @@ pub(super) async fn open(
     });
     let mut id_conflict = IdConflict::default();
     let mut stored = match &peers {
-        Some((peers, voters)) if knows_others && folder.carried.is_none() => {
+        Some((peers, voters)) if knows_others => {
             let formed = form(node, &folder, me, voters, peers, &mut id_conflict, pulse).await?;
             let Some(stored) = formed else { return Ok(None) };
             stored

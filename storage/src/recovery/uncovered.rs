@@ -7,7 +7,7 @@
 
 use super::{Checkpoints, LogFile};
 use crate::disk::Disk;
-use crate::wal::format::{CommitInfo, FileUse, is_ordered};
+use crate::wal::format::{CommitInfo, FileUse};
 use crate::wal::mutant::{self, Mutant};
 use crate::wal::scan::{Found, find_commits};
 use crate::wal::{Frame, Lsn};
@@ -59,8 +59,7 @@ pub(super) fn read(
             }
             log.found.push(Found { file: at, info });
         }
-        let is_done = is_ordered(&file.bytes)
-            && commits.first().is_some_and(|first| is_covered_before(first, usage, checkpoints));
+        let is_done = commits.first().is_some_and(|first| is_covered_before(first, usage, checkpoints));
         log.unreadable[at].clone_from(&file.unreadable);
         log.kept[at] = (log.needed_bytes[at] > 0).then_some(file);
         while kept_bytes(&log.kept) > kept_bytes_max {

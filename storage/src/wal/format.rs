@@ -35,12 +35,8 @@ use std::ops::Range;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The format's version, in file heads and commits. Version 1 had the kinds of frames up to [`Frame::Roll`], version 2 those
-/// up to [`Frame::Reference`], version 3 no flags; they are the same otherwise and are read as well.
+/// The format's version, in file heads and commits.
 pub const VERSION: u16 = 4;
-const VERSION_MIN: u16 = 1;
-/// Every release writes at least this version. Earlier builds could use a small file after one with a higher sequence.
-const ORDERED_SINCE: u16 = 4;
 /// Bytes of a commit's head.
 pub const COMMIT_HEAD: usize = size_of::<CommitHead>();
 
@@ -53,15 +49,6 @@ const BATCHES_APART: u16 = 1;
 
 const _: () = assert!(COMMIT_HEAD == 64 && size_of::<FileHead>() == 64);
 const _: () = assert!(COMMIT_HEAD <= BLOCK);
-
-fn is_known(version: u16) -> bool {
-    (VERSION_MIN..=VERSION).contains(&version)
-}
-
-/// Whether the writer of this file used its files in the order of their sequences.
-pub(crate) fn is_ordered(file: &[u8]) -> bool {
-    FileHead::ref_from_prefix(file).is_ok_and(|(head, _)| head.version.get() >= ORDERED_SINCE)
-}
 
 /// The first block of a WAL file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -126,7 +113,7 @@ impl FileUse {
         let (head, _) = FileHead::read_from_prefix(block).ok()?;
         let whole =
             head.magic == FILE_MAGIC && head.crc.get() == crc32fast::hash(&head.as_bytes()[CRC_START..]);
-        if !whole || !is_known(head.version.get()) {
+        if !whole || head.version.get() != VERSION {
             return None;
         }
         Some(FileUse {
@@ -250,7 +237,7 @@ pub fn open_commit(bytes: &[u8], file: &FileUse, position: u64) -> Option<Commit
 pub fn open_own_commit(bytes: &[u8], generation: u64, position: u64) -> Option<CommitInfo> {
     let (head, rest) = CommitHead::read_from_prefix(bytes).ok()?;
     if head.magic != COMMIT_MAGIC
-        || !is_known(head.version.get())
+        || head.version.get() != VERSION
         || head.generation.get() != generation
         || head.position.get() != position
     {
@@ -305,20 +292,6 @@ mod tests {
         assert_eq!(open_commit(&bytes, &file(7), 4096), Some(info));
         let frames: Vec<_> = Frame::decode_all(&bytes[COMMIT_HEAD..]).collect();
         assert_eq!(frames, [(key(), Frame::Append { segment: 10, position: 8192, batch: (b"batch", b"") })]);
-    }
-
-    #[test]
-    fn files_of_the_first_version_are_read() {
-        let mut head = file(7).encode();
-        head[12] = 1;
-        let crc = crc32fast::hash(&head[CRC_START..COMMIT_HEAD]);
-        head[8..12].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(FileUse::decode(&head), Some(file(7)));
-        let (mut bytes, info) = commit(7, 4096, b"batch");
-        bytes[12] = 1;
-        let (head, body) = CommitHead::read_from_prefix(&bytes).unwrap();
-        bytes.splice(8..12, commit_crc(7, &head, body).to_le_bytes());
-        assert_eq!(open_commit(&bytes, &file(7), 4096), Some(info));
     }
 
     /// A commit with a small batch and a large one.

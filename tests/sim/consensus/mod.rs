@@ -4,7 +4,6 @@
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start; with `RINGLOG_SIM_TRACE`
 //! set, everything that happens is printed.
 
-mod carried_over;
 mod check;
 mod client;
 mod counts;

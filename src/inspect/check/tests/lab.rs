@@ -49,7 +49,6 @@ impl Lab {
         let disk = RealDisk::new(dir.path());
         let version = VersionFile {
             format: BASE_FORMAT,
-            left_in: None,
             several_directories: false,
             cluster_id: Some(CLUSTER),
             founder_level: None,

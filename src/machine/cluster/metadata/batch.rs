@@ -5,14 +5,12 @@
 //! base      0 u8 | 1 u8, varint
 //! ```
 //!
-//! Version 1 has no base: there every batch was decided on the one before it. Checksums and framing are the log's; a batch is what is inside a frame.
+//! Checksums and framing are the log's; a batch is what is inside a frame.
 
 use super::codec::{DecodeError, Reader, Writer};
 use super::record::Record;
 
 const VERSION: u8 = 2;
-/// What folders of a single node hold.
-const WITHOUT_BASE: u8 = 1;
 
 /// Records that are applied together or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,29 +49,19 @@ impl Batch {
     /// # Errors
     /// The bytes are no batch, or one of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Batch, DecodeError> {
-        Batch::decode_with(bytes, Record::decode)
-    }
-
-    pub(super) fn decode_with(
-        bytes: &[u8],
-        decode_record: fn(&[u8]) -> Result<Record, DecodeError>,
-    ) -> Result<Batch, DecodeError> {
         let r = &mut Reader(bytes);
         let version = r.u8()?;
         if version > VERSION {
             let (found, known) = (version.into(), VERSION.into());
             return Err(DecodeError::Newer { what: "batch version", found, known });
         }
-        if version < WITHOUT_BASE {
+        if version < VERSION {
             return Err(DecodeError::Invalid("batch version"));
         }
         let offset = r.signed()?;
-        let base = match version {
-            WITHOUT_BASE => offset.checked_sub(1).filter(|base| *base >= 0),
-            _ => r.option(Reader::signed)?,
-        };
+        let base = r.option(Reader::signed)?;
         let timestamp_ms = r.signed()?;
-        let records = r.list(|r| decode_record(r.bytes()?))?;
+        let records = r.list(|r| Record::decode(r.bytes()?))?;
         r.end()?;
         Ok(Batch { offset, base, timestamp_ms, records })
     }
@@ -117,17 +105,7 @@ mod tests {
         bytes[0] = 3;
         let newer = Batch::decode(&bytes).unwrap_err();
         assert_eq!(newer, DecodeError::Newer { what: "batch version", found: 3, known: 2 });
-        bytes[0] = 0;
+        bytes[0] = 1;
         assert_eq!(Batch::decode(&bytes), Err(DecodeError::Invalid("batch version")));
-    }
-
-    /// These bytes are on disks.
-    #[test]
-    fn batches_of_a_single_node_follow_each_other() {
-        let old = |offset: i64, base| Batch { offset, base, timestamp_ms: 2, records: vec![] };
-        assert_eq!(Batch::decode(&[1, 2, 4, 0]), Ok(old(1, Some(0))));
-        assert_eq!(Batch::decode(&[1, 0, 4, 0]), Ok(old(0, None)));
-        let lowest = [1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 4, 0];
-        assert_eq!(Batch::decode(&lowest), Ok(old(i64::MIN, None)));
     }
 }

@@ -5,13 +5,11 @@
 //! |---|---|
 //! | `directories` | which data directories a start uses, and `DIRECTORIES` |
 //! | `raft_log`, `log_file` | the Raft log's files |
-//! | `metadata_log` | reads the metadata that a single node wrote before there was a Raft log |
 //! | `recovery` | offline: writes a quorum recovery to a data directory |
 //! | `version_file` | `VERSION`: the format and identity of a data directory |
 
 pub mod directories;
 pub mod log_file;
-pub mod metadata_log;
 pub mod raft_log;
 pub mod recovery;
 pub mod version_file;

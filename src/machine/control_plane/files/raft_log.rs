@@ -14,7 +14,6 @@
 pub mod mutant;
 
 use super::log_file::{Draw, bodies, damaged};
-use super::metadata_log;
 use crate::control_plane::consensus::log::{Snapshot, Stored};
 use crate::control_plane::consensus::{Persist, Write};
 use bytes::Bytes;
@@ -27,9 +26,7 @@ use ringlog_storage::disk::{
 use ringlog_storage::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_commit};
 use std::io;
 use std::sync::Arc;
-use uuid::Uuid;
 
-const OLD_DIR: &str = "metadata";
 /// Their folder.
 pub const DIR: &str = "metadata/raft";
 const CURRENT: &str = "metadata/raft/current";
@@ -174,35 +171,6 @@ fn replay(disk: &dyn Disk, path: &str, mut stored: Stored) -> io::Result<Stored>
         stored.replay(body).map_err(|damage| damaged(path, &damage.to_string()))?;
     }
     stored.finish().map_err(|damage| damaged(path, &damage.to_string()))
-}
-
-/// The metadata of a single node that were written before there was a log of Raft.
-pub struct CarriedOver {
-    /// The cluster's id: the new log keeps it.
-    pub cluster: Uuid,
-    /// The image as one batch: the first snapshot of the state machine.
-    pub image: Bytes,
-}
-
-/// Reads the metadata of a single node that were written before there was a log of Raft; none where there are none.
-///
-/// # Errors
-/// What the disk says; `InvalidData` where they are damaged.
-pub fn carried_over(disk: &dyn Disk) -> io::Result<Option<CarriedOver>> {
-    let image = metadata_log::read(disk)?;
-    let parts = image.cluster_id().zip(image.to_snapshot());
-    Ok(parts.map(|(cluster, batch)| CarriedOver { cluster, image: Bytes::from(batch.encode()) }))
-}
-
-/// Removes what [`carried_over`] read, once it is durable here.
-///
-/// # Errors
-/// What the disk says.
-pub fn remove_carried_over(disk: &dyn Disk) -> io::Result<()> {
-    for entry in disk.list(OLD_DIR)?.iter().filter(|entry| !entry.is_dir) {
-        disk.remove_file(&format!("{OLD_DIR}/{}", entry.name))?;
-    }
-    disk.sync_dir(OLD_DIR).map_err(sync_failed)
 }
 
 /// What a write appends; none of a switch.

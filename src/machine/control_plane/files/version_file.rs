@@ -7,12 +7,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;
 
-/// The highest format that this binary reads. Format 2 added kinds of frames to the WAL and the high watermark to
-/// checkpoints, format 3 the times of segments to checkpoints; a binary that knows only a lower one would misread them.
-/// Format 4 keeps the metadata in a Raft log, format 5 says in the WAL and in checkpoints where records count in memory,
-/// format 6 leaves large batches in the WAL to their own checksum. Format 7 adds the WAL's direct frames, and format 8
-/// the state of compaction and of transactions. Format 9 marks one of several directories of a broker. Format 10 adds direct
-/// frames of several batches.
+/// The highest format that this binary reads. Format 7 adds the WAL's direct frames, and format 8 the state of compaction
+/// and of transactions. Format 9 marks one of several directories of a broker. Format 10 adds direct frames of several batches.
 pub const FORMAT: u32 = 10;
 /// From this format on, a direct frame may hold several batches.
 pub const RUNS_FORMAT: u32 = 10;
@@ -27,10 +23,6 @@ pub const DIRECT_FORMAT: u32 = 7;
 /// at a metadata level that rules out a rollback.
 pub const BASE_FORMAT: u32 = 6;
 const _: () = assert!(BASE_FORMAT <= FORMAT);
-/// From this format on a folder names its cluster only once its metadata are there.
-pub const RAFT_FORMAT: u32 = 4;
-/// From this format on the folder says of which partitions records counted in memory.
-pub const IN_MEMORY_FORMAT: u32 = 5;
 /// Where a repair that cuts logs remembers until it ends what it has yet to do. It counts while there are partitions of which
 /// records were [given up](VersionFile::lost).
 pub const UNFINISHED_REPAIR: &str = "stray/damaged/unfinished";
@@ -41,9 +33,6 @@ const PATH: &str = "VERSION";
 pub struct VersionFile {
     /// Version of the format of the whole folder.
     pub format: u32,
-    /// The format in which the process left the folder that was registered last, where that was a lower one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub left_in: Option<u32>,
     /// Whether the broker has several directories. Format 9 implies it, so it is written only with a higher one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub several_directories: bool,
@@ -70,12 +59,6 @@ pub struct VersionFile {
 }
 
 impl VersionFile {
-    /// The format in which the process left the folder that was registered last.
-    #[must_use]
-    pub fn was_format(&self) -> u32 {
-        self.left_in.unwrap_or(self.format)
-    }
-
     /// Whether it is one of several directories of its broker.
     #[must_use]
     pub fn has_siblings(&self) -> bool {
@@ -94,13 +77,6 @@ impl VersionFile {
         let has_siblings = self.has_siblings();
         let raised = VersionFile { format: self.format.max(format), ..self };
         if has_siblings { raised.with_siblings() } else { raised }
-    }
-
-    /// The same directory once this binary has started on it: in [`BASE_FORMAT`], unless it has a higher one.
-    #[must_use]
-    pub fn upgraded(self) -> VersionFile {
-        let left_in = Some(self.was_format()).filter(|format| *format < BASE_FORMAT);
-        VersionFile { format: self.format.max(BASE_FORMAT), left_in, ..self }
     }
 }
 
@@ -123,7 +99,7 @@ pub fn read(disk: &dyn Disk, node_id: i32) -> Result<Option<VersionFile>, String
 /// # Errors
 /// One line that says what is wrong: another format, a damaged file.
 pub fn read_any(disk: &dyn Disk) -> Result<Option<VersionFile>, String> {
-    refuse_newer(disk)?;
+    check_format(disk)?;
     let bytes = match read_file(disk, PATH) {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -133,32 +109,32 @@ pub fn read_any(disk: &dyn Disk) -> Result<Option<VersionFile>, String> {
     read.map(Some).map_err(|e| format!("{PATH} is corrupt: {}", e.message()))
 }
 
-/// Refuses a folder that a newer binary wrote: this one would misread it. A file that cannot be read names no format.
+/// Refuses a directory whose format this binary would misread. A file that cannot be read names no format.
 ///
 /// # Errors
 /// One line that says so.
-pub fn refuse_newer(disk: &dyn Disk) -> Result<(), String> {
+pub fn check_format(disk: &dyn Disk) -> Result<(), String> {
     #[derive(Deserialize)]
     struct FormatOnly {
         format: u32,
+        /// The previous format, while an earlier release has not finished converting the directory.
+        left_in: Option<u32>,
     }
     let bytes = read_file(disk, PATH).unwrap_or_default();
-    match toml::from_str(&String::from_utf8_lossy(&bytes)) {
-        Ok(FormatOnly { format }) if format > FORMAT => Err(format!(
+    let Ok(FormatOnly { format, left_in }) = toml::from_str(&String::from_utf8_lossy(&bytes)) else {
+        return Ok(());
+    };
+    match left_in.unwrap_or(format) {
+        _ if format > FORMAT => Err(format!(
             "the data directory has format {format}, but this version supports formats up to {FORMAT}: run the newer \
              Ringlog version that wrote it"
         )),
+        format @ ..BASE_FORMAT => Err(format!(
+            "the data directory has format {format}, which predates release 0.1.0; nothing was changed. Start Ringlog \
+             0.5.0 on it once, which converts it"
+        )),
         _ => Ok(()),
     }
-}
-
-/// Gives the directory [`BASE_FORMAT`], if it has a lower one.
-///
-/// # Errors
-/// What the disk says; `InvalidData` where the file is damaged.
-pub fn upgrade(disk: &dyn Disk) -> io::Result<()> {
-    let file = read_own(disk)?;
-    if file.format < BASE_FORMAT { write(disk, &file.upgraded()) } else { Ok(()) }
 }
 
 /// Gives the directory at least this format, durably. Several shards may call it at once.
@@ -201,7 +177,7 @@ pub fn note_lost(disk: &dyn Disk, partitions: impl IntoIterator<Item = (Uuid, i3
 /// What the disk says; `InvalidData` where the file is damaged.
 pub fn note_registered(disk: &dyn Disk) -> io::Result<()> {
     let file = read_own(disk)?;
-    let noted = VersionFile { clean: false, lost: Vec::new(), left_in: None, ..file.clone() };
+    let noted = VersionFile { clean: false, lost: Vec::new(), ..file.clone() };
     if noted == file { Ok(()) } else { write(disk, &noted) }
 }
 
@@ -234,13 +210,4 @@ mod tests {
         }
     }
 
-    /// The numbers are literal: raising [`FORMAT`] must not change them.
-    #[test]
-    fn a_start_raises_only_formats_older_than_the_release() {
-        for (found, expected) in [(3, (6, Some(3))), (6, (6, None)), (7, (7, None))] {
-            let text = format!("format = {found}\nnode_id = 1\ndirectory_id = \"{}\"", Uuid::nil());
-            let upgraded = toml::from_str::<VersionFile>(&text).unwrap().upgraded();
-            assert_eq!((upgraded.format, upgraded.left_in), expected);
-        }
-    }
 }

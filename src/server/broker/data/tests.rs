@@ -227,7 +227,6 @@ fn a_generation_is_missed_only_in_a_folder_that_was_registered() {
     };
     let version = VersionFile {
         format: BASE_FORMAT,
-        left_in: None,
         several_directories: false,
         cluster_id: None,
         founder_level: None,

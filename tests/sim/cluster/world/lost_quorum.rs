@@ -197,7 +197,6 @@ impl World {
         );
         let version = VersionFile {
             format: BASE_FORMAT,
-            left_in: None,
             several_directories: false,
             cluster_id: self.image.cluster_id().filter(|_| self.voters.contains(&at)),
             founder_level: None,

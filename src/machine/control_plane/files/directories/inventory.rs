@@ -93,7 +93,7 @@ pub(super) enum Found {
 
 impl Found {
     fn read(node_id: i32, Location { path, disk }: Location<'_>) -> Result<Found, String> {
-        version_file::refuse_newer(disk).map_err(|why| format!("{path}: {why}"))?;
+        version_file::check_format(disk).map_err(|why| format!("{path}: {why}"))?;
         let version = match version_file::read_any(disk) {
             Ok(Some(version)) => version,
             Ok(None) if layout::holds_data(disk).is_ok_and(|holds| !holds) => return Ok(Found::Empty),
@@ -374,7 +374,6 @@ impl Inventory {
 pub(super) fn new_version(sibling: &VersionFile, directory_id: Uuid) -> VersionFile {
     VersionFile {
         directory_id,
-        left_in: None,
         founder_level: None,
         clean: true,
         lost: Vec::new(),

@@ -40,7 +40,6 @@ impl World {
         node.metadata_disk.iter().for_each(create_raft_log);
         let version = VersionFile {
             format: BASE_FORMAT,
-            left_in: None,
             several_directories: false,
             cluster_id: None,
             founder_level: Some(LEVEL_MAX),
