@@ -23,8 +23,6 @@ use std::collections::HashSet;
 
 /// Kafka's number for the source of a level that is the broker's own and can be changed.
 const SOURCE_LOGGER: i8 = 6;
-/// Kafka's number for the source of a group's own setting.
-const SOURCE_GROUP: i8 = 8;
 /// Kafka's number for the type of a secret.
 const TYPE_PASSWORD: i8 = 9;
 
@@ -55,12 +53,8 @@ pub fn results(
             resource::GROUP => {
                 let broker =
                     broker.get_or_insert_with(|| view.image.resolve_broker_config(view.node_id, view.file));
-                group_entries(asked, view, broker).map(|entries| {
-                    entries
-                        .into_iter()
-                        .map(|entry| with_group_source(config(version, request, entry)))
-                        .collect()
-                })
+                group_entries(asked, view, broker)
+                    .map(|entries| entries.into_iter().map(|entry| config(version, request, entry)).collect())
             }
             _ => entries(asked, view)
                 .map(|entries| entries.into_iter().map(|entry| config(version, request, entry)).collect()),
@@ -103,14 +97,6 @@ fn group_entries<'a>(
     Ok(describe::group(own, view.image.layers(view.node_id, view.file), broker, keys(resource).as_deref()))
 }
 
-/// See [`describe::group`].
-fn with_group_source(mut config: DescribeConfigsResourceResult) -> DescribeConfigsResourceResult {
-    let sources =
-        config.synonyms.iter_mut().map(|synonym| &mut synonym.source).chain([&mut config.config_source]);
-    sources.filter(|source| **source == Source::DynamicTopic as i8).for_each(|source| *source = SOURCE_GROUP);
-    config
-}
-
 fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<Entry<'a>>, ApiError> {
     let name = asked.resource_name.as_str();
     let keys = keys(asked);
@@ -133,8 +119,7 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
         resource::BROKER if name.is_empty() => Ok(describe::cluster(view.image.cluster_settings(), keys)),
         resource::BROKER => {
             this_broker(name, view, " or empty string")?;
-            let mut entries =
-                describe::broker_with_factor(layers, view.image.automatic_replication_factor(0), keys);
+            let mut entries = describe::broker(layers, view.image.automatic_replication_factor(0), keys);
             let factor = entries.iter_mut().find(|entry| entry.name == "offsets.topic.replication.factor");
             if let Some(entry) = factor.filter(|entry| entry.value.is_none()) {
                 entry.value = Some(offsets_replicas(view));

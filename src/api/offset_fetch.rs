@@ -172,11 +172,7 @@ pub fn reply(version: i16, request: &OffsetFetchRequest, groups: &[FetchedGroup]
 }
 
 fn error(partition: &FetchedPartition) -> ErrorCode {
-    if partition.is_unstable() { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { ErrorCode::NONE }
-}
-
-fn leader_epoch(partition: &FetchedPartition) -> i32 {
-    if partition.is_unstable() { -1 } else { partition.leader_epoch }
+    if partition.is_unstable { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { ErrorCode::NONE }
 }
 
 fn grouped_topic(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
@@ -184,7 +180,7 @@ fn grouped_topic(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(partition.offset)
-            .with_committed_leader_epoch(leader_epoch(partition))
+            .with_committed_leader_epoch(partition.leader_epoch)
             .with_error_code(error(partition).0)
             .with_metadata(Some(text(&partition.metadata)))
     };
@@ -199,7 +195,7 @@ fn single_topic(version: i16, topic: &FetchedTopic) -> OffsetFetchResponseTopic 
         OffsetFetchResponsePartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(partition.offset)
-            .with_committed_leader_epoch(if version >= 5 { leader_epoch(partition) } else { -1 })
+            .with_committed_leader_epoch(if version >= 5 { partition.leader_epoch } else { -1 })
             .with_error_code(error(partition).0)
             .with_metadata(Some(text(&partition.metadata)))
     };
@@ -324,7 +320,14 @@ mod tests {
 
     fn fetched(group: &str, error: ErrorCode) -> FetchedGroup {
         let (metadata, topic_id) = ("m".to_owned(), NO_TOPIC_ID);
-        let partition = FetchedPartition { partition: 2, offset: 7, leader_epoch: 3, metadata, topic_id };
+        let partition = FetchedPartition {
+            partition: 2,
+            offset: 7,
+            leader_epoch: 3,
+            metadata,
+            topic_id,
+            is_unstable: false,
+        };
         let topic = FetchedTopic { name: "t".to_owned(), topic_id: NO_TOPIC_ID, partitions: vec![partition] };
         let topics = if error.is_error() { vec![] } else { vec![topic] };
         FetchedGroup { group: group.to_owned(), error, topics }

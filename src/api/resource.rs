@@ -145,7 +145,7 @@ impl<C> Changes<C> {
         self.resources.push((kind, name.clone(), Some(result)));
     }
 
-    /// The group stays unsupported until [`Changes::set_group_results`], which callers of the released functions lack.
+    /// The group stays unsupported until [`Changes::set_group_results`].
     pub(super) fn add_group(&mut self, name: &StrBytes, changes: Vec<SettingChange>) {
         self.groups.push((self.resources.len(), changes));
         self.add_done(GROUP, name, Err(unsupported(GROUP)));

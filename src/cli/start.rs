@@ -58,7 +58,7 @@ pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     };
     let waiting = std::thread::Builder::new().name("signals".into()).spawn(wait);
     waiting.map_err(|e| Failure::failed(format!("cannot wait for signals: {}", tasks::explained(&e))))?;
-    let broker = Broker::start_on(options, medium).map_err(Failure::failed)?;
+    let broker = Broker::start(options, medium).map_err(Failure::failed)?;
     if cfg!(debug_assertions) {
         logging::warn!(
             "this build is not optimized; use `cargo run --release` for production and measurements"

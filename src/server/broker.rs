@@ -122,12 +122,7 @@ impl Broker {
     ///
     /// # Errors
     /// One line that says what is wrong and what to do.
-    pub fn start(options: Options) -> Result<Broker, String> {
-        Broker::start_on(options, Medium::Disk)
-    }
-
-    /// [`Broker::start`], with its directories on `medium`.
-    pub fn start_on(mut options: Options, medium: Medium) -> Result<Broker, String> {
+    pub fn start(mut options: Options, medium: Medium) -> Result<Broker, String> {
         let began = monotonic_ms();
         let sizing = options.fit_to_host()?;
         let placements = Placements::of(&options)?;
@@ -437,7 +432,7 @@ mod tests {
             shards: Some(1),
             ..options()
         };
-        let mut broker = Broker::start(options).unwrap();
+        let mut broker = Broker::start(options, Medium::Disk).unwrap();
         // Nobody listens there any more.
         broker.address = std::net::TcpListener::bind(here()).unwrap().local_addr().unwrap();
         broker.stop();
@@ -449,7 +444,9 @@ mod tests {
         let is_clean = || version_file::read(&RealDisk::new(folder.path()), 1).unwrap().unwrap().clean;
         for _ in 0..2 {
             let (data_dir, listen) = (folder.path().to_owned(), "127.0.0.1:0".to_owned());
-            let broker = Broker::start(Options { data_dir, listen, shards: Some(1), ..options() }).unwrap();
+            let broker =
+                Broker::start(Options { data_dir, listen, shards: Some(1), ..options() }, Medium::Disk)
+                    .unwrap();
             assert!(!is_clean(), "a crash may take records that were in memory alone");
             broker.stop();
             assert!(is_clean());
@@ -498,7 +495,7 @@ mod tests {
         (options.listen, options.rack) = ("0.0.0.0:9092".to_owned(), Some("a".to_owned()));
         options.settings = Settings::from([("num.partitions".to_owned(), "3".to_owned())]);
         let (settings, none) = (settings(&options), Settings::new());
-        let described = describe::broker(Layers { broker: &none, cluster: &none, file: &settings }, None);
+        let described = describe::broker(Layers { broker: &none, cluster: &none, file: &settings }, 1, None);
         for (name, value) in [
             ("node.id", "7"),
             ("broker.id", "7"),

@@ -95,15 +95,6 @@ fn clients_of(files: u64) -> u64 {
     files.saturating_sub(FILES_KEPT.max(files / 4))
 }
 
-/// Checks the process's limits, that it may make the system calls of `executors` executors, and that the kernel is new enough.
-///
-/// # Errors
-/// The first finding.
-pub fn check_process(executors: u64) -> Result<(), String> {
-    check_rings(executors)?;
-    check_common()
-}
-
 /// Checks what both I/O back ends need.
 pub(crate) fn check_common() -> Result<(), String> {
     let files = raise(libc::RLIMIT_NOFILE).map_err(|e| format!("cannot read the open file limit: {e}"))?;
@@ -255,16 +246,11 @@ fn check_io_uring_is_enabled() -> Result<(), String> {
 }
 
 /// Checks that the data folder's file system keeps what is synced and takes direct I/O, and that root leaves other users'
-/// folders alone.
+/// folders alone. A file system in memory is accepted if `medium` allows it.
 ///
 /// # Errors
 /// The first finding.
-pub fn check_data_dir(dir: &Path) -> Result<(), String> {
-    check_data_dir_on(dir, Medium::Disk)
-}
-
-/// [`check_data_dir`], which accepts a file system in memory if `medium` does.
-pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String> {
+pub(crate) fn check_data_dir(dir: &Path, medium: Medium) -> Result<(), String> {
     let path = CString::new(dir.as_os_str().as_bytes())
         .map_err(|_| "the data directory path contains a NUL byte".to_owned())?;
     // SAFETY: `stat` is plain data that the call fills; the path is a C string that lives across it.

@@ -10,14 +10,16 @@ mod device;
 pub mod host;
 pub mod http;
 mod java_regex;
-pub mod node;
+mod node;
 pub mod remote;
 mod runtime;
 mod search;
 pub mod security;
-pub mod shard;
+mod shard;
 pub mod telemetry;
 pub mod tls;
 mod transport;
+
+pub use shard::reencode_replication_frame;
 
 use ringlog_platform::{clock, logging};

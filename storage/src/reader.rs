@@ -15,7 +15,7 @@ mod segment;
 mod window;
 
 use crate::buffers::{Buffer, Buffers};
-use crate::disk::{Disk, Shared, is_damage, mutant as disk_mutant};
+use crate::disk::{Disk, is_damage, mutant as disk_mutant};
 use crate::index::Place;
 use crate::mutant::{self, Mutant};
 use crate::read_plan::ColdRead;
@@ -32,11 +32,10 @@ pub use window::{ScanRead, ScanWindow, Scanned};
 
 /// Records read from a file.
 #[derive(Clone)]
-pub enum ColdRecords {
-    /// A resident range of a mapping. Legacy: no read returns this.
-    Mapped(Shared, Range<usize>),
-    /// A range of a buffer, which goes back to its pool.
-    Read(Arc<Buffer>, Range<usize>),
+pub struct ColdRecords {
+    /// It returns to its pool when the last handle is dropped.
+    buffer: Arc<Buffer>,
+    range: Range<usize>,
 }
 
 impl AsRef<[u8]> for ColdRecords {
@@ -46,39 +45,35 @@ impl AsRef<[u8]> for ColdRecords {
 }
 
 impl ColdRecords {
+    /// A range of a buffer.
+    #[must_use]
+    pub fn new(buffer: Buffer, range: Range<usize>) -> ColdRecords {
+        ColdRecords { buffer: Arc::new(buffer), range }
+    }
+
     /// The bytes.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
-        match self {
-            ColdRecords::Mapped(shared, range) => &shared.as_ref().as_ref()[range.clone()],
-            ColdRecords::Read(buffer, range) => &buffer[range.clone()],
-        }
+        &self.buffer[self.range.clone()]
     }
 
-    /// Bytes of memory that they keep in use: none for what is mapped.
+    /// Bytes of memory that they keep in use.
     #[must_use]
     pub fn memory(&self) -> usize {
-        match self {
-            ColdRecords::Mapped(..) => 0,
-            ColdRecords::Read(buffer, _) => buffer.memory(),
-        }
+        self.buffer.memory()
     }
 
     /// A part of them, without a copy.
     #[must_use]
     pub fn part(&self, part: Range<usize>) -> ColdRecords {
-        let mut records = self.clone();
-        let (ColdRecords::Mapped(_, range) | ColdRecords::Read(_, range)) = &mut records;
-        *range = range.start + part.start..range.start + part.end;
-        records
+        let range = self.range.start + part.start..self.range.start + part.end;
+        ColdRecords { buffer: Arc::clone(&self.buffer), range }
     }
 
     /// Their number.
     #[must_use]
     pub fn len(&self) -> usize {
-        match self {
-            ColdRecords::Mapped(_, range) | ColdRecords::Read(_, range) => range.len(),
-        }
+        self.range.len()
     }
 
     /// Whether there are none.

@@ -89,7 +89,14 @@ fn group_apis(tried: &mut Tried) {
 fn offset_apis(tried: &mut Tried) {
     let fixture = Fixture::new();
     let (metadata, topic_id) = ("m".to_owned(), [9; 16]);
-    let partition = g::FetchedPartition { partition: 2, offset: 7, leader_epoch: 3, metadata, topic_id };
+    let partition = g::FetchedPartition {
+        partition: 2,
+        offset: 7,
+        leader_epoch: 3,
+        metadata,
+        topic_id,
+        is_unstable: false,
+    };
     let topic = g::FetchedTopic { name: "t".into(), topic_id, partitions: vec![partition] };
     let fetched = |error| g::FetchedGroup { group: "g".into(), error, topics: vec![topic.clone()] };
     let asked = m::offset_fetch_request::OffsetFetchRequestTopic::default()

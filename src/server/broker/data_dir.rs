@@ -82,7 +82,7 @@ impl Directories {
             logging::warn!(directory = %home.display(), "replacing the lost metadata log: rejoining the cluster");
         }
         if this.home != Home::Separate {
-            this.metadata_dir = metadata_dir::find_on(&home, options.node_id, metadata, medium)?;
+            this.metadata_dir = metadata_dir::find(&home, options.node_id, metadata, medium)?;
         }
         if !has_several && this.metadata_dir.is_some() {
             // Refuses an old copy without waiting for a quorum.
@@ -253,7 +253,7 @@ impl Directories {
 fn create(path: &Path, medium: Medium) -> Result<(), String> {
     std::fs::create_dir_all(path)
         .map_err(|e| format!("cannot create the data directory {}: {e}", path.display()))?;
-    host::check_data_dir_on(path, medium)
+    host::check_data_dir(path, medium)
 }
 
 /// Whether another process uses the directory, which is a mistake and not a failure of the drive.

@@ -37,12 +37,7 @@ pub struct MetadataDir {
 ///
 /// # Errors
 /// One line that says what is wrong and what to do.
-pub fn find(data: &Path, node_id: i32, given: Option<&str>) -> Result<Option<MetadataDir>, String> {
-    find_on(data, node_id, given, Medium::Disk)
-}
-
-/// [`find`], which accepts a file system in memory if `medium` does.
-pub(crate) fn find_on(
+pub(crate) fn find(
     data: &Path,
     node_id: i32,
     given: Option<&str>,
@@ -60,7 +55,7 @@ pub(crate) fn find_on(
         });
     };
     let shown = place.display();
-    host::check_data_dir_on(&place, medium)?;
+    host::check_data_dir(&place, medium)?;
     let lock = host::take_directory(&place)?;
     let owner = version_file::read_any(&RealDisk::new(&place)).map_err(|e| format!("{shown}: {e}"))?;
     let own = known.map(|known| known.directory_id);
@@ -96,7 +91,7 @@ impl MetadataDir {
     pub(crate) fn open(place: &Path, medium: Medium) -> Result<MetadataDir, String> {
         let created = std::fs::create_dir_all(place).and_then(|()| place.canonicalize());
         let place = created.map_err(|e| format!("metadata.log.dir={}: {e}", place.display()))?;
-        host::check_data_dir_on(&place, medium)?;
+        host::check_data_dir(&place, medium)?;
         Ok(MetadataDir { _lock: host::take_directory(&place)?, place })
     }
 

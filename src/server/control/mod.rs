@@ -20,7 +20,7 @@ pub mod metadata_dir;
 mod metrics;
 pub mod peers;
 mod signal;
-pub mod start;
+pub(crate) mod start;
 mod writer;
 
 pub use ringlog_machine::control_plane::files::recovery;

@@ -336,7 +336,7 @@ pub(super) async fn open(
             pulse: Arc::clone(pulse),
             metrics: Arc::clone(&node.control_plane.peers),
         };
-        (Peers::start_with(setup, node.security.peer_tls.clone()), voters)
+        (Peers::start(setup, node.security.peer_tls.clone()), voters)
     });
     let mut id_conflict = IdConflict::default();
     let mut stored = match &peers {

@@ -7,7 +7,7 @@ use super::{Device, ReadWatch, Trash, Turn};
 use crate::host::syscalls;
 use ringlog_machine::base::io::trash::LARGE_FILE_BYTES;
 use ringlog_machine::base::io::{Class, Operation};
-use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, parent, sync_failed};
+use ringlog_storage::disk::{Disk, Entry, File, Open, block_ceil, parent, sync_failed};
 use ringlog_storage::layout::TRASH;
 use std::cell::Cell;
 use std::io;
@@ -256,14 +256,6 @@ impl File for ScheduledFile {
             }
         }
         Ok(())
-    }
-
-    fn share(&self, len: u64) -> io::Result<Shared> {
-        self.inner.share(len)
-    }
-
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
-        self.inner.make_resident(shared, from, to)
     }
 }
 

@@ -29,7 +29,8 @@ pub fn check_features(dir: &Path, scratch: &str) -> Result<(), String> {
     let Ok(file) = disk.open(scratch, Open::Direct) else { return Ok(()) };
     check("preallocation (fallocate)", file.allocate(0, BLOCK as u64))?;
     check("direct I/O (O_DIRECT) in blocks of 4 KiB", file.write_at(0, &AlignedBuffer::zeroed(BLOCK)))?;
-    let mapped = disk.open(scratch, Open::Read).and_then(|file| file.share(BLOCK as u64));
+    let mapped = std::fs::File::open(dir.join(scratch))
+        .and_then(|file| memmap2::MmapOptions::new().len(BLOCK).map_raw_read_only(&file));
     check("memory-mapped files (mmap)", mapped.map(drop))?;
     check("syncing of directories (fsync)", disk.sync_dir(""))
 }

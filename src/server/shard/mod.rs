@@ -80,7 +80,6 @@ pub(crate) mod upload_reads;
 pub mod watch;
 
 pub(crate) use clients::accept;
-pub use file_reads::COLD_READS_MAX;
 pub use message::Message;
 pub use peers::reencode_replication_frame;
 pub use storage_io::DmaCommit as Commit;

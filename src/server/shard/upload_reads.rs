@@ -56,7 +56,7 @@ impl LogReader for Logs {
             room.split_off_mut(..step.len()).expect("all slices fit").copy_from_slice(step);
             thread::sleep((self.pace)(step.len()));
         }
-        Bytes::from_owner(ColdRecords::Read(Arc::new(buffer), 0..tail.bytes))
+        Bytes::from_owner(ColdRecords::new(buffer, 0..tail.bytes))
     }
 
     fn load_aborted(&mut self, lookup: &mut AbortedLookup) -> io::Result<()> {

@@ -56,9 +56,6 @@ pub struct Entry {
     pub is_dir: bool,
 }
 
-/// A mapped or otherwise shared range of a file's bytes.
-pub type Shared = Arc<dyn AsRef<[u8]> + Send + Sync>;
-
 /// An open file.
 pub trait File: Send + Sync {
     /// Reads until `buffer` is full or the file ends; returns the bytes read.
@@ -128,20 +125,6 @@ pub trait File: Send + Sync {
     /// As for [`File::read_at`].
     fn load(&self, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())
-    }
-    /// Maps the first `len` bytes of a sealed file. Legacy: the broker copies records out of the page cache.
-    ///
-    /// # Errors
-    /// Those of the disk, or `Unsupported`.
-    fn share(&self, _len: u64) -> io::Result<Shared> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-    /// Makes a mapped range resident in memory. Legacy, like [`File::share`].
-    ///
-    /// # Errors
-    /// Those of the disk, for instance of a bad sector, or `Unsupported`.
-    fn make_resident(&self, _shared: &Shared, _from: u64, _to: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
     }
 }
 

@@ -1,8 +1,7 @@
 //! [`Disk`] over the file system of the host.
 
 use super::file_system::FileSystem;
-use super::{BLOCK, Disk, Entry, File, Open, Shared};
-use crate::chunk::AlignedBuffer;
+use super::{BLOCK, Disk, Entry, File, Open};
 use crate::layout;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
@@ -91,17 +90,6 @@ impl RealFile {
         unsafe {
             libc::posix_fadvise(self.file.as_raw_fd(), position.cast_signed(), len.cast_signed(), advice)
         };
-    }
-
-    /// Reads a range and drops the bytes. A range that ends behind the file fails like a bad sector.
-    fn read_range(&self, from: u64, to: u64) -> io::Result<()> {
-        let mut block = AlignedBuffer::zeroed(BLOCK);
-        for position in (page_floor(from, BLOCK as u64)..to).step_by(BLOCK) {
-            if (self.read_at(position, &mut block)? as u64) < (to - position).min(BLOCK as u64) {
-                return Err(io::Error::from_raw_os_error(libc::EIO));
-            }
-        }
-        Ok(())
     }
 
     fn check_alignment(&self, position: u64, bytes: &[u8]) {
@@ -241,42 +229,6 @@ impl File for RealFile {
         }
         Ok(())
     }
-
-    fn share(&self, len: u64) -> io::Result<Shared> {
-        let len = usize::try_from(len).map_err(io::Error::other)?;
-        // SAFETY: only sealed files are mapped; Ringlog never writes or truncates them again, and another
-        // process that did so is outside what a data folder's lock can promise.
-        let map = unsafe { memmap2::MmapOptions::new().len(len).map(&self.file)? };
-        Ok(Arc::new(map))
-    }
-
-    fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {
-        let bytes: &[u8] = shared.as_ref().as_ref();
-        assert!(from <= to && to <= bytes.len() as u64, "the range lies inside the mapping");
-        if from == to {
-            return Ok(());
-        }
-        let start = page_floor(from, page_bytes());
-        // SAFETY: the range lies inside a live mapping that `shared` keeps alive during the call.
-        let result = unsafe {
-            libc::madvise(
-                bytes.as_ptr().add(start as usize).cast_mut().cast(),
-                (to - start) as usize,
-                libc::MADV_POPULATE_READ,
-            )
-        };
-        if result == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            // Touching the range would end in SIGBUS: a read of it says EIO.
-            Some(libc::EFAULT | libc::EHWPOISON) => Err(io::Error::from_raw_os_error(libc::EIO)),
-            // No advice is required: gVisor does not know this one, and a seccomp filter may refuse it.
-            Some(libc::EINVAL | libc::ENOSYS | libc::EPERM) => self.read_range(from, to),
-            _ => Err(error),
-        }
-    }
 }
 
 impl Disk for RealDisk {
@@ -402,22 +354,14 @@ impl Disk for RealDisk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::is_damage;
 
     #[test]
-    fn what_is_made_resident_begins_with_a_whole_page_whatever_its_size() {
+    fn a_position_is_rounded_down_to_a_page_of_any_size() {
         for page in [4 << 10, 16 << 10, 64 << 10] {
             for position in [0, 1, 4096, 70_000, 1 << 20] {
                 let start = page_floor(position, page);
                 assert!(start.is_multiple_of(page) && (start..start + page).contains(&position));
             }
-        }
-        let (folder, page) = (tempfile::tempdir().unwrap(), page_bytes());
-        fs::write(folder.path().join("0.log"), vec![7; 2 * page as usize]).unwrap();
-        let file = RealDisk::new(folder.path()).open("0.log", Open::Read).unwrap();
-        let shared = file.share(2 * page).unwrap();
-        for from in [0, 1, 4096, page - 1, page, 2 * page] {
-            file.make_resident(&shared, from, 2 * page).unwrap();
         }
     }
 
@@ -459,8 +403,8 @@ mod tests {
         fs::write(&path, [7; BLOCK]).unwrap();
         let reader = disk.open("0.log", Open::Read).unwrap();
         assert!(!disk.is_exclusive("0.log").unwrap());
-        let mapping = reader.share(BLOCK as u64).unwrap();
         drop(reader);
+        let mapping = memmap2::MmapOptions::new().map_raw_read_only(&fs::File::open(&path).unwrap()).unwrap();
         assert!(!disk.is_exclusive("0.log").unwrap());
         drop(mapping);
         assert!(disk.is_exclusive("0.log").unwrap());
@@ -490,25 +434,5 @@ mod tests {
         let bytes: Vec<u8> = (0..10_000u32).map(|n| (n % 251) as u8).collect();
         file.write_parts_at(5, &bytes.chunks(3).collect::<Vec<_>>()).unwrap();
         assert_eq!(fs::read(directory.path().join("0.log")).unwrap(), [&[0; 5], &bytes[..]].concat());
-    }
-
-    #[test]
-    fn what_cannot_be_made_resident_is_damage() {
-        const BYTES: u64 = 3 * BLOCK as u64;
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("0.log");
-        fs::write(&path, vec![7; BYTES as usize]).unwrap();
-        let file = RealDisk::new(folder.path()).open("0.log", Open::Read).unwrap();
-        let shared = file.share(BYTES).unwrap();
-        file.make_resident(&shared, 0, BYTES).unwrap();
-        // Behind the end of its file a mapping is as it is over a bad sector.
-        OpenOptions::new().write(true).open(&path).unwrap().set_len(BLOCK as u64).unwrap();
-        file.make_resident(&shared, 0, BLOCK as u64).unwrap();
-        let error = file.make_resident(&shared, 0, BYTES).unwrap_err();
-        assert!(is_damage(&error), "{error}");
-        // The same without the advice.
-        let file = RealFile { file: fs::File::open(&path).unwrap(), direct: false };
-        file.read_range(1, BLOCK as u64).unwrap();
-        assert!(is_damage(&file.read_range(1, BLOCK as u64 + 1).unwrap_err()));
     }
 }

@@ -166,11 +166,11 @@ impl Reading {
 /// Records in a buffer that is not much larger than they are: they keep it for as long as a client takes to read them.
 fn fitted(buffers: &Buffers, buffer: Buffer, found: Range<usize>) -> ColdRecords {
     if 2 * size_for(found.len()) > buffer.memory() {
-        return ColdRecords::Read(Arc::new(buffer), found);
+        return ColdRecords::new(buffer, found);
     }
     let mut small = buffers.get(found.len());
     small[..found.len()].copy_from_slice(&buffer[found.clone()]);
-    ColdRecords::Read(Arc::new(small), 0..found.len())
+    ColdRecords::new(small, 0..found.len())
 }
 
 /// The blocks that hold a part of a file.

@@ -120,9 +120,6 @@ pub struct BacklogCache {
     clock: u64,
 }
 
-// `Store` is released as `UnwindSafe`. The map would ask its chunks to be `RefUnwindSafe`, although it never shares them.
-impl std::panic::UnwindSafe for BacklogCache {}
-
 impl BacklogCache {
     /// Sets the most memory that it grows to.
     pub fn set_limit(&mut self, bytes: usize) {

@@ -10,7 +10,7 @@ use ringlog_net::peer::{
     Answer, Decoder, Expect, Frame, FrameError, HEAD_BYTES, Hello, Identity, Message, Refusal, RefusalReason,
     Request, Stream, VERSION_HIGHEST, VERSIONS, Welcome,
 };
-use ringlog_server::shard::reencode_replication_frame;
+use ringlog_server::reencode_replication_frame;
 use ringlog_storage::PartitionKey;
 use serde_json::json;
 use uuid::Uuid;

@@ -24,6 +24,8 @@ pub enum Source {
     StaticBroker = 4,
     /// Not set anywhere.
     Default = 5,
+    /// Set on the group.
+    DynamicGroup = 8,
 }
 
 /// One layer's value for an option, strongest first in a list.
@@ -92,19 +94,8 @@ fn with_default_for(replicas: usize, mut entry: Entry<'_>) -> Entry<'_> {
     entry
 }
 
-/// Describes a broker's options with every layer. The default of `min.insync.replicas` is that of a topic with
-/// `default.replication.factor` replicas.
-#[must_use]
-pub fn broker<'a>(layers: Layers<'a>, keys: Option<&[String]>) -> Vec<Entry<'a>> {
-    broker_with_factor(layers, 1, keys)
-}
-
-/// Like [`broker`], in a cluster whose new topics get `automatic_factor` replicas if nothing sets their number.
-pub fn broker_with_factor<'a>(
-    layers: Layers<'a>,
-    automatic_factor: i16,
-    keys: Option<&[String]>,
-) -> Vec<Entry<'a>> {
+/// Describes a broker, in a cluster whose new topics get `automatic_factor` replicas if nothing sets their number.
+pub fn broker<'a>(layers: Layers<'a>, automatic_factor: i16, keys: Option<&[String]>) -> Vec<Entry<'a>> {
     const FACTOR: &str = "default.replication.factor";
     let quorum = QuorumConfig::resolve(layers);
     let replicas = if layers.is_set(FACTOR) { layers.number(FACTOR) } else { automatic_factor.into() };
@@ -132,8 +123,7 @@ pub fn cluster<'a>(cluster: &'a Settings, keys: Option<&[String]>) -> Vec<Entry<
         .collect()
 }
 
-/// Describes a group's options. [`Source`] is released and has no variant for a group, so the group's own settings have
-/// [`Source::DynamicTopic`]. As in Kafka, the options without effect appear only where they are set.
+/// Describes a group's options. As in Kafka, the options without effect appear only where they are set.
 pub fn group<'a>(
     own: &'a Settings,
     layers: Layers<'a>,
@@ -143,7 +133,7 @@ pub fn group<'a>(
     selected(GROUP_OPTIONS.iter(), keys)
         .filter(|def| def.has_effect || own.contains_key(def.name))
         .map(|def| {
-            let synonyms = own_synonyms(def, own, layers);
+            let synonyms = own_synonyms(def, own, Source::DynamicGroup, layers);
             let value = match bounded(broker, def.name) {
                 Some(number) => Some(number.value(own).to_string()),
                 None if def.name == RACK_TAGS => {
@@ -164,16 +154,21 @@ fn selected(
 }
 
 /// The own value of a topic or group, followed by the broker's.
-fn own_synonyms<'a>(def: &OptionDef, own: &'a Settings, broker: Layers<'a>) -> Vec<Synonym<'a>> {
+fn own_synonyms<'a>(
+    def: &OptionDef,
+    own: &'a Settings,
+    source: Source,
+    broker: Layers<'a>,
+) -> Vec<Synonym<'a>> {
     let mut synonyms = def.synonym.map_or_else(Vec::new, |name| broker_synonyms(name, broker));
     if let Some(value) = own.get(def.name) {
-        synonyms.insert(0, Synonym { name: def.name, value, source: Source::DynamicTopic });
+        synonyms.insert(0, Synonym { name: def.name, value, source });
     }
     synonyms
 }
 
 fn topic_entry<'a>(def: &'static OptionDef, own: &'a Settings, layers: &TopicLayers<'a>) -> Entry<'a> {
-    let synonyms = own_synonyms(def, own, layers.broker);
+    let synonyms = own_synonyms(def, own, Source::DynamicTopic, layers.broker);
     let value = match def.kind {
         Kind::Int | Kind::Long => Some(layers.number(def.name).to_string()),
         Kind::Boolean | Kind::Double | Kind::String | Kind::List => layers.text(def.name).map(str::to_owned),
@@ -261,7 +256,7 @@ mod tests {
         }
         assert_eq!(find(&entries, "retention.ms").value.as_deref(), Some("604800000"));
         assert_eq!(find(&entries, "min.insync.replicas").value.as_deref(), Some("2"));
-        let entries = broker(layers, None);
+        let entries = broker(layers, 1, None);
         let nulls = entries.iter().filter(|entry| entry.value.is_none()).map(|entry| entry.name);
         let nulls = nulls.filter(|name| !crate::cluster::config::security::is_security_option(name));
         let nulls = nulls.filter(|name| !name.starts_with("ringlog.topic.policy."));

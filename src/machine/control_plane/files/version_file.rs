@@ -209,5 +209,4 @@ mod tests {
             assert!(read.with_siblings().has_siblings());
         }
     }
-
 }

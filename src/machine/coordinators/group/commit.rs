@@ -322,6 +322,7 @@ pub(super) fn fetch_topic(group: Option<&Group>, topic: &FetchTopic) -> FetchedT
 fn fetched(partition: i32, offset: Option<&CommittedOffset>) -> FetchedPartition {
     FetchedPartition {
         partition,
+        is_unstable: false,
         offset: offset.map_or(-1, |offset| offset.offset),
         leader_epoch: offset.map_or(-1, |offset| offset.leader_epoch),
         metadata: offset.map(|offset| offset.metadata.clone()).unwrap_or_default(),

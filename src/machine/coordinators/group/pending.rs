@@ -11,9 +11,6 @@ use ringlog_storage::transactions::Outcome;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Stands for UNSTABLE_OFFSET_COMMIT in the released [`FetchedPartition`]. No committed offset has an epoch below -1.
-const UNSTABLE_EPOCH: i32 = -2;
-
 /// A group, a topic and a partition.
 pub(super) type OffsetKey = (Rc<str>, String, i32);
 
@@ -102,7 +99,8 @@ impl PendingOffsets {
         let unstable = |partition| FetchedPartition {
             partition,
             offset: -1,
-            leader_epoch: UNSTABLE_EPOCH,
+            leader_epoch: -1,
+            is_unstable: true,
             metadata: String::new(),
             topic_id: NO_TOPIC_ID,
         };
@@ -129,14 +127,6 @@ impl PendingOffsets {
                 }),
             }
         }
-    }
-}
-
-impl FetchedPartition {
-    /// Whether the response is UNSTABLE_OFFSET_COMMIT.
-    #[must_use]
-    pub fn is_unstable(&self) -> bool {
-        self.leader_epoch == UNSTABLE_EPOCH
     }
 }
 

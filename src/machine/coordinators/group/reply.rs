@@ -154,6 +154,8 @@ pub struct FetchedPartition {
     pub metadata: String,
     /// The id of the topic that it is of; zeros if unknown.
     pub topic_id: [u8; 16],
+    /// Whether a transaction may still change the offset: the response is UNSTABLE_OFFSET_COMMIT.
+    pub is_unstable: bool,
 }
 
 /// OffsetDelete's answer.

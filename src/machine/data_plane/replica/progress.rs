@@ -2,9 +2,7 @@
 
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
 use super::{CoordinatorEvent, Effect, Host, ReplicaManager, Time, Until};
-use crate::data_plane::partition::WalPosition;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
-use ringlog_storage::wal::Lsn;
 
 impl<H: Host> ReplicaManager<H> {
     /// Continues `waiter` once a led partition has reached an offset, which may be at once.
@@ -51,12 +49,6 @@ impl<H: Host> ReplicaManager<H> {
         self.out.grown.pop()
     }
 
-    /// Completes `token` once a frame of a volume's WAL is durable. The offset in the result has no meaning.
-    pub fn await_durable(&mut self, now: Time, volume: VolumeIx, lsn: Lsn, token: H::WaitToken) {
-        self.waits.insert_wal(WalPosition { volume, lsn }, WalWaiter::Host(token));
-        self.complete_wal_waits(now, volume);
-    }
-
     /// An offset of a partition may have moved: completes the waits that it has passed.
     pub fn complete_waits(&mut self, now: Time, ix: PartitionIx) {
         let offset = |manager: &Self, until| Some(manager.logs.offset(manager.table.get(ix)?, until));
@@ -98,7 +90,6 @@ impl<H: Host> ReplicaManager<H> {
             match waiter {
                 WalWaiter::Deletion(ix, deletion) => self.continue_deletion(now, ix, deletion),
                 WalWaiter::Import(ix, written) => written.proceed(self, now, ix),
-                WalWaiter::Host(token) => self.out.push(Effect::Completed(token, Ok(-1))),
             }
         }
     }

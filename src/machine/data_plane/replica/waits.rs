@@ -45,7 +45,6 @@ pub(super) enum Waiter<H: Host> {
 pub(super) enum WalWaiter<H: Host> {
     Deletion(PartitionIx, Deletion<H>),
     Import(PartitionIx, Written<H>),
-    Host(H::WaitToken),
 }
 
 /// An append whose response is held back.

@@ -132,17 +132,11 @@ impl Drop for Call {
 }
 
 impl Peers {
-    /// Starts listening and dialling on the present executor.
+    /// Starts listening and dialling on the present executor, with TLS between brokers if `tls` is set.
     ///
     /// # Panics
     /// Outside of an executor.
-    #[must_use]
-    pub fn start(setup: Setup) -> Peers {
-        Peers::start_with(setup, None)
-    }
-
-    /// As [`start`](Self::start), with TLS between brokers if `tls` is set.
-    pub(crate) fn start_with(setup: Setup, tls: Option<Arc<PeerTls>>) -> Peers {
+    pub(crate) fn start(setup: Setup, tls: Option<Arc<PeerTls>>) -> Peers {
         Peers(Shell::start(setup, tls))
     }
 

@@ -5,10 +5,11 @@ use super::lab::{Lab, wait};
 use super::leadership::{ME, OTHER, replicate};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::runtime::perturb::{Perturbation, Step};
+use crate::shard::Shard;
 use crate::shard::connection::SHARES;
 use crate::shard::decompress::{OPENED_BYTES_MAX, STREAMING};
+use crate::shard::file_reads::COLD_READS_MAX;
 use crate::shard::memory::Held;
-use crate::shard::{COLD_READS_MAX, Shard};
 use bytes::Bytes;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{

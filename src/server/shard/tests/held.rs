@@ -3,8 +3,8 @@
 use super::lab::{Lab, wait};
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::runtime::task::begin_later;
-use crate::shard::COLD_READS_MAX;
 use crate::shard::Message;
+use crate::shard::file_reads::COLD_READS_MAX;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, FindCoordinatorRequest, MetadataRequest, ProduceRequest};
 use ringlog_machine::base::budget::Class;

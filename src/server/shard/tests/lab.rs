@@ -2,6 +2,7 @@
 
 use crate::broker::{Broker, Options};
 use crate::clock::monotonic_ms;
+use crate::host::file_system::Medium;
 use crate::runtime::perturb::{Perturbation, Source};
 use crate::shard::{Message, NodeState, Shard};
 use ringlog_machine::base::budget::Class;
@@ -67,7 +68,7 @@ impl Lab {
             upgrade: false,
             settings: all,
         };
-        let broker = Broker::start(options).expect("the broker starts");
+        let broker = Broker::start(options, Medium::Disk).expect("the broker starts");
         Lab { broker: Some(broker), perturbation, folder: None }
     }
 

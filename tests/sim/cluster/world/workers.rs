@@ -368,7 +368,7 @@ impl World {
             }
             group::Reply::Fetch(reply) => {
                 match reply.groups[0].topics.first().map(|topic| &topic.partitions[0]) {
-                    Some(found) if found.is_unstable() => {
+                    Some(found) if found.is_unstable => {
                         self.counts.note("unstable offsets");
                         ErrorCode::UNSTABLE_OFFSET_COMMIT
                     }

@@ -372,13 +372,7 @@ impl Inventory {
 
 /// The `VERSION` of a new directory of the broker that `sibling` belongs to.
 pub(super) fn new_version(sibling: &VersionFile, directory_id: Uuid) -> VersionFile {
-    VersionFile {
-        directory_id,
-        founder_level: None,
-        clean: true,
-        lost: Vec::new(),
-        ..sibling.clone()
-    }
+    VersionFile { directory_id, founder_level: None, clean: true, lost: Vec::new(), ..sibling.clone() }
 }
 
 /// Writes both files, and raises the format. After a crash in between, a new directory still counts as empty, and older

@@ -49,8 +49,14 @@ fn an_offset_is_seen_once_durable() {
     let topics = lab.fetched(all);
     assert_eq!((topics.len(), &*topics[0].name), (1, "t"));
     let metadata = "text".to_owned();
-    let expected =
-        FetchedPartition { partition: 0, offset: 42, leader_epoch: 7, metadata, topic_id: [0; 16] };
+    let expected = FetchedPartition {
+        partition: 0,
+        offset: 42,
+        leader_epoch: 7,
+        metadata,
+        topic_id: [0; 16],
+        is_unstable: false,
+    };
     assert_eq!(topics[0].partitions, [expected]);
     assert_eq!(lab.state(), "Empty");
     assert_eq!(lab.describe(GROUP).protocol_type, "");

@@ -397,7 +397,7 @@ async fn run(
     let writer = move || log.clone();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_ansi(false);
     let _log = tracing::subscriber::set_default(subscriber.with_writer(writer).finish());
-    let peers = Peers::start_with(setup, tls);
+    let peers = Peers::start(setup, tls);
     let (running, stopped) = oneshot::local::<()>();
     let stopped = async { _ = stopped.await };
     let serving = task::spawn_detached(stopped.or(serve(peers.clone(), seen, Arc::clone(&pulse))));

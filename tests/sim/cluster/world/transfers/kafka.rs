@@ -71,7 +71,7 @@ fn group_offsets(group: &FetchedGroup) -> Result<Vec<GroupOffset>, ErrorCode> {
     let partitions = group.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let offsets = partitions.map(|(topic, it)| {
         let at = TopicPartition { topic: topic.name.as_str().into(), partition: it.partition };
-        (!it.is_unstable()).then(|| GroupOffset { at, offset: it.offset, metadata: it.metadata.clone() })
+        (!it.is_unstable).then(|| GroupOffset { at, offset: it.offset, metadata: it.metadata.clone() })
     });
     offsets.collect::<Option<_>>().ok_or(ErrorCode::UNSTABLE_OFFSET_COMMIT)
 }
