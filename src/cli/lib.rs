@@ -33,7 +33,6 @@ mod role;
 mod schema;
 mod serving;
 mod start;
-pub mod start_args;
 mod store;
 mod tls;
 mod topic;
@@ -42,6 +41,7 @@ mod tune;
 mod user;
 
 pub use declared::parse_declared;
+pub use start::args::StartArgs;
 
 use std::borrow::Cow;
 use std::process::ExitCode;
@@ -238,7 +238,7 @@ mod tests {
     fn the_defaults_of_start_are_those_of_cli_md() {
         let cli = Cli::try_parse_from(["ringlog", "start"]).unwrap();
         let Command::Start(start::StartCommand { args, .. }) = cli.command else { panic!("start") };
-        assert_eq!(args.data_dir.to_str(), Some("./ringlog-data"));
+        assert_eq!(args.data_dir[0].to_str(), Some("./ringlog-data"));
         assert_eq!((args.listen.as_str(), args.http.as_str()), ("127.0.0.1:9092", "127.0.0.1:9640"));
         assert_eq!((args.node_id, args.log.as_str()), (1, "info"));
         assert!(args.voters.is_empty() && args.peer_listen.is_none());

@@ -1,6 +1,7 @@
 //! `ringlog start`: run a broker.
 
 mod addresses;
+pub(crate) mod args;
 mod children;
 mod command;
 mod flags;
@@ -12,7 +13,7 @@ mod supervisor;
 
 pub(super) use command::StartCommand;
 
-use super::start_args::{LogFormat, StartArgs};
+use args::{LogFormat, StartArgs};
 use notice::Notice;
 use resolve::{Refused, Resolved, resolve};
 use ringlog_client::failure::Failure;
@@ -29,13 +30,13 @@ use std::sync::{Arc, mpsc};
 
 /// Runs a broker until it receives a signal to stop.
 pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
-    let Resolved { command: StartCommand { args, ephemeral, console, registry, .. }, settings, notices } =
+    let Resolved { command: StartCommand { args, .. }, settings, notices } =
         resolve(command, std::env::vars_os(), host::name::HostNames::look_up).map_err(report)?;
     if let Some(cores) = &args.cores {
         // Before any thread starts: those that are not pinned stay there too.
         host::stay_on(&cores.0).map_err(|e| Failure::usage(format!("--cores: {e}")))?;
     }
-    let log_format = args.log_format;
+    let StartArgs { log_format, ephemeral, console, registry, .. } = args;
     start_logging(&args.log, log_format)?;
     notices.iter().for_each(Notice::log);
     let options = options(args, settings);
@@ -86,7 +87,7 @@ fn report(Refused { mut errors, is_usage }: Refused) -> Failure {
 fn options(args: StartArgs, settings: Settings) -> Options {
     let core = |core: u32| core as usize;
     Options {
-        data_dir: args.data_dir,
+        data_dir: args.data_dir.into_iter().next().expect("the flag has a default"),
         listen: args.listen,
         advertise: args.advertise,
         http: (args.http != "off").then_some(args.http),

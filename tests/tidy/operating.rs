@@ -2,7 +2,7 @@
 
 use super::files::{self, File, report};
 use clap::Args;
-use ringlog_cli::start_args::StartArgs;
+use ringlog_cli::StartArgs;
 use serde::Deserialize;
 use yaml_serde::{Deserializer, Value};
 

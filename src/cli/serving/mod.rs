@@ -25,7 +25,7 @@ use serde_json::json;
 use signal_hook::iterator::Signals;
 
 use crate::start;
-use crate::start_args::{self, LogFormat};
+use crate::start::args::{self, LogFormat};
 use ringlog_client::failure::Failure;
 use ringlog_client::kafka::error::ClientError;
 use ringlog_client::output::{print_json, print_line};
@@ -68,7 +68,7 @@ pub(crate) struct Process {
 
 /// `HOST:PORT`, or `:PORT` for all interfaces.
 pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let mut address = start_args::listen_address(text)?;
+    let mut address = args::listen_address(text)?;
     if address.starts_with(':') {
         address.insert_str(0, "0.0.0.0");
     }

@@ -3,7 +3,7 @@
 
 use super::listeners::{self, Listener};
 use super::notice::Notice;
-use crate::start_args::StartArgs;
+use crate::start::args::StartArgs;
 use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::config::security::{ListenerConfig, SecurityConfig};
 use ringlog_server::config::listeners::ADVERTISED;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::supervisor::Supervisor;
 use crate::serving::{CHILD_ADVICE, listen_address};
-use crate::start_args::LogFormat;
+use crate::start::args::LogFormat;
 use crate::{console, registry};
 use ringlog_client::kafka::bracketed;
 use ringlog_machine::cluster::config::security::{ListenerConfig, Mechanism, Protocol};

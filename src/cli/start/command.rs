@@ -1,17 +1,9 @@
-//! The whole command line of `ringlog start`: the flags of [`StartArgs`], later flags, and which of them were given.
+//! The whole command line of `ringlog start`: the flags of [`StartArgs`], and which of them were given.
 
-use crate::start_args::StartArgs;
+use crate::start::args::StartArgs;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use ringlog_server::config::keys::{self, FLAGS};
-use std::net::SocketAddr;
-use std::path::PathBuf;
-
-const CONSOLE: &str = "console";
-const REGISTRY: &str = "registry";
-const EPHEMERAL: &str = "ephemeral";
-const KAFKA_IMAGE: &str = "kafka-image";
-const USER_FILE: &str = "bootstrap-user-file";
 
 const AFTER_HELP: &str = "\
 Flags override environment variables, which override the --config file.
@@ -27,14 +19,6 @@ Examples:
 #[derive(Debug, Clone)]
 pub(crate) struct StartCommand {
     pub(crate) args: StartArgs,
-    /// The data directories after `args.data_dir`.
-    pub(super) more_data_dirs: Vec<PathBuf>,
-    pub(super) ephemeral: bool,
-    pub(super) console: Option<SocketAddr>,
-    pub(super) registry: Option<SocketAddr>,
-    pub(super) bootstrap_user_file: Option<String>,
-    /// Whether the variables and files of the image `apache/kafka` are read.
-    pub(super) is_kafka_image: bool,
     /// The flags that are on the command line. The others hold defaults, which a file or the environment overrides.
     pub(super) given: Vec<&'static str>,
 }
@@ -46,32 +30,7 @@ fn id(flag: &str) -> String {
 
 impl Args for StartCommand {
     fn augment_args(command: Command) -> Command {
-        let ephemeral = Arg::new(EPHEMERAL)
-            .long(EPHEMERAL)
-            .action(ArgAction::SetTrue)
-            .help("Allow a data directory on tmpfs, for tests; nothing is durable there");
-        let user_file = Arg::new("bootstrap_user_file").long(USER_FILE).value_name("FILE").help(
-            "File of NAME=PASSWORD lines: the users that a cluster creates once, such as the first admin",
-        );
-        // Only the image's script passes it.
-        let kafka_image = Arg::new(KAFKA_IMAGE).long(KAFKA_IMAGE).action(ArgAction::SetTrue).hide(true);
-        let child = |name| {
-            Arg::new(name).long(name).value_name("HOST:PORT").num_args(0..=1).default_missing_value("on")
-        };
-        let registry = child(REGISTRY)
-            .value_parser(super::children::registry_address)
-            .help("Also run the schema registry, on this address or 127.0.0.1:8081");
-        let console = child(CONSOLE)
-            .value_parser(super::children::console_address)
-            .help("Also run the web console, on this loopback address or 127.0.0.1:9680");
-        let command = StartArgs::augment_args(command)
-            .arg(console)
-            .arg(registry)
-            .arg(ephemeral)
-            .arg(user_file)
-            .arg(kafka_image)
-            .after_help(AFTER_HELP);
-        command.mut_args(|arg| {
+        StartArgs::augment_args(command).after_help(AFTER_HELP).mut_args(|arg| {
             let Some((flag, kafka)) = FLAGS.iter().find(|(flag, _)| arg.get_long() == Some(*flag)) else {
                 return arg;
             };
@@ -93,22 +52,7 @@ impl FromArgMatches for StartCommand {
         let mut args = StartArgs::from_arg_matches(matches)?;
         args.listen = all("listen").expect("it has a default");
         args.advertise = all("advertise");
-        Ok(StartCommand {
-            args,
-            more_data_dirs: matches
-                .get_many::<PathBuf>("data_dir")
-                .into_iter()
-                .flatten()
-                .skip(1)
-                .cloned()
-                .collect(),
-            bootstrap_user_file: matches.get_one::<String>(&id(USER_FILE)).cloned(),
-            console: matches.get_one::<Option<SocketAddr>>(CONSOLE).copied().flatten(),
-            registry: matches.get_one::<Option<SocketAddr>>(REGISTRY).copied().flatten(),
-            ephemeral: matches.get_flag(EPHEMERAL),
-            is_kafka_image: matches.get_flag(KAFKA_IMAGE),
-            given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect(),
-        })
+        Ok(StartCommand { args, given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect() })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

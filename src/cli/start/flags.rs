@@ -2,7 +2,7 @@
 
 use super::command::StartCommand;
 use super::listeners::has_unnamed;
-use crate::start_args::{self, LogFormat, listen_address};
+use crate::start::args::{LogFormat, listen_address};
 use clap::ValueEnum;
 use ringlog_client::units;
 use ringlog_machine::cluster::config::security::Protocol;
@@ -27,9 +27,7 @@ struct Chooser<'a> {
 
 /// Removes the keys that stand for flags from `entries`, and applies them to `command`.
 pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: &mut Vec<Problem>) -> Chosen {
-    let StartCommand {
-        args, more_data_dirs, ephemeral, console, registry, bootstrap_user_file, given, ..
-    } = command;
+    let StartCommand { args, given } = command;
     let listeners::Listeners { bound, advertised } = listeners::take(entries, problems);
     let node_id = node_id(entries, problems);
     let log_dirs = strongest([entries.take("log.dir"), entries.take("log.dirs")]);
@@ -41,17 +39,17 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
         "-1" => Err("Ringlog does not generate node ids: set node.id to a number of at least 0".to_owned()),
         _ => at_least(0, text),
     });
-    chooser.set("data-dir", log_dirs, &mut args.data_dir, |text| Ok(PathBuf::from(text)));
-    chooser.set("listen", bound.clients.clone(), &mut args.listen, start_args::listeners);
+    chooser.set("data-dir", log_dirs, &mut args.data_dir, |text| Ok(vec![PathBuf::from(text)]));
+    chooser.set("listen", bound.clients.clone(), &mut args.listen, super::args::listeners);
     chooser.set("advertise", advertised.clients, &mut args.advertise, |text| {
-        start_args::listeners(text).map(Some)
+        super::args::listeners(text).map(Some)
     });
     chooser.set("peer-listen", bound.peer, &mut args.peer_listen, address);
     chooser.set("peer-advertise", advertised.peer, &mut args.peer_advertise, address);
     chooser.set("voters", voters, &mut args.voters, |text| split_list(text).map(units::voter).collect());
     chooser.set("join", bootstrap, &mut args.join, |text| split_list(text).map(server).collect());
     chooser.set("rack", rack, &mut args.rack, |text| Ok(Some(text.to_owned())));
-    chooser.set("http", None, &mut args.http, start_args::http_address);
+    chooser.set("http", None, &mut args.http, super::args::http_address);
     chooser.set("shards", None, &mut args.shards, |text| at_least(1, text).map(Some));
     chooser.set("cores", None, &mut args.cores, |text| units::core_list(text).map(Some));
     chooser.set("control-core", None, &mut args.control_core, |text| at_least(0, text).map(Some));
@@ -60,20 +58,21 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
         LogFormat::from_str(text, true)
             .map_err(|_| format!("`{text}` is not a log format; write text or json"))
     });
-    chooser.set("console", None, console, super::children::console_address);
-    chooser.set("registry", None, registry, super::children::registry_address);
-    chooser.set("ephemeral", None, ephemeral, boolean);
-    chooser.set("bootstrap-user-file", None, bootstrap_user_file, |text| Ok(Some(text.to_owned())));
+    chooser.set("console", None, &mut args.console, super::children::console_address);
+    chooser.set("registry", None, &mut args.registry, super::children::registry_address);
+    chooser.set("ephemeral", None, &mut args.ephemeral, boolean);
+    chooser.set("bootstrap-user-file", None, &mut args.bootstrap_user_file, |text| Ok(Some(text.to_owned())));
 
     if let Some(overridden) = bound.clients.filter(|_| has_unnamed(&args.listen)) {
         chooser.problems.extend(check_not_downgraded(&overridden, chooser.entries));
     }
 
     if let Some(entry) = chooser.chosen.get("data-dir").filter(|entry| entry.name.starts_with("log.dir")) {
-        let mut paths = split_list(&entry.value).map(PathBuf::from);
-        match paths.next() {
-            Some(first) => (args.data_dir, *more_data_dirs) = (first, paths.collect()),
-            None => chooser.problems.push(entry.problem("list at least one data directory")),
+        let paths: Vec<PathBuf> = split_list(&entry.value).map(PathBuf::from).collect();
+        if paths.is_empty() {
+            chooser.problems.push(entry.problem("list at least one data directory"));
+        } else {
+            args.data_dir = paths;
         }
     }
     chooser.chosen

@@ -1,7 +1,7 @@
 //! The client listeners: pairs the addresses of `--listen` and `--advertise` by name.
 
 use super::flags::Chosen;
-use crate::start_args::StartArgs;
+use crate::start::args::StartArgs;
 use ringlog_machine::cluster::config::{Settings, split_list};
 use ringlog_server::config::listeners::{ADVERTISED, LISTENERS};
 use ringlog_server::config::source::{Origin, Problem};

@@ -12,7 +12,7 @@
 use super::addresses::{HostName, is_localhost, is_wildcard, split};
 use super::flags::Chosen;
 use super::notice::Notice;
-use crate::start_args::StartArgs;
+use crate::start::args::StartArgs;
 use ringlog_machine::cluster::config::split_list;
 use ringlog_server::config::keys::{BOOTSTRAP_SERVERS, VOTERS};
 use ringlog_server::config::source::{Entries, Entry, Problem};

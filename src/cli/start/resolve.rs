@@ -59,7 +59,7 @@ pub(super) fn resolve(
         }
     }
     let mut unread = variables.clone();
-    if command.is_kafka_image {
+    if command.args.kafka_image {
         let warnings = kafka_image::read(Path::new("/"), &mut unread, &mut entries, &mut flag_problems);
         notices.extend(warnings.into_iter().map(Notice::KafkaImage));
     }
@@ -71,7 +71,7 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
-    if !command.is_kafka_image {
+    if !command.args.kafka_image {
         kafka_image::refuse_unread_mount(Path::new("/"), &entries, &mut problems);
     }
     notices.extend(environment::unread(&unread, &entries, &mut problems).into_iter().map(Notice::Unread));
@@ -81,7 +81,7 @@ pub(super) fn resolve(
     flag_problems.extend(quorum::check_roles(&entries));
     let mut checked = settings::check(&entries, &mut problems);
     checked.settings.extend(log_dirs(&command, &mut problems));
-    let user_file = command.bootstrap_user_file.clone();
+    let user_file = command.args.bootstrap_user_file.clone();
     checked.settings.extend(user_file.map(|path| (keys::key("bootstrap-user-file"), path)));
     if flag_problems.is_empty() {
         let args = &mut command.args;
@@ -122,11 +122,11 @@ pub(super) fn resolve(
 
 /// The setting that passes several data directories to the broker.
 fn log_dirs(command: &StartCommand, problems: &mut Vec<Problem>) -> Option<(String, String)> {
-    if command.more_data_dirs.is_empty() {
+    if command.args.data_dir.len() == 1 {
         return None;
     }
     let mut list = Vec::new();
-    for path in std::iter::once(&command.args.data_dir).chain(&command.more_data_dirs) {
+    for path in &command.args.data_dir {
         match path.to_str().filter(|text| !text.contains(',') && text.trim() == *text) {
             Some(text) => list.push(text),
             None => problems.push(Origin::CommandLine.problem(format!(

@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::start_args::CoreList;
 use plan::{Item, Status};
 use ringlog_client::failure::Failure;
 use ringlog_client::units;
+use ringlog_client::units::CoreList;
 use saved::Saved;
 use tree::Tree;
 

@@ -1,7 +1,7 @@
 //! Tests of merging the sources, with files as Kafka operators have them. Nothing listens.
 
 use super::*;
-use crate::start_args::{LogFormat, StartArgs};
+use crate::start::args::{LogFormat, StartArgs};
 use clap::{Args, FromArgMatches};
 use ringlog_server::host::name::HostNames;
 
@@ -52,16 +52,7 @@ fn every_flag_has_a_key_and_a_variable() {
         let pairs = values.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs.map(|(flag, value)| format!("{}={value}{separator}", name(flag))).collect::<String>()
     };
-    let shown = |resolved: Result<Resolved, Refused>| {
-        let command = resolved.unwrap().command;
-        format!(
-            "{:?} {} {:?} {:?}",
-            command.args,
-            command.ephemeral,
-            command.bootstrap_user_file,
-            (command.console, command.registry)
-        )
-    };
+    let shown = |resolved: Result<Resolved, Refused>| format!("{:?}", resolved.unwrap().command.args);
     let by_flags = shown(run("", "", &(spelled(|flag| format!("--{flag}"), " ") + "--ephemeral")));
     assert_eq!(shown(run(&(spelled(keys::key, "\n") + "ringlog.ephemeral=true"), "", "")), by_flags);
     let variables = spelled(|flag| keys::variable(flag).replace("RINGLOG_", ""), " ") + "EPHEMERAL=1";
@@ -90,8 +81,8 @@ fn flags_override_the_environment_which_overrides_the_file() {
     // A flag counts even with its default value, and what it overrides is not validated.
     assert_eq!(effective("NODE_ID=ringlog-0", "--set node.id=7 --node-id 1"), (1, 5));
     assert_eq!(args("", "LISTEN=h:1 LISTENERS=PLAINTEXT://h:2", "").listen, "h:2");
-    assert_eq!(args("log.dirs=/a,\nlog.dir=/b", "", "").data_dir.to_str(), Some("/a"));
-    assert_eq!(args("log.dirs=/a,/b", "DATA_DIR=/c", "").data_dir.to_str(), Some("/c"));
+    assert_eq!(args("log.dirs=/a,\nlog.dir=/b", "", "").data_dir[0].to_str(), Some("/a"));
+    assert_eq!(args("log.dirs=/a,/b", "DATA_DIR=/c", "").data_dir[0].to_str(), Some("/c"));
 }
 
 #[test]
@@ -104,7 +95,7 @@ fn every_source_lists_several_data_directories() {
         ("log.dirs=/c,/d", "", "--data-dir /a --data-dir /b"),
     ] {
         let resolved = run(file, variables, flags).unwrap();
-        assert_eq!(resolved.command.args.data_dir.to_str(), Some("/a"));
+        assert_eq!(resolved.command.args.data_dir[0].to_str(), Some("/a"));
         assert_eq!(resolved.settings["log.dirs"], "/a,/b");
     }
     assert!(!run("log.dirs=/a,/b", "", "--data-dir /a").unwrap().settings.contains_key("log.dirs"));

@@ -1,18 +1,20 @@
-//! The flags of `ringlog start`. `start/` merges them with the environment and the configuration file.
+//! The flags of `ringlog start`. `resolve` merges them with the environment and the configuration file.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args, ValueEnum};
 
+use super::children::{console_address, registry_address};
 use ringlog_client::units;
-pub use ringlog_client::units::{CoreList, Voter};
+use ringlog_client::units::{CoreList, Voter};
 
 /// Options of `ringlog start`.
 #[derive(Args, Debug, Clone)]
 pub struct StartArgs {
     /// Data directory; created if absent. Repeatable, once for each drive
-    #[arg(long, value_name = "DIR", default_value = "./ringlog-data", action = ArgAction::Append)]
-    pub data_dir: PathBuf,
+    #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
+    pub data_dir: Vec<PathBuf>,
     /// Listener for clients, such as SASL_SSL://:9093; repeatable. No name means PLAINTEXT, :PORT all interfaces, port 0 a free port
     #[arg(long, value_name = "[NAME://]HOST:PORT", default_value = "127.0.0.1:9092")]
     #[arg(action = ArgAction::Append, value_parser = listeners)]
@@ -65,10 +67,28 @@ pub struct StartArgs {
     /// Log format
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
+    // The full path makes clap parse the whole `Option`, which is `None` for `off`.
+    /// Also run the web console, on this loopback address or 127.0.0.1:9680
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "on")]
+    #[arg(value_parser = console_address, default_value = "off", hide_default_value = true)]
+    pub console: std::option::Option<SocketAddr>,
+    /// Also run the schema registry, on this address or 127.0.0.1:8081
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "on")]
+    #[arg(value_parser = registry_address, default_value = "off", hide_default_value = true)]
+    pub registry: std::option::Option<SocketAddr>,
+    /// Allow a data directory on tmpfs, for tests; nothing is durable there
+    #[arg(long)]
+    pub ephemeral: bool,
+    /// File of NAME=PASSWORD lines: the users that a cluster creates once, such as the first admin
+    #[arg(long, value_name = "FILE")]
+    pub bootstrap_user_file: Option<String>,
+    /// Read the variables and files of the image `apache/kafka`. Only the image's script passes it
+    #[arg(long, hide = true)]
+    pub kafka_image: bool,
 }
 
 /// `HOST:PORT`, or `:PORT`.
-pub(super) fn listen_address(text: &str) -> Result<String, String> {
+pub(crate) fn listen_address(text: &str) -> Result<String, String> {
     let is_port_only = text.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     if is_port_only { Ok(text.to_owned()) } else { units::address(text) }
 }
