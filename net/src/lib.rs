@@ -9,13 +9,13 @@
 pub mod fetch;
 pub mod frame;
 pub mod guard;
-pub mod messages;
 pub mod outgoing;
 pub mod peer;
 pub mod produce;
 #[cfg(test)]
 mod request_tests;
 pub mod response;
+pub mod share_fetch;
 
 pub use ringlog_wire as wire;
 #[doc(inline)]

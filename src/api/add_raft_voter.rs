@@ -9,7 +9,6 @@ use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
 use ringlog_machine::control_plane::control::VoterChange;
-use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 
 /// The change.
@@ -29,23 +28,23 @@ pub fn reply(result: &Result<(), ApiError>) -> AddRaftVoterResponse {
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
-impl Api for latest::AddRaftVoterRequest {
+impl Api for AddRaftVoterRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
     const AUDIT: Audit<Self> = Some(audit_items);
 
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::AddRaftVoterResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AddRaftVoterResponse> {
         access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))).into())
     }
 
-    fn set_throttle_ms(response: &mut latest::AddRaftVoterResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut AddRaftVoterResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &latest::AddRaftVoterResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &AddRaftVoterResponse, visit: &mut dyn FnMut(ErrorCode)) {
         visit(ErrorCode(response.error_code));
     }
 }
 
-fn audit_items(request: &latest::AddRaftVoterRequest, visit: &mut dyn FnMut(Value)) {
+fn audit_items(request: &AddRaftVoterRequest, visit: &mut dyn FnMut(Value)) {
     visit(json!({"node": request.voter_id}));
 }

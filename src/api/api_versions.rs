@@ -15,24 +15,19 @@ use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::features::IMPLIED_FEATURES;
 use ringlog_machine::cluster::metadata::id_text;
-use ringlog_net::messages as latest;
 
 /// The first version that may name features whose lowest level is 0 (KIP-1022): earlier clients fail on them.
 const FEATURE_LEVEL_ZERO_SINCE: i16 = 4;
 
 /// The response to an authenticated client. If the client meant to reach another cluster or broker, its metadata is stale and
 /// it must bootstrap again (KIP-1242).
-pub fn respond(
-    version: i16,
-    request: &latest::ApiVersionsRequest,
-    view: View<'_>,
-) -> latest::ApiVersionsResponse {
+pub fn respond(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiVersionsResponse {
     let response = respond_before_login(version, request, view);
     let is_misrouted = request.cluster_id.as_deref().is_some_and(|cluster| {
         request.node_id != view.node_id || view.image.cluster_id().is_some_and(|id| id_text(id) != cluster)
     });
     if is_misrouted && response.error_code == ErrorCode::NONE.0 {
-        return refuse(ErrorCode::REBOOTSTRAP_REQUIRED).into();
+        return refuse(ErrorCode::REBOOTSTRAP_REQUIRED);
     }
     response
 }
@@ -40,13 +35,13 @@ pub fn respond(
 /// The response before a SASL login. As in Kafka, it does not reveal whether the cluster and node ids match.
 pub fn respond_before_login(
     version: i16,
-    request: &latest::ApiVersionsRequest,
+    request: &ApiVersionsRequest,
     view: View<'_>,
-) -> latest::ApiVersionsResponse {
+) -> ApiVersionsResponse {
     if request.cluster_id.is_some() != (request.node_id != -1) {
-        return refuse(ErrorCode::INVALID_REQUEST).into();
+        return refuse(ErrorCode::INVALID_REQUEST);
     }
-    reply(version, request, view).into()
+    reply(version, request, view)
 }
 
 /// The answer to a version that is served.
@@ -106,20 +101,20 @@ fn is_software_name(name: &str) -> bool {
         && bytes.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-'))
 }
 
-impl Api for latest::ApiVersionsRequest {
+impl Api for ApiVersionsRequest {
     /// Open to every client: it is needed to bootstrap.
     const PERMISSIONS: &[Permission] = &[];
     const AUDIT: Audit<Self> = None;
 
-    fn restrict(&mut self, _: Scope<'_>) -> Restricted<latest::ApiVersionsResponse> {
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<ApiVersionsResponse> {
         Restricted::No
     }
 
-    fn set_throttle_ms(response: &mut latest::ApiVersionsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut ApiVersionsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &latest::ApiVersionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &ApiVersionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         visit(ErrorCode(response.error_code));
     }
 }
@@ -182,8 +177,7 @@ mod tests {
             (cluster, -1, invalid, invalid),
             (None, node, invalid, invalid),
         ] {
-            let request =
-                latest::ApiVersionsRequest { base: request(), cluster_id: cluster_id.map(text), node_id };
+            let request = request().with_cluster_id(cluster_id.map(text)).with_node_id(node_id);
             assert_eq!(respond_before_login(5, &request, view).error_code, before_login.0, "{request:?}");
             assert_eq!(respond(5, &request, view).error_code, after_login.0, "{request:?}");
         }

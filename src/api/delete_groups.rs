@@ -9,7 +9,6 @@ use crate::wire::group_id;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 
 /// The groups, each once, to be dealt out to their coordinators.
@@ -27,11 +26,11 @@ pub fn reply(results: &[(String, ErrorCode)]) -> DeleteGroupsResponse {
     DeleteGroupsResponse::default().with_results(results.collect())
 }
 
-impl Api for latest::DeleteGroupsRequest {
+impl Api for DeleteGroupsRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Delete on Group)];
     const AUDIT: Audit<Self> = Some(audit_items);
 
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::DeleteGroupsResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DeleteGroupsResponse> {
         access::split(
             &mut self.groups_names,
             |group| scope.access.check_group(group),
@@ -42,20 +41,20 @@ impl Api for latest::DeleteGroupsRequest {
         )
     }
 
-    fn merge(response: &mut latest::DeleteGroupsResponse, denied: latest::DeleteGroupsResponse) {
+    fn merge(response: &mut DeleteGroupsResponse, denied: DeleteGroupsResponse) {
         response.results.extend(denied.results);
     }
 
-    fn set_throttle_ms(response: &mut latest::DeleteGroupsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut DeleteGroupsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &latest::DeleteGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &DeleteGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: results [code]);
     }
 }
 
-fn audit_items(request: &latest::DeleteGroupsRequest, visit: &mut dyn FnMut(Value)) {
+fn audit_items(request: &DeleteGroupsRequest, visit: &mut dyn FnMut(Value)) {
     for group in &request.groups_names {
         visit(json!({"group": group.as_str()}));
     }

@@ -12,7 +12,6 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Topic;
-use ringlog_net::messages as latest;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -123,15 +122,14 @@ pub fn offline(path: &str) -> DescribeLogDirsResult {
 
 /// The response with these entries. A directory is cordoned (KIP-1066) if it is online and an operator has closed it to new
 /// replicas: by `cordoned.log.dirs`, or by draining it or its broker.
-pub fn respond(results: Vec<DescribeLogDirsResult>, view: View<'_>) -> latest::DescribeLogDirsResponse {
+pub fn respond(results: Vec<DescribeLogDirsResult>, view: View<'_>) -> DescribeLogDirsResponse {
     let (image, node) = (view.image, view.node_id);
     let is_cordoned = |path: &str| {
         let entry = image.directories(node).iter().find(|it| it.is_online() && it.path == path);
         image.is_cordoned(node)
             || entry.is_some_and(|it| it.is_draining || image.is_directory_cordoned(node, it))
     };
-    let mut response =
-        latest::DescribeLogDirsResponse::from(DescribeLogDirsResponse::default().with_results(results));
+    let mut response = DescribeLogDirsResponse::default().with_results(results);
     for result in &mut response.results {
         result.is_cordoned = result.error_code == ErrorCode::NONE.0 && is_cordoned(&result.log_dir);
     }
@@ -142,22 +140,22 @@ fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-impl Api for latest::DescribeLogDirsRequest {
+impl Api for DescribeLogDirsRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
     const AUDIT: Audit<Self> = None;
 
     /// Versions below 3 have no error code, so the client sees no directories.
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::DescribeLogDirsResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeLogDirsResponse> {
         access::whole(scope.access.check_cluster(), |error| {
-            DescribeLogDirsResponse::default().with_error_code(error.0).into()
+            DescribeLogDirsResponse::default().with_error_code(error.0)
         })
     }
 
-    fn set_throttle_ms(response: &mut latest::DescribeLogDirsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut DescribeLogDirsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &latest::DescribeLogDirsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &DescribeLogDirsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: code results [code]);
     }
 }

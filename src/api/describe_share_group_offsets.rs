@@ -6,16 +6,16 @@ use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::wire::{group_id, some_text, topic_name};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestTopic;
-use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::security::acl::ResourceType;
-use ringlog_machine::coordinators::membership::GroupError;
-use ringlog_machine::coordinators::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
-use ringlog_net::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+use kafka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as ResponseGroup,
     DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
     DescribeShareGroupOffsetsResponseTopic as ResponseTopic,
 };
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::security::acl::ResourceType;
+use ringlog_machine::coordinators::membership::GroupError;
+use ringlog_machine::coordinators::share::state::{OffsetsAction, OffsetsRequest, TopicOffsets};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -56,46 +56,37 @@ pub fn group(
         Err(error) => return refused_group(id, &error),
     };
     let topics = topics.iter().filter(|topic| access.shows(ResourceType::Topic, &topic.name)).map(|topic| {
-        let partitions = topic.partitions.iter().map(|it| ResponsePartition {
-            partition_index: it.index,
-            start_offset: it.start_offset,
-            leader_epoch: it.leader_epoch,
-            lag: it.lag(high_watermark(PartitionKey { topic: topic.id, partition: it.index })),
-            ..Default::default()
+        let partitions = topic.partitions.iter().map(|it| {
+            ResponsePartition::default()
+                .with_partition_index(it.index)
+                .with_start_offset(it.start_offset)
+                .with_leader_epoch(it.leader_epoch)
+                .with_lag(it.lag(high_watermark(PartitionKey { topic: topic.id, partition: it.index })))
         });
-        ResponseTopic {
-            topic_name: topic_name(&topic.name),
-            topic_id: topic.id,
-            partitions: partitions.collect(),
-        }
+        ResponseTopic::default()
+            .with_topic_name(topic_name(&topic.name))
+            .with_topic_id(topic.id)
+            .with_partitions(partitions.collect())
     });
-    ResponseGroup { group_id: group_id(id), topics: topics.collect(), ..Default::default() }
+    ResponseGroup::default().with_group_id(group_id(id)).with_topics(topics.collect())
 }
 
 pub fn reply(groups: Vec<ResponseGroup>) -> DescribeShareGroupOffsetsResponse {
-    DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
+    DescribeShareGroupOffsetsResponse::default().with_groups(groups)
 }
 
 fn refused_group(id: &str, error: &GroupError) -> ResponseGroup {
-    ResponseGroup {
-        group_id: group_id(id),
-        topics: Vec::new(),
-        error_code: error.code.0,
-        error_message: some_text(error.message.as_deref()),
-    }
+    ResponseGroup::default()
+        .with_group_id(group_id(id))
+        .with_error_code(error.code.0)
+        .with_error_message(some_text(error.message.as_deref()))
 }
 
 fn refused_topic(topic: &RequestTopic, error: ErrorCode) -> ResponseTopic {
-    let refused = ResponsePartition { start_offset: -1, error_code: error.0, ..Default::default() };
-    let partitions = topic
-        .partitions
-        .iter()
-        .map(|&partition_index| ResponsePartition { partition_index, ..refused.clone() });
-    ResponseTopic {
-        topic_name: topic.topic_name.clone(),
-        partitions: partitions.collect(),
-        ..Default::default()
-    }
+    let refused = ResponsePartition::default().with_start_offset(-1).with_error_code(error.0);
+    let partitions =
+        topic.partitions.iter().map(|&partition_index| refused.clone().with_partition_index(partition_index));
+    ResponseTopic::default().with_topic_name(topic.topic_name.clone()).with_partitions(partitions.collect())
 }
 
 impl Api for DescribeShareGroupOffsetsRequest {
@@ -117,7 +108,7 @@ impl Api for DescribeShareGroupOffsetsRequest {
                 |topic| scope.access.check_topic(&topic.topic_name),
                 refused_topic,
             );
-            denied.push(ResponseGroup { group_id: group.group_id.clone(), topics, ..Default::default() });
+            denied.push(ResponseGroup::default().with_group_id(group.group_id.clone()).with_topics(topics));
         }
         Restricted::Partly(reply(denied))
     }

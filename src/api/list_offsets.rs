@@ -12,7 +12,6 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Image;
-use ringlog_net::messages as latest;
 use std::collections::{HashMap, HashSet};
 
 /// What a partition answers.
@@ -99,11 +98,11 @@ pub fn reply(version: i16, plan: Plan<i64>, answers: Vec<Result<Found, ErrorCode
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-impl Api for latest::ListOffsetsRequest {
+impl Api for ListOffsetsRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Describe on Topic)];
     const AUDIT: Audit<Self> = None;
 
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::ListOffsetsResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ListOffsetsResponse> {
         access::split(
             &mut self.topics,
             |topic| scope.access.check_topic(&topic.name),
@@ -119,15 +118,15 @@ impl Api for latest::ListOffsetsRequest {
         )
     }
 
-    fn merge(response: &mut latest::ListOffsetsResponse, denied: latest::ListOffsetsResponse) {
-        response.topics.extend(denied.base.topics);
+    fn merge(response: &mut ListOffsetsResponse, denied: ListOffsetsResponse) {
+        response.topics.extend(denied.topics);
     }
 
-    fn set_throttle_ms(response: &mut latest::ListOffsetsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut ListOffsetsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &latest::ListOffsetsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &ListOffsetsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: topics [partitions [code]]);
     }
 }

@@ -15,7 +15,7 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::coordinators::group::{CommitPartition, CommitReply, CommitRequest, CommitTopic};
-use ringlog_net::{guard, messages};
+use ringlog_net::guard;
 use uuid::Uuid;
 
 /// The first version that gives topics by id.
@@ -95,7 +95,7 @@ pub fn reply_with_ids(
     response
 }
 
-impl Api for messages::OffsetCommitRequest {
+impl Api for OffsetCommitRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Read on Group), permission!(Read on Topic)];
     const AUDIT: Audit<Self> = None;
 

@@ -21,7 +21,6 @@ use ringlog_machine::coordinators::group::{
     FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID, Request,
 };
 use ringlog_machine::coordinators::membership::{FetchingMember, GroupRequest};
-use ringlog_net::messages;
 use std::collections::{HashMap, HashSet};
 use uuid::Uuid;
 
@@ -226,7 +225,7 @@ fn refused_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFet
         .with_partitions(topic.partition_indexes.iter().map(partition).collect())
 }
 
-impl Api for messages::OffsetFetchRequest {
+impl Api for OffsetFetchRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Describe on Group), permission!(Describe on Topic)];
     const AUDIT: Audit<Self> = None;
 

@@ -7,14 +7,14 @@ use crate::table::ApiId;
 use crate::wire::text;
 use bytes::Bytes;
 use kafka_protocol::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
 };
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::config::security::Mechanism;
 use ringlog_machine::cluster::security::sasl::Failure;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::guard;
-use ringlog_net::messages::ApiVersionsRequest;
 
 /// The longest session that a response announces. Java clients convert it to nanoseconds, which must not overflow.
 const LIFETIME_MS_MAX: u64 = 365 * 24 * 3_600_000;

@@ -7,16 +7,15 @@ use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::leaders::Leaders;
 use crate::wire::{some_text, text};
-use kafka_protocol::messages::GroupId;
 use kafka_protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
+use kafka_protocol::messages::{GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{AckKind, Acknowledgement, OPEN_EPOCH};
 use ringlog_net::TopicRef;
-use ringlog_net::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -145,11 +144,9 @@ pub fn plan(request: &ShareAcknowledgeRequest) -> Result<Plan, ApiError> {
 }
 
 pub fn refuse(error: &ApiError) -> ShareAcknowledgeResponse {
-    ShareAcknowledgeResponse {
-        error_code: error.code.0,
-        error_message: Some(text(&error.message)),
-        ..Default::default()
-    }
+    ShareAcknowledgeResponse::default()
+        .with_error_code(error.code.0)
+        .with_error_message(Some(text(&error.message)))
 }
 
 pub fn reply(
@@ -178,12 +175,10 @@ pub fn reply(
             .with_port(leader.port)
             .with_rack(some_text(leader.rack))
     });
-    ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: lock_timeout_ms,
-        responses,
-        node_endpoints: endpoints.collect(),
-        ..Default::default()
-    }
+    ShareAcknowledgeResponse::default()
+        .with_acquisition_lock_timeout_ms(lock_timeout_ms)
+        .with_responses(responses)
+        .with_node_endpoints(endpoints.collect())
 }
 
 impl Api for ShareAcknowledgeRequest {

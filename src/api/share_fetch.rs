@@ -8,16 +8,15 @@ use crate::audit::Audit;
 use crate::leaders::Leaders;
 use crate::share_acknowledge::{AckResults, Plan, invalid};
 use crate::wire::text;
-use kafka_protocol::messages::ShareFetchResponse as Head;
+use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{CLOSE_EPOCH, Delivery, OPEN_EPOCH};
 use ringlog_machine::data_plane::replica::RecordHandle;
 use ringlog_net::TopicRef;
 use ringlog_net::fetch::Part;
-use ringlog_net::messages::{
-    AcquiredRange, ShareFetchPartition, ShareFetchRequest, ShareFetchResponse, ShareFetchResponseHead,
-    ShareFetchResponseWriter,
+use ringlog_net::share_fetch::{
+    AcquiredRange, ShareFetchPartition, ShareFetchResponseHead, ShareFetchResponseWriter,
 };
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
@@ -82,11 +81,11 @@ pub fn plan(request: &ShareFetchRequest) -> Result<(Plan, Limits), ApiError> {
 }
 
 pub fn refuse(error: &ApiError) -> ShareFetchResponse {
-    Head::default().with_error_code(error.code.0).with_error_message(Some(text(&error.message))).into()
+    ShareFetchResponse::default().with_error_code(error.code.0).with_error_message(Some(text(&error.message)))
 }
 
 pub fn reply(lock_timeout_ms: i32) -> ShareFetchResponse {
-    Head::default().with_acquisition_lock_timeout_ms(lock_timeout_ms).into()
+    ShareFetchResponse::default().with_acquisition_lock_timeout_ms(lock_timeout_ms)
 }
 
 /// The partitions of a response, each with the result of its acknowledgements.

@@ -11,15 +11,16 @@ use crate::definition::error_codes;
 use crate::wire::{owned, some_text, text, topic_name};
 use crate::{Api, Client};
 use kafka_protocol::messages::TopicName;
+use kafka_protocol::messages::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_heartbeat_request as wire,
+    streams_group_heartbeat_response as response,
+};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::coordinators::membership::streams::{
     CopartitionGroup, Endpoint, EndpointPartitions, InternalTopic, StatusCode, StreamsHeartbeat, Subtopology,
     TaskIds, TaskOffset, Topology,
 };
 use ringlog_machine::coordinators::membership::{GroupError, GroupType, Heartbeat, HeartbeatReply};
-use ringlog_net::messages::streams::{
-    self as wire, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-};
 
 /// The first version whose clients know [`StatusCode::MissingClientTags`].
 const CLIENT_TAGS_STATUS_SINCE: i16 = 1;
@@ -104,11 +105,9 @@ pub fn reply(version: i16, result: Result<HeartbeatReply, GroupError>) -> Stream
     let reply = match result {
         Ok(reply) => reply,
         Err(error) => {
-            return StreamsGroupHeartbeatResponse {
-                error_code: error.code.0,
-                error_message: some_text(error.message.as_deref()),
-                ..Default::default()
-            };
+            return StreamsGroupHeartbeatResponse::default()
+                .with_error_code(error.code.0)
+                .with_error_message(some_text(error.message.as_deref()));
         }
     };
     let streams = reply.streams.unwrap_or_default();
@@ -116,48 +115,48 @@ pub fn reply(version: i16, result: Result<HeartbeatReply, GroupError>) -> Stream
         .statuses
         .iter()
         .filter(|it| it.code != StatusCode::MissingClientTags || version >= CLIENT_TAGS_STATUS_SINCE)
-        .map(|it| wire::Status { status_code: it.code as i8, status_detail: text(&it.detail) });
+        .map(|it| {
+            response::Status::default().with_status_code(it.code as i8).with_status_detail(text(&it.detail))
+        });
     let tasks = streams.tasks.as_ref();
-    StreamsGroupHeartbeatResponse {
-        member_id: text(&reply.member_id),
-        member_epoch: reply.member_epoch,
-        heartbeat_interval_ms: reply.heartbeat_interval_ms,
-        acceptable_recovery_lag_legacy: ACCEPTABLE_RECOVERY_LAG,
-        acceptable_recovery_lag: ACCEPTABLE_RECOVERY_LAG.into(),
-        task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
-        status: Some(statuses.collect()),
-        active_tasks: tasks.map(|it| task_ids(&it.active)),
-        standby_tasks: tasks.map(|it| task_ids(&it.standby)),
-        warmup_tasks: tasks.map(|_| Vec::new()),
-        endpoint_information_epoch: streams.endpoints_epoch,
-        partitions_by_user_endpoint: streams
-            .endpoints
-            .map(|all| all.iter().map(endpoint_partitions).collect()),
-        ..Default::default()
-    }
+    StreamsGroupHeartbeatResponse::default()
+        .with_member_id(text(&reply.member_id))
+        .with_member_epoch(reply.member_epoch)
+        .with_heartbeat_interval_ms(reply.heartbeat_interval_ms)
+        .with_acceptable_recovery_lag_legacy(if version == 0 { ACCEPTABLE_RECOVERY_LAG } else { 0 })
+        .with_acceptable_recovery_lag(ACCEPTABLE_RECOVERY_LAG.into())
+        .with_task_offset_interval_ms(TASK_OFFSET_INTERVAL_MS)
+        .with_status(Some(statuses.collect()))
+        .with_active_tasks(tasks.map(|it| task_ids(&it.active)))
+        .with_standby_tasks(tasks.map(|it| task_ids(&it.standby)))
+        .with_warmup_tasks(tasks.map(|_| Vec::new()))
+        .with_endpoint_information_epoch(streams.endpoints_epoch)
+        .with_partitions_by_user_endpoint(
+            streams.endpoints.map(|all| all.iter().map(endpoint_partitions).collect()),
+        )
 }
 
-pub(super) fn task_ids(tasks: &TaskIds) -> Vec<wire::TaskIds> {
+fn task_ids(tasks: &TaskIds) -> Vec<response::TaskIds> {
     tasks
         .iter()
-        .map(|(id, indexes)| wire::TaskIds { subtopology_id: text(id), partitions: indexes.clone() })
+        .map(|(id, indexes)| {
+            response::TaskIds::default().with_subtopology_id(text(id)).with_partitions(indexes.clone())
+        })
         .collect()
 }
 
-pub(super) fn endpoint(endpoint: &Endpoint) -> wire::Endpoint {
-    wire::Endpoint { host: text(&endpoint.host), port: endpoint.port }
+fn endpoint(endpoint: &Endpoint) -> response::Endpoint {
+    response::Endpoint::default().with_host(text(&endpoint.host)).with_port(endpoint.port)
 }
 
-fn endpoint_partitions(served: &EndpointPartitions) -> wire::EndpointToPartitions {
-    let topic = |(name, indexes): &(String, Vec<i32>)| wire::TopicPartition {
-        topic: topic_name(name),
-        partitions: indexes.clone(),
+fn endpoint_partitions(served: &EndpointPartitions) -> response::EndpointToPartitions {
+    let topic = |(name, indexes): &(String, Vec<i32>)| {
+        response::TopicPartition::default().with_topic(topic_name(name)).with_partitions(indexes.clone())
     };
-    wire::EndpointToPartitions {
-        user_endpoint: endpoint(&served.endpoint),
-        active_partitions: served.active.iter().map(topic).collect(),
-        standby_partitions: served.standby.iter().map(topic).collect(),
-    }
+    response::EndpointToPartitions::default()
+        .with_user_endpoint(endpoint(&served.endpoint))
+        .with_active_partitions(served.active.iter().map(topic).collect())
+        .with_standby_partitions(served.standby.iter().map(topic).collect())
 }
 
 impl Api for StreamsGroupHeartbeatRequest {

@@ -21,7 +21,7 @@ use kafka_protocol::messages::*;
 use ringlog_machine::base::connection::Access;
 use ringlog_machine::cluster::metadata::features::{LEVEL_15, LEVEL_FLOOR};
 use ringlog_machine::data_plane::search;
-use ringlog_net::{GuardError, messages as latest};
+use ringlog_net::GuardError;
 use std::fmt::Write;
 
 /// One row of the table.
@@ -237,13 +237,13 @@ apis! {
         1 Fetch([permission!(Read on Topic)]),
             versions(4, 18).flexible_since(12), "read records, waiting for new ones";
     }
-    2 ListOffsets(latest::ListOffsetsRequest) => partitions::list_offsets,
+    2 ListOffsets(ListOffsetsRequest) => partitions::list_offsets,
         versions(1, 11).flexible_since(6), "first, last and timestamped offsets";
     3 Metadata(MetadataRequest) => metadata::metadata,
         versions(0, 13).flexible_since(9).exclusive(), "brokers, topics and leaders; creates topics";
-    8 OffsetCommit(latest::OffsetCommitRequest) => offsets::offset_commit,
+    8 OffsetCommit(OffsetCommitRequest) => offsets::offset_commit,
         versions(2, 10).flexible_since(8), "store a group's offsets";
-    9 OffsetFetch(latest::OffsetFetchRequest) => offsets::offset_fetch,
+    9 OffsetFetch(OffsetFetchRequest) => offsets::offset_fetch,
         versions(1, 10).flexible_since(6), "read groups' offsets";
     10 FindCoordinator(FindCoordinatorRequest) => groups::find_coordinator,
         versions(0, 6).flexible_since(3).exclusive(), "which broker coordinates a group or a transaction";
@@ -259,7 +259,7 @@ apis! {
         versions(0, 6).flexible_since(5), "state and members of groups";
     16 ListGroups(ListGroupsRequest) => groups::list_groups,
         versions(0, 5).flexible_since(3), "all groups, by state and type";
-    18 ApiVersions(latest::ApiVersionsRequest) => metadata::api_versions,
+    18 ApiVersions(ApiVersionsRequest) => metadata::api_versions,
         versions(0, 5).flexible_since(3), "this table";
     19 CreateTopics(CreateTopicsRequest) => admin::create_topics,
         versions(2, 7).flexible_since(5).exclusive(), "create topics";
@@ -284,11 +284,11 @@ apis! {
     34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest) => directories::alter_replica_log_dirs,
         versions(1, 2).flexible_since(2).exclusive(),
         "move replicas between log directories";
-    35 DescribeLogDirs(latest::DescribeLogDirsRequest) => directories::describe_log_dirs,
+    35 DescribeLogDirs(DescribeLogDirsRequest) => directories::describe_log_dirs,
         versions(1, 5).flexible_since(2), "log directory and partition sizes";
     37 CreatePartitions(CreatePartitionsRequest) => admin::create_partitions,
         versions(0, 3).flexible_since(2).exclusive(), "give topics more partitions";
-    42 DeleteGroups(latest::DeleteGroupsRequest) => groups::delete_groups,
+    42 DeleteGroups(DeleteGroupsRequest) => groups::delete_groups,
         versions(0, 3).flexible_since(2).exclusive(), "delete empty groups";
     43 ElectLeaders(ElectLeadersRequest) => cluster::elect_leaders,
         versions(0, 2).flexible_since(2).exclusive(), "elect partitions' leaders";
@@ -315,7 +315,7 @@ apis! {
         versions(0, 1).flexible_since(0), "list configurable resources";
     75 DescribeTopicPartitions(DescribeTopicPartitionsRequest) => metadata::describe_topic_partitions,
         versions(0, 0).flexible_since(0), "topics and partitions, page by page";
-    80 AddRaftVoter(latest::AddRaftVoterRequest) => cluster::add_raft_voter,
+    80 AddRaftVoter(AddRaftVoterRequest) => cluster::add_raft_voter,
         versions(0, 1).flexible_since(0).exclusive(),
         "make a learner of the metadata log a voter";
     81 RemoveRaftVoter(RemoveRaftVoterRequest) => cluster::remove_raft_voter,
@@ -345,9 +345,9 @@ apis! {
         versions(0, 4).flexible_since(3), "add a group to a transaction";
     26 EndTxn(EndTxnRequest) => transactions::end_txn,
         versions(0, 5).flexible_since(3), "commit or abort a transaction";
-    27 WriteTxnMarkers(latest::WriteTxnMarkersRequest) => transactions::write_txn_markers,
+    27 WriteTxnMarkers(WriteTxnMarkersRequest) => transactions::write_txn_markers,
         versions(1, 2).flexible_since(1).exclusive(), "abort a hanging transaction";
-    28 TxnOffsetCommit(latest::TxnOffsetCommitRequest) => offsets::txn_offset_commit,
+    28 TxnOffsetCommit(TxnOffsetCommitRequest) => offsets::txn_offset_commit,
         versions(0, 6).flexible_since(3), "store a group's offsets in a transaction";
     65 DescribeTransactions(DescribeTransactionsRequest) => transactions::describe_transactions,
         versions(0, 0).flexible_since(0), "state and partitions of transactions";
@@ -361,11 +361,11 @@ apis! {
         versions(1, 1).flexible_since(0), "join, stay in or leave a share group";
     77 ShareGroupDescribe(ShareGroupDescribeRequest) => share_groups::describe,
         versions(1, 1).flexible_since(0), "state and members of share groups";
-    78 ShareFetch(latest::ShareFetchRequest) => super::share::fetch,
+    78 ShareFetch(ShareFetchRequest) => super::share::fetch,
         versions(1, 2).flexible_since(0), "acquire records, and acknowledge earlier ones";
-    79 ShareAcknowledge(latest::ShareAcknowledgeRequest) => super::share::acknowledge,
+    79 ShareAcknowledge(ShareAcknowledgeRequest) => super::share::acknowledge,
         versions(1, 2).flexible_since(0), "accept, release, reject or renew acquired records";
-    90 DescribeShareGroupOffsets(latest::DescribeShareGroupOffsetsRequest) => share_groups::describe_offsets,
+    90 DescribeShareGroupOffsets(DescribeShareGroupOffsetsRequest) => share_groups::describe_offsets,
         versions(0, 1).flexible_since(0), "start offsets and lag of share groups";
     91 AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) => share_groups::alter_offsets,
         versions(0, 0).flexible_since(0).exclusive(), "reset a share group's start offsets";
@@ -390,13 +390,13 @@ apis! {
         versions(0, 0).exclusive(), "request latencies by stage, and background work";
     20_011 DescribeArchive(DescribeArchiveRequest) => archive::describe,
         versions(0, 0).exclusive(), "the object store and the archives of tiered topics";
-    94 UnregisterController(latest::UnregisterControllerRequest) => cluster::unregister_controller,
+    94 UnregisterController(UnregisterControllerRequest) => cluster::unregister_controller,
         versions(0, 0).flexible_since(0).exclusive(), "confirm that a node no longer votes";
     20_012 Scrub(ScrubRequest) => directories::scrub,
         versions(0, 0).exclusive(), "verify the stored records of a broker";
-    88 StreamsGroupHeartbeat(latest::streams::StreamsGroupHeartbeatRequest) => streams_groups::heartbeat,
+    88 StreamsGroupHeartbeat(StreamsGroupHeartbeatRequest) => streams_groups::heartbeat,
         versions(0, 1).flexible_since(0), "join, stay in or leave a streams group; creates its internal topics";
-    89 StreamsGroupDescribe(latest::streams::StreamsGroupDescribeRequest) => streams_groups::describe,
+    89 StreamsGroupDescribe(StreamsGroupDescribeRequest) => streams_groups::describe,
         versions(0, 1).flexible_since(0), "state, topology and members of streams groups";
     20_013 DescribeRoles(DescribeRolesRequest) => acls::describe_roles,
         versions(0, 0), "list roles and their members";

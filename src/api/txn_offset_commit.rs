@@ -9,18 +9,19 @@ use crate::{Api, offset_commit};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponsePartition;
-use kafka_protocol::messages::{OffsetCommitRequest, TopicName};
+use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{
+    OffsetCommitRequest, TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::coordinators::group::CommitReply;
 use ringlog_machine::coordinators::membership::GroupRequest;
 use ringlog_machine::coordinators::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
 use ringlog_machine::data_plane::replica::InTransaction;
-use ringlog_net::messages::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
-    TxnOffsetCommitResponseTopic,
-};
 use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
 use uuid::Uuid;
 
@@ -72,7 +73,7 @@ fn as_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
     });
     OffsetCommitRequest::default()
         .with_group_id(request.group_id.clone())
-        .with_generation_id_or_member_epoch(request.generation_id)
+        .with_generation_id_or_member_epoch(request.generation_id_or_member_epoch)
         .with_member_id(request.member_id.clone())
         .with_group_instance_id(request.group_instance_id.clone())
         .with_topics(topics.collect())
@@ -116,7 +117,7 @@ pub fn limit_reason(reply: &CommitReply) -> Option<String> {
 }
 
 fn response(topics: Vec<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
-    TxnOffsetCommitResponse { topics, ..Default::default() }
+    TxnOffsetCommitResponse::default().with_topics(topics)
 }
 
 fn refused_topic(topic: &TxnOffsetCommitRequestTopic, error: ErrorCode) -> TxnOffsetCommitResponseTopic {
@@ -135,7 +136,10 @@ fn topic_result(
     let partitions = errors.map(|(index, error)| {
         TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error.0)
     });
-    TxnOffsetCommitResponseTopic { name, topic_id, partitions: partitions.collect() }
+    TxnOffsetCommitResponseTopic::default()
+        .with_name(name)
+        .with_topic_id(topic_id)
+        .with_partitions(partitions.collect())
 }
 
 impl Api for TxnOffsetCommitRequest {
@@ -180,12 +184,11 @@ mod tests {
             (5, "orders", Uuid::nil(), ErrorCode::ILLEGAL_GENERATION),
             (6, "", image.topic_id("orders").unwrap(), ErrorCode::STALE_MEMBER_EPOCH),
         ] {
-            let topic = TxnOffsetCommitRequestTopic {
-                name: topic_name(name),
-                topic_id,
-                partitions: vec![Default::default()],
-            };
-            let request = TxnOffsetCommitRequest { topics: vec![topic], ..Default::default() };
+            let topic = TxnOffsetCommitRequestTopic::default()
+                .with_name(topic_name(name))
+                .with_topic_id(topic_id)
+                .with_partitions(vec![Default::default()]);
+            let request = TxnOffsetCommitRequest::default().with_topics(vec![topic]);
             let Ok((GroupRequest::CommitInTransaction(commit, ..), outline)) =
                 plan(version, &request, &image)
             else {

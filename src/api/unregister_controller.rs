@@ -5,10 +5,10 @@ use crate::Api;
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::wire::outcome;
+use kafka_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::control_plane::control::QuorumState;
-use ringlog_net::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use serde_json::{Value, json};
 
 /// Succeeds if the node is a learner.
@@ -28,7 +28,7 @@ pub fn check(node: i32, quorum: &QuorumState) -> Result<(), ApiError> {
 
 pub fn reply(result: &Result<(), ApiError>) -> UnregisterControllerResponse {
     let (error_code, error_message) = outcome(result);
-    UnregisterControllerResponse { throttle_time_ms: 0, error_code, error_message }
+    UnregisterControllerResponse::default().with_error_code(error_code).with_error_message(error_message)
 }
 
 impl Api for UnregisterControllerRequest {

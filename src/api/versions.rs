@@ -16,7 +16,7 @@ use ringlog_machine::cluster::security::acl::{Acl, PatternType};
 use ringlog_machine::cluster::security::credential::{Credential, Credentials, ScramHash};
 use ringlog_machine::cluster::security::quota::{Entity, QuotaKey, Quotas, Selector};
 use ringlog_machine::control_plane::control::{LogFigures, MemberFigures, QuorumReplica, QuorumState};
-use ringlog_net::{guard, messages as latest, response};
+use ringlog_net::{guard, response};
 use ringlog_storage::producer::ActiveProducer;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -74,9 +74,7 @@ fn metadata_apis(tried: &mut Tried) {
     tried.every_version(ApiId::ApiVersions, |v| {
         api_versions::respond(v, &named.clone().into(), fixture.view())
     });
-    tried.every_version(ApiId::ApiVersions, |_| {
-        latest::ApiVersionsResponse::from(api_versions::unsupported_version())
-    });
+    tried.every_version(ApiId::ApiVersions, |_| api_versions::unsupported_version());
     let all = m::MetadataRequest::default()
         .with_topics(None)
         .with_include_topic_authorized_operations(true)
@@ -129,7 +127,7 @@ fn partition_apis(tried: &mut Tried) {
         let mut plan = list_offsets::plan(v, &list, image);
         plan.take_questions();
         let found = list_offsets::Found { offset: 1, timestamp: 2, leader_epoch: 3 };
-        latest::ListOffsetsResponse::from(list_offsets::reply(v, plan, vec![Ok(found)]))
+        list_offsets::reply(v, plan, vec![Ok(found)])
     });
     let delete = {
         use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -247,9 +245,7 @@ fn quorum_apis(tried: &mut Tried) {
         m::ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic.with_partitions(vec![1])]))
     };
     for result in [Ok(()), Err(error())] {
-        tried.every_version(ApiId::AddRaftVoter, |_| {
-            latest::AddRaftVoterResponse::from(add_raft_voter::reply(&result))
-        });
+        tried.every_version(ApiId::AddRaftVoter, |_| add_raft_voter::reply(&result));
         tried.every_version(ApiId::RemoveRaftVoter, |_| remove_raft_voter::reply(&result));
         tried.every_version(ApiId::UnregisterBroker, |_| unregister_broker::reply(&result));
         tried.every_version(ApiId::UnregisterController, |_| crate::unregister_controller::reply(&result));
@@ -393,10 +389,10 @@ fn what_old_versions_leave_out() {
     let request = received(0, &m::FindCoordinatorRequest::default().with_key(text("g")));
     assert_eq!(find_coordinator::reply(0, &request, fixture.client_view()).error_code, 0);
     for version in 5..=10 {
-        let request = received(version, &latest::OffsetCommitRequest::default());
+        let request = received(version, &m::OffsetCommitRequest::default());
         assert_eq!(request.retention_time_ms, -1, "OffsetCommit {version}");
     }
-    let request = latest::OffsetFetchRequest::from(m::OffsetFetchRequest::default().with_topics(None));
-    let groups = offset_fetch::groups(2, &received(2, &request).base);
+    let request = m::OffsetFetchRequest::default().with_topics(None);
+    let groups = offset_fetch::groups(2, &received(2, &request));
     assert!(groups[0].topics.is_none(), "null asks for every topic");
 }

@@ -9,9 +9,9 @@ use crate::{Api, View};
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::coordinators::transaction::Producer;
-use ringlog_net::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ pub fn reply(
         });
         WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics.collect())
     });
-    kafka_protocol::messages::WriteTxnMarkersResponse::default().with_markers(markers.collect()).into()
+    WriteTxnMarkersResponse::default().with_markers(markers.collect())
 }
 
 impl Api for WriteTxnMarkersRequest {

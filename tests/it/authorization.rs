@@ -23,7 +23,6 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::cluster::security::acl::Operation::{self, *};
 use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
-use ringlog_net::messages as latest;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::Ran;
 use ringlog_tests::client::Client;

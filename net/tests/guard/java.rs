@@ -1,9 +1,8 @@
 //! Compares the codecs and the guard with Kafka 4.4's Java classes. `Messages.java` has recorded their bytes.
 
 use bytes::Bytes;
-use kafka_protocol::messages as library;
+use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request};
-use ringlog_net::messages::*;
 use ringlog_net::{Cause, guard};
 use std::fmt::Debug;
 
@@ -41,9 +40,7 @@ fn compare<T: Message + Encodable + Decodable + HeaderVersion + Debug>() {
         let mut rest = body.clone();
         let message = T::decode(&mut rest, version).expect(&case);
         assert!(rest.is_empty(), "{case}");
-        // Kafka has renamed this field of TxnOffsetCommit, and the library has not.
-        let decoded = format!("{message:?}").replace("generation_id:", "generation_id_or_member_epoch:");
-        let decoded = decoded.replace("Some(", "");
+        let decoded = format!("{message:?}").replace("Some(", "");
         for field in fields {
             assert!(decoded.contains(&format!(" {field}")), "{case}: no `{field}` in {decoded}");
         }
@@ -72,7 +69,7 @@ fn compare_api<R: Request<Response: Debug> + Debug>() {
 }
 
 #[test]
-fn ringlogs_codecs_match_java() {
+fn the_newest_codecs_match_java() {
     compare_api::<ListOffsetsRequest>();
     compare_api::<OffsetCommitRequest>();
     compare_api::<OffsetFetchRequest>();
@@ -85,17 +82,13 @@ fn ringlogs_codecs_match_java() {
     compare_api::<ShareAcknowledgeRequest>();
     compare_api::<AddRaftVoterRequest>();
     compare_api::<UnregisterControllerRequest>();
-    compare_api::<streams::StreamsGroupHeartbeatRequest>();
-    compare_api::<streams::StreamsGroupDescribeRequest>();
+    compare_api::<StreamsGroupHeartbeatRequest>();
+    compare_api::<StreamsGroupDescribeRequest>();
     compare_api::<DescribeShareGroupOffsetsRequest>();
-}
-
-#[test]
-fn the_librarys_group_codecs_match_java() {
-    compare_api::<library::ConsumerGroupHeartbeatRequest>();
-    compare_api::<library::ConsumerGroupDescribeRequest>();
-    compare_api::<library::ShareGroupHeartbeatRequest>();
-    compare_api::<library::ShareGroupDescribeRequest>();
-    compare_api::<library::AlterShareGroupOffsetsRequest>();
-    compare_api::<library::DeleteShareGroupOffsetsRequest>();
+    compare_api::<ConsumerGroupHeartbeatRequest>();
+    compare_api::<ConsumerGroupDescribeRequest>();
+    compare_api::<ShareGroupHeartbeatRequest>();
+    compare_api::<ShareGroupDescribeRequest>();
+    compare_api::<AlterShareGroupOffsetsRequest>();
+    compare_api::<DeleteShareGroupOffsetsRequest>();
 }

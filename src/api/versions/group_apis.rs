@@ -81,9 +81,7 @@ fn group_apis(tried: &mut Tried) {
     let list = [g::ListReply { error: ErrorCode::NONE, groups: vec![listed] }];
     tried.every_version(ApiId::ListGroups, |v| list_groups::reply(v, &list));
     let deleted = [("g".to_owned(), ErrorCode::NON_EMPTY_GROUP)];
-    tried.every_version(ApiId::DeleteGroups, |_| {
-        latest::DeleteGroupsResponse::from(delete_groups::reply(&deleted))
-    });
+    tried.every_version(ApiId::DeleteGroups, |_| delete_groups::reply(&deleted));
 }
 
 fn offset_apis(tried: &mut Tried) {
@@ -181,7 +179,7 @@ fn membership_apis(tried: &mut Tried) {
         let member = MemberDescription { streams: Some(Default::default()), ..member.clone() };
         let result = Ok((group.clone(), vec![streams_group_describe::member(&member)]));
         let groups = vec![streams_group_describe::group(&Default::default(), "g", result, access)];
-        latest::streams::StreamsGroupDescribeResponse { groups, throttle_time_ms: 0 }
+        m::StreamsGroupDescribeResponse::default().with_groups(groups)
     });
     tried.every_version(ApiId::ShareGroupDescribe, |_| {
         let result = Ok((group.clone(), vec![share_group_describe::member(&member, &image)]));

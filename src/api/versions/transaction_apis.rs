@@ -9,8 +9,8 @@ pub(super) fn try_all(tried: &mut Tried) {
     let add = m::AddPartitionsToTxnRequest::default().with_v3_and_below_topics(vec![topic]);
     let topic =
         m::write_txn_markers_request::WritableTxnMarkerTopic::default().with_partition_indexes(vec![0]);
-    let marker = latest::WritableTxnMarker { topics: vec![topic], ..Default::default() };
-    let markers = latest::WriteTxnMarkersRequest { markers: vec![marker] };
+    let marker = m::write_txn_markers_request::WritableTxnMarker::default().with_topics(vec![topic]);
+    let markers = m::WriteTxnMarkersRequest::default().with_markers(vec![marker]);
     let list = m::ListTransactionsRequest::default().with_state_filters(vec![text("unknown")]);
     for result in [Ok(Producer { id: 7, epoch: 3 }), Err(ErrorCode::PRODUCER_FENCED)] {
         tried.every_version(ApiId::InitProducerId, |v| init_producer_id::respond(v, result));

@@ -17,6 +17,9 @@ use super::memory::Held;
 use super::{Shard, quotas};
 use crate::runtime::join::all;
 use futures_lite::future::zip;
+use kafka_protocol::messages::{
+    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+};
 use ringlog_api::access::Authorized;
 use ringlog_api::leaders::Leaders;
 use ringlog_api::share_acknowledge::{self, AckResults, Acks};
@@ -29,9 +32,6 @@ use ringlog_machine::coordinators::share::{
 };
 use ringlog_machine::data_plane::replica::{Place, ReplicaManager, Time};
 use ringlog_net::TopicRef;
-use ringlog_net::messages::{
-    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-};
 use ringlog_storage::PartitionKey;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -77,10 +77,7 @@ impl Probe<'_> {
             ApiKey::ListOffsets => {
                 let of = ListOffsetsTopic::default().with_name(topic(NAMED));
                 let of = of.with_partitions(vec![ListOffsetsPartition::default().with_timestamp(-1)]);
-                self.expect(
-                    latest::ListOffsetsRequest::from(ListOffsetsRequest::default().with_topics(vec![of])),
-                    &[TOPIC_DENIED],
-                );
+                self.expect(ListOffsetsRequest::default().with_topics(vec![of]), &[TOPIC_DENIED]);
             }
             ApiKey::OffsetForLeaderEpoch => {
                 let of = OffsetForLeaderTopic::default().with_topic(topic(NAMED));
@@ -153,17 +150,14 @@ impl Probe<'_> {
             ApiKey::AddPartitionsToTxn => self.expect(producer.add_partitions(&[NAMED]), denied),
             ApiKey::AddOffsetsToTxn => self.expect(producer.add_offsets(NAMED), denied),
             ApiKey::TxnOffsetCommit => {
-                let of = latest::TxnOffsetCommitRequestTopic {
-                    name: topic(NAMED),
-                    topic_id: self.secret_id,
-                    partitions: vec![Default::default()],
-                };
-                let request = latest::TxnOffsetCommitRequest {
-                    transactional_id: text(NAMED).into(),
-                    group_id: text(NAMED).into(),
-                    topics: vec![of],
-                    ..Default::default()
-                };
+                let of = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default()
+                    .with_name(topic(NAMED))
+                    .with_topic_id(self.secret_id)
+                    .with_partitions(vec![Default::default()]);
+                let request = TxnOffsetCommitRequest::default()
+                    .with_transactional_id(text(NAMED).into())
+                    .with_group_id(text(NAMED).into())
+                    .with_topics(vec![of]);
                 self.expect(request, denied);
             }
             ApiKey::EndTxn => self.expect(producer.end_request(true), denied),
@@ -171,8 +165,9 @@ impl Probe<'_> {
             ApiKey::ListTransactions => self.expect(ListTransactionsRequest::default(), &[]),
             ApiKey::WriteTxnMarkers => {
                 let topics = producer.marker(NAMED, false).markers.remove(0).topics;
-                let markers = vec![latest::WritableTxnMarker { topics, ..Default::default() }];
-                self.expect(latest::WriteTxnMarkersRequest { markers }, &[CLUSTER_DENIED]);
+                let markers =
+                    vec![write_txn_markers_request::WritableTxnMarker::default().with_topics(topics)];
+                self.expect(WriteTxnMarkersRequest::default().with_markers(markers), &[CLUSTER_DENIED]);
             }
             _ => return None,
         }
@@ -199,15 +194,12 @@ impl Probe<'_> {
             ApiKey::DescribeGroups => {
                 self.expect(DescribeGroupsRequest::default().with_groups(vec![group]), denied)
             }
-            ApiKey::DeleteGroups => self.expect(
-                latest::DeleteGroupsRequest::from(
-                    DeleteGroupsRequest::default().with_groups_names(vec![group]),
-                ),
-                denied,
-            ),
+            ApiKey::DeleteGroups => {
+                self.expect(DeleteGroupsRequest::default().with_groups_names(vec![group]), denied)
+            }
             ApiKey::ListGroups => self.expect(ListGroupsRequest::default(), &[]),
             ApiKey::OffsetCommit => {
-                let mut request = latest::OffsetCommitRequest::from(commit(NAMED, &[NAMED], 9));
+                let mut request = commit(NAMED, &[NAMED], 9);
                 request.topics[0].topic_id = self.secret_id;
                 self.expect(request, denied);
             }
@@ -218,10 +210,7 @@ impl Probe<'_> {
             }
             ApiKey::OffsetFetch => {
                 let of = OffsetFetchRequestGroup::default().with_group_id(group).with_topics(None);
-                self.expect(
-                    latest::OffsetFetchRequest::from(OffsetFetchRequest::default().with_groups(vec![of])),
-                    denied,
-                );
+                self.expect(OffsetFetchRequest::default().with_groups(vec![of]), denied);
             }
             ApiKey::OffsetDelete => {
                 let of = OffsetDeleteRequestTopic::default().with_name(topic(NAMED));
@@ -237,18 +226,16 @@ impl Probe<'_> {
     }
 
     fn streams_and_controllers(&mut self, key: ApiKey) -> Option<()> {
-        use latest::streams::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
         let (group_id, denied) = (GroupId(text(NAMED)), &[GROUP_DENIED]);
         match key {
             ApiKey::StreamsGroupHeartbeat => {
-                self.expect(StreamsGroupHeartbeatRequest { group_id, ..Default::default() }, denied)
+                self.expect(StreamsGroupHeartbeatRequest::default().with_group_id(group_id), denied)
             }
-            ApiKey::StreamsGroupDescribe => self.expect(
-                StreamsGroupDescribeRequest { group_ids: vec![group_id], ..Default::default() },
-                denied,
-            ),
+            ApiKey::StreamsGroupDescribe => {
+                self.expect(StreamsGroupDescribeRequest::default().with_group_ids(vec![group_id]), denied)
+            }
             ApiKey::UnregisterController => {
-                self.expect(latest::UnregisterControllerRequest::default(), &[CLUSTER_DENIED])
+                self.expect(UnregisterControllerRequest::default(), &[CLUSTER_DENIED])
             }
             _ => return None,
         }
@@ -267,11 +254,12 @@ impl Probe<'_> {
             ApiKey::ShareGroupDescribe => {
                 self.expect(ShareGroupDescribeRequest::default().with_group_ids(vec![group]), denied)
             }
-            ApiKey::ShareFetch => {
-                self.expect(latest::ShareFetchRequest { group_id, member_id, ..Default::default() }, denied)
-            }
+            ApiKey::ShareFetch => self.expect(
+                ShareFetchRequest::default().with_group_id(group_id).with_member_id(member_id),
+                denied,
+            ),
             ApiKey::ShareAcknowledge => self.expect(
-                latest::ShareAcknowledgeRequest { group_id, member_id, ..Default::default() },
+                ShareAcknowledgeRequest::default().with_group_id(group_id).with_member_id(member_id),
                 denied,
             ),
             ApiKey::DescribeShareGroupOffsets => self.expect(groups::describe_offsets(NAMED, None), denied),
@@ -321,10 +309,7 @@ impl Probe<'_> {
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {}
             ApiKey::ApiVersions => {
                 let request = ApiVersionsRequest::default().with_client_software_name(text("it"));
-                self.expect(
-                    latest::ApiVersionsRequest::from(request.with_client_software_version(text("1"))),
-                    &[],
-                );
+                self.expect(request.with_client_software_version(text("1")), &[]);
             }
             ApiKey::DescribeCluster => self.expect(DescribeClusterRequest::default(), &[]),
             ApiKey::DescribeAcls => self.expect(describe_acls(), denied),
@@ -367,10 +352,9 @@ impl Probe<'_> {
     fn cluster(&mut self, key: ApiKey) -> Option<()> {
         let denied = &[CLUSTER_DENIED];
         match key {
-            ApiKey::DescribeLogDirs => self.expect(
-                latest::DescribeLogDirsRequest::from(DescribeLogDirsRequest::default().with_topics(None)),
-                self.cluster_denied_since(3),
-            ),
+            ApiKey::DescribeLogDirs => {
+                self.expect(DescribeLogDirsRequest::default().with_topics(None), self.cluster_denied_since(3))
+            }
             ApiKey::AlterReplicaLogDirs => {
                 let of = AlterReplicaLogDirTopic::default().with_name(topic(NAMED)).with_partitions(vec![0]);
                 let dir = AlterReplicaLogDir::default().with_path(text("/")).with_topics(vec![of]);
@@ -396,7 +380,7 @@ impl Probe<'_> {
             ApiKey::UnregisterBroker => {
                 self.expect(UnregisterBrokerRequest::default().with_broker_id(BrokerId(1)), denied)
             }
-            ApiKey::AddRaftVoter => self.expect(latest::AddRaftVoterRequest::default(), denied),
+            ApiKey::AddRaftVoter => self.expect(AddRaftVoterRequest::default(), denied),
             ApiKey::RemoveRaftVoter => self.expect(RemoveRaftVoterRequest::default(), denied),
             _ => return None,
         }

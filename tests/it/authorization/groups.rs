@@ -28,10 +28,7 @@ pub(super) fn join_share(group: &str, topics: &[&str]) -> ShareGroupHeartbeatReq
         .with_subscribed_topic_names(Some(topics.iter().map(|name| topic(name)).collect()))
 }
 
-pub(super) fn describe_offsets(
-    group: &str,
-    topics: Option<&[&str]>,
-) -> latest::DescribeShareGroupOffsetsRequest {
+pub(super) fn describe_offsets(group: &str, topics: Option<&[&str]>) -> DescribeShareGroupOffsetsRequest {
     let of = |name: &&str| {
         DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic(name)).with_partitions(vec![0])
     };
@@ -154,7 +151,7 @@ fn share_offsets_change_and_appear_only_for_allowed_topics() {
 fn a_topic_id_is_authorized_by_the_topics_name() {
     let (mut secured, mut alice) = start();
     let ids @ [a, b, unknown] = [secured.admin.topic_id("a"), secured.admin.topic_id("b"), Uuid::max()];
-    let mut request = latest::OffsetCommitRequest::from(commit("classic", &[""; 3], 7));
+    let mut request = commit("classic", &[""; 3], 7);
     request.topics.iter_mut().zip(ids).for_each(|(topic, id)| topic.topic_id = id);
     let results: Vec<_> =
         alice.call(&request, 10).topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code)).collect();
@@ -165,8 +162,7 @@ fn a_topic_id_is_authorized_by_the_topics_name() {
         let group = OffsetFetchRequestGroup::default()
             .with_group_id(text("classic").into())
             .with_topics(ids.map(|ids| ids.map(of).into()));
-        let request =
-            latest::OffsetFetchRequest::from(OffsetFetchRequest::default().with_groups(vec![group]));
+        let request = OffsetFetchRequest::default().with_groups(vec![group]);
         let topics = alice.call(&request, 10).groups.remove(0).topics;
         topics
             .iter()

@@ -6,10 +6,10 @@ use kafka_protocol::messages::share_acknowledge_request::{
 };
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ShareGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ShareAcknowledgeRequest,
+    ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_net::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use ringlog_tests::broker::{Broker, eventually};
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::topic;
@@ -88,21 +88,19 @@ impl Worker {
 
     /// Returns the acquired offsets.
     pub fn fetch(&mut self, max_records: i32) -> Result<Vec<i64>, ErrorCode> {
-        let request = ShareFetchRequest {
-            group_id: Some(text("q").into()),
-            member_id: Some(text(self.id)),
-            share_session_epoch: self.session_epoch,
-            max_wait_ms: 20,
-            max_records,
-            batch_size: max_records,
-            share_acquire_mode: 1,
-            topics: vec![
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(text("q").into()))
+            .with_member_id(Some(text(self.id)))
+            .with_share_session_epoch(self.session_epoch)
+            .with_max_wait_ms(20)
+            .with_max_records(max_records)
+            .with_batch_size(max_records)
+            .with_share_acquire_mode(1)
+            .with_topics(vec![
                 FetchTopic::default()
                     .with_topic_id(self.topic)
                     .with_partitions(vec![FetchPartition::default()]),
-            ],
-            ..ShareFetchRequest::default()
-        };
+            ]);
         let response = self.client.call(&request, 2);
         if response.error_code != 0 {
             return Err(ErrorCode(response.error_code));
@@ -131,15 +129,13 @@ impl Worker {
             .with_last_offset(*offsets.end());
         let partition = AcknowledgePartition::default()
             .with_acknowledgement_batches(vec![batch.with_acknowledge_types(vec![kind])]);
-        let request = ShareAcknowledgeRequest {
-            group_id: Some(text("q").into()),
-            member_id: Some(text(self.id)),
-            share_session_epoch: self.session_epoch,
-            is_renew_ack: false,
-            topics: vec![
+        let request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(text("q").into()))
+            .with_member_id(Some(text(self.id)))
+            .with_share_session_epoch(self.session_epoch)
+            .with_topics(vec![
                 AcknowledgeTopic::default().with_topic_id(self.topic).with_partitions(vec![partition]),
-            ],
-        };
+            ]);
         self.session_epoch += 1;
         let response = self.client.call(&request, 2);
         assert!(

@@ -1,31 +1,26 @@
 //! Streams groups after a restart, and in the metrics. `tests/clients` compares them with Kafka's.
 
 use super::*;
-use ringlog_net::messages::streams::{
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Subtopology, Topology,
-};
+use kafka_protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
+use kafka_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use ringlog_tests::requests::topic;
 
 /// A heartbeat of the one member of the group `s`, whose one subtopology reads `t` and `u`.
 fn heartbeat(broker: &Broker, member_epoch: i32) -> StreamsGroupHeartbeatResponse {
-    let subtopology = Subtopology {
-        subtopology_id: "0".into(),
-        source_topics: vec![topic("t"), topic("u")],
-        ..Subtopology::default()
-    };
+    let subtopology = Subtopology::default()
+        .with_subtopology_id("0".into())
+        .with_source_topics(vec![topic("t"), topic("u")]);
     let tasks = (member_epoch == 0).then(Vec::new);
-    let request = StreamsGroupHeartbeatRequest {
-        group_id: kafka_protocol::messages::GroupId("s".into()),
-        member_id: "m".into(),
-        member_epoch,
-        rebalance_timeout_ms: 60_000,
-        process_id: Some("p".into()),
-        topology: (member_epoch == 0).then(|| Topology { epoch: 0, subtopologies: vec![subtopology] }),
-        active_tasks: tasks.clone(),
-        standby_tasks: tasks.clone(),
-        warmup_tasks: tasks,
-        ..Default::default()
-    };
+    let request = StreamsGroupHeartbeatRequest::default()
+        .with_group_id(kafka_protocol::messages::GroupId("s".into()))
+        .with_member_id("m".into())
+        .with_member_epoch(member_epoch)
+        .with_rebalance_timeout_ms(60_000)
+        .with_process_id(Some("p".into()))
+        .with_topology((member_epoch == 0).then(|| Topology::default().with_subtopologies(vec![subtopology])))
+        .with_active_tasks(tasks.clone())
+        .with_standby_tasks(tasks.clone())
+        .with_warmup_tasks(tasks);
     broker.client().call(&request, 0)
 }
 

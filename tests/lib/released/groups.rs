@@ -20,9 +20,9 @@ use kafka_protocol::messages::share_acknowledge_request::{
 };
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest, ShareGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest, ShareAcknowledgeRequest,
+    ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
-use ringlog_net::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use serde_json::{Value, json};
 
 /// Members get their assignments without delay. Neither members nor locks expire during a test.
@@ -91,15 +91,13 @@ pub(super) fn committed_epoch(cluster: &Cluster, group: &str) -> i32 {
 /// delivery count of each acquired record.
 fn acquire(cluster: &Cluster) -> (Client, Vec<(i64, i16)>) {
     let jobs = FetchTopic::default().with_topic_id(cluster.client(1).topic_id("jobs"));
-    let request = ShareFetchRequest {
-        group_id: Some(text("workers").into()),
-        member_id: Some(text(MEMBER)),
-        max_wait_ms: 500,
-        max_records: 100,
-        batch_size: 100,
-        topics: vec![jobs.with_partitions(vec![FetchPartition::default()])],
-        ..ShareFetchRequest::default()
-    };
+    let request = ShareFetchRequest::default()
+        .with_group_id(Some(text("workers").into()))
+        .with_member_id(Some(text(MEMBER)))
+        .with_max_wait_ms(500)
+        .with_max_records(100)
+        .with_batch_size(100)
+        .with_topics(vec![jobs.with_partitions(vec![FetchPartition::default()])]);
     let (mut leader, mut records) = (None, Vec::new());
     eventually("the worker acquires records", || {
         leader = Contents(&cluster.broker(1).address).leader("jobs", 0);
@@ -132,13 +130,11 @@ fn create_workers(cluster: &Cluster) {
     let jobs = AcknowledgeTopic::default()
         .with_topic_id(leader.topic_id("jobs"))
         .with_partitions(vec![AcknowledgePartition::default().with_acknowledgement_batches(vec![outcomes])]);
-    let request = ShareAcknowledgeRequest {
-        group_id: Some(join.group_id),
-        member_id: Some(join.member_id),
-        share_session_epoch: 1,
-        is_renew_ack: false,
-        topics: vec![jobs],
-    };
+    let request = ShareAcknowledgeRequest::default()
+        .with_group_id(Some(join.group_id))
+        .with_member_id(Some(join.member_id))
+        .with_share_session_epoch(1)
+        .with_topics(vec![jobs]);
     let response = leader.call(&request, 2);
     assert!(response.error_code == 0 && response.responses[0].partitions[0].error_code == 0, "{response:?}");
 }

@@ -7,7 +7,8 @@ use super::groups;
 use crate::broker::eventually;
 use crate::cluster::Cluster;
 use crate::requests::topic;
-use ringlog_net::messages::streams::{StreamsGroupHeartbeatRequest, Subtopology, Topology};
+use kafka_protocol::messages::StreamsGroupHeartbeatRequest;
+use kafka_protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
 use serde_json::json;
 
 /// The member does not expire during a test.
@@ -16,24 +17,19 @@ pub(super) const SETTINGS: &[&str] =
 const GROUP: &str = "counters";
 
 fn heartbeat(member_epoch: i32) -> StreamsGroupHeartbeatRequest {
-    let subtopology = Subtopology {
-        subtopology_id: "0".into(),
-        source_topics: vec![topic("jobs")],
-        ..Subtopology::default()
-    };
+    let subtopology =
+        Subtopology::default().with_subtopology_id("0".into()).with_source_topics(vec![topic("jobs")]);
     let tasks = (member_epoch == 0).then(Vec::new);
-    StreamsGroupHeartbeatRequest {
-        group_id: text(GROUP).into(),
-        member_id: text(groups::MEMBER),
-        member_epoch,
-        rebalance_timeout_ms: 600_000,
-        process_id: Some(text("process")),
-        topology: (member_epoch == 0).then(|| Topology { epoch: 0, subtopologies: vec![subtopology] }),
-        active_tasks: tasks.clone(),
-        standby_tasks: tasks.clone(),
-        warmup_tasks: tasks,
-        ..Default::default()
-    }
+    StreamsGroupHeartbeatRequest::default()
+        .with_group_id(text(GROUP).into())
+        .with_member_id(text(groups::MEMBER))
+        .with_member_epoch(member_epoch)
+        .with_rebalance_timeout_ms(600_000)
+        .with_process_id(Some(text("process")))
+        .with_topology((member_epoch == 0).then(|| Topology::default().with_subtopologies(vec![subtopology])))
+        .with_active_tasks(tasks.clone())
+        .with_standby_tasks(tasks.clone())
+        .with_warmup_tasks(tasks)
 }
 
 /// Creates the group. The topic `jobs` must exist.

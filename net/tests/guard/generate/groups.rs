@@ -64,38 +64,41 @@ macro_rules! acknowledged_topics {
     }};
 }
 
-pub fn share_fetch(g: &mut Gen) -> latest::ShareFetchRequest {
-    latest::ShareFetchRequest {
-        group_id: g.opt(Gen::str),
-        member_id: g.opt(Gen::str),
-        share_session_epoch: g.i32(),
-        max_wait_ms: g.i32(),
-        min_bytes: g.i32(),
-        max_bytes: g.i32(),
-        max_records: g.i32(),
-        batch_size: g.i32(),
-        share_acquire_mode: g.i8(),
-        is_renew_ack: g.bool(),
-        topics: acknowledged_topics!(g, share_fetch_request, FetchTopic, FetchPartition),
-        forgotten_topics_data: g.vec(|g| {
+pub fn share_fetch(g: &mut Gen, v: i16) -> ShareFetchRequest {
+    ShareFetchRequest::default()
+        .with_group_id(g.opt(Gen::str))
+        .with_member_id(g.opt(Gen::str))
+        .with_share_session_epoch(g.i32())
+        .with_max_wait_ms(g.i32())
+        .with_min_bytes(g.i32())
+        .with_max_bytes(g.i32())
+        .with_max_records(g.i32())
+        .with_batch_size(g.i32())
+        .with_share_acquire_mode(g.i8())
+        .with_is_renew_ack(v >= 2 && g.bool())
+        .with_topics(acknowledged_topics!(g, share_fetch_request, FetchTopic, FetchPartition))
+        .with_forgotten_topics_data(g.vec(|g| {
             share_fetch_request::ForgottenTopic::default()
                 .with_topic_id(g.uuid())
                 .with_partitions(g.vec(Gen::i32))
-        }),
-    }
+        }))
 }
 
-pub fn share_acknowledge(g: &mut Gen) -> latest::ShareAcknowledgeRequest {
-    latest::ShareAcknowledgeRequest {
-        group_id: g.opt(Gen::str),
-        member_id: g.opt(Gen::str),
-        share_session_epoch: g.i32(),
-        is_renew_ack: g.bool(),
-        topics: acknowledged_topics!(g, share_acknowledge_request, AcknowledgeTopic, AcknowledgePartition),
-    }
+pub fn share_acknowledge(g: &mut Gen, v: i16) -> ShareAcknowledgeRequest {
+    ShareAcknowledgeRequest::default()
+        .with_group_id(g.opt(Gen::str))
+        .with_member_id(g.opt(Gen::str))
+        .with_share_session_epoch(g.i32())
+        .with_is_renew_ack(v >= 2 && g.bool())
+        .with_topics(acknowledged_topics!(
+            g,
+            share_acknowledge_request,
+            AcknowledgeTopic,
+            AcknowledgePartition
+        ))
 }
 
-pub fn describe_offsets(g: &mut Gen) -> latest::DescribeShareGroupOffsetsRequest {
+pub fn describe_offsets(g: &mut Gen) -> DescribeShareGroupOffsetsRequest {
     use describe_share_group_offsets_request::*;
     let topic = |g: &mut Gen| {
         DescribeShareGroupOffsetsRequestTopic::default()
@@ -108,7 +111,7 @@ pub fn describe_offsets(g: &mut Gen) -> latest::DescribeShareGroupOffsetsRequest
             .with_group_id(g.str())
             .with_topics(g.opt(|g| g.vec(topic)))
     });
-    DescribeShareGroupOffsetsRequest::default().with_groups(groups).into()
+    DescribeShareGroupOffsetsRequest::default().with_groups(groups)
 }
 
 pub fn alter_offsets(g: &mut Gen) -> AlterShareGroupOffsetsRequest {

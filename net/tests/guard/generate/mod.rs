@@ -1,10 +1,9 @@
-//! Random requests of every API and version that the guard knows, made and encoded with `kafka-protocol` or `ringlog_net::messages`.
+//! Random requests of every API and version that the guard knows, made and encoded with `kafka-protocol`.
 
 use super::source::Gen;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, Message, VersionRange};
-use ringlog_net::messages as latest;
 use std::collections::BTreeMap;
 
 /// Sets fields of a message: always, or only in versions that have them.
@@ -129,7 +128,7 @@ requests! {
         with_rack_id if v >= 11 => g.str();
         with_unknown_tagged_fields => g.tags();
     });
-    2 latest::ListOffsetsRequest |g, v| build!(g, v, ListOffsetsRequest, {
+    2 ListOffsetsRequest |g, v| build!(g, v, ListOffsetsRequest, {
         with_replica_id => g.i32().into();
         with_isolation_level if v >= 2 => g.i8();
         with_topics => g.vec(|g| build!(g, v, list_offsets_request::ListOffsetsTopic, {
@@ -144,7 +143,7 @@ requests! {
         }));
         with_timeout_ms if v >= 10 => g.i32();
         with_unknown_tagged_fields => g.tags();
-    }).into();
+    });
     3 MetadataRequest |g, v| build!(g, v, MetadataRequest, {
         with_topics => {
             let topics = g.vec(|g| build!(g, v, metadata_request::MetadataRequestTopic, {
@@ -159,7 +158,7 @@ requests! {
         with_include_topic_authorized_operations if v >= 8 => g.bool();
         with_unknown_tagged_fields => g.tags();
     });
-    8 latest::OffsetCommitRequest |g, v| build!(g, v, OffsetCommitRequest, {
+    8 OffsetCommitRequest |g, v| build!(g, v, OffsetCommitRequest, {
         with_group_id => g.str();
         with_generation_id_or_member_epoch => g.i32();
         with_member_id => g.str();
@@ -175,8 +174,8 @@ requests! {
                 with_committed_metadata => g.opt(Gen::str);
             }));
         }));
-    }).into();
-    9 latest::OffsetFetchRequest |g, v| build!(g, v, OffsetFetchRequest, {
+    });
+    9 OffsetFetchRequest |g, v| build!(g, v, OffsetFetchRequest, {
         with_group_id if v <= 7 => g.str();
         with_topics if v <= 7 => {
             let topics = g.vec(|g| build!(g, v, offset_fetch_request::OffsetFetchRequestTopic, {
@@ -196,7 +195,7 @@ requests! {
             })));
         }));
         with_require_stable if v >= 7 => g.bool();
-    }).into();
+    });
     10 FindCoordinatorRequest |g, v| build!(g, v, FindCoordinatorRequest, {
         with_key if v <= 3 => g.str();
         with_key_type if v >= 1 => g.i8();
@@ -265,11 +264,12 @@ requests! {
         with_unknown_tagged_fields => g.tags();
     });
     17 SaslHandshakeRequest |g, v| SaslHandshakeRequest::default().with_mechanism(g.str());
-    18 latest::ApiVersionsRequest |g, v| latest::ApiVersionsRequest {
-        base: ApiVersionsRequest::default().with_client_software_name(g.str()).with_client_software_version(g.str()),
-        cluster_id: g.opt(Gen::str),
-        node_id: g.i32(),
-    };
+    18 ApiVersionsRequest |g, v| build!(g, v, ApiVersionsRequest, {
+        with_client_software_name => g.str();
+        with_client_software_version => g.str();
+        with_cluster_id => g.opt(Gen::str);
+        with_node_id => g.i32();
+    });
     19 CreateTopicsRequest |g, v| build!(g, v, CreateTopicsRequest, {
         with_topics => g.vec(|g| build!(g, v, create_topics_request::CreatableTopic, {
             with_name => g.str();
@@ -338,8 +338,8 @@ requests! {
     24 AddPartitionsToTxnRequest |g, v| transactions::add_partitions_to_txn(g, v);
     25 AddOffsetsToTxnRequest |g, v| transactions::add_offsets_to_txn(g, v);
     26 EndTxnRequest |g, v| transactions::end_txn(g, v);
-    27 latest::WriteTxnMarkersRequest |g, v| transactions::write_txn_markers(g);
-    28 latest::TxnOffsetCommitRequest |g, v| transactions::txn_offset_commit(g);
+    27 WriteTxnMarkersRequest |g, v| transactions::write_txn_markers(g);
+    28 TxnOffsetCommitRequest |g, v| transactions::txn_offset_commit(g, v);
     29 DescribeAclsRequest |g, v| build!(g, v, DescribeAclsRequest, {
         with_resource_type_filter => g.i8();
         with_resource_name_filter => g.opt(Gen::str);
@@ -413,14 +413,14 @@ requests! {
         }));
         with_unknown_tagged_fields => g.tags();
     });
-    35 latest::DescribeLogDirsRequest |g, v| build!(g, v, DescribeLogDirsRequest, {
+    35 DescribeLogDirsRequest |g, v| build!(g, v, DescribeLogDirsRequest, {
         with_topics => g.opt(|g| g.vec(|g| build!(g, v, describe_log_dirs_request::DescribableLogDirTopic, {
             with_topic => g.str();
             with_partitions => g.vec(Gen::i32);
             with_unknown_tagged_fields => g.tags();
         })));
         with_unknown_tagged_fields => g.tags();
-    }).into();
+    });
     36 SaslAuthenticateRequest |g, v| build!(g, v, SaslAuthenticateRequest, {
         with_auth_bytes => g.bytes();
         with_unknown_tagged_fields => g.tags();
@@ -441,10 +441,10 @@ requests! {
         with_validate_only => g.bool();
         with_unknown_tagged_fields => g.tags();
     });
-    42 latest::DeleteGroupsRequest |g, v| build!(g, v, DeleteGroupsRequest, {
+    42 DeleteGroupsRequest |g, v| build!(g, v, DeleteGroupsRequest, {
         with_groups_names => g.vec(Gen::str);
         with_unknown_tagged_fields => g.tags();
-    }).into();
+    });
     43 ElectLeadersRequest |g, v| build!(g, v, ElectLeadersRequest, {
         with_election_type if v >= 1 => g.i8();
         with_topic_partitions => g.opt(|g| g.vec(|g| build!(g, v, elect_leaders_request::TopicPartitions, {
@@ -621,9 +621,9 @@ requests! {
     });
     76 ShareGroupHeartbeatRequest |g, v| groups::share_heartbeat(g);
     77 ShareGroupDescribeRequest |g, v| groups::share_describe(g);
-    78 latest::ShareFetchRequest |g, v| groups::share_fetch(g);
-    79 latest::ShareAcknowledgeRequest |g, v| groups::share_acknowledge(g);
-    80 latest::AddRaftVoterRequest |g, v| build!(g, v, AddRaftVoterRequest, {
+    78 ShareFetchRequest |g, v| groups::share_fetch(g, v);
+    79 ShareAcknowledgeRequest |g, v| groups::share_acknowledge(g, v);
+    80 AddRaftVoterRequest |g, v| build!(g, v, AddRaftVoterRequest, {
         with_cluster_id => g.opt(Gen::str);
         with_timeout_ms => g.i32();
         with_voter_id => g.i32();
@@ -633,17 +633,17 @@ requests! {
             with_host => g.str();
             with_port => g.i16().cast_unsigned();
         }));
-    }).into();
+    });
     81 RemoveRaftVoterRequest |g, v| build!(g, v, RemoveRaftVoterRequest, {
         with_cluster_id => g.opt(Gen::str);
         with_voter_id => g.i32();
         with_voter_directory_id => g.uuid();
         with_unknown_tagged_fields => g.tags();
     });
-    88 latest::streams::StreamsGroupHeartbeatRequest |g, v| streams::heartbeat(g);
-    89 latest::streams::StreamsGroupDescribeRequest |g, v| streams::describe(g);
-    90 latest::DescribeShareGroupOffsetsRequest |g, v| groups::describe_offsets(g);
+    88 StreamsGroupHeartbeatRequest |g, v| streams::heartbeat(g);
+    89 StreamsGroupDescribeRequest |g, v| streams::describe(g, v);
+    90 DescribeShareGroupOffsetsRequest |g, v| groups::describe_offsets(g);
     91 AlterShareGroupOffsetsRequest |g, v| groups::alter_offsets(g);
     92 DeleteShareGroupOffsetsRequest |g, v| groups::delete_offsets(g);
-    94 latest::UnregisterControllerRequest |g, v| latest::UnregisterControllerRequest { controller_id: g.i32() };
+    94 UnregisterControllerRequest |g, v| UnregisterControllerRequest::default().with_controller_id(g.i32());
 }

@@ -36,23 +36,24 @@ pub fn end_txn(g: &mut Gen, _v: i16) -> EndTxnRequest {
     })
 }
 
-pub fn write_txn_markers(g: &mut Gen) -> latest::WriteTxnMarkersRequest {
-    let markers = g.vec(|g| latest::WritableTxnMarker {
-        producer_id: g.i64().into(),
-        producer_epoch: g.i16(),
-        transaction_result: g.bool(),
-        topics: g.vec(|g| {
-            write_txn_markers_request::WritableTxnMarkerTopic::default()
-                .with_name(g.str())
-                .with_partition_indexes(g.vec(Gen::i32))
-        }),
-        coordinator_epoch: g.i32(),
-        transaction_version: g.i8(),
+pub fn write_txn_markers(g: &mut Gen) -> WriteTxnMarkersRequest {
+    let markers = g.vec(|g| {
+        write_txn_markers_request::WritableTxnMarker::default()
+            .with_producer_id(g.i64().into())
+            .with_producer_epoch(g.i16())
+            .with_transaction_result(g.bool())
+            .with_topics(g.vec(|g| {
+                write_txn_markers_request::WritableTxnMarkerTopic::default()
+                    .with_name(g.str())
+                    .with_partition_indexes(g.vec(Gen::i32))
+            }))
+            .with_coordinator_epoch(g.i32())
+            .with_transaction_version(g.i8())
     });
-    latest::WriteTxnMarkersRequest { markers }
+    WriteTxnMarkersRequest::default().with_markers(markers)
 }
 
-pub fn txn_offset_commit(g: &mut Gen) -> latest::TxnOffsetCommitRequest {
+pub fn txn_offset_commit(g: &mut Gen, v: i16) -> TxnOffsetCommitRequest {
     let partition = |g: &mut Gen| {
         txn_offset_commit_request::TxnOffsetCommitRequestPartition::default()
             .with_partition_index(g.i32())
@@ -60,20 +61,20 @@ pub fn txn_offset_commit(g: &mut Gen) -> latest::TxnOffsetCommitRequest {
             .with_committed_leader_epoch(g.i32())
             .with_committed_metadata(g.opt(Gen::str))
     };
-    latest::TxnOffsetCommitRequest {
-        transactional_id: g.str(),
-        group_id: g.str(),
-        producer_id: g.i64().into(),
-        producer_epoch: g.i16(),
-        generation_id: g.i32(),
-        member_id: g.str(),
-        group_instance_id: g.opt(Gen::str),
-        topics: g.vec(|g| latest::TxnOffsetCommitRequestTopic {
-            name: g.str(),
-            topic_id: g.uuid(),
-            partitions: g.vec(partition),
-        }),
-    }
+    TxnOffsetCommitRequest::default()
+        .with_transactional_id(g.str())
+        .with_group_id(g.str())
+        .with_producer_id(g.i64().into())
+        .with_producer_epoch(g.i16())
+        .with_generation_id_or_member_epoch(if v >= 3 { g.i32() } else { -1 })
+        .with_member_id(if v >= 3 { g.str() } else { Default::default() })
+        .with_group_instance_id(if v >= 3 { g.opt(Gen::str) } else { None })
+        .with_topics(g.vec(|g| {
+            txn_offset_commit_request::TxnOffsetCommitRequestTopic::default()
+                .with_name(g.str())
+                .with_topic_id(g.uuid())
+                .with_partitions(g.vec(partition))
+        }))
 }
 
 pub fn describe_transactions(g: &mut Gen, _v: i16) -> DescribeTransactionsRequest {

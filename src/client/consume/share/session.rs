@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::share_acknowledge_request::AcknowledgeTopic;
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::share_fetch_response::ShareFetchableTopicResponse;
-use ringlog_net::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use uuid::Uuid;
 
 use super::member::Member;
@@ -48,24 +48,22 @@ impl Session {
             FetchTopic::default().with_topic_id(*id).with_partitions(partitions.collect())
         });
         let max_records = room.min(RECORDS_MAX) as i32;
-        let request = ShareFetchRequest {
-            group_id: Some(member.group.clone().into()),
-            member_id: Some(member.id.clone()),
-            share_session_epoch: epoch,
-            max_wait_ms: wait_ms as i32,
-            min_bytes: 1,
-            max_bytes: RESPONSE_BYTES,
-            max_records,
-            batch_size: max_records,
-            share_acquire_mode: RECORD_LIMIT,
-            topics: if epoch == 0 { topics.collect() } else { Vec::new() },
-            ..ShareFetchRequest::default()
-        };
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(member.group.clone().into()))
+            .with_member_id(Some(member.id.clone()))
+            .with_share_session_epoch(epoch)
+            .with_max_wait_ms(wait_ms as i32)
+            .with_min_bytes(1)
+            .with_max_bytes(RESPONSE_BYTES)
+            .with_max_records(max_records)
+            .with_batch_size(max_records)
+            .with_share_acquire_mode(RECORD_LIMIT)
+            .with_topics(if epoch == 0 { topics.collect() } else { Vec::new() });
         let (silence_ms, timeout_ms) = (client.silence_ms() + wait_ms, client.timeout_ms());
         let response = client.connection(&self.peer).and_then(|connection| {
             let version = connection.send(&request, caps::ANY, silence_ms)?;
             connection.await_answer(silence_ms)?;
-            let response = connection.receive::<ShareFetchRequest>(version, timeout_ms)?.base;
+            let response = connection.receive::<ShareFetchRequest>(version, timeout_ms)?;
             connection.throttle(response.throttle_time_ms);
             Ok(response)
         });
@@ -95,13 +93,12 @@ impl Session {
         topics: Vec<AcknowledgeTopic>,
         is_renew_ack: bool,
     ) -> Result<()> {
-        let request = ShareAcknowledgeRequest {
-            group_id: Some(member.group.clone().into()),
-            member_id: Some(member.id.clone()),
-            share_session_epoch: std::mem::take(&mut self.epoch),
-            is_renew_ack,
-            topics,
-        };
+        let request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(member.group.clone().into()))
+            .with_member_id(Some(member.id.clone()))
+            .with_share_session_epoch(std::mem::take(&mut self.epoch))
+            .with_is_renew_ack(is_renew_ack)
+            .with_topics(topics);
         let response = client.call_peer(&self.peer, &request, caps::ANY)?;
         let what = || format!("acknowledgement at {}", self.peer);
         check(response.error_code, what, response.error_message.as_ref())?;

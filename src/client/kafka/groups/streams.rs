@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::GroupId;
-use ringlog_net::messages::streams::{
-    DescribedGroup, DescribedSubtopology, StreamsGroupDescribeRequest, TaskIds,
-};
+use kafka_protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology, TaskIds};
+use kafka_protocol::messages::{GroupId, StreamsGroupDescribeRequest};
 
 use super::{Group, GroupType, Member, Tasks, partitions};
 use crate::kafka::error::Result;
@@ -16,7 +14,7 @@ pub(super) fn describe(
     peer: &str,
     group_ids: Vec<GroupId>,
 ) -> Result<Vec<(String, Result<Group>)>> {
-    let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+    let request = StreamsGroupDescribeRequest::default().with_group_ids(group_ids);
     let groups = client.call_peer(peer, &request, caps::ANY)?.groups;
     let names: BTreeSet<&str> = groups.iter().flat_map(subtopologies).flat_map(inputs).collect();
     let topics = client.topics_named(&Vec::from_iter(names))?;
@@ -24,11 +22,11 @@ pub(super) fn describe(
     Ok(groups.iter().map(|group| (group.group_id.to_string(), convert(group, &counts))).collect())
 }
 
-fn subtopologies(group: &DescribedGroup) -> impl Iterator<Item = &DescribedSubtopology> {
+fn subtopologies(group: &DescribedGroup) -> impl Iterator<Item = &Subtopology> {
     group.topology.iter().flat_map(|it| &it.subtopologies).flatten()
 }
 
-fn inputs(subtopology: &DescribedSubtopology) -> impl Iterator<Item = &str> {
+fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
     let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
     subtopology.source_topics.iter().chain(repartitioned).map(|name| name.as_str())
 }

@@ -5,6 +5,9 @@ use super::{Call, MISMATCH};
 use crate::clock::monotonic_ms;
 use crate::shard::{PROPOSAL_MS, access, controller};
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+};
 use ringlog_api::access::Authorized;
 use ringlog_api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use ringlog_api::{
@@ -16,9 +19,6 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, PartitionResult, Reply, leaderless};
 use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
 use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse, VoterChange};
-use ringlog_net::messages::{
-    AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
-};
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
 const QUORUM_MS: u64 = PROPOSAL_MS / 2;
@@ -63,7 +63,7 @@ pub(super) async fn add_raft_voter(
         Ok(voters) => change(call, voters, timeout_ms).await,
         Err(error) => Err(error),
     };
-    add_raft_voter::reply(&result).into()
+    add_raft_voter::reply(&result)
 }
 
 pub(super) async fn remove_raft_voter(

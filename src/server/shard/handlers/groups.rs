@@ -10,6 +10,7 @@ use crate::logging;
 use crate::runtime::join::all;
 use crate::shard::access;
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_api::access::Authorized;
 use ringlog_api::groups::{Part, join, split};
 use ringlog_api::{
@@ -20,7 +21,6 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::NewTopic;
 use ringlog_machine::coordinators::group::{ListReply, Reply, Request};
 use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest};
-use ringlog_net::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 /// Calls the coordinator of a partition. There is no partition before the topic exists.
 async fn coordinator(call: &Call, partition: Option<i32>, request: impl Into<GroupRequest>) -> GroupReply {
@@ -193,5 +193,5 @@ pub(super) async fn delete_groups(
         },
     );
     let deleted = deleted.await;
-    delete_groups::reply(&deleted).into()
+    delete_groups::reply(&deleted)
 }

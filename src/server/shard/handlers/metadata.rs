@@ -10,6 +10,7 @@ use crate::shard::connection::Response;
 use crate::shard::quotas;
 use crate::telemetry::errors::ErrorCounts;
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_api::access::Authorized;
 use ringlog_api::metadata::Wanted;
 use ringlog_api::{
@@ -17,7 +18,6 @@ use ringlog_api::{
 };
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{Image, Topic};
-use ringlog_net::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_net::response;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

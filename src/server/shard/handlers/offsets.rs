@@ -4,13 +4,13 @@ use super::groups::{call_group, call_groups};
 use super::{Call, MISMATCH};
 use crate::shard::{access, transactions};
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
 use ringlog_api::access::Authorized;
 use ringlog_api::{Api, offset_commit, offset_delete, offset_fetch, txn_offset_commit};
 use ringlog_machine::coordinators::group::{Reply, Request};
 use ringlog_machine::coordinators::membership::GroupReply;
-use ringlog_net::messages::{
-    OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-};
 
 pub(super) async fn offset_commit(
     call: &Call,

@@ -6,13 +6,13 @@ use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
 use crate::shard::{Shard, queries};
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ringlog_api::access::Authorized;
 use ringlog_api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use ringlog_api::partitions::About;
 use ringlog_api::{delete_records, describe_producers, list_offsets, offset_for_leader_epoch};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::data_plane::replica::CompactionStatus;
-use ringlog_net::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use std::rc::Rc;
 
 /// Queries partitions. `answer` unpacks each result, and returns `None` for one that does not match its question.
@@ -46,7 +46,7 @@ pub(super) async fn list_offsets(
         queries::list_offset_within(owner, query, read_committed, timeout_ms).await
     };
     let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, list).await;
-    list_offsets::reply(call.version, plan, answers).into()
+    list_offsets::reply(call.version, plan, answers)
 }
 
 pub(super) async fn delete_records(

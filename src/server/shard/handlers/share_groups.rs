@@ -7,6 +7,7 @@ use crate::runtime::join::all;
 use crate::runtime::task;
 use crate::shard::{access, peers};
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 use ringlog_api::access::Authorized;
 use ringlog_api::{
     Client, alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
@@ -14,7 +15,6 @@ use ringlog_api::{
 };
 use ringlog_machine::coordinators::membership::{GroupError, GroupReply, GroupRequest, GroupType};
 use ringlog_machine::coordinators::share::state::{OffsetsRequest, TopicOffsets};
-use ringlog_net::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 
 /// How many groups of one request are described concurrently.
 const CONCURRENT_GROUPS_MAX: usize = 128;

@@ -7,15 +7,15 @@ use super::metadata::log_not_created;
 use crate::clock::monotonic_ms;
 use crate::runtime::task;
 use crate::shard::access;
+use kafka_protocol::messages::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse,
+};
 use ringlog_api::access::Authorized;
 use ringlog_api::streams_group_heartbeat::internal_topics;
 use ringlog_api::{Client, streams_group_describe, streams_group_heartbeat};
 use ringlog_machine::coordinators::membership::streams::InternalTopic;
 use ringlog_machine::coordinators::membership::{GroupType, HeartbeatReply};
-use ringlog_net::messages::streams::{
-    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse,
-};
 
 pub(super) async fn heartbeat(
     call: &Call,

@@ -7,6 +7,7 @@ use super::producers::producer_id;
 use crate::runtime::task;
 use crate::shard::{Shard, access, queries, transactions};
 use kafka_protocol::messages::*;
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_api::access::Authorized;
 use ringlog_api::list_transactions::Filter;
 use ringlog_api::transactions::{limit_reason, partition_of, partitions};
@@ -17,7 +18,6 @@ use ringlog_api::{
 };
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::coordinators::transaction::{Producer, Reply, Request, TransactionCoordinator};
-use ringlog_net::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use std::rc::Rc;
 use std::sync::Arc;
 

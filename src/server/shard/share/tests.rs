@@ -4,10 +4,11 @@ use crate::runtime::perturb::Perturbation;
 use crate::shard::tests::lab::{Lab, wait};
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-use kafka_protocol::messages::{GroupId, IncrementalAlterConfigsRequest, ShareGroupHeartbeatRequest};
+use kafka_protocol::messages::{
+    GroupId, IncrementalAlterConfigsRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+};
 use ringlog_machine::base::budget::Class;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_net::messages::ShareFetchRequest;
 use ringlog_storage::batch::peek;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
@@ -57,13 +58,11 @@ impl Worker {
             .with_member_id(id.into())
             .with_subscribed_topic_names(Some(vec![topic("t")]));
         wait("the member joins", || client.call(&join, 1).error_code == 0);
-        let request = ShareFetchRequest {
-            group_id: Some(GroupId("g".into())),
-            member_id: Some(id.into()),
-            max_wait_ms: LONG_MS,
-            share_acquire_mode: 1,
-            ..Default::default()
-        };
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(GroupId("g".into())))
+            .with_member_id(Some(id.into()))
+            .with_max_wait_ms(LONG_MS)
+            .with_share_acquire_mode(1);
         Worker { topic: client.topic_id("t"), client, request }
     }
 
@@ -181,7 +180,7 @@ fn the_session_limit_covers_all_shards() {
     first.fetch(&[], ACCEPT, 0);
     let open = |id| {
         let Worker { mut client, request, .. } = Worker::join(&lab, id);
-        ErrorCode(client.call(&ShareFetchRequest { max_wait_ms: 0, ..request }, 2).error_code)
+        ErrorCode(client.call(&request, 2).error_code)
     };
     assert_eq!(["b", "d"].map(open), [ErrorCode::SHARE_SESSION_LIMIT_REACHED; 2]);
     drop(first);

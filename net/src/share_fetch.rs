@@ -129,7 +129,7 @@ impl<R> ShareFetchResponseWriter<R> {
 mod tests {
     use super::*;
     use crate::fetch::Part;
-    use crate::{messages, response};
+    use crate::response;
     use bytes::Bytes;
     use kafka_protocol::messages::share_fetch_response as library;
 
@@ -159,7 +159,7 @@ mod tests {
         writer.finish(&[NodeEndpoint { node_id: 11, host: "h", port: 13, rack: None }])
     }
 
-    fn expected(records: Bytes) -> messages::ShareFetchResponse {
+    fn expected(records: Bytes) -> library::ShareFetchResponse {
         let leader =
             |id, epoch| library::LeaderIdAndEpoch::default().with_leader_id(id).with_leader_epoch(epoch);
         let acquired = library::AcquiredRecords::default().with_first_offset(5).with_last_offset(6);
@@ -185,7 +185,6 @@ mod tests {
             .with_acquisition_lock_timeout_ms(4)
             .with_responses(vec![empty, topic])
             .with_node_endpoints(vec![endpoint.with_port(13)])
-            .into()
     }
 
     #[test]
