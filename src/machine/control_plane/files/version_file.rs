@@ -10,14 +10,8 @@ use uuid::Uuid;
 /// The highest format that this binary reads. Format 7 adds the WAL's direct frames, and format 8 the state of compaction
 /// and of transactions. Format 9 marks one of several directories of a broker. Format 10 adds direct frames of several batches.
 pub const FORMAT: u32 = 10;
-/// From this format on, a direct frame may hold several batches.
-pub const RUNS_FORMAT: u32 = 10;
 /// The lowest format of each directory of a broker that has several. Older versions would take one for the whole broker.
 pub const DIRECTORIES_FORMAT: u32 = 9;
-/// From this format on, checkpoints and the WAL may hold compaction and transaction state.
-pub const COMPACTION_FORMAT: u32 = 8;
-/// From this format on the WAL may hold direct frames.
-pub const DIRECT_FORMAT: u32 = 7;
 /// The format that every start writes, and so the one that new and older directories get. It stays that of release 0.1.0,
 /// so that a rollback works. A higher format goes into `VERSION` only just before the first write that needs it, and only
 /// at a metadata level that rules out a rollback.
@@ -203,7 +197,7 @@ mod tests {
     fn a_raised_format_keeps_whether_the_broker_has_several_directories() {
         for (found, has_siblings) in [(6, false), (8, false), (9, true)] {
             let text = format!("format = {found}\nnode_id = 1\ndirectory_id = \"{}\"", Uuid::nil());
-            let raised = toml::from_str::<VersionFile>(&text).unwrap().raised(RUNS_FORMAT);
+            let raised = toml::from_str::<VersionFile>(&text).unwrap().raised(FORMAT);
             let read: VersionFile = toml::from_str(&toml::to_string(&raised).unwrap()).unwrap();
             assert_eq!((read.format, read.has_siblings()), (10, has_siblings));
             assert!(read.with_siblings().has_siblings());
