@@ -1,9 +1,10 @@
 //! What an image of 100,000 partitions takes: memory, and the time of what is done with it, as multiples of the
 //! cheapest. `cargo bench --bench image`; under `cargo test --benches` it is small and shows that everything runs.
 
+use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::metadata::{
-    Batch, Capacity, Command, Context, Delta, Endpoint, Image, NewTopic, Registration, Reports, decide,
+    Batch, Command, Context, Delta, Endpoint, Image, NewTopic, Registration, Reports, decide,
     supported_features,
 };
 use ringlog_platform::clock::monotonic_ns;

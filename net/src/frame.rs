@@ -9,7 +9,7 @@
 //! ```
 
 use crate::guard;
-use crate::wire::{At, Cause, GuardError, Reader};
+use ringlog_wire::{At, Cause, GuardError, Reader};
 use std::borrow::Cow;
 use std::fmt;
 

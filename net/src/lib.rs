@@ -16,7 +16,3 @@ pub mod produce;
 mod request_tests;
 pub mod response;
 pub mod share_fetch;
-
-pub use ringlog_wire as wire;
-#[doc(inline)]
-pub use ringlog_wire::{Cause, GuardError, NodeEndpoint, TopicRef};

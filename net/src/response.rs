@@ -1,8 +1,8 @@
 //! Response frames around messages of `kafka-protocol`: length, response header, body, in one allocation.
 
-use crate::wire;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
+use ringlog_wire as wire;
 use std::fmt;
 
 /// The largest response, in bytes: what is larger hurts the broker and its other clients more than it helps the one that

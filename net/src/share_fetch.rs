@@ -1,8 +1,9 @@
 //! The encoder of ShareFetch responses. Like Fetch's, it makes a scatter list and does not copy the records.
 
 use crate::fetch::FetchResponse;
-use crate::wire::{self, NodeEndpoint, Put};
 use bytes::BytesMut;
+use ringlog_wire as wire;
+use ringlog_wire::{NodeEndpoint, Put};
 use uuid::Uuid;
 
 /// The fields before a response's topics.

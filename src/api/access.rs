@@ -6,15 +6,13 @@
 //!
 //! The rules are those of Kafka's brokers and controllers. A denied topic gets the same error whether or not it exists.
 
-pub use ringlog_machine::cluster::security::authorizer::Action;
-
 use crate::Api;
 use crate::wire::text;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
 use ringlog_machine::cluster::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
-use ringlog_machine::cluster::security::authorizer::{self, Authorizer, Match};
+use ringlog_machine::cluster::security::authorizer::{self, Action, Authorizer, Match};
 use std::collections::HashSet;
 use std::ops::Deref;
 use uuid::Uuid;

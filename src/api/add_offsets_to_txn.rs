@@ -4,13 +4,15 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::find_coordinator::{new_offsets_topic, offsets_partition};
 use crate::transactions::error_code;
-use crate::{Api, OFFSETS_TOPIC, View};
+use crate::{Api, View};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::cluster::config::BrokerConfig;
 use ringlog_machine::cluster::metadata::{Image, NewTopic};
-use ringlog_machine::coordinators::transaction::{Producer, Request};
+use ringlog_machine::coordinators::transaction::Request;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::Producer;
 
 const FENCED_SINCE: i16 = 2;
 

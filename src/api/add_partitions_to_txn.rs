@@ -11,9 +11,11 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{Image, Topic, is_internal};
-use ringlog_machine::coordinators::transaction::{Producer, Request};
+use ringlog_machine::base::topics::is_internal;
+use ringlog_machine::cluster::metadata::{Image, Topic};
+use ringlog_machine::coordinators::transaction::Request;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::Producer;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

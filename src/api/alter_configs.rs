@@ -3,6 +3,7 @@
 use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::{self, Audit};
 use crate::definition::error_codes;
+use crate::resource::Changes;
 use crate::wire::outcome;
 use crate::{Api, Outcomes, resource};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
@@ -12,8 +13,6 @@ use ringlog_machine::cluster::metadata::{AlterOp, Command, ConfigResource, Setti
 use ringlog_machine::cluster::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
-
-pub use crate::resource::Changes;
 
 /// The settings that a resource is to have.
 pub type Settings = Vec<(String, Option<String>)>;

@@ -123,7 +123,7 @@ impl Api for ApiVersionsRequest {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use ringlog_machine::cluster::metadata::features::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
+    use ringlog_machine::base::levels::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
 
     fn request() -> ApiVersionsRequest {
         ApiVersionsRequest::default()

@@ -2,7 +2,8 @@
 //! partition's leader and replicas.
 
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
+use ringlog_machine::base::topics::check_topic_name;
+use ringlog_machine::cluster::metadata::{Broker, BrokerState, Endpoint, Image, Partition};
 use ringlog_storage::PartitionKey;
 
 /// What is said of a topic that is not there, whatever kept it from being created. Clients do not ask again after another

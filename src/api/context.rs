@@ -1,12 +1,10 @@
 //! The sender of a request: the session of its connection, and the context that every step of the pipeline receives.
 
 use crate::table::ApiId;
-use ringlog_machine::cluster::security::Groups;
+use ringlog_machine::cluster::security::{Groups, Principal};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
-
-pub(crate) use ringlog_machine::cluster::security::Principal;
 
 /// The security state of one client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,8 +11,9 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::is_internal;
 use ringlog_machine::cluster::config::CleanupPolicy;
-use ringlog_machine::cluster::metadata::{Image, Topic, is_internal};
+use ringlog_machine::cluster::metadata::{Image, Topic};
 use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.

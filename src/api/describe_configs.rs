@@ -4,7 +4,7 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::wire::text;
-use crate::{Api, OFFSETS_TOPIC, View, resource};
+use crate::{Api, View, resource};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -12,13 +12,14 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, check_topic_name};
 use ringlog_machine::cluster::config::Durability;
 use ringlog_machine::cluster::config::describe::{self, Entry, Source};
 use ringlog_machine::cluster::config::security::is_sensitive;
 use ringlog_machine::cluster::config::{
     BrokerConfig, Layers, ListenerEntry, Settings, Update, listener_entries,
 };
-use ringlog_machine::cluster::metadata::{ApiError, check_topic_name};
+use ringlog_machine::cluster::metadata::ApiError;
 use std::collections::HashSet;
 
 /// Kafka's number for the source of a level that is the broker's own and can be changed.

@@ -13,9 +13,9 @@ use kafka_protocol::messages::describe_quorum_response::{
 };
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::config::peers::LISTENER;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
 use ringlog_machine::control_plane::control::{FIGURES_TAG, QuorumReplica, QuorumState};
-use ringlog_machine::control_plane::peer::plan::LISTENER;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;

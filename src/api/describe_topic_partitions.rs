@@ -13,7 +13,8 @@ use kafka_protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{Partition, Topic, is_internal};
+use ringlog_machine::base::topics::is_internal;
+use ringlog_machine::cluster::metadata::{Partition, Topic};
 use ringlog_machine::cluster::security::acl::ResourceType;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;

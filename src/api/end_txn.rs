@@ -6,7 +6,8 @@ use crate::audit::Audit;
 use crate::transactions::error_code;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::coordinators::transaction::{Outcome, Producer, Request};
+use ringlog_machine::coordinators::transaction::Request;
+use ringlog_storage::transactions::{Outcome, Producer};
 
 const FENCED_SINCE: i16 = 2;
 /// From this version on, every transaction has its own epoch (KIP-890).

@@ -10,8 +10,9 @@ use crate::{Api, View};
 use bytes::Bytes;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_net::guard;
 use ringlog_net::response::{self, EncodeError};
-use ringlog_net::{Cause, GuardError, guard};
+use ringlog_wire::{Cause, GuardError};
 use serde_json::Value;
 use std::mem;
 

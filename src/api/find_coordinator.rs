@@ -5,15 +5,14 @@ use crate::access::{self, Permission, Restricted, Scope, permission};
 use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::wire::text;
-use crate::{Api, ClientView, OFFSETS_TOPIC, View, cluster, transactions};
+use crate::{Api, ClientView, View, cluster, transactions};
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, partition_for};
 use ringlog_machine::cluster::config::BrokerConfig;
 use ringlog_machine::cluster::metadata::{ApiError, Image, NewTopic};
 use ringlog_machine::cluster::security::acl::ResourceType;
-use ringlog_machine::coordinators::group::partition_for;
-use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
 
 /// Kafka's numbers for what is coordinated.
 const GROUP: i8 = 0;

@@ -3,10 +3,12 @@
 
 use crate::access::Access;
 use crate::{ClientView, View};
+use ringlog_machine::base::capacity::Capacity;
+use ringlog_machine::base::levels::{LEVEL_FLOOR, METADATA_LEVEL};
 use ringlog_machine::cluster::config::{BrokerConfig, CleanupPolicy, Settings};
 use ringlog_machine::cluster::metadata::{
-    Batch, Capacity, Command, Context, Decision, Endpoint, Image, LEVEL_FLOOR, METADATA_LEVEL, NewTopic,
-    Reassign, Record, Registration, Reports, Topic, decide, supported_features,
+    Batch, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Record, Registration, Reports,
+    Topic, decide, supported_features,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;

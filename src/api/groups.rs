@@ -131,7 +131,7 @@ fn subscription_bytes(description: &Description) -> usize {
 mod tests {
     use super::*;
     use crate::fixture::Fixture;
-    use ringlog_machine::coordinators::group::partition_for;
+    use ringlog_machine::base::topics::partition_for;
 
     #[test]
     fn split_and_joined_in_the_order_asked() {

@@ -7,7 +7,8 @@ use crate::transactions::error_code;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::security::acl::ResourceType;
-use ringlog_machine::coordinators::transaction::{Producer, Request};
+use ringlog_machine::coordinators::transaction::Request;
+use ringlog_storage::transactions::Producer;
 
 const FENCED_SINCE: i16 = 4;
 

@@ -4,7 +4,7 @@
 use crate::cluster;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Image;
-use ringlog_net::{NodeEndpoint, TopicRef};
+use ringlog_wire::{NodeEndpoint, TopicRef};
 
 /// The leaders that a response names.
 #[derive(Debug)]

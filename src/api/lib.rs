@@ -105,7 +105,7 @@ mod definition;
 mod fixture;
 mod operations;
 mod quorum;
-mod resource;
+pub mod resource;
 #[cfg(test)]
 mod versions;
 mod wire;
@@ -116,7 +116,6 @@ use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::metadata::{ApiError, Image};
 
 pub use definition::Api;
-pub use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
 
 /// The metadata as this broker sees it, for answers that are made of nothing else.
 #[derive(Clone, Copy, Debug)]

@@ -10,18 +10,16 @@ use crate::audit::Audit;
 use crate::definition::error_codes;
 use crate::find_coordinator::new_offsets_topic;
 use crate::wire::{broker_ids, some_text, text, topic_name};
-use crate::{Api, ClientView, OFFSETS_TOPIC, Outcomes, View, cluster, operations, transactions};
+use crate::{Api, ClientView, Outcomes, View, cluster, operations, transactions};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, check_topic_name, is_internal};
 use ringlog_machine::cluster::config::BrokerConfig;
-use ringlog_machine::cluster::metadata::{
-    NewTopic, Partition, Topic, check_topic_name, id_text, is_internal,
-};
+use ringlog_machine::cluster::metadata::{NewTopic, Partition, Topic, id_text};
 use ringlog_machine::cluster::security::acl::ResourceType;
-use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
 use std::collections::HashSet;
 use uuid::Uuid;

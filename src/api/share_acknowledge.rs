@@ -15,8 +15,8 @@ use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{AckKind, Acknowledgement, OPEN_EPOCH};
-use ringlog_net::TopicRef;
 use ringlog_storage::PartitionKey;
+use ringlog_wire::TopicRef;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -13,12 +13,12 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{CLOSE_EPOCH, Delivery, OPEN_EPOCH};
 use ringlog_machine::data_plane::replica::RecordHandle;
-use ringlog_net::TopicRef;
 use ringlog_net::fetch::Part;
 use ringlog_net::share_fetch::{
     AcquiredRange, ShareFetchPartition, ShareFetchResponseHead, ShareFetchResponseWriter,
 };
 use ringlog_storage::PartitionKey;
+use ringlog_wire::TopicRef;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

@@ -19,9 +19,9 @@ use crate::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::base::connection::Access;
-use ringlog_machine::cluster::metadata::features::{LEVEL_15, LEVEL_FLOOR};
+use ringlog_machine::base::levels::{LEVEL_15, LEVEL_FLOOR};
 use ringlog_machine::data_plane::search;
-use ringlog_net::GuardError;
+use ringlog_wire::GuardError;
 use std::fmt::Write;
 
 /// One row of the table.

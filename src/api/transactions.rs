@@ -1,12 +1,12 @@
 //! What the APIs of transactions share: the coordinators' topic, and error codes.
 
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::{TRANSACTION_TOPIC, coordinator_partition};
 use ringlog_machine::cluster::config::TransactionLogConfig;
 use ringlog_machine::cluster::metadata::{Image, NewTopic};
-use ringlog_machine::coordinators::transaction::{
-    Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, coordinator_partition,
-};
+use ringlog_machine::coordinators::transaction::{Request, TRANSACTION_PARTITIONS_MAX};
 use ringlog_net::produce::PartitionResult;
+use ringlog_storage::transactions::Producer;
 
 /// `__transaction_state` as it is created. The controller chooses the replication factor.
 pub(super) fn new_topic(config: &TransactionLogConfig) -> NewTopic {

@@ -20,9 +20,9 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::coordinators::group::CommitReply;
 use ringlog_machine::coordinators::membership::GroupRequest;
-use ringlog_machine::coordinators::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
+use ringlog_machine::coordinators::transaction::TRANSACTION_PARTITIONS_MAX;
 use ringlog_machine::data_plane::replica::InTransaction;
-use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
+use ringlog_storage::transactions::{OPEN_TRANSACTIONS_MAX, Producer};
 use uuid::Uuid;
 
 /// Earlier clients do not retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).

@@ -11,8 +11,8 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::coordinators::transaction::Producer;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::Producer;
 use serde_json::{Value, json};
 
 /// The most partitions of a request. Each waits for its marker, and an operator aborts one at a time.

@@ -5,9 +5,9 @@ use ringlog_client::failure::Failure;
 use ringlog_client::kafka::Client;
 use ringlog_client::output::{counted, progress, warn};
 use ringlog_client::stop::Stop;
+use ringlog_machine::base::escape;
 use ringlog_machine::control_plane::balance::Status;
 use ringlog_platform::clock::monotonic_ms;
-use ringlog_platform::escape;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use ringlog_client::kafka::error::{ClientError, Result};
 use ringlog_client::kafka::{Client, acls, caps, check, topic_name};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::base::topics::is_internal;
 use ringlog_machine::cluster::security::acl::{Operation, PatternType, ResourceType};
 use ringlog_registry::acl::{Operations, RESOURCE_PREFIX};
 

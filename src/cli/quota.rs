@@ -119,7 +119,7 @@ pub(super) fn key_value(text: &str) -> Result<(&'static str, f64), String> {
     let (name, value) = units::name_value(text)?;
     let (key, number) = (key(&name)?, value.trim().trim_end_matches("/s"));
     let number = match key.ends_with("_byte_rate") {
-        true => Some(units::bytes(number)? as f64),
+        true => Some(ringlog_platform::units::bytes(number)? as f64),
         false => number.trim_end_matches('%').parse().ok(),
     };
     match number {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::units::duration_ms;
 
 use super::failure::Failure;
 use super::security::{ClientSettings, SecurityArgs};
@@ -38,7 +39,7 @@ pub struct ConnectArgs {
         help_heading = COMMON,
         value_name = "DURATION",
         default_value = "30s",
-        value_parser = units::duration_ms
+        value_parser = duration_ms
     )]
     pub timeout: u64,
     /// Wait up to --timeout for a broker that is not reachable yet, instead of failing at once

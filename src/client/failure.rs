@@ -6,7 +6,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use crate::kafka::error::ClientError;
-use ringlog_platform::{escape, owner, stderr};
+use ringlog_machine::base::escape;
+use ringlog_platform::{owner, stderr};
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use hdrhistogram::serialization::{DeserializeError, Deserializer, V2DeflateSeria
 use hdrhistogram::{AdditionError, Histogram};
 
 use super::failure::Failure;
+use ringlog_machine::base::escape;
 use ringlog_platform::clock::wall_ms;
-use ringlog_platform::escape;
 
 /// A log that is being written.
 pub type Log<'a> = IntervalLogWriter<'a, 'a, Box<dyn Write>, V2DeflateSerializer>;

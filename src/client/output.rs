@@ -9,7 +9,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
 
 use super::failure::Failure;
-use ringlog_platform::escape;
+use ringlog_machine::base::escape;
 use ringlog_platform::stderr::say;
 
 /// Prints one JSON document on one line.

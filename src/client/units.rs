@@ -3,8 +3,7 @@
 
 use chrono::{DateTime, Datelike, FixedOffset, NaiveDate, NaiveTime};
 
-use ringlog_platform::units::split_unit;
-pub use ringlog_platform::units::{bytes, duration_ms};
+use ringlog_platform::units::{bytes, duration_ms, split_unit};
 
 /// A size that fits the signed 32-bit lengths of the protocol and is not zero.
 pub fn bytes_i32(text: &str) -> Result<i32, String> {

@@ -2,16 +2,18 @@
 //! and the simulator both run this machine.
 
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::ImageChange;
 use crate::coordinators::coordinator::{
     CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy,
 };
 use crate::coordinators::membership::{GroupCoordinator, GroupReply, GroupRequest};
 use crate::coordinators::share::{ShareEffect, ShareManager};
-use crate::coordinators::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
+use crate::coordinators::transaction::{self, TransactionCoordinator};
+use crate::data_plane::call::{Call, Marker, Verify};
 use crate::data_plane::replica::repair::{self, RepairOutput, Repairer};
 use crate::data_plane::replica::scrub::Scrubber;
-use crate::data_plane::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
+use crate::data_plane::replica::{Effect, Host, ReplicaManager, SegmentRead};
 use std::io;
 use std::sync::Arc;
 

@@ -22,5 +22,3 @@ pub mod text;
 pub mod tls;
 pub mod units;
 pub mod version;
-
-pub use ringlog_machine::base::escape;

@@ -4,7 +4,8 @@
 //! or a disk that is full must not stop the shard that has something to say: lines that find no room are left out and
 //! counted. Commands without a log write their lines at once.
 
-use crate::{escape, logging};
+use crate::logging;
+use ringlog_machine::base::escape;
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, Write};

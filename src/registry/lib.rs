@@ -34,5 +34,3 @@ mod subject;
 mod tests;
 pub mod topic;
 mod write;
-
-pub use ringlog_schema::exercise_schemas;

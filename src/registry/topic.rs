@@ -12,7 +12,6 @@ use kafka_protocol::messages::{
 use crate::error::Code;
 use crate::follower::{End, Fault, Fetched};
 use crate::record::Record;
-use ringlog_client::kafka::codec::Codec;
 use ringlog_client::kafka::error::ClientError;
 use ringlog_client::kafka::records::Batches;
 use ringlog_client::kafka::{Client, TopicPartition, caps, check, check_led, topic_name, wire_text};
@@ -22,6 +21,7 @@ use ringlog_machine::base::escape::CommandLine;
 use ringlog_platform::clock::wall_ms;
 use ringlog_platform::logging;
 use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::compression::Codec;
 
 pub const DEFAULT_TOPIC: &str = "_schemas";
 /// The group in which Confluent's registries elect their writer, by default.

@@ -51,9 +51,10 @@ use executors::{Placements, not_started, start_control, start_shards, wait_for_s
 use futures_lite::future::block_on;
 use recording::Recording;
 use ringlog_api::table::slot_name;
+use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::cluster::config::security::ListenerConfig;
 use ringlog_machine::cluster::config::{BrokerConfig, Layers, QuorumConfig, Settings};
-use ringlog_machine::cluster::metadata::{Capacity, Image, Registration};
+use ringlog_machine::cluster::metadata::{Image, Registration};
 use ringlog_machine::cluster::security::Secret;
 use ringlog_machine::control_plane::files::version_file;
 use ringlog_storage::disk::Disk;

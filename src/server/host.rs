@@ -20,7 +20,7 @@ use crate::logging;
 pub(crate) use drives::total_bytes;
 use file_system::Medium;
 use ringlog_machine::base::escape::CommandLine;
-pub use ringlog_platform::owner::{explained, explained_to_broker, user};
+use ringlog_platform::owner::{explained_to_broker, user};
 use ringlog_storage::disk::is_full;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::ffi::CString;
@@ -403,6 +403,7 @@ pub(crate) fn take_directory(dir: &Path) -> Result<std::fs::File, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringlog_platform::owner::explained;
 
     #[test]
     fn clients_leave_descriptors_to_the_broker() {

@@ -26,7 +26,7 @@ use crate::disk::{
 use crate::index::{SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::mutant::{self, Mutant};
 pub(crate) use crate::partition::Piece;
-use crate::wal::writer::FileRequest;
+use crate::wal::files::FileRequest;
 pub use direct::DirectWrite;
 pub use files::Files;
 use moving::MoveWork;

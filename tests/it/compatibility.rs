@@ -1,6 +1,7 @@
 //! What the releases wrote and offered still works. `tests/compatibility/` holds the recordings.
 
-use ringlog_machine::cluster::metadata::{Batch, BrokerFeatures, METADATA_LEVEL, Record};
+use ringlog_machine::base::levels::METADATA_LEVEL;
+use ringlog_machine::cluster::metadata::{Batch, BrokerFeatures, Record};
 use ringlog_machine::control_plane::files::raft_log;
 use ringlog_storage::disk::RealDisk;
 use ringlog_storage::layout::CURRENT;

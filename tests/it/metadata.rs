@@ -2,7 +2,7 @@
 //! level of an older version's.
 
 use kafka_protocol::messages::MetadataRequest;
-use ringlog_machine::cluster::metadata::METADATA_LEVEL;
+use ringlog_machine::base::levels::METADATA_LEVEL;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;

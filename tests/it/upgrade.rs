@@ -1,6 +1,6 @@
 //! A cluster below the lowest supported metadata level: the refusal, and `--upgrade`.
 
-use ringlog_machine::cluster::metadata::{LEVEL_FLOOR, LEVEL_MAX};
+use ringlog_machine::base::levels::{LEVEL_FLOOR, LEVEL_MAX};
 use ringlog_machine::control_plane::files::version_file;
 use ringlog_storage::disk::RealDisk;
 use ringlog_tests::cluster::Cluster;

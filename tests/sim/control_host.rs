@@ -24,9 +24,11 @@
 //! The test at the end of this file is a complete small world.
 
 use bytes::Bytes;
+use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::base::io::DriveState;
+use ringlog_machine::cluster::config::peers::LISTENER;
 use ringlog_machine::cluster::config::{QuorumConfig, Settings};
-use ringlog_machine::cluster::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
+use ringlog_machine::cluster::metadata::{Endpoint as Listener, Registration, supported_features};
 use ringlog_machine::control_plane::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control_plane::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
 use ringlog_machine::control_plane::control::{
@@ -35,7 +37,6 @@ use ringlog_machine::control_plane::control::{
 };
 use ringlog_machine::control_plane::control::{DriveSample, LinkSample};
 use ringlog_machine::control_plane::peer::Identity;
-use ringlog_machine::control_plane::peer::plan::LISTENER;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use uuid::Uuid;
 

@@ -4,9 +4,9 @@ use crate::control_host::{ControlHost, Message, Output, config, registration};
 use crate::counts::Counts;
 use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
-use ringlog_machine::cluster::metadata::{
-    Batch, Broker, BrokerState, Capacity, Image, LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL, Record,
-};
+use ringlog_machine::base::capacity::Capacity;
+use ringlog_machine::base::levels::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::cluster::metadata::{Batch, Broker, BrokerState, Image, Record};
 use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::consensus::{Members, Peer};
 use ringlog_machine::control_plane::control::{Effect, Exit, encode_snapshot};

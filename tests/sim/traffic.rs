@@ -8,7 +8,8 @@ use ringlog_storage::batch::{BatchBuilder, Checked, Compression, Rules, Timestam
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::BLOCK;
 use ringlog_storage::producer::{SequenceError, Verdict};
-use ringlog_storage::wal::format::{COMMIT_HEAD, CommitInfo, FRAME_HEAD, FileUse, seal_commit};
+use ringlog_storage::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_commit};
+use ringlog_storage::wal::frames::FRAME_HEAD;
 
 /// Makes batches that all differ.
 pub struct Traffic {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::metadata::{
-    Batch, Capacity, Command, Context, Endpoint, Image, NewTopic, Registration, Reports, decide,
-    supported_features,
+    Batch, Command, Context, Endpoint, Image, NewTopic, Registration, Reports, decide, supported_features,
 };
 use ringlog_machine::control_plane::balance::{PlanSummary, Situation, plan};
 use ringlog_platform::clock::monotonic_ns;

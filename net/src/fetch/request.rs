@@ -1,7 +1,7 @@
 //! The decoder of Fetch requests: borrows from the frame, allocates nothing.
 
 use super::{FLEXIBLE_SINCE, PARTITIONS_MAX, TOPIC_IDS_SINCE, VERSION_MAX, VERSION_MIN};
-use crate::wire::{At, Cause, GuardError, Reader, TopicRef};
+use ringlog_wire::{At, Cause, GuardError, Reader, TopicRef};
 use uuid::Uuid;
 
 /// A Fetch request, checked as a whole, borrowed from its frame. Fields that a version does not have hold Kafka's

@@ -11,8 +11,9 @@
 //! All `Bytes` of a response are slices of one buffer.
 
 use super::{FLEXIBLE_SINCE, TOPIC_IDS_SINCE, VERSION_MAX, VERSION_MIN};
-use crate::wire::{self, NodeEndpoint, Put, TopicRef};
 use bytes::{Bytes, BytesMut};
+use ringlog_wire as wire;
+use ringlog_wire::{NodeEndpoint, Put, TopicRef};
 
 /// A handle of record bytes that live elsewhere: in a tail chunk or a buffer.
 pub trait RecordSlice {

@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::request_tests::request_properties;
-use crate::wire::{Cause, NodeEndpoint, TopicRef};
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request as ask;
 use kafka_protocol::messages::fetch_response as reply;
 use kafka_protocol::messages::{self, ResponseHeader, TopicName};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
+use ringlog_wire::{Cause, NodeEndpoint, TopicRef};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

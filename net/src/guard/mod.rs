@@ -15,10 +15,10 @@ mod schema;
 mod table;
 mod walk;
 
-use crate::wire::{Cause, GuardError};
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 pub use repair::{decode_string, is_truncated};
+use ringlog_wire::{Cause, GuardError};
 use schema::Api;
 
 /// The API key of Produce.

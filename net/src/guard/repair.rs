@@ -5,7 +5,8 @@
 //! and decoded again. Well-formed requests never come here.
 
 use super::schema::{Api, Element, Field, Kind};
-use crate::wire::{self, At, Cause, GuardError, Reader, STRING_BYTES_MAX};
+use ringlog_wire as wire;
+use ringlog_wire::{At, Cause, GuardError, Reader, STRING_BYTES_MAX};
 use std::borrow::Cow;
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;

@@ -1,7 +1,7 @@
 //! Walks the bytes of a body along its skeleton.
 
 use super::schema::{Api, Element, Field, Kind};
-use crate::wire::{At, Cause, GuardError, Reader};
+use ringlog_wire::{At, Cause, GuardError, Reader};
 
 /// What the library's map of unknown tagged fields takes for each of them, in bytes. A node with room for eleven is
 /// 408 bytes and a single field takes a whole one; more share theirs.

@@ -4,8 +4,9 @@
 //! them for an invalid request and closes the connection; [`ProduceRequest::decode`] refuses them with
 //! [`Cause::NotServed`], and the connection is to be closed.
 
-use crate::wire::{self, At, Cause, GuardError, NodeEndpoint, Put, Reader, TopicRef};
 use bytes::BytesMut;
+use ringlog_wire as wire;
+use ringlog_wire::{At, Cause, GuardError, NodeEndpoint, Put, Reader, TopicRef};
 
 /// The lowest version that is decoded.
 pub const VERSION_MIN: i16 = 3;

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request};
-use ringlog_net::{Cause, guard};
+use ringlog_net::guard;
+use ringlog_wire::Cause;
 use std::fmt::Debug;
 
 struct Sample {

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::guard::{self, Served};
 use ringlog_net::produce::ProduceRequest;
-use ringlog_net::{Cause, GuardError};
+use ringlog_wire::{Cause, GuardError};
 use source::Gen;
 
 /// Every API in every version that is served.

@@ -1,7 +1,7 @@
 //! The responses about transactions.
 
 use super::*;
-use ringlog_machine::coordinators::transaction::Producer;
+use ringlog_storage::transactions::Producer;
 
 pub(super) fn try_all(tried: &mut Tried) {
     let image = Fixture::new().image;

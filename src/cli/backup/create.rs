@@ -2,6 +2,7 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
+use ringlog_platform::units::duration_ms;
 use ringlog_transfer::backup::create::{Create, Created, Limits, Options};
 use serde_json::json;
 
@@ -55,7 +56,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
 }
 
 fn interval_ms(text: &str) -> Result<u64, String> {
-    match units::duration_ms(text)? {
+    match duration_ms(text)? {
         0 => Err("the interval must be above 0; use a value like 5m".to_owned()),
         ms => Ok(ms),
     }

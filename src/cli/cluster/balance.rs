@@ -7,7 +7,8 @@ use indicatif::DecimalBytes;
 use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
-use ringlog_machine::control_plane::balance::{BrokerMode, BrokerStatus, Change, PlanSummary, Status};
+use ringlog_machine::cluster::metadata::balancing::BrokerMode;
+use ringlog_machine::control_plane::balance::{BrokerStatus, Change, PlanSummary, Status};
 use serde_json::{Value, json};
 
 /// The most steps of a dry run that are shown without `--json`.

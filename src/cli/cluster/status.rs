@@ -21,8 +21,10 @@ use ringlog_client::kafka::error::Result as ClientResult;
 use ringlog_client::kafka::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use ringlog_client::output::{Table, counted, print_json, print_line, print_lines};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::balancing::BrokerMode;
+use ringlog_machine::cluster::metadata::policy::Violation;
+use ringlog_machine::control_plane::balance;
 use ringlog_machine::control_plane::balance::BrokerLoad;
-use ringlog_machine::control_plane::balance::{self, BrokerMode};
 use ringlog_machine::control_plane::control::{FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
 
 /// Most partitions of a kind that are named to people.
@@ -308,7 +310,7 @@ impl Status {
 }
 
 /// The violations of the topic policy that the controller lists, and the number of all.
-fn policy_violations(status: Option<&balance::Status>) -> (&[balance::Violation], usize) {
+fn policy_violations(status: Option<&balance::Status>) -> (&[Violation], usize) {
     status.map_or((&[], 0), |it| (&it.policy_violations, it.policy_violation_count as usize))
 }
 

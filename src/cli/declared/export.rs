@@ -10,7 +10,7 @@ use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::kafka::error::ClientError;
 use ringlog_client::output::{print_json, print_lines, warn};
-use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::base::topics::is_internal;
 use ringlog_registry::topic::DEFAULT_TOPIC;
 
 /// Options of `ringlog export`.

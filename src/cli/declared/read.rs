@@ -10,9 +10,9 @@ use super::verbatim::VERBATIM;
 use super::yaml::{self, Node, Remark, Result};
 use crate::user::user_name;
 use crate::{acl, quota};
+use ringlog_machine::base::topics::{check_topic_name, is_internal};
 use ringlog_machine::cluster::config::security::is_sensitive;
 use ringlog_machine::cluster::config::{broker_setting, topic_option};
-use ringlog_machine::cluster::metadata::{check_topic_name, is_internal};
 use ringlog_machine::cluster::security::acl::{
     CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };

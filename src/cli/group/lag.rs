@@ -10,7 +10,7 @@ use ringlog_client::kafka::{Client, TopicInfo, TopicPartition, share_offsets};
 use ringlog_client::output::{counted, warn};
 use ringlog_client::units::Position;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::check_topic_name;
+use ringlog_machine::base::topics::check_topic_name;
 
 /// A group's position in one partition.
 #[derive(Debug, Default, Clone)]

@@ -24,6 +24,7 @@ use ringlog_client::stop::Stop;
 use ringlog_client::units;
 use ringlog_machine::cluster::security::Secret;
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::units::duration_ms;
 use ringlog_server::telemetry::get::get;
 use ringlog_server::telemetry::io::LatencyReport;
 
@@ -56,10 +57,10 @@ struct WatchArgs {
     #[command(flatten)]
     token: HttpToken,
     /// Time that each table covers
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration_ms)]
     interval: u64,
     /// Stop after this time [default: run until Ctrl-C]
-    #[arg(long, value_name = "DURATION", value_parser = units::duration_ms)]
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
     duration: Option<u64>,
     /// Print one table of all requests since the broker started
     #[arg(long, conflicts_with_all = ["interval", "duration", "record"])]

@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{Table, print_json, print_line, print_lines, print_raw};
-use ringlog_machine::base::io::Class;
 use ringlog_machine::base::latency::Stage;
 use ringlog_server::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
 use ringlog_server::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
+use ringlog_storage::background::Class;
 
 /// Clears a terminal, so that the next table takes the place of the one before.
 const CLEAR: &str = "\x1b[H\x1b[2J";

@@ -12,6 +12,7 @@ use ringlog_client::kafka::Client;
 use ringlog_client::security::SecurityArgs;
 use ringlog_client::transfer::{self, Endpoints, TopicArgs};
 use ringlog_client::{ConnectArgs, units};
+use ringlog_platform::units::duration_ms;
 use ringlog_transfer::contract::Selection;
 use ringlog_transfer::migrate::{Cutover, Mirror, Options, Status, Verify};
 
@@ -74,13 +75,13 @@ enum Command {
         #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = up_to_an_hour)]
         quiet_period: u64,
         /// How long to wait for the lag, transactions and consumers to end
-        #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = units::duration_ms)]
+        #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration_ms)]
         wait: u64,
     },
 }
 
 fn up_to_an_hour(text: &str) -> Result<u64, String> {
-    let ms = units::duration_ms(text)?;
+    let ms = duration_ms(text)?;
     if ms <= DURATION_MS_MAX { Ok(ms) } else { Err("the maximum is 1h".to_owned()) }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use ringlog_machine::base::escape::CommandLine;
-use ringlog_platform::input;
+use ringlog_platform::{input, owner};
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::survey::{Surveyed, survey};
 use ringlog_storage::{PartitionKey, layout};
@@ -22,11 +22,11 @@ use ringlog_machine::control_plane::consensus::Peer;
 use ringlog_machine::control_plane::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control_plane::control::recovery::{self, Recovery, Refusal};
 use ringlog_machine::control_plane::files::directories::Membership;
-use ringlog_machine::control_plane::files::version_file;
+use ringlog_machine::control_plane::files::log_file::random_draw;
+use ringlog_machine::control_plane::files::recovery::{EXPORT, install, is_interrupted};
 use ringlog_machine::control_plane::files::version_file::VersionFile;
-use ringlog_server::control::log_file::random_draw;
-use ringlog_server::control::recovery::{EXPORT, install, is_interrupted};
-use ringlog_server::control::{metadata_dir, raft_log, usable_id};
+use ringlog_machine::control_plane::files::{raft_log, version_file};
+use ringlog_server::control::{metadata_dir, usable_id};
 use ringlog_server::host;
 
 /// Options of `ringlog recover-quorum`.
@@ -58,7 +58,7 @@ pub fn run(args: &RecoverQuorumArgs) -> Result<(), Failure> {
     let dir = &metadata_dir::home_of(&args.data_dir);
     let siblings = siblings(&args.data_dir, dir)?;
     refuse_strangers(dir)?;
-    let _lock = host::lock(dir, host::explained).map_err(Failure::failed)?;
+    let _lock = host::lock(dir, owner::explained).map_err(Failure::failed)?;
     let disk: Arc<dyn Disk> = Arc::new(metadata_dir::disk_of(dir));
     let version = version_file::read_any(&*disk).map_err(Failure::failed)?;
     let version = version.ok_or_else(|| damaged(dir, "VERSION is missing"))?;
@@ -85,7 +85,7 @@ pub fn run(args: &RecoverQuorumArgs) -> Result<(), Failure> {
         };
     }
     install(&disk, &version, &read, &recovery.snapshot, random_draw()).map_err(|e| {
-        let cause = host::explained(dir, &e);
+        let cause = owner::explained(dir, &e);
         Failure::failed(format!(
             "cannot write to {}: {cause}; fix that, and repeat the command",
             dir.display()

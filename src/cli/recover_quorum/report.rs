@@ -11,10 +11,12 @@ use serde_json::json;
 use super::RecoverQuorumArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{self, Table, counted};
-use ringlog_machine::cluster::metadata::{id_text, is_internal};
+use ringlog_machine::base::topics::is_internal;
+use ringlog_machine::cluster::metadata::id_text;
+use ringlog_machine::cluster::metadata::survivors::Survival;
 use ringlog_machine::control_plane::consensus::log::Stored;
-use ringlog_machine::control_plane::control::recovery::{Recovery, Survival};
-use ringlog_server::control::recovery::EXPORT;
+use ringlog_machine::control_plane::control::recovery::Recovery;
+use ringlog_machine::control_plane::files::recovery::EXPORT;
 
 /// The name of a partition's state, and its meaning.
 type State = (&'static str, &'static str);

@@ -17,7 +17,7 @@ use ringlog_client::kafka::records::Batches;
 use ringlog_client::kafka::{Client, TopicInfo, TopicPartition, caps, topic_name};
 use ringlog_client::settings::{Change, Resource};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::features::LEVEL_15;
+use ringlog_machine::base::levels::LEVEL_15;
 use ringlog_machine::cluster::security::acl::Operation;
 use ringlog_registry::acl::Operations;
 use ringlog_registry::topic::DEFAULT_TOPIC;

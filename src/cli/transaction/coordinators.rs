@@ -13,7 +13,8 @@ use ringlog_client::kafka::error::ClientError;
 use ringlog_client::kafka::{Client, TopicPartition, caps, check, wire_text};
 use ringlog_client::output::{Table, counted, print_json, print_line, warn};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::coordinators::transaction::{Status, TRANSACTION_TOPIC};
+use ringlog_machine::base::topics::TRANSACTION_TOPIC;
+use ringlog_machine::coordinators::transaction::Status;
 use ringlog_platform::clock::wall_ms;
 
 /// The most ids in one DescribeTransactions request.

@@ -26,8 +26,8 @@ use crate::kafka::{Client, TopicPartition};
 use crate::output::{counted, print_json, progress};
 use crate::stop::Stop;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_net::wire::Reader;
 use ringlog_platform::clock::monotonic_ns;
+use ringlog_wire::Reader;
 
 /// A fetch that is not answered for so long ends its connection.
 const ANSWER_NS: u64 = 30_000_000_000;

@@ -34,6 +34,7 @@ use crate::kafka::{Client, TopicPartition, caps, check, topic_name};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::base::escape::CommandLine;
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_platform::units::duration_ms;
 
 /// The subcommands of `ringlog bench` that generate load.
 #[derive(Subcommand, Debug)]
@@ -98,10 +99,10 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "ACKS", default_value = "all", allow_negative_numbers = true)]
     acks: super::produce::Acks,
     /// Duration of the measurement
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = units::duration_ms)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_ms)]
     duration: u64,
     /// Duration of the warm-up before the measurement
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration_ms)]
     warmup: u64,
 }
 

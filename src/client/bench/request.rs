@@ -8,9 +8,9 @@
 use bytes::{BufMut, Bytes};
 use ringlog_storage::random::SplitMix;
 
-use crate::kafka::codec::Codec;
 use crate::kafka::records::{self, ProducerTag, Record};
 use ringlog_platform::clock::wall_ms;
+use ringlog_storage::compression::Codec;
 
 /// Version of Produce that is sent.
 pub const PRODUCE_VERSION: i16 = 8;

@@ -32,6 +32,7 @@ pub(super) use printer::{FormatArgs, Printer};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
 use ringlog_platform::stderr::say;
+use ringlog_platform::units::duration_ms;
 
 const EXAMPLES: &str = r"Examples:
   ringlog consume orders --exit-at-end
@@ -79,7 +80,7 @@ pub struct ConsumeArgs {
     #[arg(short, long, default_value_if("export", "true", "true"))]
     exit_at_end: bool,
     /// Exit when no record has arrived for this long
-    #[arg(long, value_name = "DURATION", value_parser = units::duration_ms,
+    #[arg(long, value_name = "DURATION", value_parser = duration_ms,
         conflicts_with_all = ["share_group", "exit_at_end", "export"])]
     idle_timeout: Option<u64>,
     /// With read_committed, skip aborted transactions and stop before the first open one; overrides isolation.level

@@ -16,7 +16,7 @@ use crate::output::warn;
 use crate::property::{self, Property};
 use crate::schema::{Decoder, Part};
 use crate::{record_json, units};
-use ringlog_platform::escape;
+use ringlog_machine::base::escape;
 
 /// The most causes of undecodable records that get a warning.
 const WARNINGS_MAX: usize = 20;

@@ -1,6 +1,6 @@
 //! Keeps records from controlling a terminal. Output to a pipe or a file stays exact.
 
-use ringlog_platform::escape;
+use ringlog_machine::base::escape;
 
 /// Appends a key, value or header. Line feeds and tabs stay.
 pub(super) fn write_text(bytes: &[u8], out: &mut Vec<u8>) {

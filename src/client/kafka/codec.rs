@@ -1,7 +1,7 @@
 //! Compression of record batches, as options name it: the log's own codecs, with their default levels.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-pub use ringlog_storage::compression::Codec;
+use ringlog_storage::compression::Codec;
 
 /// Takes the name of a codec.
 pub fn parser() -> impl TypedValueParser<Value = Codec> {

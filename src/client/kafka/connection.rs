@@ -22,7 +22,7 @@ use super::stream::Stream;
 use super::{login, mismatch};
 use ringlog_api::table::SPECS;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::features::METADATA_LEVEL;
+use ringlog_machine::base::levels::METADATA_LEVEL;
 use ringlog_platform::address;
 use ringlog_platform::clock::monotonic_ms;
 

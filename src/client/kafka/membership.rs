@@ -27,8 +27,8 @@ use super::offsets::Committer;
 use super::profile::Profile;
 use super::{Client, TopicPartition, caps, check, topic_name};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::check_topic_name;
-use ringlog_net::wire::{Cause, Reader};
+use ringlog_machine::base::topics::check_topic_name;
+use ringlog_wire::{Cause, Reader};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const ASSIGNOR: &str = "range";

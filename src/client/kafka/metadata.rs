@@ -13,7 +13,7 @@ use super::error::{ClientError, Result};
 use super::{BACKOFF_MS, Client, bracketed, caps, check, topic_name};
 use crate::output::counted;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::check_topic_name;
+use ringlog_machine::base::topics::check_topic_name;
 use ringlog_platform::clock::monotonic_ms;
 
 /// How long a topic may stay unknown after its first use.

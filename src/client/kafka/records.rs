@@ -13,9 +13,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlog_storage::batch::{BatchBuilder, RecordStream};
-use ringlog_storage::compression::DecodeLimits;
+use ringlog_storage::compression::{Codec, DecodeLimits};
 
-use super::codec::{self, Codec};
+use super::codec;
 
 /// Length of a batch's header.
 pub const HEADER_BYTES: usize = 61;

@@ -1,9 +1,9 @@
 //! The largest request that the brokers read. They answer a larger one only by closing the connection.
 
 use crate::kafka::Client;
-use crate::kafka::codec::Codec;
 use crate::kafka::records::{self, ProducerTag, Record};
 use crate::settings;
+use ringlog_storage::compression::Codec;
 
 const SETTING: &str = "socket.request.max.bytes";
 /// The setting's default, which is assumed if the user may not read it.

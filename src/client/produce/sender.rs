@@ -10,13 +10,13 @@ use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProducerId
 use super::ProduceArgs;
 use super::limit::RequestLimit;
 use crate::failure::Failure;
-use crate::kafka::codec::Codec;
 use crate::kafka::error::{ClientError, Result};
 use crate::kafka::records::{self, ProducerTag, Record};
 use crate::kafka::{Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, check_led, topic_name};
 use crate::record_json::Line;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_platform::clock::monotonic_ms;
+use ringlog_storage::compression::Codec;
 
 /// The topic's partitions are counted so often: some may have been added.
 const COUNT_MS: u64 = 60_000;

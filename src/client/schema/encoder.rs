@@ -1,9 +1,9 @@
 //! Encodes JSON with a registered schema, for `ringlog produce` and the console. It never registers a schema.
 
-use ringlog_schema::Schema;
+use ringlog_schema::{Notation, Schema};
 
 use super::registry::{Document, Lookup, Registry};
-use super::{DecodeError, Notation, Part, SchemaId, compile, frame};
+use super::{DecodeError, Part, SchemaId, compile, frame};
 use crate::kafka::records::Record;
 
 /// One compiled schema.

@@ -25,9 +25,7 @@ pub use frame::{Part, SchemaId};
 pub use registry::RegistryArgs;
 use registry::{Document, Registry, RegistryError};
 use ringlog_platform::clock::monotonic_ms;
-pub(crate) use ringlog_schema::Notation;
 use ringlog_schema::{Format, Schema};
-pub use ringlog_schema::{decode_with_schema, encode_with_schema};
 
 /// The longest cause in an error, which may quote a schema.
 const CAUSE_CHARS_MAX: usize = 300;

@@ -10,11 +10,13 @@ use clap::Args;
 use super::field;
 use crate::failure::Failure;
 use crate::kafka::records::Record;
-use crate::schema::{Decoded, Decoder, Notation, Part};
+use crate::schema::{Decoded, Decoder, Part};
 use crate::units::{self, Position};
 use ringlog_machine::data_plane::search::{
     Binary, Conditions, Decimal, GapCause, HeaderCondition, Matcher, Outcome,
 };
+use ringlog_platform::units::duration_ms;
+use ringlog_schema::Notation;
 
 const HEADING: &str = "Conditions";
 
@@ -88,7 +90,7 @@ impl ConditionArgs {
 /// Also accepts the times of `--from`.
 fn time_ms(text: &str, now_ms: i64) -> Result<i64, String> {
     let time = text.trim().trim_start_matches('@');
-    let age = units::duration_ms(time).map_or_else(|_| time.to_owned(), |ms| format!("{ms}ms"));
+    let age = duration_ms(time).map_or_else(|_| time.to_owned(), |ms| format!("{ms}ms"));
     match units::position(&format!("@{time}")).or_else(|_| units::position(&format!("@-{age}"))) {
         Ok(Position::Time(ms)) => Ok(ms),
         Ok(Position::Ago(ms)) => Ok(now_ms.saturating_sub(ms).max(0)),

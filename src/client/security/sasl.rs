@@ -13,11 +13,11 @@ use crate::failure::Failure;
 use crate::kafka::profile::Login;
 use crate::kafka::token::{Endpoint, TokenSource};
 use crate::secret;
+use ringlog_machine::base::escape;
 use ringlog_machine::cluster::config::security::kerberos::{self, ModuleOptions};
 use ringlog_machine::cluster::config::security::{Mechanism, Passwords, PemSource, jaas};
 use ringlog_machine::cluster::security::Secret;
 use ringlog_machine::cluster::security::credential::ScramHash;
-use ringlog_platform::escape;
 use ringlog_platform::kerberos::initiator::Initiator;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_SASL_PASSWORD";

@@ -25,9 +25,10 @@ use super::failure::Failure;
 use super::stop::Stop;
 use crate::kafka::Client;
 use display::Display;
+use ringlog_machine::base::time::Time;
 use ringlog_platform::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use ringlog_platform::objects::Store;
-use ringlog_transfer::contract::{self, Calls, Machine, Selection, Time};
+use ringlog_transfer::contract::{self, Calls, Machine, Selection};
 use workers::Workers;
 
 /// How often progress is shown and signals are noticed.

@@ -8,8 +8,9 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::RealDisk;
 
 use ringlog_client::failure::Failure;
+use ringlog_machine::control_plane::files::raft_log;
 use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
-use ringlog_server::control::{metadata_dir, raft_log};
+use ringlog_server::control::metadata_dir;
 
 /// What a directory's copy of a partition is, according to the local metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

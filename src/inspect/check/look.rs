@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use ringlog_machine::control_plane::files::{raft_log, recovery};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, read_file};
 use ringlog_storage::layout::{self, Current, SegmentId};
@@ -94,7 +95,7 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
     let lost = named.iter().flat_map(|version| &version.lost);
     folder.given_up = lost.map(|&(topic, partition)| PartitionKey { topic, partition }).collect();
     if named.as_ref().is_some_and(|version| !folder.image.directories(version.node_id).is_empty()) {
-        let stored = control::raft_log::read(disk)?.stored;
+        let stored = raft_log::read(disk)?.stored;
         folder.committed = committed_image(&stored).map_err(|e| io::Error::other(e.to_string()))?;
     }
     folder.version.clone_from(&named);
@@ -296,7 +297,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         "stray",
         "scrub",
         ringlog_storage::layout::REPAIR,
-        ringlog_machine::data_plane::search::index::DIRECTORY,
+        ringlog_machine::data_plane::key_index::DIRECTORY,
         ringlog_server::security::audit::DIRECTORY,
         "lost+found",
     ];
@@ -310,7 +311,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
     for (name, is_dir) in names(disk, "metadata")? {
         let is_known = is_dir && name == "raft";
         let path = format!("metadata/{name}");
-        if !is_known && path != control::recovery::EXPORT {
+        if !is_known && path != recovery::EXPORT {
             strangers.push(path);
         }
     }

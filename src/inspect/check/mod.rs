@@ -17,6 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringlog_platform::owner;
 use ringlog_storage::disk::RealDisk;
 use serde_json::{Value, json};
 
@@ -77,7 +78,7 @@ fn lock(dir: &Path, repairs: bool) -> Result<Option<File>, Failure> {
     }
     // The file is there wherever a broker ever ran; a check makes none.
     let locks = repairs || dir.join("LOCK").exists();
-    locks.then(|| host::lock(dir, host::explained).map_err(Failure::failed)).transpose()
+    locks.then(|| host::lock(dir, owner::explained).map_err(Failure::failed)).transpose()
 }
 
 fn check<'a>(dir: &'a Path, args: &CheckArgs) -> Result<Checked<'a>, Failure> {
@@ -85,7 +86,7 @@ fn check<'a>(dir: &'a Path, args: &CheckArgs) -> Result<Checked<'a>, Failure> {
         .map_err(|why| name_dir(Failure::failed(why), dir, args))?;
     let disk = directories::disk(dir, &args.data_dir)?;
     let failed = |e: io::Error| {
-        Failure::failed(format!("cannot check {}: {}", dir.display(), host::explained(dir, &e)))
+        Failure::failed(format!("cannot check {}: {}", dir.display(), owner::explained(dir, &e)))
     };
     let (contents, mut report) = look::look(&disk).map_err(failed)?;
     report.findings.extend(contents.unfinished.is_some().then(unfinished::finding));
@@ -147,7 +148,7 @@ pub fn refuse_strangers(dir: &Path) -> Result<(), Failure> {
     // The folder may be a mount, which is often not the broker's own.
     let made = std::fs::metadata(dir.join("LOCK")).or_else(|_| std::fs::metadata(dir));
     let owner = made.map_err(|e| Failure::failed(format!("{}: {e}", dir.display())))?.uid();
-    if owner == host::user() {
+    if owner == owner::user() {
         return Ok(());
     }
     Err(Failure::failed(format!(

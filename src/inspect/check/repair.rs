@@ -37,7 +37,7 @@ use ringlog_client::failure::Failure;
 use ringlog_client::partition;
 use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::control_plane::files::version_file;
-use ringlog_machine::data_plane::search::index;
+use ringlog_machine::data_plane::key_index as index;
 use ringlog_platform::clock::wall_ms;
 
 const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";

@@ -3,8 +3,8 @@
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
+use ringlog_machine::base::escape;
 use ringlog_machine::cluster::metadata::Image;
-use ringlog_platform::escape;
 
 /// Offsets of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,8 @@ use ringlog_storage::salvage::{Part, SegmentWalk};
 use ringlog_storage::survey::Surveyed;
 
 use super::report::{Finding, Offsets, Repair, Report};
-use ringlog_machine::cluster::metadata::{Image, is_internal};
+use ringlog_machine::base::topics::is_internal;
+use ringlog_machine::cluster::metadata::Image;
 
 /// What to do where a log lacks its first segments.
 const START_LATER: &str = "start the broker; retention or `ringlog topic trim` moves the log start past this \

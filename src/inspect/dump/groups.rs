@@ -2,8 +2,8 @@
 
 use ringlog_machine::cluster::metadata::id_text;
 use ringlog_machine::coordinators::membership::record_to_json;
-use ringlog_machine::coordinators::share::call::Stored;
 use ringlog_machine::coordinators::share::state::{ShareStates, decode_record};
+use ringlog_machine::data_plane::call::share::Stored;
 use serde_json::{Value, json};
 
 /// Returns `None` for any other record.

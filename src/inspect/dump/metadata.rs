@@ -6,10 +6,10 @@ use serde_json::{Map, Value, json};
 use super::wal::{GapKind, Part, parts, print_head};
 use super::{Lines, Source};
 use ringlog_client::failure::Failure;
+use ringlog_machine::base::escape;
 use ringlog_machine::cluster::metadata::{Batch, DecodeError, Record};
 use ringlog_machine::control_plane::consensus::log::{HardState, LogRecord, Snapshot};
 use ringlog_machine::control_plane::files::raft_log;
-use ringlog_platform::escape;
 
 /// Prints a snapshot, a log file, or which of them count, whichever it is.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {

@@ -13,7 +13,8 @@ use std::io::{self, BufWriter, Stdout, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use ringlog_platform::{escape, input};
+use ringlog_machine::base::escape;
+use ringlog_platform::input;
 use ringlog_storage::disk::{Disk, RealDisk};
 use serde_json::Value;
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Lines, groups};
 use ringlog_client::failure::Failure;
-use ringlog_platform::escape;
+use ringlog_machine::base::escape;
 
 /// Bytes of a key or value shown to people; `--json` shows all.
 const SHOWN_BYTES: usize = 200;

@@ -1,6 +1,6 @@
 //! Partitions and replicas: what a shard decides about its logs.
 
-pub(crate) mod call;
+pub mod call;
 pub mod export;
 pub mod fetch;
 pub mod fetch_session;

@@ -5,23 +5,25 @@ use super::Options;
 use crate::clock::wall_ms;
 use crate::control;
 use crate::control::metadata_dir::MetadataDir;
-use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::host::backend::Backend;
 use crate::logging;
 use crate::shard::NodeState;
 use ringlog_machine::base::escape::CommandLine;
+use ringlog_machine::base::levels::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
 use ringlog_machine::cluster::config::BrokerConfig;
+use ringlog_machine::cluster::config::peers::LISTENER;
 use ringlog_machine::cluster::metadata::directories::DirectoryReport;
-use ringlog_machine::cluster::metadata::features::{BrokerFeatures, LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::cluster::metadata::features::BrokerFeatures;
 use ringlog_machine::cluster::metadata::sharding::{SHARDS_MAX, Sharding};
 use ringlog_machine::cluster::metadata::{Endpoint, Image, Registration, supported_features};
+use ringlog_machine::control_plane::files;
 use ringlog_machine::control_plane::files::directories::Membership;
 use ringlog_machine::control_plane::files::directories::report_misplaced;
+use ringlog_machine::control_plane::files::raft_log;
 use ringlog_machine::control_plane::files::version_file::{
     self, BASE_FORMAT, UNFINISHED_REPAIR, VersionFile,
 };
-use ringlog_machine::control_plane::peer;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};
 use ringlog_storage::{PartitionKey, layout};
@@ -48,7 +50,7 @@ pub(super) fn look(
     }
     let cannot = |e: std::io::Error| format!("the metadata cannot be read: {e}");
     let read = raft_log::read(disk).map_err(cannot)?;
-    if known.as_ref().is_some_and(|known| control::recovery::is_interrupted(known, &read.stored)) {
+    if known.as_ref().is_some_and(|known| files::recovery::is_interrupted(known, &read.stored)) {
         return Err(format!(
             "a quorum recovery was interrupted; nothing was changed. Finish it with `{}`",
             CommandLine::new("ringlog recover-quorum")
@@ -240,8 +242,7 @@ pub(super) fn registration(
     };
     let mut endpoints: Vec<_> =
         node.security.listeners.iter().map(|l| endpoint(&l.name, &l.advertised)).collect();
-    endpoints
-        .extend(node.identity.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
+    endpoints.extend(node.identity.peer_address.iter().map(|address| endpoint(LISTENER, address)));
     let features = features(node, image, node.security.config.secures_peers(options.has_open_peer_port()));
     warn_if_replacing(identity, node, image);
     let online = volumes.iter().map(|(version, recovered)| (version.directory_id, recovered));

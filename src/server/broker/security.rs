@@ -7,12 +7,12 @@ use crate::logging;
 use crate::security::Security;
 use crate::tls::{PEER_PORT, ReloadEvent, Reloader};
 use ringlog_machine::cluster::config::Settings;
+use ringlog_machine::cluster::config::peers::LISTENER;
 use ringlog_machine::cluster::config::security::{
     ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_loopback, is_sensitive, kerberos,
 };
 use ringlog_machine::cluster::metadata::{BrokerState, Image};
 use ringlog_machine::cluster::security::acl::AclMode;
-use ringlog_machine::control_plane::peer;
 use ringlog_platform::address::Families;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -154,8 +154,7 @@ pub(super) fn warn_of_missing_listeners(config: &SecurityConfig, options: &Optio
     let others =
         image.brokers().filter(|broker| broker.id != options.node_id && broker.state != BrokerState::Fenced);
     let names = others.flat_map(|broker| &broker.endpoints).map(|endpoint| endpoint.listener.as_str());
-    let is_missing =
-        |name: &&str| *name != peer::plan::LISTENER && config.listeners.iter().all(|l| l.name != *name);
+    let is_missing = |name: &&str| *name != LISTENER && config.listeners.iter().all(|l| l.name != *name);
     for listener in names.filter(is_missing).collect::<BTreeSet<_>>() {
         logging::warn!(
             %listener,

@@ -15,10 +15,10 @@
 //!
 //! That there is a log where one must be is looked at when it is read.
 
-use super::raft_log::DIR;
 use crate::host;
 use crate::host::file_system::Medium;
 use ringlog_machine::control_plane::files::directories::Membership;
+use ringlog_machine::control_plane::files::raft_log::DIR;
 use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_storage::disk::{RealDisk, make_dirs_durably};
 use std::fs::File;

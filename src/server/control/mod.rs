@@ -23,9 +23,6 @@ mod signal;
 pub(crate) mod start;
 mod writer;
 
-pub use ringlog_machine::control_plane::files::recovery;
-pub use ringlog_machine::control_plane::files::{log_file, raft_log};
-
 use crate::runtime::oneshot;
 use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
@@ -34,6 +31,7 @@ use bytes::Bytes;
 use executor::Executor;
 use ringlog_machine::cluster::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 use ringlog_machine::control_plane::control::stored_image;
+use ringlog_machine::control_plane::files::raft_log;
 use ringlog_net::peer::{Answer, REQUEST_BYTES_MAX, Request};
 use ringlog_storage::disk::Disk;
 use start::{DataFolder, Peering};

@@ -1,8 +1,6 @@
 //! How the control executor begins: what the folder is decides whether it goes on, or a cluster begins with it.
 
-use super::log_file::random_draw;
 use super::peers::{Event, Peers, Setup};
-use super::raft_log::{RaftLog, Read};
 use super::{messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
 use crate::logging;
@@ -13,7 +11,7 @@ use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
 use futures_lite::FutureExt;
-use ringlog_machine::cluster::metadata::LEVEL_MAX;
+use ringlog_machine::base::levels::LEVEL_MAX;
 use ringlog_machine::control_plane::consensus::formation::{
     Answer, Folder, LookAround, Refused, Verdict, WaitFor, decide,
 };
@@ -23,6 +21,8 @@ use ringlog_machine::control_plane::control::rpc::{self, Code};
 use ringlog_machine::control_plane::control::{
     Config, ControlNode, IdConflict, Rejection, founding_snapshot, stated_levels,
 };
+use ringlog_machine::control_plane::files::log_file::random_draw;
+use ringlog_machine::control_plane::files::raft_log::{RaftLog, Read};
 use ringlog_machine::control_plane::files::version_file::{self, VersionFile};
 use ringlog_machine::control_plane::peer::Identity;
 use ringlog_machine::control_plane::peer::discovery::Place;

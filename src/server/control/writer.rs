@@ -1,11 +1,6 @@
 //! The Raft log's writes: one batch of them is on its way to the disk at a time, on a helper thread, and those that
 //! come meanwhile are the next batch. The control loop never waits for the disk.
 
-use super::raft_log::RaftLog;
-use crate::runtime::blocking::blocking;
-use crate::runtime::task;
-use crate::runtime::timer;
-use ringlog_machine::control_plane::consensus::Persist;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
@@ -13,6 +8,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::signal::Inbox;
+use crate::runtime::blocking::blocking;
+use crate::runtime::task;
+use crate::runtime::timer;
+use ringlog_machine::control_plane::consensus::Persist;
+use ringlog_machine::control_plane::files::raft_log::RaftLog;
 
 /// How long nothing is written until the disk is told that the last write is durable.
 const IDLE: Duration = Duration::from_millis(5);

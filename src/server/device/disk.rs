@@ -5,8 +5,9 @@
 
 use super::{Device, ReadWatch, Trash, Turn};
 use crate::host::syscalls;
+use ringlog_machine::base::io::Operation;
 use ringlog_machine::base::io::trash::LARGE_FILE_BYTES;
-use ringlog_machine::base::io::{Class, Operation};
+use ringlog_storage::background::Class;
 use ringlog_storage::disk::{Disk, Entry, File, Open, block_ceil, parent, sync_failed};
 use ringlog_storage::layout::TRASH;
 use std::cell::Cell;

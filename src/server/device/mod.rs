@@ -21,9 +21,8 @@ pub(crate) use trash::Trash;
 pub(crate) use watch::ReadWatch;
 
 use crate::clock::monotonic_ns;
-use ringlog_machine::base::io::{
-    Class, ClassSet, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler,
-};
+use ringlog_machine::base::io::{Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler};
+use ringlog_storage::background::{Class, ClassSet, Debt};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -8,10 +8,11 @@
 use super::Device;
 use crate::clock::monotonic_ms;
 use crate::logging;
+use ringlog_machine::base::io::Operation;
 use ringlog_machine::base::io::trash::{
     CHECK_INTERVAL_MS, LARGE_FILE_BYTES, Outcome, Step, Task, TrashQueue, bytes_max, step_bytes_max,
 };
-use ringlog_machine::base::io::{Class, Debt, Operation};
+use ringlog_storage::background::{Class, Debt};
 use ringlog_storage::disk::{Disk, File, Open, block_ceil, is_full, parent, sync_failed};
 use ringlog_storage::layout::TRASH;
 use std::os::unix::fs::MetadataExt;

@@ -5,6 +5,7 @@
 //! them, so the first executors could use up the memory that later ones need for their rings. [`Reserved`] prevents that.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use ringlog_platform::owner;
 
 /// glommio starts no executor under a lower limit, not even for root.
 pub(super) const LIMIT_BYTES_MIN: u64 = 512 << 10;
@@ -42,12 +43,12 @@ fn limit() -> u64 {
 
 /// Whether this process may lock no more than so many bytes.
 pub(crate) fn is_at_most(bytes: u64) -> bool {
-    super::user() != 0 && limit() <= bytes
+    owner::user() != 0 && limit() <= bytes
 }
 
 /// The most shards whose rings fit the limit, beside those of the control executor. It can be 0.
 pub(super) fn shards_max() -> u64 {
-    if super::user() == 0 { u64::MAX } else { (limit() / ring_bytes(1)).saturating_sub(1) }
+    if owner::user() == 0 { u64::MAX } else { (limit() / ring_bytes(1)).saturating_sub(1) }
 }
 
 /// Keeps the soft limit lowered while one executor is created.

@@ -1,6 +1,7 @@
 //! How many more tasks (threads) this process may start, and how many a broker needs.
 
 use super::cgroup::Groups;
+use ringlog_platform::owner;
 use std::fmt;
 
 /// Threads outside the shards: control with its workers, watchdog, acceptor, HTTP, recorder, disk space, trash, name lookups.
@@ -47,9 +48,9 @@ impl TaskLimit {
     fn of_user() -> Option<TaskLimit> {
         let max = super::raise(libc::RLIMIT_NPROC).ok()?;
         // The kernel does not apply this limit to root.
-        (max != libc::RLIM_INFINITY && super::user() != 0).then(|| TaskLimit {
+        (max != libc::RLIM_INFINITY && owner::user() != 0).then(|| TaskLimit {
             max,
-            used: tasks_of(super::user()),
+            used: tasks_of(owner::user()),
             name: "the user's task limit RLIMIT_NPROC",
             fix: "raise it with `ulimit -u` or LimitNPROC= in the service unit",
         })

@@ -1,7 +1,8 @@
 //! Carries a data directory's [list of key index files](list) to the shards at a start, and back at a stop.
 
 use crate::logging;
-use ringlog_machine::data_plane::search::index::list::{self, List};
+use ringlog_machine::data_plane::key_index::list;
+use ringlog_machine::data_plane::key_index::list::List;
 use ringlog_storage::disk::Disk;
 use std::sync::{Mutex, PoisonError};
 

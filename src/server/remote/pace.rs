@@ -3,9 +3,9 @@
 use crate::clock::monotonic_ns;
 use crate::device::Device;
 use crate::telemetry::counters::ShardCounters;
-use ringlog_machine::base::io::Debt;
 use ringlog_machine::data_plane::replica::archive::UploadPace;
 use ringlog_platform::objects::Pace;
+use ringlog_storage::background::Debt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 

@@ -6,11 +6,10 @@ use crate::clock::{monotonic_ms, wall_ms};
 use crate::logging;
 use crate::security::admission::Problem;
 use crate::security::audit::{AccessEvent, AdminEvent, Client, DecidingAcl, Outcome, clip};
-use ringlog_api::access::Action;
 use ringlog_api::context::{RequestContext, Session};
 use ringlog_api::exchange::Steps;
 use ringlog_machine::cluster::security::Groups;
-use ringlog_machine::cluster::security::authorizer::Match;
+use ringlog_machine::cluster::security::authorizer::{Action, Match};
 use std::net::{IpAddr, SocketAddr};
 
 fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {

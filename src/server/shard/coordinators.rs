@@ -8,7 +8,7 @@ use crate::runtime::task;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::coordinators::coordinator::{Job, LoadId, LoadStep};
 use ringlog_machine::data_plane::replica::{Place, SegmentRead};
-use ringlog_net::TopicRef;
+use ringlog_wire::TopicRef;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! What a shard and the thread that watches the disk exchange: the shard's share of the free space, and its usage.
 
 use crate::shard::{Shard, storage_io};
-use ringlog_machine::base::io::Class;
+use ringlog_storage::background::Class;
 use std::sync::atomic::Ordering;
 
 /// For each directory, applies the current share and publishes the current usage, and the debt of deletion.

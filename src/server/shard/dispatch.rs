@@ -30,8 +30,9 @@ use ringlog_machine::base::connection::{self as machine, Access, CloseReason, Re
 use ringlog_machine::base::latency::{Stage, Trace};
 use ringlog_net::fetch::{FetchRequest, Part};
 use ringlog_net::frame::{self, FrameLimits, RequestHead};
+use ringlog_net::guard;
 use ringlog_net::produce::ProduceRequest;
-use ringlog_net::{Cause, GuardError, guard};
+use ringlog_wire::{Cause, GuardError};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;

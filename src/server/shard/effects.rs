@@ -10,9 +10,10 @@ use super::{
 use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
-use ringlog_machine::base::io::{Class, Debt};
-use ringlog_machine::data_plane::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Validation};
+use ringlog_machine::base::time::Time;
+use ringlog_machine::data_plane::replica::{Effect, LogEvent, MoveEvent, MoveLog, Validation};
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
+use ringlog_storage::background::{Class, Debt};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::writer::WalWriter;
 use std::cell::{Cell, Ref, RefCell, RefMut};

@@ -6,11 +6,10 @@ use crate::logging;
 use crate::runtime::task::begin_later;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::base::latency::Done;
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
 use ringlog_machine::coordinators::coordinator::CoordinatorEffect;
 use ringlog_machine::coordinators::group::FetchRequest;
 use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest};
-use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
 use std::rc::Rc;
 
 /// A coordinator's reply, and the times of the append that it waited for, if any.

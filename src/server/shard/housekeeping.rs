@@ -3,6 +3,7 @@
 use super::timing::{self, Doing};
 use super::{Shard, cleaner, clients, disk_share, effects, key_index, peers, scrub, storage_io};
 use crate::clock::monotonic_ms;
+use ringlog_storage::background;
 
 use crate::runtime::signal::Signal;
 use crate::runtime::{task, timer};
@@ -10,7 +11,6 @@ use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
 use futures_lite::FutureExt;
 use ringlog_machine::base::budget::Class;
 use ringlog_machine::base::connection::CloseReason;
-use ringlog_machine::base::io;
 use ringlog_machine::control_plane::control::Isolation;
 use ringlog_machine::data_plane::partition::Lags;
 use ringlog_machine::data_plane::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
@@ -97,15 +97,15 @@ fn publish_debts(shard: &Shard) {
     let replicas = shard.replicas();
     let (compaction, copy) = (replicas.view().cleaner().debt(), replicas.replication().copy_debt());
     for volume in shard.storage.volumes() {
-        storage_io::set_debt(shard, volume, io::Class::Compaction, compaction);
+        storage_io::set_debt(shard, volume, background::Class::Compaction, compaction);
         storage_io::set_debt(
             shard,
             volume,
-            io::Class::Read,
+            background::Class::Read,
             shard.requests.fetches.debt(shard.timing.now_ms()),
         );
-        storage_io::set_debt(shard, volume, io::Class::Upload, shard.file_reads.uploads.debt());
-        storage_io::set_debt(shard, volume, io::Class::Copy, copy.max(replicas.move_debt(volume)));
+        storage_io::set_debt(shard, volume, background::Class::Upload, shard.file_reads.uploads.debt());
+        storage_io::set_debt(shard, volume, background::Class::Copy, copy.max(replicas.move_debt(volume)));
     }
 }
 

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use connection::Connection;
 use frame::Message;
 use ringlog_machine::control_plane::peer::Identity;
-use ringlog_machine::coordinators::transaction::Address;
+use ringlog_machine::data_plane::call::Address;
 use ringlog_machine::data_plane::partition::{Broken, Leader};
 use ringlog_machine::data_plane::replica::PeerEffect;
 use std::cell::{Cell, RefCell};

@@ -19,13 +19,15 @@ use ringlog_api::transactions::mark_abortable;
 use ringlog_machine::base::budget::Reservation;
 use ringlog_machine::base::connection::{CloseReason, RequestId};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::base::time::Time;
+use ringlog_machine::base::topics::is_internal;
 use ringlog_machine::data_plane::replica::{
-    Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, Time, TopicView,
+    Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, TopicView,
 };
+use ringlog_net::guard;
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
-use ringlog_net::{TopicRef, guard};
 use ringlog_storage::{PartitionKey, prefetch};
+use ringlog_wire::TopicRef;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;

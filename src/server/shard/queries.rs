@@ -3,11 +3,12 @@
 use super::ask::{Ask, Question, Told};
 use super::host::WaitToken;
 use super::storage_io::hold_unless_hung;
-use super::watch::{self, Signal, Watcher};
+use super::watch::{self, Watcher};
 use super::{Shard, decompress, file_reads};
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::join::all;
+use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use ringlog_api::describe_log_dirs::OnDisk;
 use ringlog_api::list_offsets::Found;

@@ -6,8 +6,8 @@ use crate::device::with_class;
 use crate::logging;
 use crate::runtime::blocking::Lane;
 use ringlog_machine::base::escape::CommandLine;
-use ringlog_machine::base::io::Class;
 use ringlog_machine::data_plane::replica::repair::{RepairEvent, RepairJob};
+use ringlog_storage::background::Class;
 use std::rc::Rc;
 
 pub(super) async fn run_job(shard: Rc<Shard>, job: Box<RepairJob>) {

@@ -1,21 +1,22 @@
 //! Runs a [`Scan`] on its partition's shard. The shard only plans: the jobs run on the [search threads](crate::search).
 
-use super::watch::{self, Signal, Watcher};
+use super::watch::{self, Watcher};
 use super::{Shard, file_reads, key_index};
 use crate::clock::monotonic_ns;
 use crate::device::with_class;
 use crate::host::workers::Pool;
 use crate::node::DataDir;
 use crate::runtime::blocking::blocking_in_pool;
+use crate::runtime::signal::Signal;
 use crate::search::{Deadline, Slot};
 use futures_lite::future::{or, zip};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::base::io::Class;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::data_plane::search::{
     Buffers, Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan, Status,
 };
 use ringlog_storage::PartitionKey;
+use ringlog_storage::background::Class;
 use ringlog_storage::store::VolumeIx;
 use std::ops::Range;
 use std::rc::Rc;

@@ -25,14 +25,15 @@ use ringlog_api::leaders::Leaders;
 use ringlog_api::share_acknowledge::{self, AckResults, Acks};
 use ringlog_api::share_fetch::{self, Partitions};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::config::groups::GroupConfig;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::coordinators::share::{
     CLOSE_EPOCH, Delivery, Member, PartitionAcks, PartitionId, ShareManager,
 };
-use ringlog_machine::data_plane::replica::{Place, ReplicaManager, Time};
-use ringlog_net::TopicRef;
+use ringlog_machine::data_plane::replica::{Place, ReplicaManager};
 use ringlog_storage::PartitionKey;
+use ringlog_wire::TopicRef;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -13,14 +13,15 @@ use crate::telemetry::io::SLOW_REQUEST_MS;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{Recent, Tally};
 use ringlog_api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
-use ringlog_machine::base::io::ClassSet;
 use ringlog_machine::base::latency::{
     Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace,
 };
-use ringlog_machine::data_plane::replica::{AppendTiming, TIMEOUT_RESOLUTION_MS, Time, Until};
-use ringlog_net::TopicRef;
+use ringlog_machine::base::time::Time;
+use ringlog_machine::data_plane::replica::{AppendTiming, TIMEOUT_RESOLUTION_MS, Until};
+use ringlog_storage::background::ClassSet;
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::Lsn;
+use ringlog_wire::TopicRef;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;

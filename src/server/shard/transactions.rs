@@ -9,13 +9,14 @@ use crate::logging;
 use crate::runtime::task::begin_later;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::base::latency::Done;
+use ringlog_machine::base::topics::TRANSACTION_TOPIC;
 use ringlog_machine::coordinators::coordinator::CoordinatorEffect;
-use ringlog_machine::coordinators::transaction::{
-    Address, Call, HOLD_MS, Input, Producer, Reply, TRANSACTION_TOPIC, TransactionCoordinator,
-};
+use ringlog_machine::coordinators::transaction::{Input, Reply, TransactionCoordinator};
+use ringlog_machine::data_plane::call::{Address, Call, HOLD_MS};
 use ringlog_machine::data_plane::export;
 use ringlog_machine::data_plane::replica::TIMEOUT_RESOLUTION_MS;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::Producer;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 

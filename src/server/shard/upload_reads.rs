@@ -3,9 +3,9 @@
 use crate::device::with_class;
 use crate::node::DataDirs;
 use bytes::Bytes;
-use ringlog_machine::base::io::Class;
 use ringlog_machine::data_plane::replica::archive::LogReader;
 use ringlog_platform::objects::{Pace, STEP_BYTES};
+use ringlog_storage::background::Class;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::{ColdRecords, Segments};

@@ -4,7 +4,7 @@
 use super::Shard;
 use super::fetch::{self, Changes};
 use super::host::WaitToken;
-pub use crate::runtime::signal::Signal;
+use crate::runtime::signal::Signal;
 use ringlog_machine::data_plane::replica::PartitionFetch;
 use ringlog_storage::PartitionKey;
 use std::rc::Weak;

@@ -3,7 +3,8 @@
 use super::metrics::Counter;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::control_plane::balance::{Event, Gauges, Reason};
+use ringlog_machine::cluster::metadata::balancing::Reason;
+use ringlog_machine::control_plane::balance::{Event, Gauges};
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 

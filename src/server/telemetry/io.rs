@@ -7,7 +7,7 @@ use crate::device::Device;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::base::io::{Class, ClassSet};
+use ringlog_storage::background::{Class, ClassSet};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;

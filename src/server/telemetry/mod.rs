@@ -37,6 +37,3 @@ pub(crate) mod security;
 pub mod subscriber;
 pub(crate) mod topics;
 pub(crate) mod transactions;
-
-#[doc(inline)]
-pub use ringlog_platform::stderr;

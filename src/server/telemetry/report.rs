@@ -1,10 +1,9 @@
 //! What `/latency` tells: where the time of all requests went so far, and the slowest and the stalls of the last minutes. The
 //! difference of two of these is what happened between them.
 
-pub use crate::runtime::rings::RingDepths;
-
 use super::histogram::{bucket_at, range_of};
 use super::requests::ALIKE_BUCKETS;
+use crate::runtime::rings::RingDepths;
 use ringlog_machine::base::latency::{Stage, TICK_NS};
 use serde::{Deserialize, Serialize};
 

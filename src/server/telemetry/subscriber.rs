@@ -1,7 +1,8 @@
 //! The log's filter and formats. They run on the thread that logs, which can be a shard's.
 
 use super::levels;
-use ringlog_platform::{escape, stderr};
+use ringlog_machine::base::escape;
+use ringlog_platform::stderr;
 use std::{fmt, io};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;

@@ -19,7 +19,7 @@ mod parts;
 #[cfg(test)]
 mod tests;
 
-use ringlog_machine::cluster::metadata::features::LEVEL_15;
+use ringlog_machine::base::levels::LEVEL_15;
 use ringlog_machine::cluster::security::Subject;
 use ringlog_machine::cluster::security::acl::Acl;
 use ringlog_machine::cluster::security::request::{ACCESS_ITEMS_MAX, AccessChange, NAME_BYTES_MAX};

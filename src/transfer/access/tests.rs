@@ -4,8 +4,9 @@ use super::*;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use ringlog_machine::base::levels::{LEVEL_MAX, METADATA_LEVEL};
 use ringlog_machine::cluster::config::security::AclConfig;
-use ringlog_machine::cluster::metadata::{Batch, Image, LEVEL_MAX, METADATA_LEVEL, Record};
+use ringlog_machine::cluster::metadata::{Batch, Image, Record};
 use ringlog_machine::cluster::security::acl::{
     AclMode, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };

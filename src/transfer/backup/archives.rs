@@ -9,7 +9,8 @@ use std::ops::Range;
 use uuid::Uuid;
 
 use super::live::{CopyId, Item, Listing, Reads, Target, counting};
-use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::archive::names::{self, Prefix};
 use ringlog_machine::tiered::archive::pointer::Pointer;
 use ringlog_machine::tiered::archive::starts;

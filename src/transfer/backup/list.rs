@@ -2,7 +2,8 @@
 
 use super::catalog::{Catalog, LoadCatalog};
 use super::live::{counting, existing};
-use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Progress};
+use ringlog_machine::base::time::Time;
 
 /// The machine. It fails if the store has no backup.
 #[derive(Debug, Default)]

@@ -5,8 +5,8 @@
 //! free offset for another marker, so a restore settles such batches as compaction does.
 
 use bytes::Bytes;
-use ringlog_machine::coordinators::transaction::Outcome;
 use ringlog_storage::batch::{self, BatchInfo, HEADER_BYTES};
+use ringlog_storage::transactions::Outcome;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;

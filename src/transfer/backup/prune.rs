@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use super::catalog::{Catalog, CommitCatalog, LoadCatalog, Outcome, StoreQueue};
 use super::live::{Listing, Scan, counting, existing};
 use super::mutant::{self, Mutant};
-use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::objects::{ObjectId, StoreErrorKind, StoreRequest};
 
 /// How often pruning starts again because of other writers.

@@ -8,7 +8,8 @@ use std::mem::take;
 
 use super::catalog::{Catalog, LoadCatalog, Point};
 use super::live::{CopyId, Item, Listing, Live, PointReads, Reads, Scan, Target, counting, existing};
-use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Time, Unit};
+use crate::contract::{CallError, CallId, CallResult, Calls, Failure, Machine, Progress, Unit};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::objects::{ObjectId, StoreErrorKind};
 
 /// Further problems only appear in [`Verified::damaged_points`].

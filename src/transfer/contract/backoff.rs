@@ -1,7 +1,7 @@
 //! When a command retries, and when it gives up.
 
-use super::Time;
 use ringlog_machine::base::backoff::Backoff;
+use ringlog_machine::base::time::Time;
 
 const FIRST_MS: u64 = 20;
 /// A failover takes about this long, so a longer wait would only delay the command.

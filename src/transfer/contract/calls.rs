@@ -1,7 +1,8 @@
 //! The queue between a machine and its host. A machine shares it with its submachines, so call ids are unique.
 
 use super::kafka::is_retriable;
-use super::{Call, CallResult, Reply, RetryTimer, Time};
+use super::{Call, CallResult, Reply, RetryTimer};
+use ringlog_machine::base::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies a call within one run of a command.

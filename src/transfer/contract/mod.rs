@@ -10,6 +10,7 @@
 //! | `progress` | progress and the remaining time |
 //! | `selection` | topics by pattern |
 
+use ringlog_machine::base::time::Time;
 mod backoff;
 mod call;
 mod calls;
@@ -21,7 +22,6 @@ pub use backoff::RetryTimer;
 pub use call::{Call, CallError, CallResult, Cluster, Failure, Reply, Request};
 pub use calls::{CallId, Calls, Notice};
 pub use progress::{Estimate, Progress, Unit};
-pub use ringlog_machine::data_plane::replica::Time;
 pub use selection::Selection;
 
 /// A command as a pure machine.

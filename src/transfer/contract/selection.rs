@@ -3,7 +3,7 @@
 use super::Failure;
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::literal::Extractor;
-use ringlog_machine::coordinators::assignor::Pattern;
+use ringlog_machine::base::pattern::Pattern;
 
 /// A set of topic names. The default selects all. Callers exclude internal topics themselves.
 #[derive(Clone, Debug, Default)]

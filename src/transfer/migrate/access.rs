@@ -265,8 +265,9 @@ fn mark_requests(view: &View, marks: &BTreeSet<Uuid>, exists: bool) -> Vec<Reque
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::{Call, Calls, Reply, Time};
+    use crate::contract::{Call, Calls, Reply};
     use crate::migrate::view::Topic;
+    use ringlog_machine::base::time::Time;
     use ringlog_machine::cluster::security::acl::PatternType;
 
     /// `+` allows and `-` denies, as in `-Role:ops@t`.

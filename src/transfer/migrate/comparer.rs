@@ -7,8 +7,9 @@ use super::{is_transient, refused, unexpected_reply};
 use crate::contract::kafka::{
     Fetch, FetchPartition, ListOffsets, PartitionMetadata, Position, TopicPartition,
 };
-use crate::contract::{Call, CallError, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Reply, Request, RetryTimer};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_storage::batch::split;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -6,10 +6,11 @@ use super::reader::{self, Reader};
 use super::slot::Origin;
 use super::view::{RECOPY, Topic};
 use crate::contract::kafka::TopicPartition;
-use crate::contract::{CallId, CallResult, Calls, Failure, Progress, Time};
+use crate::contract::{CallId, CallResult, Calls, Failure, Progress};
 use crate::sink::{self, Alter, Writer, WriterOptions};
 use bytes::Bytes;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::data_plane::import::request::{
     self, Append, CHECKPOINTS_MAX, Change, Checkpoint, Run, TOPICS_MAX,

@@ -6,9 +6,9 @@
 
 use super::batches::end_of;
 use crate::contract::kafka::Fetched;
-use ringlog_machine::coordinators::transaction::Outcome;
 use ringlog_machine::data_plane::import::request::Checkpoint;
 use ringlog_storage::batch::split;
+use ringlog_storage::transactions::Outcome;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A transaction whose marker may be lost.

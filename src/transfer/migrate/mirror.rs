@@ -11,9 +11,10 @@ use super::cursor::unread;
 use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::view::{Topic, View, run_of};
 use super::{Options, Rounds};
-use crate::contract::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
+use crate::contract::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress};
 use crate::sink::{self, Alter, Begin, Begun, Destination, Sequence, SourceTopic};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::config::{Settings, is_tiered};
 use ringlog_machine::cluster::metadata::{ApiError, GivenSettings, NewTopic};
 use ringlog_machine::data_plane::import::request::{

@@ -40,8 +40,9 @@ pub use mirror::{Mirror, MirrorReport};
 pub use status::{PartitionStatus, State, Status, StatusReport, TopicStatus};
 pub use verify::{VerifiedTopic, Verify};
 
-use crate::contract::{CallError, Calls, Selection, Time};
+use crate::contract::{CallError, Calls, Selection};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::ApiError;
 use std::collections::BTreeSet;
 

@@ -11,9 +11,10 @@ use super::slot::{Need, Origin, Slot, Stall};
 use super::{Options, is_transient, refused, unexpected_reply};
 use crate::contract::kafka::{Fetch, Fetched, ListOffsets, Metadata, Position};
 use crate::contract::{
-    Call, CallError, CallId, CallResult, Calls, Progress, Reply, Request, RetryTimer, Time, Unit,
+    Call, CallError, CallId, CallResult, Calls, Progress, Reply, Request, RetryTimer, Unit,
 };
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::import::request::{Append, Checkpoint};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::split;

@@ -4,7 +4,8 @@ use super::Options;
 use super::access::drift;
 use super::survey::{STATUS, Stage, Survey, access_stages};
 use super::view::{Topic, View};
-use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Progress, Time};
+use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Progress};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::import::request::Phase;
 
 /// How far a topic's migration is.

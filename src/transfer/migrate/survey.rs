@@ -7,12 +7,14 @@ use crate::contract::kafka::{
     ConfigEntry, GroupOffset, ListOffsets, Metadata, PerPartition, Position, Resource, TopicPartition,
 };
 use crate::contract::{
-    Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, RetryTimer, Selection, Time,
+    Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, RetryTimer, Selection,
 };
 use crate::sink::Group;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::cluster::config::Settings;
-use ringlog_machine::cluster::metadata::{ApiError, OFFSETS_TOPIC};
+use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::data_plane::import::request::{DescribeImports, Described, Kind, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,12 +11,13 @@ use super::survey::{Findings, Survey};
 use super::{At, Options, Restored, RestoredTopic};
 use crate::access::Rules;
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
-use crate::contract::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Reply, Request, Time};
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Reply, Request};
 use crate::sink::{
     ActiveGroups, Alter, Begin, Begun, Describe, Destination, Finish, FinishingTopic, Sequence, failure,
     unexpected,
 };
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::data_plane::import::request::{Change, Kind, Phase, Source};
 use std::mem::take;

@@ -9,7 +9,8 @@ use super::footers::{Described, Footers};
 use crate::backup::archives::{Check, Checked, Inventory, is_missing};
 use crate::backup::catalog::{Partition, StoreQueue, Topic};
 use crate::contract::kafka::TopicPartition;
-use crate::contract::{CallId, CallResult, Calls, Failure, Machine, Time};
+use crate::contract::{CallId, CallResult, Calls, Failure, Machine};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::archive::names::{self, Prefix};
 
 use ringlog_machine::base::limits::PARTITIONS_PER_TOPIC_MAX;

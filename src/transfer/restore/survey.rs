@@ -7,7 +7,7 @@ use super::replay::Replay;
 use crate::contract::kafka::TopicPartition;
 use crate::contract::{CallId, CallResult, Calls, Failure};
 use crate::sink::Group;
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::data_plane::import::request::Phase;
 use ringlog_machine::tiered::objects::Walk;
 use ringlog_storage::batch;

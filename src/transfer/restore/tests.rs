@@ -4,7 +4,7 @@ mod salvage;
 mod world;
 
 use super::*;
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::coordinators::group::{CommittedOffset, encode_offset_key, encode_offset_value};
 use ringlog_machine::data_plane::import::request::Phase;
 use ringlog_storage::batch::{BatchBuilder, filler};

@@ -16,7 +16,7 @@ mod tests;
 pub use call::{Call, Event, Fault, Found, Gap, Order, Plan, Reply, Scan, Scanned, Totals};
 
 use cursor::Cursor;
-use ringlog_machine::data_plane::replica::Time;
+use ringlog_machine::base::time::Time;
 use routing::Routing;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;

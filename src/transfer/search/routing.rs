@@ -2,7 +2,7 @@
 
 use super::{Call, Fault, Plan};
 use crate::contract::RetryTimer;
-use ringlog_machine::data_plane::replica::Time;
+use ringlog_machine::base::time::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 

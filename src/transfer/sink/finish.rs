@@ -6,8 +6,9 @@
 
 use super::{Alter, CommitGroups, Committed, Event, Group, Writer, failure};
 use crate::contract::kafka::TopicPartition;
-use crate::contract::{CallId, CallResult, Calls, Failure, Time};
+use crate::contract::{CallId, CallResult, Calls, Failure};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::data_plane::import::request::{Action, Change, Run};
 use ringlog_storage::PartitionKey;

@@ -2,8 +2,9 @@
 
 use super::{error_of, is_retriable};
 use crate::contract::kafka::{GroupOffset, TopicPartition};
-use crate::contract::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
+use crate::contract::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::ApiError;
 use std::collections::BTreeMap;
 

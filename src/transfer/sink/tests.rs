@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::contract::kafka::{GroupOffset, Metadata, PartitionMetadata, TopicMetadata, TopicPartition};
-use crate::contract::{Call, CallId, Calls, Reply, Request, Time};
+use crate::contract::{Call, CallId, Calls, Reply, Request};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::import::request::{Action, Append, ImportResponse, Imported, Run};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{HEADER_BYTES, filler};

@@ -3,8 +3,9 @@
 //! A partition keeps each action until it is acknowledged. After an error it looks up its leader, and sends all of them again.
 
 use super::{InvalidWarnings, error_of, is_retriable};
-use crate::contract::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
+use crate::contract::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::ApiError;
 use ringlog_machine::data_plane::import::request::{
     Action, Append, ImportPartition, ImportRequest, Imported, PARTITIONS_MAX, Run, TOPICS_MAX,

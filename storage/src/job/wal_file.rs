@@ -4,7 +4,7 @@ use super::remove_if_there;
 use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, Open, is_full, make_dirs_durably, parent, sync_failed};
 use crate::mutant::{self, Mutant};
-use crate::wal::writer::FileRequest;
+use crate::wal::files::FileRequest;
 use std::io;
 use std::sync::LazyLock;
 

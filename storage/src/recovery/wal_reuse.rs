@@ -73,7 +73,7 @@ mod tests {
     use super::*;
     use crate::disk::RealDisk;
     use crate::job::prepare_wal;
-    use crate::wal::writer::FileRequest;
+    use crate::wal::files::FileRequest;
 
     const BYTES: u64 = 64 << 10;
 

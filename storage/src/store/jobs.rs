@@ -9,7 +9,7 @@ use crate::job::{Job, JobId, Output, Work};
 use crate::partition::SpareFile;
 use crate::transactions::AbortedFile;
 use crate::wal::Lsn;
-use crate::wal::writer::FileRequest;
+use crate::wal::files::FileRequest;
 use hashbrown::HashMap;
 use std::collections::VecDeque;
 

@@ -29,7 +29,6 @@
 use crate::batch::{HEADER_BYTES, crc_is_right};
 use crate::disk::BLOCK;
 use crate::wal::Lsn;
-pub use crate::wal::frames::FRAME_HEAD;
 use crate::wal::frames::batches_with_own_crc;
 use std::ops::Range;
 use zerocopy::little_endian::{U16, U32, U64};

@@ -1,9 +1,9 @@
 //! The write-ahead log of one shard: its bytes ([`mod@format`], `frames`), the machine that fills commits and tracks what is
 //! durable ([`writer`]) and what recovery decides from what it finds ([`scan`]). All of it pure.
 
-mod files;
+pub(crate) mod files;
 pub mod format;
-pub(crate) mod frames;
+pub mod frames;
 pub mod mutant;
 pub mod scan;
 pub mod writer;

@@ -1,6 +1,7 @@
 //! What is read from a backup or an archive: names, objects, manifests, commits and restore points.
 
 use bytes::Bytes;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::archive::cache::Extent;
 use ringlog_machine::tiered::archive::names::{self, Prefix};
 use ringlog_machine::tiered::archive::{owner, starts};
@@ -14,7 +15,7 @@ use ringlog_transfer::backup::catalog::{LoadPoint, commit_name, seal};
 use ringlog_transfer::backup::list::List;
 use ringlog_transfer::backup::prune::Prune;
 use ringlog_transfer::backup::verify::Verify;
-use ringlog_transfer::contract::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
+use ringlog_transfer::contract::{Call, CallError, CallId, CallResult, Calls, Machine, Reply};
 use uuid::Uuid;
 
 const NOW: Time = Time { monotonic_ns: 0, wall_ms: 100 };

@@ -3,7 +3,8 @@
 use super::schema::TYPES;
 use ringlog_client::kafka::TopicPartition;
 use ringlog_client::record_json::{from_json, to_json};
-use ringlog_client::schema::{Part, decode_with_schema, encode_with_schema};
+use ringlog_client::schema::Part;
+use ringlog_schema::{decode_with_schema, encode_with_schema};
 
 /// A larger document can reach the decoder's limit on depth.
 const ROUND_TRIP_BRACKETS_MAX: usize = 20;

@@ -2,7 +2,7 @@
 //!
 //! An input is a file's entry in the list, the length of the rest of its header (u8), that rest, and the start of its pages.
 
-use ringlog_machine::data_plane::search::index::{FileInfo, Io, Scope, Session, Step, Tuning, list};
+use ringlog_machine::data_plane::key_index::{FileInfo, Io, Scope, Session, Step, Tuning, list};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{BLOCK, Disk, Entry, File, Open};
 use ringlog_storage::store::VolumeIx;

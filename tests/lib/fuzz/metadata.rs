@@ -2,10 +2,10 @@
 
 use super::seed;
 use bytes::Bytes;
+use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::cluster::metadata::balancing::Reason;
 use ringlog_machine::cluster::metadata::{
-    Asked, Batch, Broker, BrokerState, Capacity, Command, Endpoint, NewTopic, Origin, Partition, Record,
-    Reply,
+    Asked, Batch, Broker, BrokerState, Command, Endpoint, NewTopic, Origin, Partition, Record, Reply,
 };
 use ringlog_machine::cluster::security::acl::{Acl, PatternType};
 use ringlog_machine::cluster::security::credential::ScramHash;

@@ -3,9 +3,9 @@
 use super::{put_u32, seed};
 use bytes::Bytes;
 use ringlog_machine::control_plane::consensus;
-use ringlog_machine::coordinators::share::call::{Load, Route, ShareCall};
-use ringlog_machine::coordinators::transaction::Address;
-use ringlog_machine::data_plane::replica::repair::RepairCall;
+use ringlog_machine::data_plane::call::Address;
+use ringlog_machine::data_plane::call::repair::RepairCall;
+use ringlog_machine::data_plane::call::share::{Load, Route, ShareCall};
 use ringlog_net::peer::{
     Answer, Decoder, Expect, Frame, FrameError, HEAD_BYTES, Hello, Identity, Message, Refusal, RefusalReason,
     Request, Stream, VERSION_HIGHEST, VERSIONS, Welcome,

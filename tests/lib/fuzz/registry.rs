@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringlog_registry::api::fuzz::exercise_history;
-use ringlog_registry::exercise_schemas;
+use ringlog_schema::exercise_schemas;
 
 use super::seed;
 

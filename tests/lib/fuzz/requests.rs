@@ -14,8 +14,9 @@ use bytes::Bytes;
 use kafka_protocol::messages;
 use ringlog_net::fetch::{FetchPartition, FetchRequest};
 use ringlog_net::frame::{self, FrameLimits, RequestHead, Scan};
+use ringlog_net::guard;
 use ringlog_net::produce::ProduceRequest;
-use ringlog_net::{Cause, GuardError, TopicRef, guard};
+use ringlog_wire::{Cause, GuardError, TopicRef};
 use source::Gen;
 use uuid::Uuid;
 

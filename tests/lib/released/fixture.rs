@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::requests::batch;
 use crate::small_disk::run;
 use bytes::Bytes;
-use ringlog_machine::cluster::metadata::LEVEL_FLOOR;
+use ringlog_machine::base::levels::LEVEL_FLOOR;
 use ringlog_storage::layout::CURRENT;
 use std::fs::File;
 use std::path::{Path, PathBuf};

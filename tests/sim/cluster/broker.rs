@@ -6,6 +6,7 @@ use super::world::{Proposer, Request};
 use crate::disk::SimDisk;
 use ringlog_machine::base::awaited::Awaited;
 use ringlog_machine::base::latency::Commits;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::sharding::Holders;
 use ringlog_machine::control_plane::control::Isolation;
 use ringlog_machine::control_plane::control::Token;
@@ -15,7 +16,7 @@ use ringlog_machine::data_plane::partition::{Leader, Leadership, Quotas, Setting
 use ringlog_machine::data_plane::replica::archive::{ArchiveOptions, ArchiveRates};
 use ringlog_machine::data_plane::replica::scrub::{ScrubJob, Scrubber};
 use ringlog_machine::data_plane::replica::{
-    CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead, Time,
+    CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead,
 };
 use ringlog_machine::shard::ShardMachine;
 use ringlog_machine::tiered::archive::pointer::Pointer;

@@ -23,10 +23,10 @@ use ringlog_machine::data_plane::fetch::{
     Fetch, READ_DEADLINE_MS, RESPONSE_BYTES_MIN, Request, Status, Step,
 };
 use ringlog_machine::data_plane::fetch_session::{FetchParams, FetchSessions, NO_SESSION, Plan};
+use ringlog_machine::data_plane::key_index::Tuning;
 use ringlog_machine::data_plane::replica::{
     Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, ResumedReads, Tier,
 };
-use ringlog_machine::data_plane::search::index::Tuning;
 use ringlog_storage::batch::{BatchBuilder, split};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::mutant as disk_mutant;

@@ -5,9 +5,8 @@ use super::mutants::{Bug, has};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use ringlog_machine::base::io::trash::TrashQueue;
-use ringlog_machine::base::io::{
-    Class, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler,
-};
+use ringlog_machine::base::io::{Grant, IDLE_AFTER_NS, Load, Operation, Pressure, Request, Scheduler};
+use ringlog_storage::background::{Class, Debt};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 

@@ -13,7 +13,8 @@ use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
 use device::Model;
 use host::{CAPACITY_BYTES, Commits, Host};
-use ringlog_machine::base::io::{Class, DEBT_DOUBLINGS, Debt, IDLE_AFTER_NS, Operation, SLICE_NS_MIN};
+use ringlog_machine::base::io::{DEBT_DOUBLINGS, IDLE_AFTER_NS, Operation, SLICE_NS_MIN};
+use ringlog_storage::background::{Class, Debt};
 
 /// Commits in which the scheduler's estimates settle.
 const WARM_UP: usize = 500;

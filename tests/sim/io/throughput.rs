@@ -3,7 +3,8 @@
 use super::device::Model;
 use super::host::{Commits, Host};
 use crate::rng::Rng;
-use ringlog_machine::base::io::{Class, Operation, Request, SLICE_NS_MIN};
+use ringlog_machine::base::io::{Operation, Request, SLICE_NS_MIN};
+use ringlog_storage::background::Class;
 
 const NONE: Commits = Commits { shards: 1, bytes: 4 << 10, pause_ns: None };
 const TRICKLE: Commits = Commits { pause_ns: Some(20_000_000), ..NONE };

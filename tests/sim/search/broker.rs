@@ -3,18 +3,19 @@
 use crate::disk::{SimDisk, Survives};
 use crate::rng::Rng;
 use ringlog_machine::base::awaited::Awaited;
+use ringlog_machine::base::capacity::Capacity;
+use ringlog_machine::base::levels::{LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::config::Settings;
 use ringlog_machine::cluster::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
 use ringlog_machine::cluster::metadata::sharding::{Holders, Sharding};
 use ringlog_machine::cluster::metadata::{
-    Batch, Capacity, Command, ConfigResource, Context, Endpoint, GivenSettings, Image, LEVEL_MAX,
-    METADATA_LEVEL, NewTopic, Record, Registration, Reply, Reports, decide, supported_features,
+    Batch, Command, ConfigResource, Context, Endpoint, GivenSettings, Image, NewTopic, Record, Registration,
+    Reply, Reports, decide, supported_features,
 };
+use ringlog_machine::data_plane::key_index::{Tuning, list};
 use ringlog_machine::data_plane::partition::Quotas;
-use ringlog_machine::data_plane::replica::{
-    CleanerLimits, Effect, Host, ReplicaManager, ShardIdentity, Time,
-};
-use ringlog_machine::data_plane::search::index::{Tuning, list};
+use ringlog_machine::data_plane::replica::{CleanerLimits, Effect, Host, ReplicaManager, ShardIdentity};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::stored;
 use ringlog_storage::compression::DecodeLimits;

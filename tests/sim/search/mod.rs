@@ -11,8 +11,8 @@ use crate::disk::Survives;
 use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
 use broker::{Broker, KEY};
+use ringlog_machine::data_plane::key_index::{DIRECTORY, Session, Tuning, list};
 use ringlog_machine::data_plane::replica::IndexEvent;
-use ringlog_machine::data_plane::search::index::{DIRECTORY, Session, Tuning, list};
 use ringlog_storage::disk::{BLOCK, Disk};
 use ringlog_storage::store::VolumeIx;
 use ringlog_storage::transactions::{Outcome, Producer, marker_batch};
@@ -235,7 +235,7 @@ mod mutants {
     use super::World;
     use super::client::{MISSED_RECORD, UNREPORTED_BATCH};
     use crate::seeds::must_be_caught;
-    use ringlog_machine::data_plane::search::index::mutant::{Mutant, set};
+    use ringlog_machine::data_plane::key_index::mutant::{Mutant, set};
 
     #[test]
     fn every_bug_of_the_key_index_is_caught() {

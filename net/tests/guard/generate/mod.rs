@@ -55,7 +55,7 @@ macro_rules! requests {
         }
 
         /// Decodes through the guard and drops the result.
-        pub fn guarded(api_key: i16, version: i16, body: Bytes) -> Result<(), ringlog_net::GuardError> {
+        pub fn guarded(api_key: i16, version: i16, body: Bytes) -> Result<(), ringlog_wire::GuardError> {
             match api_key {
                 $($key => ringlog_net::guard::decode::<$ty>(version, body).map(drop),)*
                 _ => panic!("no generator for API key {api_key}"),

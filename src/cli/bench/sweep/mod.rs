@@ -17,11 +17,12 @@ mod runner;
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
+use ringlog_client::ConnectArgs;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::{counted, warn};
-use ringlog_client::{ConnectArgs, units};
 use ringlog_machine::cluster::config::Settings;
 use ringlog_platform::stderr;
+use ringlog_platform::units::duration_ms;
 use ringlog_server::host::{self, sizing::Limits};
 
 use plan::Layout;
@@ -49,16 +50,16 @@ pub(super) struct SweepArgs {
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = value_parser!(u16).range(1..))]
     drives: Vec<u16>,
     /// Duration of each measurement
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = units::duration_ms)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration_ms)]
     duration: u64,
     /// Duration of the warm-up before each measurement
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration_ms)]
     warmup: u64,
     /// Records per second of the end-to-end latency measurement
     #[arg(long, value_name = "N", default_value_t = 5000, value_parser = value_parser!(u32).range(1..))]
     rate: u32,
     /// End a load early when a drive has less free space than this [default: half of what is free at the start]
-    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = ringlog_platform::units::bytes)]
     keep_free: Option<u64>,
     /// A broker setting for the WAL, memory or durability; repeatable
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = plan::setting)]

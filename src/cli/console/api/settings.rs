@@ -70,7 +70,7 @@ pub(super) fn without_unit(name: &str, text: &str) -> std::result::Result<String
         }
         _ if number.is_empty() || unit.is_empty() => return Ok(text.to_owned()),
         Some("ms") => units::age_ms(&joined),
-        Some("bytes") => units::bytes(&joined),
+        Some("bytes") => ringlog_platform::units::bytes(&joined),
         _ => return Ok(text.to_owned()),
     };
     converted.map(|value| value.to_string()).map_err(|why| format!("{name}: {why}"))

@@ -6,7 +6,7 @@ use super::*;
 use crate::acl::Entry;
 use crate::declared::model::State;
 use crate::declared::tests::declared;
-use ringlog_machine::cluster::metadata::LEVEL_MAX;
+use ringlog_machine::base::levels::LEVEL_MAX;
 use ringlog_machine::cluster::security::acl::{Operation, PatternType, Permission, ResourceType};
 
 fn actual(text: &str) -> Actual {

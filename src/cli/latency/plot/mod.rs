@@ -16,7 +16,8 @@ use clap::Args;
 use read::Run;
 use ringlog_client::failure::Failure;
 use ringlog_client::output::print_line;
-use ringlog_platform::{escape, input};
+use ringlog_machine::base::escape;
+use ringlog_platform::input;
 
 /// Options of `ringlog latency plot`.
 #[derive(Args, Debug)]

@@ -9,7 +9,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 use plotters::style::{FontStyle, FontTransform, register_font};
 
 use super::canvas::{Drawn, Point};
-use ringlog_platform::escape;
+use ringlog_machine::base::escape;
 
 const FONT: &str = "sans-serif";
 /// An SVG viewer uses its own sans-serif font, which can be this much wider than the built-in one.

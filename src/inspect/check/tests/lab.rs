@@ -4,8 +4,9 @@
 use crate::check::look::look;
 use crate::check::repair::repair;
 use crate::check::report::Finding;
+use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::cluster::metadata::{
-    Batch, Broker, BrokerState, Capacity, Image, Partition, Record, supported_features,
+    Batch, Broker, BrokerState, Image, Partition, Record, supported_features,
 };
 use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::consensus::{Members, Peer};

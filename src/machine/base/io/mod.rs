@@ -26,7 +26,6 @@ pub use governor::{Governor, Headroom, PERIOD_NS, Policy, SMALL_COMMIT_BYTES};
 pub use health::{DriveCheck, DriveState, DriveTimeouts, RunningReads, WriteWatch, Writes, slow_ms};
 pub use limits::{Limit, Totals, operations, queued_ns};
 pub use pressure::Pressure;
-pub use ringlog_storage::background::{Class, ClassSet, Debt};
 pub use scheduler::{
     DEBT_DOUBLINGS, Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler,
 };

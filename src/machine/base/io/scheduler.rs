@@ -25,8 +25,9 @@
 //! - while requests wait, observe and poll again after each foreground completion from
 //!   [`next_poll_ns`](Scheduler::next_poll_ns) on, and after [`patience_ns`](Scheduler::patience_ns).
 
+use super::Operation;
 use super::cost::{Cost, Sample, charged};
-use super::{Class, Debt, Operation};
+use ringlog_storage::background::{Class, Debt};
 use std::collections::VecDeque;
 
 /// The device is idle after this long without foreground I/O.

@@ -11,7 +11,7 @@
 //! Contract of [`TrashQueue`]: [`add`](TrashQueue::add) a file once it is in the trash. Carry out one [`Task`] at a
 //! time, and report its [`Outcome`] to [`finish`](TrashQueue::finish).
 
-use super::Debt;
+use ringlog_storage::background::Debt;
 use std::collections::BTreeMap;
 
 /// Freeing a smaller file at once delays a commit no more than one truncation does.

@@ -19,7 +19,7 @@ mod listener;
 mod lookup;
 mod no_effect;
 mod option;
-pub(crate) mod peers;
+pub mod peers;
 pub(crate) mod policy;
 mod quorum;
 mod remote;

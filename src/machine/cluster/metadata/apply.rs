@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::batch::Batch;
 use super::degraded::HealthChange;
-use super::features::LEVEL_14;
 use super::image::Image;
 use super::mutant::{self, Mutant};
 use super::record::{Broker, BrokerState, Partition, Record, Topic};
 use super::sharding::loads::ShardLoads;
+use crate::base::levels::LEVEL_14;
 use crate::cluster::config::Settings;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;

@@ -110,7 +110,7 @@ impl ImageChange {
             change.settings
                 || moved.contains_key(&topic.id)
                 || change.is_reassigned()
-                || super::is_internal(&topic.name)
+                || crate::base::topics::is_internal(&topic.name)
                 || before.importing(topic.id) != after.importing(topic.id)
         });
         Arc::new(ImageChange {

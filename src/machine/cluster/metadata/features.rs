@@ -11,10 +11,9 @@
 //! back until then.
 
 use super::copies::FileId;
+use crate::base::levels::{LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-pub use crate::base::levels::*;
 
 /// Kafka's features that are always on and are not stored, each with the level that clients see.
 pub const IMPLIED_FEATURES: [(&str, i16); 4] =

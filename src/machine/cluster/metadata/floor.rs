@@ -1,7 +1,7 @@
 //! Where a cluster stands in relation to [`LEVEL_FLOOR`].
 
-use super::features::LEVEL_FLOOR;
 use super::image::Image;
+use crate::base::levels::LEVEL_FLOOR;
 
 /// Whether brokers may serve at an image's metadata level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

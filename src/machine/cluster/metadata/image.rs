@@ -17,7 +17,6 @@ use super::degraded::{Degradation, Subject};
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
 use super::durability::DurabilityState;
-use super::features::{LEVEL_15, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
 use super::leader_racks::LeaderRacks;
@@ -29,6 +28,7 @@ use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
 use crate::base::error::ErrorCode;
+use crate::base::levels::{LEVEL_15, LEVEL_MIN, METADATA_LEVEL};
 use crate::base::topics::{SCHEMAS_TOPIC, is_internal};
 use crate::cluster::config::policy::PolicyConfig;
 use crate::cluster::config::{

@@ -1,9 +1,9 @@
 //! The imports of topics, the marks of copied ACLs and roles, and the time of the last backup, in the image.
 
 use super::cow::CowMap;
-use super::features::LEVEL_15;
 use super::image::Image;
 use super::record::{Record, TransferRecord};
+use crate::base::levels::LEVEL_15;
 use crate::data_plane::import::request::{
     CHECKPOINTS_MAX, Checkpoint, DescribeImports, Described, ImportState, ImportedTopic, MARKS_MAX,
     TOPICS_MAX,

@@ -39,7 +39,7 @@ pub mod leaderless;
 pub mod mutant;
 mod names;
 mod origin;
-pub(crate) mod policy;
+pub mod policy;
 #[cfg(test)]
 mod props;
 #[cfg(test)]
@@ -51,10 +51,9 @@ mod replaced;
 mod reserved;
 pub mod security;
 pub mod sharding;
-pub(crate) mod survivors;
+pub mod survivors;
 mod wire;
 
-pub use crate::base::topics::{OFFSETS_TOPIC, check_topic_name, is_internal};
 pub use archives::Archives;
 pub use balance::{election_steps, restore_preferred_leaders};
 pub use batch::Batch;
@@ -73,13 +72,13 @@ pub(crate) use decide::{alter_directories, move_leader, reassign_one};
 pub use delta::ImageChange;
 pub use delta::{Delta, PartitionDelta, TopicDelta};
 pub use features::BrokerFeatures;
-pub use features::{LEVEL_FLOOR, LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, supported_features};
+pub use features::supported_features;
 pub use floor::LevelState;
 pub use ids::{id_text, is_usable_id};
 pub use image::{Image, Load};
 pub(crate) use leader_racks::LeaderRacks;
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 pub use record::{ArchiveRecord, TransferRecord};
-pub use record::{Broker, BrokerState, Capacity, Endpoint, Partition, Record, Topic};
+pub use record::{Broker, BrokerState, Endpoint, Partition, Record, Topic};
 pub(crate) use wire::from_msgpack;
 pub use wire::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};

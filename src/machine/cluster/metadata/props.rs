@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::decide::fixture::{Cluster, registration, topic};
 use super::*;
 use crate::base::error::ErrorCode;
+use crate::base::levels::METADATA_LEVEL;
 
 /// Small pools of names, so that commands meet each other's topics.
 fn name() -> impl Strategy<Value = String> {

@@ -2,15 +2,18 @@
 //! reason, and makes no record.
 
 use super::goals::repair::INTERNAL_FACTOR;
-use super::{BalanceMode, BrokerMode, Change, PlannedMoves, Reason, Step, directories};
+use super::{Change, PlannedMoves, Step, directories};
 use crate::base::error::ErrorCode;
 use crate::base::escape::CommandLine;
-use crate::cluster::config::BalanceConfig;
+use crate::base::topics::is_internal;
 use crate::cluster::config::min_insync;
-use crate::cluster::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
+use crate::cluster::config::{BalanceConfig, BalanceMode};
+use crate::cluster::metadata::balancing::{
+    BrokerMode, Reason, StoredMode, factor_record, mode_record, rebalance_record,
+};
 use crate::cluster::metadata::policy::Policy;
 use crate::cluster::metadata::{
-    ApiError, Context, Image, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
+    ApiError, Context, Image, Reassign, Record, Topic, move_leader, reassign_one,
 };
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! The sizes and traffic of partitions, from the brokers' reports. They are not stored.
 
-use super::PartitionId;
 use super::shards::ShardId;
 use crate::cluster::config::BalanceConfig;
 use crate::cluster::metadata::Image;
+use crate::cluster::metadata::balancing::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -25,6 +25,7 @@
 //! | `status` | the brokers' status, and what would not survive the loss of one broker |
 //! | `mutant` | deliberate bugs for the simulator |
 
+use crate::cluster::metadata::balancing::PartitionId;
 pub(crate) mod admin;
 mod directories;
 mod goals;
@@ -42,9 +43,6 @@ pub(crate) mod status;
 mod tests;
 mod topology;
 
-pub use crate::cluster::config::BalanceMode;
-pub use crate::cluster::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
-pub use crate::cluster::metadata::policy::Violation;
 pub(crate) use directories::can_move_replicas;
 pub use loads::{BrokerLoad, LogSample};
 pub(crate) use observations::Observations;

@@ -5,7 +5,7 @@ use super::moves::Rest;
 use super::mutant::{self, Mutant};
 use super::plan::{Blocked, Obstacle, Situation, Step};
 use super::presence::Presence;
-use super::{BrokerMode, Reason};
+use crate::cluster::metadata::balancing::{BrokerMode, Reason};
 use crate::cluster::metadata::{Image, LeaderRacks, Partition, Topic};
 use crate::cluster::placement::{self, Candidate};
 use ringlog_storage::PartitionKey;

@@ -1,7 +1,8 @@
 //! Follows the moves in progress, and remembers those that have ended. None of this is stored.
 
 use super::loads::Loads;
-use super::{Event, Move, MoveStatus, PartitionId, Reason, Step};
+use super::{Event, MoveStatus, Step};
+use crate::cluster::metadata::balancing::{Move, PartitionId, Reason};
 use crate::cluster::metadata::{Image, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,6 +13,7 @@
 //! An operator's rebalance pursues them all. Every move or swap of goals 4 and 5 strictly reduces one imbalance and raises
 //! none that comes before it, so under constant load the plan ends empty.
 
+use super::PlanSummary;
 use super::directories::{self, DirectoryStep, Timeouts};
 use super::goals::{counts, disk, leader_racks, leaders, load, repair};
 use super::loads::Loads;
@@ -20,9 +21,9 @@ use super::model::{Freedom, Model, REPLICAS};
 use super::moves::Rest;
 use super::presence::Presence;
 use super::topology::{self, RecentChanges, Wait};
-use super::{BalanceMode, BrokerMode, PartitionId, PlanSummary, Reason};
-use crate::cluster::config::{BalanceConfig, Settings};
+use crate::cluster::config::{BalanceConfig, BalanceMode, Settings};
 use crate::cluster::metadata::Image;
+use crate::cluster::metadata::balancing::{BrokerMode, PartitionId, Reason};
 use crate::cluster::metadata::sharding::ShardMove;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

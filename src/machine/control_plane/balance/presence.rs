@@ -1,9 +1,9 @@
 //! How long each broker has been in or out of service. The times are not stored: a new controller starts them again, which
 //! can only delay a move.
 
-use super::BrokerMode;
 use super::mutant::{self, Mutant};
 use crate::cluster::config::BalanceConfig;
+use crate::cluster::metadata::balancing::BrokerMode;
 use crate::cluster::metadata::{BrokerState, Image};
 use std::collections::BTreeMap;
 

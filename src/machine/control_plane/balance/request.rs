@@ -1,8 +1,11 @@
 //! The operator's requests and their responses. They travel as JSON from clients and as MessagePack between brokers, so
 //! field names are part of the protocol, and a field that is added later needs a default.
 
+use super::Step;
 use super::directories::DirectoryStep;
-use super::{BalanceMode, BrokerMode, Reason, Step, Violation};
+use crate::cluster::config::BalanceMode;
+use crate::cluster::metadata::balancing::{BrokerMode, Reason};
+use crate::cluster::metadata::policy::Violation;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

@@ -154,8 +154,9 @@ impl<'a> Planner<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::capacity::Capacity;
     use crate::cluster::metadata::fixture::Cluster;
-    use crate::cluster::metadata::{Capacity, Command, Registration};
+    use crate::cluster::metadata::{Command, Registration};
     use crate::control_plane::balance::LogSample;
     use crate::control_plane::balance::moves::Rest;
     use std::sync::Arc;

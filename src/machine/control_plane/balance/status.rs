@@ -1,8 +1,9 @@
 //! The parts of the status that follow from the image alone.
 
-use super::{BrokerMode, BrokerStatus, DirectoryStatus, directories, topology};
+use super::{BrokerStatus, DirectoryStatus, directories, topology};
 use crate::base::escape::CommandLine;
 use crate::cluster::config::{Settings, leader_racks};
+use crate::cluster::metadata::balancing::BrokerMode;
 use crate::cluster::metadata::directories::DirectoryState;
 use crate::cluster::metadata::{Image, LeaderRacks};
 use ringlog_storage::PartitionKey;

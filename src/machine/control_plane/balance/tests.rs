@@ -8,10 +8,14 @@ mod waits;
 use super::plan::BrokerView;
 use super::presence::Presence;
 use super::*;
+use crate::base::capacity::Capacity;
+use crate::base::levels::{LEVEL_MAX, METADATA_LEVEL};
+use crate::base::topics::OFFSETS_TOPIC;
+use crate::cluster::config::BalanceMode;
+use crate::cluster::metadata::balancing::{BrokerMode, Reason};
 use crate::cluster::metadata::fixture::{Cluster, registration};
 use crate::cluster::metadata::{
-    ApiError, BrokerFeatures, Capacity, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL,
-    OFFSETS_TOPIC, Partition, Record, Registration,
+    ApiError, BrokerFeatures, Command, ConfigResource, Image, IsrChange, Partition, Record, Registration,
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};

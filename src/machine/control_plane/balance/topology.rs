@@ -1,9 +1,10 @@
 //! Racks and capacities that are probably temporary: a forgotten `--rack`, or the middle of a rolling change. Moves for them
 //! would be large and would have to be undone, so the balancer warns and waits. A requested rebalance does not wait.
 
-use super::BrokerMode;
 use super::model::{Model, racks_and_weights};
-use crate::cluster::metadata::{Capacity, Image};
+use crate::base::capacity::Capacity;
+use crate::cluster::metadata::Image;
+use crate::cluster::metadata::balancing::BrokerMode;
 use std::collections::BTreeMap;
 
 /// When racks and capacities last changed.

@@ -9,9 +9,8 @@
 
 use super::context::Context;
 use super::{Effect, Event, Exit};
-use crate::cluster::metadata::{
-    ApiError, Command, LEVEL_FLOOR, LEVEL_MAX, LEVEL_MIN, LevelState, Registration, Reply,
-};
+use crate::base::levels::{LEVEL_FLOOR, LEVEL_MAX, LEVEL_MIN};
+use crate::cluster::metadata::{ApiError, Command, LevelState, Registration, Reply};
 use std::ops::RangeInclusive;
 
 /// How long a broker stays in the quorum before it exits. Brokers that were started with it need that quorum to read the

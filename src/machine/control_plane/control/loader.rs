@@ -3,7 +3,8 @@
 //! One image is on its way to the shards at a time. Whatever changes meanwhile reaches them together in the next one.
 
 use super::Effect;
-use crate::cluster::metadata::{Batch, DecodeError, Image, METADATA_LEVEL, Record};
+use crate::base::levels::METADATA_LEVEL;
+use crate::cluster::metadata::{Batch, DecodeError, Image, Record};
 use crate::control_plane::consensus::Committed;
 use crate::control_plane::consensus::log::{Snapshot, Stored};
 use bytes::Bytes;

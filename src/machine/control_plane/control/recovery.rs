@@ -5,8 +5,7 @@
 //! handshake, so no old directory can vote, lead or replicate there, whatever term it has reached.
 
 use super::loader::{decode_snapshot, encode_snapshot, stored_image};
-pub use crate::cluster::metadata::survivors::Survival;
-use crate::cluster::metadata::survivors::for_survivors;
+use crate::cluster::metadata::survivors::{Survival, for_survivors};
 use crate::cluster::metadata::{DecodeError, Image};
 use crate::control_plane::consensus::log::{Snapshot, Stored};
 use crate::control_plane::consensus::{Members, Peer};

@@ -16,12 +16,11 @@ use super::Stream;
 use super::discovery::{Discovery, Host, Place, Source};
 use super::mutant::{self, Mutant};
 use super::table::{PEERS_MAX, Peer, Wanted};
+use crate::cluster::config::peers::LISTENER;
 use crate::cluster::metadata::{Broker, BrokerState, Image};
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-pub use crate::cluster::config::peers::LISTENER;
 
 /// What a plan is made from.
 #[derive(Clone, Copy, Debug)]

@@ -13,8 +13,6 @@ pub(crate) mod sticky;
 #[cfg(test)]
 mod tests;
 
-pub use crate::base::pattern::{PATTERN_BYTES_MAX, Pattern, PatternError};
-
 use pool::Pool;
 use ringlog_storage::PartitionKey;
 use spread::Spread;

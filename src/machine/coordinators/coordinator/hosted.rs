@@ -7,13 +7,13 @@ use super::{
     CoordinatorEffect, Environment, Job, JobResult, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::Delta;
 use crate::coordinators::group::StateRecord;
 use crate::data_plane::call::Call;
 use crate::data_plane::replica::repair::is_damaged;
 use crate::data_plane::replica::{
     Acks, AppendOptions, AppendTiming, Host, Origin, PartitionTable, Records, ReplicaManager, SegmentRead,
-    Time,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, NO_SEQUENCE};

@@ -38,11 +38,12 @@ pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
 use crate::base::error::ErrorCode;
 use crate::base::limits::ORDINARY_BATCH_BYTES_MAX;
+use crate::base::time::Time;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::Delta;
 use crate::coordinators::group::StateRecord;
 use crate::data_plane::call::{Address, Call};
-use crate::data_plane::replica::{AppendTiming, InTransaction, Time};
+use crate::data_plane::replica::{AppendTiming, InTransaction};
 use ringlog_storage::transactions::{Outcome, Producer};
 
 /// The most bytes of keys and values in one append. The rest of the batch is left for the records' framing.

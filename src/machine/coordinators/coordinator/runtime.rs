@@ -3,10 +3,11 @@
 use super::hosted::{Context, Effects, Hosted};
 use super::{CoordinatorEffect, Job, JobResult, LoadId, LoadStep, SnapshotPolicy, StateMachine};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::Delta;
 use crate::data_plane::call::Call;
 use crate::data_plane::replica::{
-    CoordinatorEvent, Host, PartitionTable, Place, ReplicaManager, SegmentRead, Time,
+    CoordinatorEvent, Host, PartitionTable, Place, ReplicaManager, SegmentRead,
 };
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};

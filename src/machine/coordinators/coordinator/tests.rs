@@ -1,7 +1,7 @@
 //! Applied appends, reloads and jobs, with a state machine that emits whatever a request lists.
 
 use super::*;
-use crate::cluster::metadata::OFFSETS_TOPIC;
+use crate::base::topics::OFFSETS_TOPIC;
 use crate::data_plane::replica::fixture::{Broker, TestHost};
 use bytes::Bytes;
 use ringlog_storage::store::VolumeIx;

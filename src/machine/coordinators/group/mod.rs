@@ -37,7 +37,6 @@ pub(crate) use handover::Handover;
 pub(crate) use member::{Member as ClassicMember, MemberBytes, protocol_bytes};
 pub(crate) use timers::Timers;
 
-pub use crate::base::topics::partition_for;
 pub use consumer_protocol::parse_consumer_protocol;
 pub use coordinator::{Coordinator, Now};
 pub use load::LoadError;

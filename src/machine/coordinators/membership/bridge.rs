@@ -13,7 +13,7 @@ use crate::coordinators::group::{
     Request, describe_unknown,
 };
 use crate::coordinators::share::state::ShareStates;
-use crate::coordinators::transaction::Producer;
+use ringlog_storage::transactions::Producer;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::BTreeMap;
 

@@ -2,10 +2,10 @@
 
 use super::{GroupReply, GroupType, limit};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::config::groups::{GroupConfig, MembershipConfig, TaskConfig};
 use crate::coordinators::coordinator::{Environment, Journal, Output};
 use crate::coordinators::group::{MemberBytes, StateRecord, Timers};
-use crate::data_plane::replica::Time;
 use std::sync::Arc;
 
 /// The classic coordinator numbers its appends below this.

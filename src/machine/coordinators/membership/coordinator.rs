@@ -14,15 +14,18 @@ use super::{
     limit,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
+use crate::base::topics::OFFSETS_TOPIC;
 use crate::cluster::config::BrokerConfig;
-use crate::cluster::metadata::{Delta, OFFSETS_TOPIC, Topic};
+use crate::cluster::metadata::{Delta, Topic};
 use crate::cluster::security::acl::Acls;
 use crate::coordinators::assignor::Assignor;
 use crate::coordinators::coordinator::{Environment, JobOutput, Output, StateMachine};
 use crate::coordinators::group::{AppendId, CommittedOffset, Coordinator, Request, StateRecord};
 use crate::coordinators::share::state::{OffsetsAction, OffsetsReply, OffsetsRequest, ShareStates};
-use crate::coordinators::transaction::{Call, Outcome, Producer};
-use crate::data_plane::replica::{InTransaction, Time};
+use crate::data_plane::call::Call;
+use crate::data_plane::replica::InTransaction;
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::ops::Bound;
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@ use super::{Description, FetchingMember, GroupError, GroupType, Heartbeat, Heart
 use crate::base::error::ErrorCode;
 use crate::coordinators::group::{CommitRequest, FetchRequest, Reply, Request};
 use crate::coordinators::share::state::{OffsetsReply, OffsetsRequest};
-use crate::coordinators::transaction::Producer;
 use crate::data_plane::replica::InTransaction;
+use ringlog_storage::transactions::Producer;
 
 /// A request to a group coordinator.
 #[derive(Clone, Debug)]

@@ -5,11 +5,10 @@ use super::persistence::Outgoing;
 use super::waits::Waits;
 use super::{PartitionId, ShareEffect, ShareRead, ShareStats};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::config::groups::GroupConfig;
 use crate::data_plane::fetch_session::FetchParams;
-use crate::data_plane::replica::{
-    Consumer, FetchBudget, Host, PartitionFetch, ReplicaManager, ReplicaView, Time,
-};
+use crate::data_plane::replica::{Consumer, FetchBudget, Host, PartitionFetch, ReplicaManager, ReplicaView};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,6 @@ mod job;
 pub use job::{DeadLetterBatch, DeadLetterJob};
 
 use super::ShareEffect;
-use super::call::{DeadLetter, ShareCall};
 use super::context::{Context, RETRY_MS};
 use super::mutant::{self, Mutant};
 use super::partition::{Failed, SharePartition};
@@ -15,6 +14,7 @@ use crate::base::backoff::Backoff;
 use crate::base::error::ErrorCode;
 use crate::cluster::config::groups::{DEAD_LETTERS_ENABLE, DeadLetterConfig, DeadLetterProblem};
 use crate::cluster::metadata::NewTopic;
+use crate::data_plane::call::share::{DeadLetter, ShareCall};
 use crate::data_plane::call::{Address, Call};
 use crate::data_plane::replica::Host;
 use ringlog_storage::PartitionKey;

@@ -2,7 +2,6 @@
 //!
 //! Records are delivered only once the state is loaded and has a committed start offset.
 
-use super::call::{Load, Loaded, Stored, Version, Written};
 use super::context::{Context, RETRY_MS};
 use super::dead_letters::DeadLetters;
 use super::mutant::{self, Mutant};
@@ -14,6 +13,7 @@ use super::waits::{AckPart, POLL_MS_MAX, Waits};
 use super::{Acknowledgement, Delivery, Holder, ShareEffect};
 use crate::base::error::ErrorCode;
 use crate::cluster::config::groups::OffsetReset;
+use crate::data_plane::call::share::{Load, Loaded, Stored, Version, Written};
 use crate::data_plane::replica::Host;
 
 /// A partition without requests, locks or pending work is dropped after this time.

@@ -1,6 +1,5 @@
 //! The share sessions and share partitions of one shard.
 
-use super::call::ShareCall;
 use super::context::{Common, Context, Identity};
 use super::hosted::{Active, Hosted};
 use super::partition::Lock;
@@ -11,8 +10,10 @@ use super::{
     Quota, ShareEffect, ShareRead, ShareSessions, ShareStats, buffers,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::config::groups::GroupConfig;
-use crate::data_plane::replica::{Host, PartitionTable, ReplicaManager, ReplicaView, Time};
+use crate::data_plane::call::share::ShareCall;
+use crate::data_plane::replica::{Host, PartitionTable, ReplicaManager, ReplicaView};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

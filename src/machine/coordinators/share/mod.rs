@@ -31,7 +31,6 @@ pub mod state;
 mod validation;
 mod waits;
 
-pub use crate::data_plane::call::share as call;
 pub use dead_letters::{DeadLetterBatch, DeadLetterJob};
 pub use manager::ShareManager;
 pub use message::{

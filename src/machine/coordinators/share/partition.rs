@@ -10,11 +10,11 @@
 //!
 //! All work is per run of offsets with the same state, because one empty batch can span 2^31 offsets.
 
-use super::call::{Snapshot, StoredRange, StoredState};
 use super::mutant::{self, Mutant};
 use super::{AckKind, Acknowledgement, Acquired, Holder, Quota, ShareStats};
 use crate::base::error::ErrorCode;
 use crate::cluster::config::groups::GroupConfig;
+use crate::data_plane::call::share::{Snapshot, StoredRange, StoredState};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

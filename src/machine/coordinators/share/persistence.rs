@@ -2,13 +2,14 @@
 //!
 //! One write is in flight per partition. All changes that are made meanwhile form the next one.
 
-use super::call::{CALL_PARTITIONS_MAX, CALL_RANGES_MAX, Load, Route, ShareCall, Version, Write, Written};
 use super::context::{Context, RETRY_MS};
 use super::partition::SharePartition;
 use super::waits::{AckPart, Waits};
 use crate::base::error::ErrorCode;
-use crate::base::topics::coordinator_partition;
-use crate::cluster::metadata::OFFSETS_TOPIC;
+use crate::base::topics::{OFFSETS_TOPIC, coordinator_partition};
+use crate::data_plane::call::share::{
+    CALL_PARTITIONS_MAX, CALL_RANGES_MAX, Load, Route, ShareCall, Version, Write, Written,
+};
 use crate::data_plane::call::{Address, Call};
 use crate::data_plane::replica::{Host, ReplicaManager};
 use ringlog_storage::PartitionKey;

@@ -7,13 +7,12 @@ use super::journal::{Caller, Journal, record};
 use super::markers::Markers;
 use super::state::{Decision, Epochs};
 use super::usage::{EXPIRES_EARLY, Usage};
-use super::{
-    HOLD_MS, Outcome, Producer, Reply, Request, Stamp, Status, TRANSACTIONAL_ID_BYTES_MAX, Transaction,
-    Verify,
-};
+use super::{Reply, Request, Status, TRANSACTIONAL_ID_BYTES_MAX, Transaction};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::coordinators::coordinator::{Environment, Output};
-use crate::data_plane::replica::Time;
+use crate::data_plane::call::{HOLD_MS, Stamp, Verify};
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! What the transaction coordinator adds to a [`coordinator::Journal`]: deferred requests, and the ids of failed appends.
 
-use super::{Call, Reply, Request, Stamp, Transaction, Verify, records};
+use super::{Reply, Request, Transaction, records};
 use crate::base::error::ErrorCode;
 use crate::coordinators::coordinator::{self, Output};
 use crate::coordinators::group::StateRecord;
+use crate::data_plane::call::{Call, Stamp, Verify};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
 //! Sends the markers of prepared transactions to the partitions' leaders, again and again until each is committed.
 
 use super::journal::Journal;
-use super::{Address, Call, Marker, Stamp, Status, Transaction};
+use super::{Status, Transaction};
 use crate::coordinators::coordinator::{Environment, Output};
+use crate::data_plane::call::{Address, Call, Marker, Stamp};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -34,11 +34,8 @@ mod state;
 mod tests;
 mod usage;
 
-pub use crate::base::topics::{TRANSACTION_TOPIC, coordinator_partition};
-pub use crate::data_plane::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
 pub use coordinator::TransactionCoordinator;
 pub use request::{Input, Reply, Request};
-pub use ringlog_storage::transactions::{Outcome, Producer};
 pub use state::{Status, Transaction};
 
 /// The longest transactional id.

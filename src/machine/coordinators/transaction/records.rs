@@ -2,10 +2,11 @@
 //!
 //! Two tagged fields are Ringlog's own, and Kafka's tools skip them: the previous producer epoch, and each topic's id.
 
-use super::{Producer, Status, Transaction};
+use super::{Status, Transaction};
 use crate::coordinators::group::codec::{CodecError, Reader, Writer};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::Producer;
 use std::sync::Arc;
 use uuid::Uuid;
 

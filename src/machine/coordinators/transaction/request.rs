@@ -1,9 +1,9 @@
 //! Clients' requests to a transaction coordinator, and their replies.
 
-use super::{Outcome, Producer};
 use crate::base::error::ErrorCode;
 use crate::data_plane::export::HoldStamp;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::sync::Arc;
 
 /// A request to a coordinator.

@@ -6,10 +6,11 @@
 //!   '----------------------------------------------------InitProducerId--------------------------------------'
 //! ```
 
-use super::{Outcome, Producer, TRANSACTION_PARTITIONS_MAX};
+use super::TRANSACTION_PARTITIONS_MAX;
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::Image;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,12 +3,13 @@
 use super::coordinator::{IN_FLIGHT_BYTES_MAX, WAITING_MAX};
 use super::*;
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::config::{CoordinatorMemory, Settings, TransactionConfig};
 use crate::cluster::metadata::{Image, Partition, Record};
 use crate::coordinators::coordinator::{Environment, Output, StateMachine};
 use crate::data_plane::export::HOLD_MS_MAX;
-use crate::data_plane::replica::Time;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -4,8 +4,8 @@
 //! producers of its partitions. One that is slow by itself, or that gains anyway, does not count: producers would pay for
 //! nothing.
 
-use crate::base::io::Debt;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::background::Debt;
 
 /// A consumer is judged after this long.
 const PERIOD_MS: u64 = 500;

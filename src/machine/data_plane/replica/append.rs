@@ -14,12 +14,13 @@ use super::sequences::Sequences;
 use super::waits::{PendingAck, Waiter};
 use super::{
     Ack, AppendError, AppendTiming, Effect, Host, Partition, PendingRequests, ReplicaManager, ReplicaView,
-    Time, Until, Validation, hangs, import,
+    Until, Validation, hangs, import,
 };
 use crate::base::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::base::error::ErrorCode;
 use crate::base::latency::Appended;
 use crate::base::limits::{MESSAGE_BYTES_MAX, ORDINARY_BATCH_BYTES_MAX};
+use crate::base::time::Time;
 use crate::data_plane::call::share::{DeadLetter, ShareCall};
 use crate::data_plane::call::{Call, Marker};
 use bytes::Bytes;

@@ -1,8 +1,9 @@
 //! A leader's side of a backup. Records are read like a consumer's: see [`Consumer::exports`](super::Consumer::exports).
 
 use super::cleaner::leases::Bounds;
-use super::{Host, Partition, ReplicaManager, ReplicaView, Time};
+use super::{Host, Partition, ReplicaManager, ReplicaView};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::data_plane::export::{Action, LEASE_MS_MAX, LogState, Position};
 use crate::data_plane::fetch_session::FetchParams;
 use std::ops::Range;

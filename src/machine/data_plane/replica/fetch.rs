@@ -9,8 +9,9 @@ pub use subscription::Subscription;
 
 use super::archive::read::{Outcome, ReadTotals};
 use super::archive::{ArchiveSearch, SearchStep};
-use super::{Host, Partition, RecordHandle, ReplicaManager, ReplicaView, Time, export};
+use super::{Host, Partition, RecordHandle, ReplicaManager, ReplicaView, export};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::BrokerState;
 use crate::data_plane::fetch_session::FetchParams;
 use ringlog_storage::PartitionKey;

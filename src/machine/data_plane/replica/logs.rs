@@ -4,7 +4,8 @@
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
 use super::metadata::Metadata;
-use super::{Ack, Host, Map, Partition, PartitionTable, Time, Until};
+use super::{Ack, Host, Map, Partition, PartitionTable, Until};
+use crate::base::time::Time;
 use crate::cluster::config::{BrokerConfig, IndexMode};
 use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
 use crate::data_plane::key_index::catalog::Catalog;
@@ -180,7 +181,7 @@ impl<B: CommitBuffer> Logs<B> {
     /// Sets up a log that the store has just opened.
     pub fn open(&mut self, ix: PartitionIx, topic: &str, reuse: Option<ReusePolicy>) {
         self.store.set_reuse_policy(ix, reuse);
-        if crate::cluster::metadata::is_internal(topic) {
+        if crate::base::topics::is_internal(topic) {
             self.store.exempt_from_gathering(ix);
         }
     }

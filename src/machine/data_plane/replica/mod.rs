@@ -75,7 +75,6 @@ mod validation;
 mod view;
 mod waits;
 
-pub use crate::base::time::Time;
 pub use append::{Acks, AppendOptions, Origin, Records};
 pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus, cpu_slice_ns};
 pub use cleaner::{CleanerLimits, CompactionEvent};
@@ -101,6 +100,7 @@ pub use transactions::InTransaction;
 pub use view::ReplicaView;
 pub use waits::Until;
 
+use crate::base::time::Time;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::Image;
 use crate::data_plane::partition::{Map, Replication};
@@ -330,7 +330,7 @@ impl<H: Host> ReplicaManager<H> {
             self.logs.on_store_event(now, partition, event);
             match event {
                 Event::Durable(_) => {
-                    if !crate::cluster::metadata::is_internal(&partition.topic) {
+                    if !crate::base::topics::is_internal(&partition.topic) {
                         self.host.on_produced(now, self.logs.store.volume_of(ix));
                     }
                     self.complete_waits(now, ix);
@@ -506,7 +506,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// How far the moves from or to a volume have fallen behind the producers.
-    pub fn move_debt(&self, volume: VolumeIx) -> crate::base::io::Debt {
+    pub fn move_debt(&self, volume: VolumeIx) -> ringlog_storage::background::Debt {
         self.moves.debt(volume)
     }
 

@@ -7,9 +7,10 @@ use super::metadata::Metadata;
 use super::proposals::{Proposals, Report};
 use super::{
     CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PartitionTable, PeerEffect, ReplicaManager,
-    Time, hangs,
+    hangs,
 };
 use crate::base::levels::LEVEL_15;
+use crate::base::time::Time;
 use crate::cluster::metadata::BrokerState;
 use crate::data_plane::partition::{
     Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Receipt, SeedResponse, Tell,

@@ -3,8 +3,9 @@
 use super::effect::Outbox;
 use super::queue::AppendQueues;
 use super::waits::{PendingAck, Waiter, Waits};
-use super::{Acks, Effect, Host, Origin, ReplicaView, Time, Until, hangs, import};
+use super::{Acks, Effect, Host, Origin, ReplicaView, Until, hangs, import};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 

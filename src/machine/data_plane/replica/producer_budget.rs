@@ -12,9 +12,10 @@
 use super::append::Failure;
 use super::effect::Outbox;
 use super::metadata::Metadata;
-use super::{AppendError, Effect, Host, LogEvent, Partition, PartitionTable, SECOND_MS, Time};
+use super::{AppendError, Effect, Host, LogEvent, Partition, PartitionTable, SECOND_MS};
 use crate::base::awaited::WAIT_MS;
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use ringlog_storage::batch::BatchInfo;
 use ringlog_storage::checkpoint::PRODUCERS_MAX;
 use ringlog_storage::store::{PRODUCERS_KEPT_MS, PartitionIx, Store};

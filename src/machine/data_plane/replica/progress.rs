@@ -1,7 +1,8 @@
 //! Continues the requests whose offset is reached. `pending` fails the others.
 
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
-use super::{CoordinatorEvent, Effect, Host, ReplicaManager, Time, Until};
+use super::{CoordinatorEvent, Effect, Host, ReplicaManager, Until};
+use crate::base::time::Time;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 
 impl<H: Host> ReplicaManager<H> {

@@ -11,9 +11,9 @@ mod archive;
 use super::effect::Outbox;
 use super::{
     Ack, AppendError, Effect, Host, Origin, PartitionTable, Peers, ReplicaManager, TIMEOUT_RESOLUTION_MS,
-    Time,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::directories::DirectoryChange;
 use crate::cluster::metadata::{Command, IsrChange, Reply};
 pub(super) use archive::ArchiveProposals;

@@ -7,9 +7,10 @@ use super::logs::Logs;
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
 use super::{
-    Effect, Host, LogEvent, Partition, PartitionTable, ReplicaManager, ReplicaView, SECOND_MS, Time, Until,
+    Effect, Host, LogEvent, Partition, PartitionTable, ReplicaManager, ReplicaView, SECOND_MS, Until,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::config::{BrokerConfig, TopicConfig};
 use crate::data_plane::partition::WalPosition;
 use ringlog_storage::PartitionKey;

@@ -4,10 +4,11 @@ use super::moves::Moves;
 use super::retention::reuse_policy;
 use super::table::log_settings;
 use super::{
-    CoordinatorEvent, Effect, Host, LogEvent, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView,
-    Until, image_work,
+    CoordinatorEvent, Effect, Host, LogEvent, Partition, PeerEffect, Place, ReplicaManager, TopicView, Until,
+    image_work,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::base::topics::TRANSACTION_TOPIC;
 use crate::cluster::metadata::{Archives, Delta, Image, ImageChange, Topic, directories};
 use crate::data_plane::partition::{Lane, Leader, Role};

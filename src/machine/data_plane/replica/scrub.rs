@@ -11,7 +11,8 @@ mod tests;
 pub(super) use job::READ_BYTES;
 pub use job::{ScrubJob, ScrubOutput};
 
-use super::{Damage, Host, Partition, ReplicaView, Time};
+use super::{Damage, Host, Partition, ReplicaView};
+use crate::base::time::Time;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::InvalidBatches;
 use ringlog_storage::disk::is_damage;

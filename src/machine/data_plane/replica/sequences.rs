@@ -1,7 +1,8 @@
 //! Keeps the batches of an idempotent producer in order.
 
-use super::{Host, Partition, Time};
+use super::{Host, Partition};
 use crate::base::awaited::WAIT_MS;
+use crate::base::time::Time;
 use ringlog_storage::batch::{BatchInfo, NO_SEQUENCE};
 use ringlog_storage::producer::{SequenceError, Verdict};
 use ringlog_storage::store::{PartitionIx, Store};

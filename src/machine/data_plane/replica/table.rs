@@ -3,12 +3,11 @@
 use super::Map;
 use super::shard_moves::ShardMoves;
 use crate::base::error::ErrorCode;
-use crate::base::topics::TRANSACTION_TOPIC;
+use crate::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
 use crate::base::unsynced::Unsynced;
 use crate::cluster::config::{
     CleanupPolicy, CompactionConfig, Compression, Durability, TimestampType, TopicConfig,
 };
-use crate::cluster::metadata::OFFSETS_TOPIC;
 use crate::data_plane::import::request::Kind;
 use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;

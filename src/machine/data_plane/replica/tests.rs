@@ -318,8 +318,8 @@ fn moves_run_two_at_a_time_and_share_the_throttle() {
 
 #[test]
 fn a_marker_that_is_resent_while_it_replicates_is_appended_once() {
-    use crate::coordinators::transaction::{Outcome, Producer};
     use crate::data_plane::call::{Marker, Stamp};
+    use ringlog_storage::transactions::{Outcome, Producer};
     let (mut broker, key) = leader(&[1, 2]);
     let (from, leader_epoch) =
         (broker.manager.view().address(), broker.manager.table.find(&key).unwrap().leader_epoch);

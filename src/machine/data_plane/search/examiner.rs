@@ -1,8 +1,8 @@
 //! The part of a scan that computes: it verifies, decompresses and matches batches, and uses the key index.
 
 use super::findings::Findings;
-use super::index::{Io, Session, Step};
 use super::{GapCause, Matcher, Outcome, Request};
+use crate::data_plane::key_index::{Io, Session, Step};
 use ringlog_storage::batch::{BatchInfo, HEADER_BYTES, RecordStream, StreamError, crc_is_right};
 use ringlog_storage::compression::{Codec, DecodeError, DecodeLimits};
 use ringlog_storage::disk::Disk;

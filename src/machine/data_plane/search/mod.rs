@@ -22,7 +22,6 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-pub use crate::data_plane::key_index as index;
 pub use capacity::{Capacity, Limits, Turns};
 pub use decimal::Decimal;
 pub use examiner::{Examiner, Status};

@@ -1,13 +1,15 @@
 //! One request on the broker: what is read next, and when it ends.
 
 use super::examiner::{Piece, PieceKind};
-use super::index::{self, Io, Session, Step};
 use super::{Examiner, GapCause, Limits, MATCH_BYTES_MAX, Matcher, Read, Request, Response, Status};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::ApiError;
 use crate::data_plane::fetch_session::FetchParams;
+use crate::data_plane::key_index as index;
+use crate::data_plane::key_index::{Io, Session, Step};
 use crate::data_plane::replica::{
-    Consumer, FetchBudget, Host, Partition, PartitionFetch, PartitionRead, ReplicaManager, ReplicaView, Time,
+    Consumer, FetchBudget, Host, Partition, PartitionFetch, PartitionRead, ReplicaManager, ReplicaView,
 };
 use ringlog_storage::disk::Disk;
 use ringlog_storage::reader::{ScanRead, ScanWindow};

@@ -2,8 +2,8 @@
 
 use super::Fetch;
 use super::subscriber::Waiter;
+use crate::runtime::signal::Signal;
 use crate::shard::Shard;
-use crate::shard::watch::Signal;
 use ringlog_machine::data_plane::replica::{PartitionFetch, PartitionRead};
 use std::cell::Cell;
 use std::rc::Rc;

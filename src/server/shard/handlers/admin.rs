@@ -9,7 +9,7 @@ use crate::telemetry::levels;
 use crate::tls::alter::{Given, Receiver};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
-use ringlog_api::alter_configs::Changes;
+use ringlog_api::resource::Changes;
 use ringlog_api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,

@@ -17,7 +17,8 @@ use ringlog_api::{
     write_txn_markers,
 };
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::coordinators::transaction::{Producer, Reply, Request, TransactionCoordinator};
+use ringlog_machine::coordinators::transaction::{Reply, Request, TransactionCoordinator};
+use ringlog_storage::transactions::Producer;
 use std::rc::Rc;
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::runtime::task::begin_later;
 use crate::shard::Shard;
 use bytes::Bytes;
 use ringlog_machine::cluster::metadata::sharding::Sharding;
-use ringlog_machine::coordinators::transaction::{Address, Call};
+use ringlog_machine::data_plane::call::{Address, Call};
 use ringlog_machine::data_plane::partition::{Broken, Lane, Leader};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

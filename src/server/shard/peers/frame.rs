@@ -30,12 +30,12 @@ mod call;
 use crate::telemetry::consumer_lag::OffsetRange;
 use bytes::Bytes;
 use ringlog_machine::base::limits::MESSAGE_BYTES_MAX;
-use ringlog_machine::coordinators::share::call::ShareCall;
-use ringlog_machine::coordinators::transaction::Call;
+use ringlog_machine::data_plane::call::Call;
+use ringlog_machine::data_plane::call::repair::RepairCall;
+use ringlog_machine::data_plane::call::share::ShareCall;
 use ringlog_machine::data_plane::partition::{
     Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Receipt, SeedResponse, Tell,
 };
-use ringlog_machine::data_plane::replica::repair::RepairCall;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::seed::Seed;
 use uuid::Uuid;
@@ -446,8 +446,8 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use ringlog_machine::coordinators::share::call::{Load, Route};
-    use ringlog_machine::coordinators::transaction::Address;
+    use ringlog_machine::data_plane::call::Address;
+    use ringlog_machine::data_plane::call::share::{Load, Route};
 
     const BATCHES: &[u8] = b"batches";
 

@@ -4,8 +4,8 @@ use super::*;
 use crate::runtime::perturb::Perturbation;
 use crate::shard::tests::lab::Lab;
 use crate::shard::tests::leadership::replicate;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::partition::{LOOK_MS, Lane, Role};
-use ringlog_machine::data_plane::replica::Time;
 use ringlog_storage::store::PartitionIx;
 use ringlog_tests::requests::record;
 

@@ -9,7 +9,7 @@ use crate::shard::scratch::Lent;
 use crate::shard::timing::AppendTimes;
 use crate::shard::{ById, Shard, outbox, transactions};
 use bytes::Bytes;
-use ringlog_machine::coordinators::transaction::Call;
+use ringlog_machine::data_plane::call::Call;
 use ringlog_machine::data_plane::replica::{AppendOptions, InTransaction, Records};
 use ringlog_net::produce::PartitionResult;
 use ringlog_storage::PartitionKey;

@@ -8,9 +8,9 @@ use crate::shard::file_reads::COLD_READS_MAX;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, FindCoordinatorRequest, MetadataRequest, ProduceRequest};
 use ringlog_machine::base::budget::Class;
-use ringlog_machine::base::io;
 use ringlog_machine::data_plane::partition::{Head, Mark};
 use ringlog_machine::data_plane::replica::FileRead;
+use ringlog_storage::background;
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
@@ -123,7 +123,7 @@ fn hold_commit(lab: &Lab) -> (Client, i32) {
     (producer, append)
 }
 
-fn scheduled_bytes(lab: &Lab, class: io::Class) -> u64 {
+fn scheduled_bytes(lab: &Lab, class: background::Class) -> u64 {
     lab.on(0, move |shard| shard.shared.data_dirs.online()[0].device.stats(class).bytes)
 }
 
@@ -150,7 +150,8 @@ fn readers_of_a_segment_share_one_scheduled_read_and_map_nothing() {
         }
         send_to_follower(&lab);
         wait("the copy is sent", || lab.on(0, |shard| shard.counters().replicated_bytes.get()) > 700_000);
-        let scheduled = scheduled_bytes(&lab, io::Class::Read) + scheduled_bytes(&lab, io::Class::Copy);
+        let scheduled =
+            scheduled_bytes(&lab, background::Class::Read) + scheduled_bytes(&lab, background::Class::Copy);
         assert!((700_000..1_500_000).contains(&scheduled), "{scheduled} bytes were read");
         let topics = data.path().join("topics");
         // A query of the page cache maps the file for a moment.
@@ -203,12 +204,12 @@ fn nothing_more_is_read_for_a_client_that_has_gone() {
     let _producer = hold_commit(&lab);
     lab.perturbation.hold(Step::Read);
     let client = occupy_readers(&lab);
-    let before = scheduled_bytes(&lab, io::Class::Read);
+    let before = scheduled_bytes(&lab, background::Class::Read);
     drop(client);
     wait("it has gone", || lab.on(0, |shard| shard.clients.connections.borrow().len()) == 1);
     lab.perturbation.let_go(Step::Read);
     wait("all of it is back", || lab.used(Class::Responses) == 0);
-    assert_eq!(scheduled_bytes(&lab, io::Class::Read), before);
+    assert_eq!(scheduled_bytes(&lab, background::Class::Read), before);
 }
 
 #[test]

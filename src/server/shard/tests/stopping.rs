@@ -1,8 +1,8 @@
 //! What a stop waits for.
 
 use super::lab::{Lab, wait};
-use crate::control::raft_log;
 use crate::runtime::perturb::{Perturbation, Step};
+use ringlog_machine::control_plane::files::raft_log;
 use ringlog_storage::disk::RealDisk;
 use ringlog_tests::broker::folder;
 use std::sync::Arc;

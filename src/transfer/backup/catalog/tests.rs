@@ -1,7 +1,8 @@
 //! The catalog in a store in memory.
 
 use super::*;
-use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Time};
+use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::objects::{FormatError, IdSource, MemoryStore, StoreRequest};
 
 const NOW: Time = Time { monotonic_ns: 0, wall_ms: 0 };

@@ -4,8 +4,7 @@ use super::copy::PartitionCopy;
 use crate::backup::catalog::{Point, StoredAcl, StoredCredential, StoredQuota, Topic};
 use crate::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Request};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{OFFSETS_TOPIC, is_internal};
-use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, is_internal};
 use ringlog_machine::data_plane::export::{
     self, Action, Export, Exported, Leader, Metadata, PARTITIONS_MAX, Response, TopicMetadata,
 };

@@ -3,7 +3,7 @@
 use super::copies::{Copies, failure, send_to_leaders};
 use crate::backup::mutant::{self, Mutant};
 use crate::contract::{CallId, CallResult, Calls, Failure, Reply};
-use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::base::topics::TRANSACTION_TOPIC;
 use ringlog_machine::data_plane::export::{Action, Alter, HoldStamp, Request, Response};
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -3,7 +3,8 @@
 //! They only provide progress, so the responses to renewals are ignored: `copy` detects what a lost lease lets happen.
 
 use super::copies::Copies;
-use crate::contract::{CallId, Calls, Time};
+use crate::contract::{CallId, Calls};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::export::Action;
 use std::collections::BTreeMap;
 

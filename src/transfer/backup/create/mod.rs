@@ -21,9 +21,8 @@ mod tests;
 
 use super::catalog::PointInfo;
 use super::prune::Prune;
-use crate::contract::{
-    Call, CallId, CallResult, Calls, Failure, Machine, Progress, Request, Selection, Time,
-};
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Request, Selection};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::export::{self, Alter};
 use round::{Abort, Round};
 use std::collections::VecDeque;

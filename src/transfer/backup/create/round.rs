@@ -13,10 +13,9 @@ use super::pass::Pass;
 use super::save::{Base, Save, abort_for};
 use super::{Created, Options};
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
-use crate::contract::{
-    Call, CallId, CallResult, Calls, Failure, Progress, Reply, Request, RetryTimer, Time, Unit,
-};
-use ringlog_machine::cluster::metadata::is_internal;
+use crate::contract::{Call, CallId, CallResult, Calls, Failure, Progress, Reply, Request, RetryTimer, Unit};
+use ringlog_machine::base::time::Time;
+use ringlog_machine::base::topics::is_internal;
 use ringlog_machine::data_plane::export::{self, Action, Metadata, Response};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@ use super::copies::Copies;
 use super::round::Abort;
 use crate::backup::catalog::{Catalog, CommitCatalog, Outcome, Parts, Point, PointInfo, StoreQueue};
 use crate::contract::{CallError, CallId, CallResult, Calls};
-use ringlog_machine::cluster::metadata::is_internal;
+use ringlog_machine::base::topics::is_internal;
 use ringlog_machine::tiered::objects::{IdSource, Manifest, ObjectId, StoreErrorKind, StoreRequest};
 
 /// The commit that the next one replaces.

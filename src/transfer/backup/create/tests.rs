@@ -4,8 +4,7 @@ use super::*;
 use crate::backup::catalog::tests::Host;
 use crate::backup::catalog::{Partition, commit_name};
 use crate::contract::{CallError, Reply};
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
-use ringlog_machine::coordinators::transaction::TRANSACTION_TOPIC;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
 use ringlog_machine::data_plane::export::{
     Action, Export, Exported, HoldStamp, Leader, LogState, Metadata, Response, TopicMetadata,
 };

@@ -5,7 +5,8 @@ use uuid::Uuid;
 
 use crate::backup::catalog::{CommitCatalog, Outcome, Partition, Parts, Point, PointInfo, Topic};
 use crate::backup::list::List;
-use crate::contract::{Call, CallError, Calls, Failure, Machine, Reply, Time};
+use crate::contract::{Call, CallError, Calls, Failure, Machine, Reply};
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::objects::{
     IdSource, Manifest, MemoryStore, ObjectId, ObjectWriter, Source, StoreError, StoreReply, StoreRequest,
 };

@@ -2,10 +2,11 @@
 
 use crate::backup::catalog::{Catalog, CommitCatalog, Outcome, Partition, Parts, Point, PointInfo, Topic};
 use crate::contract::kafka::{Metadata, PartitionMetadata, TopicMetadata};
-use crate::contract::{Call, CallError, CallResult, Calls, Failure, Machine, Reply, Request, Time};
+use crate::contract::{Call, CallError, CallResult, Calls, Failure, Machine, Reply, Request};
 use crate::restore::{Options, Restore, Restored};
 use bytes::Bytes;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::cluster::metadata::{ApiError, GivenSettings};
 use ringlog_machine::data_plane::import::request::*;
 use ringlog_machine::tiered::objects::{

@@ -2,9 +2,11 @@
 
 use super::{CALM_US, Event, Promise, Proposer, World};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::levels::{LEVEL_MAX, METADATA_LEVEL};
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::cluster::metadata::{
-    AlterOp, Command, ConfigResource, FeatureUpdate, LEVEL_MAX, METADATA_LEVEL, MorePartitions, NewTopic,
-    OFFSETS_TOPIC, Reassign, Reply, SettingChange, TopicRef, UpgradeType,
+    AlterOp, Command, ConfigResource, FeatureUpdate, MorePartitions, NewTopic, Reassign, Reply,
+    SettingChange, TopicRef, UpgradeType,
 };
 use ringlog_storage::PartitionKey;
 

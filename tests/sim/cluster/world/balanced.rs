@@ -6,7 +6,8 @@ use super::elastic::REST_MS;
 use super::loads::{modelled, percent_of_disk};
 use super::operator::Request;
 use ringlog_machine::cluster::metadata::Partition;
-use ringlog_machine::control_plane::balance::{BrokerMode, Change, PlanSummary, Query, Response};
+use ringlog_machine::cluster::metadata::balancing::BrokerMode;
+use ringlog_machine::control_plane::balance::{Change, PlanSummary, Query, Response};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,7 +10,8 @@ pub use super::tombstones::{
 use super::wires::pair;
 use super::{Promise, World};
 use crate::disk::Survives;
-use ringlog_machine::cluster::metadata::{Command, OFFSETS_TOPIC};
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
+use ringlog_machine::cluster::metadata::Command;
 use ringlog_storage::PartitionKey;
 
 pub(super) const A: usize = 0;

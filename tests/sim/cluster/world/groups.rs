@@ -3,7 +3,7 @@
 use super::{Request, ShardId, World};
 use crate::cluster::history::Batch;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::coordinators::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply,
 };

@@ -12,7 +12,7 @@ use ringlog_machine::cluster::metadata::ImageChange;
 use ringlog_machine::cluster::metadata::{Command, Image, IsrChange, Reply};
 use ringlog_machine::coordinators::coordinator::{CoordinatorEffect, JobResult, LoadId, LoadStep};
 use ringlog_machine::coordinators::share::ShareEffect;
-use ringlog_machine::coordinators::transaction::Call;
+use ringlog_machine::data_plane::call::Call;
 use ringlog_machine::data_plane::partition::Leader;
 use ringlog_machine::data_plane::replica::archive::{ArchiveJob, ArchiveOutput};
 use ringlog_machine::data_plane::replica::repair::{RepairJob, RepairOutput};

@@ -3,8 +3,10 @@
 use super::World;
 use super::elastic::{DEAD_MS, MANUAL_TOPIC, REST_MS};
 use super::loads::percent_of_disk;
-use ringlog_machine::cluster::metadata::{Batch, OFFSETS_TOPIC, Partition, Record};
-use ringlog_machine::control_plane::balance::{BrokerMode, Change, Event, Reason, Step};
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
+use ringlog_machine::cluster::metadata::balancing::{BrokerMode, Reason};
+use ringlog_machine::cluster::metadata::{Batch, Partition, Record};
+use ringlog_machine::control_plane::balance::{Change, Event, Step};
 use ringlog_machine::control_plane::consensus::Committed;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,8 +5,9 @@ use super::wires::pair;
 use super::{Event, Proposer, World};
 use crate::disk::Survives;
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::cluster::metadata::balancing::BrokerMode;
 use ringlog_machine::cluster::metadata::{Command, TopicRef};
-use ringlog_machine::control_plane::balance::{BrokerMode, Change, Query, Response};
+use ringlog_machine::control_plane::balance::{Change, Query, Response};
 use ringlog_machine::control_plane::control::Token;
 use ringlog_storage::PartitionKey;
 

@@ -5,11 +5,12 @@ use super::wires::pair;
 use super::workers::{LOOPS, Worker};
 use super::{CALM_US, Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::{Record, records};
+use ringlog_machine::base::topics::TRANSACTION_TOPIC;
 use ringlog_machine::cluster::metadata::NewTopic;
-use ringlog_machine::coordinators::transaction::{Address, Call, Outcome, TRANSACTION_TOPIC};
+use ringlog_machine::data_plane::call::{Address, Call};
 use ringlog_machine::data_plane::replica::{PartitionRead, RecordHandle};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::transactions::AbortedRange;
+use ringlog_storage::transactions::{AbortedRange, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

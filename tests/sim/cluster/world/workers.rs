@@ -4,18 +4,17 @@
 use super::transactions::{Attempt, INPUT_TOPIC, OUTPUT_TOPIC};
 use super::{Event, Request, ShardId, World};
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, coordinator_partition};
 use ringlog_machine::coordinators::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest,
 };
 use ringlog_machine::coordinators::membership::GroupRequest;
-use ringlog_machine::coordinators::transaction::{
-    self, Outcome, Producer, Reply, TRANSACTION_TOPIC, coordinator_partition,
-};
+use ringlog_machine::coordinators::transaction::{self, Reply};
 use ringlog_machine::data_plane::replica::{Acks, AppendOptions, InTransaction, Records};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, peek};
 use ringlog_storage::compression::Codec;
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -5,8 +5,9 @@ mod tests;
 
 use super::Context;
 use crate::base::error::ErrorCode;
+use crate::base::topics::is_internal;
 use crate::cluster::config::{REMOTE_STORAGE, Settings, TopicConfig, is_tiered, split_list};
-use crate::cluster::metadata::{ApiError, ArchiveRecord, Archives, Image, Partition, Record, is_internal};
+use crate::cluster::metadata::{ApiError, ArchiveRecord, Archives, Image, Partition, Record};
 use crate::tiered::archive::pointer::{ArchiveChange, Pointer, PointerChange, Tombstone};
 use ringlog_storage::PartitionKey;
 

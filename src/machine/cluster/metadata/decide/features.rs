@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{Context, repeated};
 use crate::base::error::ErrorCode;
+use crate::base::levels::{LEVEL_FLOOR, METADATA_LEVEL};
 use crate::cluster::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::cluster::metadata::features::{IMPLIED_FEATURES, LEVEL_FLOOR, METADATA_LEVEL, supported_features};
+use crate::cluster::metadata::features::{IMPLIED_FEATURES, supported_features};
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::record::Record;
 
@@ -153,8 +154,9 @@ pub(super) fn check_supported(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::levels::LEVEL_MAX;
     use crate::cluster::metadata::decide::fixture::{Cluster, registration};
-    use crate::cluster::metadata::{BrokerFeatures, Command, LEVEL_MAX, Reply};
+    use crate::cluster::metadata::{BrokerFeatures, Command, Reply};
     use uuid::Uuid;
 
     const F: &str = "example.version";

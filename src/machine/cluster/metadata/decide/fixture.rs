@@ -1,11 +1,11 @@
 //! A small cluster to decide on, for tests.
 
 use super::*;
-use crate::base::levels::LEVEL_FLOOR;
+use crate::base::capacity::Capacity;
+use crate::base::levels::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
 use crate::cluster::metadata::directories::{DirectoryReport, DirectoryState};
 use crate::cluster::metadata::{
-    Asked, Batch, Capacity, ConfigResource, Endpoint, IsrChange, LEVEL_MAX, METADATA_LEVEL, Registration,
-    supported_features,
+    Asked, Batch, ConfigResource, Endpoint, IsrChange, Registration, supported_features,
 };
 use ringlog_storage::PartitionKey;
 

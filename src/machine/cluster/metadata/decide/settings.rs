@@ -3,13 +3,13 @@
 use super::held::each_where;
 use super::{Context, archives, repeated};
 use crate::base::error::ErrorCode;
+use crate::base::levels::METADATA_LEVEL;
 use crate::cluster::config::policy::{self, UNPROTECTED_TOPICS};
 use crate::cluster::config::{
     Kind, Layers, OptionDef, Settings, Update, broker_option, broker_options, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, split_list, topic_option,
 };
 use crate::cluster::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::cluster::metadata::features::METADATA_LEVEL;
 use crate::cluster::metadata::image::Image;
 use crate::cluster::metadata::policy::{Policy, Shape};
 use crate::cluster::metadata::record::{Partition, Record, Topic};

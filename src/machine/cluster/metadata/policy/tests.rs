@@ -1,12 +1,14 @@
 //! Each rule against each command that it binds.
 
 use super::*;
+use crate::base::levels::{LEVEL_MAX, METADATA_LEVEL};
+use crate::base::topics::OFFSETS_TOPIC;
 use crate::cluster::config::Durability;
 use crate::cluster::config::policy::*;
 use crate::cluster::metadata::fixture::{Cluster, topic};
 use crate::cluster::metadata::{
-    AlterOp, Command, ConfigResource, FeatureUpdate, GivenSettings, LEVEL_MAX, METADATA_LEVEL,
-    MorePartitions, NewTopic, OFFSETS_TOPIC, Reassign, Reply, SettingChange, TopicRef, UpgradeType,
+    AlterOp, Command, ConfigResource, FeatureUpdate, GivenSettings, MorePartitions, NewTopic, Reassign,
+    Reply, SettingChange, TopicRef, UpgradeType,
 };
 use crate::control_plane::balance::Change;
 use crate::data_plane::import::request as import;

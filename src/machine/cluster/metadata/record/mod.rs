@@ -18,7 +18,6 @@ pub(super) mod tests;
 mod topic;
 mod transfer;
 
-pub use crate::base::capacity::Capacity;
 pub use archive::ArchiveRecord;
 pub use broker::{Broker, BrokerState, Endpoint};
 pub use durability::DurabilityRecord;

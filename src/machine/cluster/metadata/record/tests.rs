@@ -1,6 +1,7 @@
 //! Records round-trip, and their bytes do not change.
 
 use super::*;
+use crate::base::capacity::Capacity;
 use crate::cluster::metadata::reserved::tests::examples;
 use proptest::prelude::*;
 use uuid::Uuid;

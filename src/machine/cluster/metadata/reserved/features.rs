@@ -15,8 +15,9 @@
 //! A controller stores the entries that it does not know unchanged. It cannot finalize one whose range is 0 to 0, so such an
 //! entry is safe at every metadata level.
 
+use crate::base::levels::METADATA_LEVEL;
 use crate::cluster::metadata::copies::FileId;
-use crate::cluster::metadata::features::{BrokerFeatures, METADATA_LEVEL};
+use crate::cluster::metadata::features::BrokerFeatures;
 use crate::cluster::metadata::record::Broker;
 use std::collections::BTreeMap;
 

@@ -1,12 +1,13 @@
 //! The names and values here are on disks, and released brokers read them.
 
+use crate::base::levels::METADATA_LEVEL;
 use crate::cluster::metadata::balancing::{Reason, StoredMode, factor_record, manual_record, mode_record};
 use crate::cluster::metadata::copies::FileId;
 use crate::cluster::metadata::fixture::{Cluster, registration};
 use crate::cluster::metadata::record::tests::encoded;
 use crate::cluster::metadata::replaced::{Claim, Claims};
 use crate::cluster::metadata::security::{acl_record, credential_record, quota_record};
-use crate::cluster::metadata::{BrokerFeatures, Command, DecodeError, METADATA_LEVEL, Record, Registration};
+use crate::cluster::metadata::{BrokerFeatures, Command, DecodeError, Record, Registration};
 use crate::cluster::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 use crate::cluster::security::credential::{Credential, LoginSecret, ScramHash};
 use crate::cluster::security::quota::{Entity, QuotaKey, Selector};

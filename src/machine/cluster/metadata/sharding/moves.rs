@@ -1,7 +1,8 @@
 //! Changes of shard keys. `replica/shard_moves.rs` carries them out.
 
 use super::ShardKey;
-use crate::cluster::metadata::{Image, Partition, Record, is_internal};
+use crate::base::topics::is_internal;
+use crate::cluster::metadata::{Image, Partition, Record};
 use ringlog_storage::PartitionKey;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

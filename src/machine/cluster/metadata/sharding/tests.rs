@@ -1,10 +1,11 @@
 //! How keys spread partitions, and what they outlast, on a small cluster of decided commands.
 
 use super::*;
+use crate::base::capacity::Capacity;
 use crate::cluster::metadata::decide::fixture::{Cluster, registration, topic};
 use crate::cluster::metadata::{
-    Batch, BrokerFeatures, Capacity, Command, ConfigResource, FeatureUpdate, MorePartitions, NewTopic,
-    Reassign, Record, Registration, Reply, TopicRef, UpgradeType, supported_features,
+    Batch, BrokerFeatures, Command, ConfigResource, FeatureUpdate, MorePartitions, NewTopic, Reassign,
+    Record, Registration, Reply, TopicRef, UpgradeType, supported_features,
 };
 use crate::data_plane::partition::shard_of;
 use proptest::prelude::*;

@@ -1,12 +1,10 @@
 //! The controller's decisions, and their limits.
 
 use super::*;
-use crate::base::levels::LEVEL_FLOOR;
+use crate::base::levels::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
 use crate::cluster::metadata::features::BrokerFeatures;
 use crate::cluster::metadata::fixture::{Cluster, registration};
-use crate::cluster::metadata::{
-    Batch, Command, ConfigResource, LEVEL_MAX, METADATA_LEVEL, Registration, Reply, supported_features,
-};
+use crate::cluster::metadata::{Batch, Command, ConfigResource, Registration, Reply, supported_features};
 use crate::cluster::security::acl::PatternType;
 use crate::cluster::security::quota::Selector;
 use std::sync::Arc;

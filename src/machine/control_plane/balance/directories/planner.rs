@@ -9,12 +9,13 @@
 //! Goal 2 acts only on a gap above its tolerance, and narrows it. A move for goal 3 makes the shares no less even, or keeps
 //! them all within half of that tolerance. So the goals never undo each other.
 
+use crate::cluster::config::BalanceMode;
+use crate::cluster::metadata::balancing::BrokerMode;
 use crate::cluster::metadata::directories::{self, Directory};
 use crate::control_plane::balance::goals::lowest;
 use crate::control_plane::balance::model::DISK_USAGE_MAX;
 use crate::control_plane::balance::plan::{LARGE_BYTES, Situation};
 use crate::control_plane::balance::presence::Presence;
-use crate::control_plane::balance::{BalanceMode, BrokerMode};
 use ringlog_storage::PartitionKey;
 use serde::Serialize;
 use std::cmp::Reverse;

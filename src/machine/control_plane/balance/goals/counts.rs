@@ -3,9 +3,9 @@
 //! `topic_replicas`.
 
 use super::{lowest, topic_replicas};
+use crate::cluster::metadata::balancing::{PartitionId, Reason};
 use crate::control_plane::balance::model::{Freedom, LEADERS, Model, REPLICAS};
 use crate::control_plane::balance::mutant::{self, Mutant};
-use crate::control_plane::balance::{PartitionId, Reason};
 use std::collections::BTreeSet;
 
 /// How many movable replicas are compared for one step.

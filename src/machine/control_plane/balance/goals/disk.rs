@@ -1,7 +1,7 @@
 //! The disk goal: a disk over its limit loses replicas until it is [`DISK_MARGIN`] lower, or no other disk has room.
 
 use super::repair::best_target;
-use crate::control_plane::balance::Reason;
+use crate::cluster::metadata::balancing::Reason;
 use crate::control_plane::balance::model::{DISK_MARGIN, Freedom, Model};
 use crate::control_plane::balance::plan::Overloaded;
 use std::cmp::Reverse;

@@ -3,7 +3,7 @@
 use super::leaders::may_lead;
 use super::lowest;
 use super::repair::best_target;
-use crate::control_plane::balance::Reason;
+use crate::cluster::metadata::balancing::Reason;
 use crate::control_plane::balance::model::{Freedom, LEADERS, Model};
 
 /// The partitions that may change, and whose first replica is outside their leader racks.

@@ -1,8 +1,8 @@
 //! The goals that move only leaderships.
 
 use super::{leader_racks, lowest, topic_leaders};
+use crate::cluster::metadata::balancing::{BrokerMode, Reason};
 use crate::control_plane::balance::model::{Freedom, LEADERS, Model};
-use crate::control_plane::balance::{BrokerMode, Reason};
 use std::collections::VecDeque;
 
 /// How many partitions are compared for one step.

@@ -2,7 +2,7 @@
 //! changes and no topic becomes less even. It swaps leaderships if that helps, and otherwise replicas.
 
 use super::lowest;
-use crate::control_plane::balance::Reason;
+use crate::cluster::metadata::balancing::Reason;
 use crate::control_plane::balance::model::{Freedom, LEADERS, Model, Part, REPLICAS};
 use crate::control_plane::balance::plan::Overloaded;
 use std::collections::BTreeMap;

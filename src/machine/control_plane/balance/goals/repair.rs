@@ -2,10 +2,11 @@
 //! as many racks as possible.
 
 use super::lowest;
-use crate::cluster::metadata::is_internal;
+use crate::base::topics::is_internal;
+use crate::cluster::metadata::balancing::{BrokerMode, Reason};
 use crate::control_plane::balance::model::{Freedom, Model, Node, REPLICAS};
 use crate::control_plane::balance::presence::Presence;
-use crate::control_plane::balance::{BrokerMode, Reason, directories, topology};
+use crate::control_plane::balance::{directories, topology};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@
 
 use super::leaders::SAMPLE;
 use super::lowest;
-use crate::control_plane::balance::Reason;
+use crate::cluster::metadata::balancing::Reason;
 use crate::control_plane::balance::model::{Freedom, LEADERS, Model};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -2,8 +2,8 @@
 //! of a topic that is no less even for it. So neither the count goal nor a later step has anything to undo.
 
 use super::lowest;
+use crate::cluster::metadata::balancing::{PartitionId, Reason};
 use crate::control_plane::balance::model::{Freedom, Model, REPLICAS};
-use crate::control_plane::balance::{PartitionId, Reason};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;

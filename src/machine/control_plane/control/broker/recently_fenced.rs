@@ -42,9 +42,9 @@ impl RecentlyFenced {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::levels::LEVEL_14;
+    use crate::base::levels::{LEVEL_14, METADATA_LEVEL};
+    use crate::cluster::metadata::Record;
     use crate::cluster::metadata::fixture::Cluster;
-    use crate::cluster::metadata::{METADATA_LEVEL, Record};
 
     /// Broker 2 has failed, and broker 3 has shut down.
     fn after_failure() -> Cluster {

@@ -11,12 +11,13 @@ use super::queries::Sender;
 use super::retire::{self, Retirement};
 use super::sessions::Sessions;
 use crate::base::error::ErrorCode;
-use crate::cluster::metadata::balancing::StoredMode;
+use crate::cluster::config::BalanceMode;
+use crate::cluster::metadata::balancing::{BrokerMode, StoredMode};
 use crate::cluster::metadata::directories::DirectoryChange;
 use crate::cluster::metadata::{ApiError, Asked, Command, Image, Origin, Reply, policy};
 use crate::control_plane::balance::{
-    self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query,
-    Response, Situation, Status, Step,
+    self, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query, Response, Situation,
+    Status, Step,
 };
 use crate::control_plane::control::Event;
 use crate::control_plane::control::context::{Context, Message};

@@ -1,8 +1,7 @@
 use super::*;
+use crate::base::levels::{LEVEL_MAX, METADATA_LEVEL};
 use crate::cluster::metadata::fixture::{registration, topic};
-use crate::cluster::metadata::{
-    LEVEL_MAX, METADATA_LEVEL, MorePartitions, Record, Registration, supported_features,
-};
+use crate::cluster::metadata::{MorePartitions, Record, Registration, supported_features};
 use crate::control_plane::consensus::{Action, TICK_MS};
 use crate::control_plane::control::fixture::{ME, context};
 use crate::control_plane::control::{Effect, rpc};

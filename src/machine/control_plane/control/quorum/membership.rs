@@ -4,6 +4,7 @@
 //! no response from the controller, because it may have been removed or replaced. So does a node that is to vote in place of
 //! its previous directory, however often it is restarted meanwhile.
 
+use crate::cluster::config::peers::LISTENER;
 use crate::cluster::metadata::Image;
 use crate::control_plane::consensus::formation::difference;
 use crate::control_plane::consensus::membership::{Refused, Step, WhenReplaced, wanted, when_replaced};
@@ -11,7 +12,6 @@ use crate::control_plane::control::broker::lifecycle::BrokerLifecycle;
 use crate::control_plane::control::context::Context;
 use crate::control_plane::control::rpc::{self, Address, JoinRequest, JoinResponse, Purpose};
 use crate::control_plane::control::{Effect, Event, Exit, PeerView};
-use crate::control_plane::peer::plan::LISTENER;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

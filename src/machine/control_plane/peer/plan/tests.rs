@@ -1,7 +1,8 @@
 //! Who is wanted, case by case.
 
 use super::*;
-use crate::cluster::metadata::{Broker, BrokerState, Capacity, Endpoint, Record};
+use crate::base::capacity::Capacity;
+use crate::cluster::metadata::{Broker, BrokerState, Endpoint, Record};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

@@ -5,8 +5,8 @@ use super::*;
 use crate::coordinators::group::{
     HeartbeatRequest, JoinReply, JoinRequest, LeaveRequest, LeavingMember, SyncRequest,
 };
-use crate::coordinators::transaction::Outcome;
 use bytes::Bytes;
+use ringlog_storage::transactions::Outcome;
 
 const POLICY: &str = "group.consumer.migration.policy";
 

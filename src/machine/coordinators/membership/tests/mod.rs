@@ -11,12 +11,13 @@ mod topologies;
 
 use super::*;
 use crate::base::error::ErrorCode;
-use crate::cluster::metadata::{Delta, Image, LEVEL_MAX, METADATA_LEVEL, Partition, Record};
+use crate::base::levels::{LEVEL_MAX, METADATA_LEVEL};
+use crate::base::time::Time;
+use crate::cluster::metadata::{Delta, Image, Partition, Record};
 use crate::coordinators::coordinator::{Environment, Output, StateMachine, Work};
 use crate::coordinators::group::{
     CommitPartition, CommitRequest, CommitTopic, NO_TOPIC_ID, Reply, Request, StateRecord,
 };
-use crate::data_plane::replica::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;

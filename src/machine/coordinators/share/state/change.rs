@@ -4,11 +4,11 @@ use super::mutant::{self, Mutant};
 use super::record::record;
 use super::table::Table;
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::Topic;
 use crate::coordinators::coordinator::Environment;
 use crate::coordinators::group::StateRecord;
-use crate::coordinators::share::call::{Load, Snapshot, Stored, Version, Write};
-use crate::data_plane::replica::Time;
+use crate::data_plane::call::share::{Load, Snapshot, Stored, Version, Write};
 use ringlog_storage::PartitionKey;
 
 /// The changes of one request. Each is applied at once.

@@ -22,13 +22,13 @@ mod tests;
 pub use record::decode_record;
 pub use request::{OffsetsAction, OffsetsReply, OffsetsRequest, PartitionOffsets, TopicOffsets};
 
-use super::call::{Loaded, ShareCall, Stored, Written};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::cluster::metadata::{Delta, Topic};
 use crate::coordinators::coordinator::{Environment, Journal, Output};
 use crate::coordinators::group::StateRecord;
 use crate::data_plane::call::Call;
-use crate::data_plane::replica::Time;
+use crate::data_plane::call::share::{Loaded, ShareCall, Stored, Written};
 use change::Change;
 use mutant::Mutant;
 use record::record;

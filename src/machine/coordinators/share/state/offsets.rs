@@ -3,7 +3,7 @@
 use super::change::Change;
 use super::{OffsetsAction, OffsetsReply, PartitionOffsets, TopicOffsets};
 use crate::base::error::ErrorCode;
-use crate::coordinators::share::call::Stored;
+use crate::data_plane::call::share::Stored;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

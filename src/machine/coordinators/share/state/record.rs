@@ -5,11 +5,11 @@
 //! value  0 i16, then `stored` as in `share::codec`
 //! ```
 
+use crate::base::time::Time;
 use crate::coordinators::group::StateRecord;
 use crate::coordinators::group::codec::{CodecError, Reader, Writer};
-use crate::coordinators::share::call::Stored;
 use crate::coordinators::share::codec::Field;
-use crate::data_plane::replica::Time;
+use crate::data_plane::call::share::Stored;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 
@@ -58,8 +58,8 @@ fn reader(bytes: &[u8], expected: i16) -> Result<Reader, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinators::share::call::{Snapshot, StoredRange, StoredState, Version};
     use crate::data_plane::call::Stamp;
+    use crate::data_plane::call::share::{Snapshot, StoredRange, StoredState, Version};
     use uuid::Uuid;
 
     #[test]

@@ -5,9 +5,9 @@
 
 use super::record::record;
 use super::table::{Position, Table};
+use crate::base::time::Time;
 use crate::coordinators::coordinator::Environment;
 use crate::coordinators::group::StateRecord;
-use crate::data_plane::replica::Time;
 use std::sync::Arc;
 
 /// The states that one tick visits. Their tombstones fit one batch even with the longest group id.

@@ -3,8 +3,8 @@
 use super::record::FIXED_BYTES;
 use crate::cluster::metadata::Topic;
 use crate::coordinators::coordinator::{APPEND_BYTES_MAX, Environment};
-use crate::coordinators::share::call::{Stored, StoredRange};
 use crate::data_plane::call::Stamp;
+use crate::data_plane::call::share::{Stored, StoredRange};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::sweep::STATES_PER_TICK;
 use super::table::{MEMORY_LIMIT, PARTITIONS_LIMIT};
 use super::*;
 use crate::cluster::metadata::{Image, Partition, Record};
-use crate::coordinators::share::call::{Load, Route, Snapshot, StoredRange, StoredState, Version, Write};
+use crate::data_plane::call::share::{Load, Route, Snapshot, StoredRange, StoredState, Version, Write};
 use uuid::Uuid;
 
 const TOPIC: Uuid = Uuid::from_u128(2);

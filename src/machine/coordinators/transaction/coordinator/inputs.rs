@@ -2,6 +2,7 @@
 
 use super::{Entry, TransactionCoordinator};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::base::topics::TRANSACTION_TOPIC;
 use crate::cluster::config::BrokerConfig;
 use crate::cluster::metadata::Delta;
@@ -11,8 +12,8 @@ use crate::coordinators::transaction::hold::Hold;
 use crate::coordinators::transaction::journal::{Caller, Journal, record};
 use crate::coordinators::transaction::markers::Markers;
 use crate::coordinators::transaction::usage::Usage;
-use crate::coordinators::transaction::{Call, Input, Reply, Request, Status, records};
-use crate::data_plane::replica::Time;
+use crate::coordinators::transaction::{Input, Reply, Request, Status, records};
+use crate::data_plane::call::Call;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -5,9 +5,10 @@
 //! to be a [copy](copies) does not renew.
 
 use super::{ArchiveJob, Context};
+use crate::base::time::Time;
 use crate::cluster::metadata::copies;
 use crate::control_plane::peer::backoff::Backoff;
-use crate::data_plane::replica::{Effect, Host, LogEvent, Time};
+use crate::data_plane::replica::{Effect, Host, LogEvent};
 use crate::tiered::archive::mutant::{self, Mutant};
 use crate::tiered::archive::owner::{Claim, ClaimState, NOT_THE_OWNER};
 use crate::tiered::archive::pointer::ArchiveChange;

@@ -1,7 +1,8 @@
 //! Reads the status of tiered partitions from a shard's replicas.
 
 use super::Uploads;
-use crate::data_plane::replica::{Host, Partition, ReplicaView, Time};
+use crate::base::time::Time;
+use crate::data_plane::replica::{Host, Partition, ReplicaView};
 use crate::tiered::archive::status::{LeaderStatus, Summary};
 use ringlog_storage::store::PartitionIx;
 

@@ -1,6 +1,6 @@
 //! The cleaner's debt, and its share of a core that other threads want.
 
-use crate::base::io::Debt;
+use ringlog_storage::background::Debt;
 
 /// The growth at which debt begins. Dirty bytes arrive a segment at a time, by default 1 GiB.
 const GROWTH_BYTES_MIN: u64 = 2 << 30;

@@ -20,13 +20,14 @@ pub use status::CompactionStatus;
 
 use super::effect::Outbox;
 use super::logs::Logs;
-use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time, Until};
-use crate::base::io::Debt;
+use super::{Effect, Host, LogEvent, Partition, PartitionTable, Until};
 use crate::base::limits::MESSAGE_BYTES_MAX;
+use crate::base::time::Time;
 use crate::cluster::config::{CleanerConfig, CompactionConfig};
 use debt::Growth;
 use leases::Leases;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::background::Debt;
 use ringlog_storage::compaction::mutant::{self, Mutant};
 use ringlog_storage::compaction::{Failure, Pass, PassOptions, PassStatus};
 use ringlog_storage::store::PartitionIx;

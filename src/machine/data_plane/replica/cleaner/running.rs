@@ -1,9 +1,9 @@
 //! Drives one pass: keeps it within the rate limit and the free disk space, and installs its outputs.
 
 use super::Context;
-use crate::base::io::Debt;
 use crate::cluster::config::CleanerConfig;
 use crate::data_plane::replica::{Effect, Host};
+use ringlog_storage::background::Debt;
 use ringlog_storage::compaction::{Budget, Pass, PassStatus};
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 

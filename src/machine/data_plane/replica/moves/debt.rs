@@ -2,7 +2,7 @@
 //!
 //! Debt for the lag alone would hold the lag constant. So the copy owes one and a half bytes for each appended one.
 
-use crate::base::io::Debt;
+use ringlog_storage::background::Debt;
 
 /// Debt rises over this range of owed bytes.
 const OWED_BYTES: (u64, u64) = (8 << 20, 64 << 20);

@@ -2,6 +2,7 @@
 
 use super::RepairEvent;
 use super::job::{RepairJob, Work};
+use crate::base::time::Time;
 use crate::cluster::metadata::Partition as PartitionRecord;
 use crate::data_plane::call::repair::{Purpose, RepairCall, Request};
 use crate::data_plane::call::{Address, Call};
@@ -9,7 +10,7 @@ use crate::data_plane::partition::repair::{self, Remedy};
 use crate::data_plane::replica::effect::Outbox;
 use crate::data_plane::replica::logs::Logs;
 use crate::data_plane::replica::metadata::Metadata;
-use crate::data_plane::replica::{Damage, Effect, Host, LogEvent, PartitionTable, Time};
+use crate::data_plane::replica::{Damage, Effect, Host, LogEvent, PartitionTable};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 

@@ -12,11 +12,11 @@ mod context;
 mod donor;
 mod job;
 
-pub use crate::data_plane::call::repair::RepairCall;
 pub(crate) use context::Context;
 pub use job::{RepairJob, RepairOutput};
 
 use super::{Host, ReplicaView};
+use crate::data_plane::call::repair::RepairCall;
 use attempt::Repair;
 use donor::Donor;
 use job::{Done, Work};

@@ -10,9 +10,10 @@ pub(super) use fence::Fence;
 use super::append::{AppendRequest, Failure};
 use super::{
     Acks, AppendError, AppendOptions, CoordinatorEvent, Effect, Host, Origin, Partition, Records,
-    ReplicaManager, Time,
+    ReplicaManager,
 };
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::base::topics::{TRANSACTION_TOPIC, coordinator_partition};
 use crate::cluster::metadata::Image;
 use crate::data_plane::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};

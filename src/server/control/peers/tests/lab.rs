@@ -13,11 +13,13 @@ use crate::telemetry::peers::PeerMetrics;
 use crate::tls::PeerTls;
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::cluster::metadata::{Broker, BrokerState, Capacity, Endpoint, Image, Record};
+use ringlog_machine::base::capacity::Capacity;
+use ringlog_machine::cluster::config::peers::LISTENER;
+use ringlog_machine::cluster::metadata::{Broker, BrokerState, Endpoint, Image, Record};
 use ringlog_machine::control_plane::consensus;
 use ringlog_machine::control_plane::peer::action::Hint;
 use ringlog_machine::control_plane::peer::admit::Refusal;
-use ringlog_machine::control_plane::peer::{Identity, Stream, plan};
+use ringlog_machine::control_plane::peer::{Identity, Stream};
 use ringlog_net::peer::{Answer, Request, VersionRange};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +121,7 @@ pub fn image(brokers: &[(Identity, SocketAddr, i64)]) -> Image {
             incarnation: identity.incarnation,
             epoch: *epoch,
             endpoints: vec![Endpoint {
-                listener: plan::LISTENER.to_owned(),
+                listener: LISTENER.to_owned(),
                 host: address.ip().to_string(),
                 port: address.port(),
             }],

@@ -6,7 +6,7 @@ use super::{
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::lead;
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_storage::batch::peek;
 use ringlog_tests::broker::folder;
 use ringlog_tests::files::{files, partition_folder};

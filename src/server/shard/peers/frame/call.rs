@@ -8,8 +8,9 @@
 //! ```
 
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::coordinators::transaction::{Address, Call, Marker, Outcome, Producer, Stamp, Verify};
+use ringlog_machine::data_plane::call::{Address, Call, Marker, Stamp, Verify};
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::{Outcome, Producer};
 use uuid::Uuid;
 use zerocopy::little_endian::{I16, I32, I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};

@@ -4,8 +4,9 @@ use crate::cluster::drive::{Absence, Drive};
 use crate::cluster::world::node::random_id;
 use crate::cluster::world::{ControlEvent, Event, Node, World};
 use crate::disk::{SimDisk, Survives};
+use ringlog_machine::base::levels::LEVEL_MAX;
+use ringlog_machine::cluster::metadata::Image;
 use ringlog_machine::cluster::metadata::directories::DirectoryState;
-use ringlog_machine::cluster::metadata::{Image, LEVEL_MAX};
 use ringlog_machine::control_plane::files::directories::{
     Home, Location, Locations, Membership, Plan, inspect, report_misplaced,
 };

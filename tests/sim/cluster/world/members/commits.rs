@@ -9,9 +9,9 @@ use ringlog_machine::coordinators::group::{
     CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply, Request,
 };
 use ringlog_machine::coordinators::membership::{GroupReply, GroupRequest, GroupType};
-use ringlog_machine::coordinators::transaction::Producer;
 use ringlog_machine::data_plane::replica::InTransaction;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::Producer;
 
 /// A transaction's commit can take effect after later plain ones. With this offset it never looks like a lost commit.
 const OFFSET_IN_TRANSACTION: i64 = 1 << 40;

@@ -7,7 +7,8 @@ use crate::cluster::world::Promise;
 use crate::cluster::world::directed::{A, B, C};
 use crate::cluster::world::wires::pair;
 use crate::rng::Rng;
-use ringlog_machine::cluster::metadata::{NewTopic, OFFSETS_TOPIC};
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
+use ringlog_machine::cluster::metadata::NewTopic;
 use ringlog_machine::coordinators::membership::GroupType;
 use ringlog_storage::PartitionKey;
 

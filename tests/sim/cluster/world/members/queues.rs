@@ -12,10 +12,10 @@ use crate::cluster::world::{CALM_US, ShardId, World};
 use ringlog_machine::coordinators::membership::GroupReply;
 use ringlog_machine::coordinators::share::state::OffsetsAction;
 use ringlog_machine::coordinators::share::{AckKind, Acknowledgement, Delivery};
-use ringlog_machine::coordinators::transaction::Outcome;
 use ringlog_machine::data_plane::replica::RecordHandle;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::records_of;
+use ringlog_storage::transactions::Outcome;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 

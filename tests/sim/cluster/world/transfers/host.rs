@@ -6,8 +6,9 @@ use crate::cluster::world::node::EPOCH_MS;
 use crate::cluster::world::{CALM_US, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
+use ringlog_machine::base::time::Time;
 use ringlog_transfer::contract::{
-    Call, CallId, CallResult, Calls, Cluster, Failure, Machine, Reply, Request, Time,
+    Call, CallId, CallResult, Calls, Cluster, Failure, Machine, Reply, Request,
 };
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};

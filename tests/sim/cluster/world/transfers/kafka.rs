@@ -3,8 +3,9 @@
 use super::server::{Part, bytes_of, refused};
 use crate::cluster::world::{Request as Pending, ShardId, World};
 use ringlog_machine::base::error::ErrorCode;
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, is_internal};
 use ringlog_machine::cluster::config::describe::{self, Source};
-use ringlog_machine::cluster::metadata::{ApiError, Image, OFFSETS_TOPIC, id_text, is_internal};
+use ringlog_machine::cluster::metadata::{ApiError, Image, id_text};
 use ringlog_machine::coordinators::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, FetchedGroup, ListRequest,
 };

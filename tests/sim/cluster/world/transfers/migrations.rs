@@ -4,7 +4,8 @@ use super::{Host, TURN_MS};
 use crate::cluster::world::transactions::OUTPUT_TOPIC;
 use crate::cluster::world::{Event, World};
 use crate::counts::Counts;
-use ringlog_machine::cluster::metadata::{Command, TopicRef, is_internal};
+use ringlog_machine::base::topics::is_internal;
+use ringlog_machine::cluster::metadata::{Command, TopicRef};
 use ringlog_machine::data_plane::import::request::Phase;
 use ringlog_transfer::migrate::{Cutover, CutoverReport, Mirror, Options, Verify};
 

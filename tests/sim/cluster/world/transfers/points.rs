@@ -6,7 +6,7 @@ use crate::cluster::world::World;
 use crate::cluster::world::compaction::live_offsets;
 use crate::cluster::world::transactions::{INPUT_TOPIC, OUTPUT_TOPIC};
 use crate::cluster::world::workers::{self, LOOPS};
-use ringlog_machine::cluster::metadata::OFFSETS_TOPIC;
+use ringlog_machine::base::topics::OFFSETS_TOPIC;
 use ringlog_machine::coordinators::group::{RecordKey, decode_key, decode_offset_value};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo};

@@ -4,8 +4,9 @@ use super::imported::preserved;
 use crate::cluster::world::{ControlEvent, Proposer, Request as Pending, ShardEvent, ShardId, World};
 use bytes::Bytes;
 use ringlog_machine::base::error::ErrorCode;
-use ringlog_machine::cluster::metadata::{self, ApiError, Command, OFFSETS_TOPIC};
-use ringlog_machine::coordinators::transaction::{self, Input, TRANSACTION_TOPIC};
+use ringlog_machine::base::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC};
+use ringlog_machine::cluster::metadata::{self, ApiError, Command};
+use ringlog_machine::coordinators::transaction::{self, Input};
 use ringlog_machine::data_plane::export::{self, Action, Alter, Exported, Position, Response};
 use ringlog_machine::data_plane::fetch_session::FetchParams;
 use ringlog_machine::data_plane::import::request::{

@@ -4,12 +4,13 @@ use super::points::{Contents, StoredPoint};
 use crate::cluster::world::World;
 use crate::rng::Rng;
 use bytes::Bytes;
+use ringlog_machine::base::time::Time;
 use ringlog_machine::tiered::objects::{
     MemoryStore, ObjectId, Step, StoreError, StoreErrorKind, StoreReply, StoreRequest, Walk, read_object,
 };
 use ringlog_storage::PartitionKey;
 use ringlog_transfer::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Partition, commit_name};
-use ringlog_transfer::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply, Time};
+use ringlog_transfer::contract::{Call, CallError, CallId, CallResult, Calls, Failure, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn unavailable() -> CallError {

@@ -1,9 +1,10 @@
 //! The phases of an import, and its stored progress.
 
 use super::*;
-use crate::cluster::metadata::features::LEVEL_15;
+use crate::base::levels::{LEVEL_15, METADATA_LEVEL};
+use crate::base::topics::OFFSETS_TOPIC;
 use crate::cluster::metadata::fixture::{Cluster, topic};
-use crate::cluster::metadata::{Command, METADATA_LEVEL, OFFSETS_TOPIC, Reply};
+use crate::cluster::metadata::{Command, Reply};
 use crate::data_plane::import::request::{Checkpoint, DescribeImports, Kind};
 
 const FENCED: Result<Run, ErrorCode> = Err(ErrorCode::PRODUCER_FENCED);

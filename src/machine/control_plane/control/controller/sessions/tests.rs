@@ -1,8 +1,9 @@
 //! Tests of sessions.
 
 use super::*;
+use crate::base::capacity::Capacity;
 use crate::cluster::config::Settings;
-use crate::cluster::metadata::{Capacity, Context, NewTopic, Registration, decide};
+use crate::cluster::metadata::{Context, NewTopic, Registration, decide};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

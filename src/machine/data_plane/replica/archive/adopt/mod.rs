@@ -16,9 +16,10 @@ pub(super) use job::Found;
 
 use super::collect::queue::JobQueue;
 use super::{ArchiveJob, Context};
+use crate::base::time::Time;
 use crate::cluster::metadata::Image;
 use crate::data_plane::partition::Role;
-use crate::data_plane::replica::{Host, Partition, SECOND_MS, Time};
+use crate::data_plane::replica::{Host, Partition, SECOND_MS};
 use crate::tiered::archive::invalid;
 use crate::tiered::archive::names::Prefix;
 use crate::tiered::archive::pointer::{ArchiveChange, Pointer, PointerChange};

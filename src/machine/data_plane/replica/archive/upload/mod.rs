@@ -15,8 +15,9 @@ pub(super) use job::UploadOutput;
 
 use super::{ArchiveJob, Context};
 use crate::base::error::ErrorCode;
+use crate::base::time::Time;
 use crate::control_plane::peer::backoff::Backoff;
-use crate::data_plane::replica::{Effect, Host, Partition, Time, Until};
+use crate::data_plane::replica::{Effect, Host, Partition, Until};
 use crate::tiered::archive::owner::NOT_THE_OWNER;
 use crate::tiered::archive::pointer::{ArchiveChange, PointerChange};
 use crate::tiered::objects::{IdSource, StoreError};
