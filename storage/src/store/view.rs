@@ -167,7 +167,7 @@ impl<B: CommitBuffer> VolumeMut<'_, B> {
         self.volume.space.set_share(share, &mut self.volume.wal);
     }
 
-    /// Sets the size from which runs are written directly, for simulators with small batches.
+    /// Sets the size from which runs are written directly, for tests and simulators.
     pub fn set_direct_run_bytes(&mut self, run_bytes: u64) {
         self.volume.direct.run_bytes = run_bytes;
     }

@@ -5,6 +5,7 @@ use crate::check::look::look;
 use crate::check::repair::repair;
 use crate::check::report::Finding;
 use ringlog_machine::base::capacity::Capacity;
+use ringlog_machine::cluster::metadata::sharding::Sharding;
 use ringlog_machine::cluster::metadata::{
     Batch, Broker, BrokerState, Image, Partition, Record, supported_features,
 };
@@ -12,7 +13,6 @@ use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::consensus::{Members, Peer};
 use ringlog_machine::control_plane::files::raft_log::{self, RaftLog};
 use ringlog_machine::control_plane::files::version_file::{self, BASE_FORMAT, VersionFile};
-use ringlog_machine::data_plane::partition::shard_of;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Compression, Rules, TimestampType, check};
 use ringlog_storage::compression::Codec;
@@ -104,7 +104,8 @@ impl Lab {
     }
 
     pub fn recover(&self) -> Result<Recovered, Error> {
-        self.recover_on(SHARDS, &|key| u32::try_from(shard_of(key, SHARDS as usize)).unwrap())
+        let (sharding, image) = (Sharding::new(SHARDS as usize), Image::default());
+        self.recover_on(SHARDS, &|key| u32::try_from(sharding.shard_of(&image, key)).unwrap())
     }
 
     pub fn recover_on(

@@ -102,15 +102,5 @@ pub(crate) use seed::{Archived, Presence};
 pub use throttle_settings::ThrottleRates;
 pub(crate) use throttle_settings::ThrottledPartitions;
 
-use crate::cluster::metadata::sharding;
-use ringlog_storage::PartitionKey;
-
-/// The shard of a partition without a shard key, on a broker with so many shards: a stable hash of topic id and
-/// partition index.
-#[must_use]
-pub fn shard_of(key: &PartitionKey, shards: usize) -> usize {
-    (sharding::hash(key) >> 32) as usize % shards
-}
-
 /// For look-ups on the path of every batch. Its iteration order depends only on its history, so the simulator is repeatable.
 pub(crate) type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;

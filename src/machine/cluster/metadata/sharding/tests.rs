@@ -7,10 +7,14 @@ use crate::cluster::metadata::{
     Batch, BrokerFeatures, Command, ConfigResource, FeatureUpdate, MorePartitions, NewTopic, Reassign,
     Record, Registration, Reply, TopicRef, UpgradeType, supported_features,
 };
-use crate::data_plane::partition::shard_of;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use uuid::Uuid;
+
+/// The shard on which release 0.1.0 has stored a partition.
+fn shard_of(key: &PartitionKey, shards: usize) -> usize {
+    (hash(key) >> 32) as usize % shards
+}
 
 /// Brokers 1, 2 and so on with these numbers of shards.
 fn keyed(shards: &[usize]) -> Cluster {

@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The time until the next scan after a pass or a roll, and the lowest `log.cleaner.backoff.ms`.
 const RESCAN_MS: u64 = 100;
-/// How often a shard asks again for its turn, or for the data directory's format.
+/// How often a shard asks again for its turn.
 const TURN_RETRY_MS: u64 = 10;
 /// A failed pass is repeated after the backoff, which doubles with each failure, at most this often.
 const RETRY_DOUBLINGS_MAX: u32 = 5;
