@@ -8,7 +8,7 @@ use crate::disk::{BLOCK, Disk, Open, RealDisk};
 use crate::layout::{self, Current};
 use crate::store::fixture::recovered;
 use crate::store::life::Life;
-use crate::store::{LogSettings, PartitionIx};
+use crate::store::{LogSettings, PartitionIx, VolumeIx};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -34,6 +34,8 @@ fn run_io(life: &mut Life<'_>) {
 /// Three WAL files of 1 MiB with one uncovered record each, and a prepared fourth.
 fn used(disk: &FaultyDisk) -> (Life<'_>, PartitionIx) {
     let mut life = Life::start(disk);
+    // Every batch goes through the WAL.
+    life.store.volume_mut(VolumeIx::FIRST).set_direct_run_bytes(1 << 20);
     let ix = life.open(KEY, LogSettings::default());
     for _ in 0..3 {
         assert!(life.append(ix, 600 << 10));

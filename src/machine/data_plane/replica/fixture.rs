@@ -196,6 +196,8 @@ impl Broker {
     /// Crashes and starts with these directories. The new manager has no image yet.
     pub fn restart(&mut self, online: &[Uuid]) {
         (self.manager, self.disks) = start(&mut self.cluster, self.drives, online, self.now);
+        // Renewals would mix with the requests and jobs that tests count, and tests let minutes pass at once.
+        self.manager.archive.ownership.stop_renewals(self.cluster.image.archives().claim());
     }
 
     /// Creates a topic of one partition. The first goes to `A`, and the second to `B`.

@@ -58,7 +58,7 @@ fn quiet_and_exempt_partitions_and_plain_appends_do_not_wait() {
     assert!(store.volume(VolumeIx::FIRST).append_totals().passed > 20 << 10);
     store.append(busy, &batch(1, 10), 0, 1);
     commit_all(&mut store);
-    assert_eq!([busy, quiet, exempt].map(|ix| store.durable_offset(ix)), [8, 1, 1]);
+    assert_eq!([busy, quiet, exempt].map(|ix| store.durable_offset(ix)), [7, 1, 1]);
 }
 
 #[test]

@@ -150,7 +150,7 @@ fn who_is_eligible_leads_while_a_disk_hangs() {
     (1..=5).for_each(a_successor_restarts_while_a_disk_hangs);
 }
 
-/// A replica has lost its first records, and is to copy all again. Before it reaches its leader, everything is deleted there.
+/// A follower has fallen behind the log start, and gives up its log. Before its next fetch arrives, the leader deletes everything.
 pub fn a_leader_is_emptied_before_a_log_begins_anew(seed: u64) {
     let mut world = World::untroubled(seed);
     let key = world.keys[0];
@@ -159,14 +159,18 @@ pub fn a_leader_is_emptied_before_a_log_begins_anew(seed: u64) {
     let follower = record.replicas.iter().map(|id| *id as usize).find(|at| *at != leader);
     let follower = follower.expect("there are three");
     world.cut.insert(pair(leader, follower));
-    world.corrupt(follower, key, 0);
-    let is_out = |world: &World| {
-        world.record(&key).isr.len() == 2
-            && world.nodes[follower].replica(&key).is_some_and(|it| !it.is_corrupt())
-    };
-    assert!(world.until(NOTICED_US, is_out), "{key}: the others do not go on without broker {follower}");
-    world.delete_at_leader(&key, i64::MAX);
+    world.write_batches(&key, 2);
+    let behind = world.nodes[follower].end(&key);
+    let is_ahead =
+        |world: &World| world.nodes[leader].replica(&key).is_some_and(|it| it.high_watermark() > behind + 1);
+    assert!(world.until(NOTICED_US, is_ahead), "{key}: the others do not go on without broker {follower}");
+    world.delete_at_leader(&key, behind + 1);
+    world.until(500_000, |_| false);
     world.cut.clear();
+    let is_given_up =
+        |world: &World| world.nodes[follower].replica(&key).is_some_and(|it| it.start() >= behind);
+    assert!(world.until_every(0, NOTICED_US, is_given_up), "{key}: broker {follower} keeps its log");
+    world.delete_at_leader(&key, i64::MAX);
     world.until_well();
 }
 

@@ -40,6 +40,13 @@ pub(in crate::data_plane::replica) struct Ownership {
 }
 
 impl Ownership {
+    /// Holds this claim for ever, and makes no request to the store or the controller.
+    #[cfg(test)]
+    pub fn stop_renewals(&mut self, claim: Claim) {
+        (self.seen, self.is_checked) = (Some((claim, 0)), true);
+        (self.lease_end_ms, self.retry_at_ms) = (u64::MAX, u64::MAX);
+    }
+
     #[inline]
     pub fn is_held(&self, now: Time) -> bool {
         now.ms() < self.lease_end_ms || mutant::on(Mutant::IgnoresTheOwner)

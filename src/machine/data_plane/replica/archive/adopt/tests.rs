@@ -2,7 +2,7 @@
 
 use crate::base::error::ErrorCode;
 use crate::cluster::metadata::survivors::for_survivors;
-use crate::cluster::metadata::{Command, Image};
+use crate::cluster::metadata::{ArchiveRecord, Command, Image};
 use crate::data_plane::replica::archive::collect::fixture::{Lab, batch};
 use crate::data_plane::replica::fixture::{A, B, MemoryDisk, Reach};
 use crate::tiered::archive::marker;
@@ -31,10 +31,18 @@ fn outdated(known: i64) -> (Lab, Image) {
     (lab, old)
 }
 
+/// Recovers the quorum from old metadata, which loses the claim to the archives.
+fn recover_quorum(lab: &mut Lab, old: &Image) {
+    let cluster = &mut lab.broker.cluster;
+    let first = (uuid::Uuid::max(), cluster.image.offset().unwrap());
+    cluster.image = for_survivors(old, first, 1, &[1].into()).0;
+}
+
+/// Recovers the quorum, takes the archives over, and starts the broker.
 fn recover(lab: &mut Lab, old: &Image) {
-    let broker = &mut lab.broker;
-    let first = (uuid::Uuid::max(), broker.cluster.image.offset().unwrap());
-    broker.cluster.image = for_survivors(old, first, 1, &[1].into()).0;
+    recover_quorum(lab, old);
+    let (broker, claim) = (&mut lab.broker, ArchiveRecord::Claim(old.archives().claim()));
+    broker.cluster.record(|_, _| Ok(vec![claim.into()])).unwrap();
     broker.restart(&[A, B]);
     broker.manager.schedule.retention_ms = u64::MAX;
     broker.run_for(200);
@@ -178,8 +186,11 @@ fn a_second_recovery_of_the_old_cluster_is_an_old_copy() {
 #[test]
 fn a_rehearsed_recovery_does_not_delete_the_archive() {
     let mut lab = Lab::new(3);
+    lab.renew_claims();
     let (old, stored) = (lab.broker.cluster.image.clone(), lab.stored());
-    recover(&mut lab, &old);
+    recover_quorum(&mut lab, &old);
+    lab.broker.restart(&[A, B]);
+    lab.renew_claims();
     lab.set(&DISABLE);
     (0..3).for_each(|_| lab.check());
     assert_eq!(lab.stored(), stored);

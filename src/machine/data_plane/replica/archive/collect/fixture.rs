@@ -1,6 +1,7 @@
 //! For tests: a tiered partition with one record per segment and object. Retention runs only on request.
 
 use crate::cluster::metadata::ConfigResource;
+use crate::data_plane::replica::archive::ownership::Ownership;
 use crate::data_plane::replica::fixture::{A, B, Broker, tiered_topic};
 use crate::tiered::archive::names::{self, Prefix};
 use crate::tiered::archive::pointer::Pointer;
@@ -31,8 +32,6 @@ impl Lab {
         broker.manager.archive.options.list_page = 4;
         let key = broker.create_topic(tiered_topic("t", 1, &[1], &[("retention.ms", "-1")]));
         broker.run_until(|broker| broker.cluster.image.archives().pointer(&key).is_some());
-        // The archives get an owner.
-        broker.run_for(200);
         let mut lab = Lab { broker, key };
         for offset in 0..records {
             lab.append(offset * 60_000);
@@ -42,6 +41,12 @@ impl Lab {
         }
         lab.upload();
         lab
+    }
+
+    /// From now on, the broker must earn the claim to the archives, and renew it.
+    pub fn renew_claims(&mut self) {
+        self.broker.manager.archive.ownership = Ownership::default();
+        self.broker.run_for(200);
     }
 
     pub fn restart(&mut self) {

@@ -197,6 +197,7 @@ fn expired_objects_and_deleted_archives_stay_for_the_delete_delay() {
     let deletions: [fn(&mut Lab); 2] = [|lab| lab.delete_records(4), |lab| lab.set(&DISABLE)];
     for delete in deletions {
         let mut lab = Lab::new(4);
+        lab.renew_claims();
         lab.broker.set(ConfigResource::Cluster, &[("ringlog.remote.delete.delay.ms", "1000")]);
         let stored = lab.stored();
         delete(&mut lab);

@@ -316,30 +316,37 @@ fn uploads_stop_before_a_corrupt_batch() {
 }
 
 #[test]
-fn a_trim_gives_up_a_lost_manifest_unless_a_later_one_has_replaced_it() {
-    for (error, is_replaced) in [("is missing", false), ("cannot read", false), ("old copy", true)] {
+fn a_lost_or_damaged_manifest_is_replaced() {
+    for is_lost in [true, false] {
         let (mut broker, key) = leader(1, SOON);
         produce(&mut broker, key, 1);
         archived(&mut broker, key, 1);
-        let pointer = broker.pointer(key);
-        produce(&mut broker, key, 1);
-        if is_replaced {
-            archived(&mut broker, key, 2);
-            let rollback = crate::cluster::metadata::ArchiveRecord::Pointer { key, pointer };
-            broker.cluster.record(|_, _| Ok(vec![rollback.into()])).unwrap();
-        }
-        let root = prefix(&broker, key).name(pointer.manifest.unwrap().id);
+        let root = prefix(&broker, key).name(broker.pointer(key).manifest.unwrap().id);
         let bytes = broker.remote.store.objects.remove(&root).unwrap();
-        if error == "cannot read" {
+        if !is_lost {
             broker.remote.store.objects.insert(root, vec![0; bytes.len()].into());
         }
-        await_error(&mut broker, key, error);
-        if is_replaced {
-            // A leader that was replaced during a pause sees the same store.
-            await_error(&mut broker, key, "unless another broker has become leader");
-        }
-        broker.manager.delete_records(broker.now, (&key, -1), 1, 1_000, ());
-        broker.run_for(5_000);
-        assert_eq!(broker.pointer(key).end, if is_replaced { 1 } else { 2 }, "{error}");
+        produce(&mut broker, key, 1);
+        archived(&mut broker, key, 2);
     }
+}
+
+#[test]
+fn a_trim_does_not_give_up_a_manifest_that_a_later_one_has_replaced() {
+    let (mut broker, key) = leader(1, SOON);
+    produce(&mut broker, key, 1);
+    archived(&mut broker, key, 1);
+    let pointer = broker.pointer(key);
+    produce(&mut broker, key, 1);
+    archived(&mut broker, key, 2);
+    let rollback = crate::cluster::metadata::ArchiveRecord::Pointer { key, pointer };
+    broker.cluster.record(|_, _| Ok(vec![rollback.into()])).unwrap();
+    let root = prefix(&broker, key).name(pointer.manifest.unwrap().id);
+    broker.remote.store.objects.remove(&root).unwrap();
+    await_error(&mut broker, key, "old copy");
+    // A leader that was replaced during a pause sees the same store.
+    await_error(&mut broker, key, "unless another broker has become leader");
+    broker.manager.delete_records(broker.now, (&key, -1), 1, 1_000, ());
+    broker.run_for(5_000);
+    assert_eq!(broker.pointer(key).end, 1);
 }
