@@ -3,10 +3,7 @@
 
 #![no_main]
 
-#[path = "../lib/fuzz/mod.rs"]
-mod fuzz;
-
-use fuzz::{TARGETS, Target};
+use ringlog_tests::fuzz::{TARGETS, Target};
 use std::path::Path;
 use std::sync::LazyLock;
 

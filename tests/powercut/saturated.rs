@@ -9,7 +9,7 @@ use ringlog_tests::broker::{binary, eventually};
 use ringlog_tests::cli;
 use ringlog_tests::client::Client;
 use ringlog_tests::drive::disk::{Disk, Image};
-use ringlog_tests::drive::meter::Limits;
+use ringlog_test_support::meter::Limits;
 use ringlog_tests::drive::mount::{Cache, FileSystem, Mount};
 use ringlog_tests::ports::free_address;
 use ringlog_tests::rng::Rng;

@@ -2,7 +2,7 @@
 //! drive keeps no data, and background writes reach it unscheduled.
 
 use crate::disk::SimDisk;
-use crate::meter::{Limits, Meter};
+use ringlog_test_support::meter::{Limits, Meter};
 use crate::rng::Rng;
 use crate::traffic::checked;
 use ringlog_machine::base::io::{

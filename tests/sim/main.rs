@@ -20,9 +20,6 @@ mod governor;
 mod inode;
 mod io;
 mod kill_tests;
-#[path = "../lib/drive/meter.rs"]
-#[expect(dead_code, reason = "no simulated drive stalls through its meter")]
-mod meter;
 mod model;
 mod mutants;
 mod pace;

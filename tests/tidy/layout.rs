@@ -47,6 +47,7 @@ const TESTS: &[&str] = &[
     "sim",
     "slow",
     "soak",
+    "support",
     "tidy",
     "without-io-uring",
     "tidy.rs",

@@ -6,7 +6,7 @@ use super::rust::{code_only, line_of, words};
 /// Files (or folders, ending in `/`) that may hold unsafe code, each with the reason.
 const MAY: &[(&str, &str)] = &[
     ("benches/compare/counts.rs", "an allocator and copies that count, to state what a request takes"),
-    ("net/tests/guard/allocator.rs", "a global allocator that counts, to prove what the guard bounds"),
+    ("tests/support/allocator.rs", "a global allocator that counts, to prove what the guard bounds"),
     (
         "storage/src/chunk.rs",
         "the tail chunk: one owner appends beyond the published length, others read below it",

@@ -1,12 +1,9 @@
 //! The guard against the library it protects: what the library encodes passes, what passes decodes within the bound
 //! that the guard names, and nothing that anyone sends panics or allocates beyond it.
 
-mod allocator;
-mod generate;
 mod java;
-mod source;
 
-use allocator::peak_of;
+use ringlog_test_support::allocator::{Counting, peak_of};
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use proptest::prelude::*;
@@ -14,7 +11,11 @@ use ringlog_net::fetch::FetchRequest;
 use ringlog_net::guard::{self, Served};
 use ringlog_net::produce::ProduceRequest;
 use ringlog_wire::{Cause, GuardError};
-use source::Gen;
+use ringlog_test_support::requests;
+use ringlog_test_support::source::Gen;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// Every API in every version that is served.
 fn all_versions() -> impl Iterator<Item = (Served, i16)> {
@@ -25,7 +26,7 @@ fn all_versions() -> impl Iterator<Item = (Served, i16)> {
 fn body(api: Served, version: i16, seed: u64) -> Vec<u8> {
     // The seeds of a case are close to each other for all versions; spread them.
     let seed = (seed ^ (api.key as u64) << 32 ^ (version as u64) << 48).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    generate::encoded(api.key, version, &mut Gen::new(seed, guard::is_flexible(api.key, version)))
+    requests::encoded(api.key, version, &mut Gen::new(seed, guard::is_flexible(api.key, version)))
 }
 
 /// Decodes what the guard let pass, and holds both to the bound that it named.
@@ -33,7 +34,7 @@ fn decode_within_bound(api: Served, version: i16, body: &[u8]) -> Result<(), Tes
     let (checked, spent) = peak_of(|| guard::check(api.key, version, body));
     prop_assert_eq!(spent, 0, "the guard allocated for {} {}", api.name, version);
     let frame = Bytes::from(body.to_vec());
-    let (guarded, spent) = peak_of(|| generate::guarded(api.key, version, frame));
+    let (guarded, spent) = peak_of(|| requests::guarded(api.key, version, frame));
     match checked {
         Ok(bound) => {
             prop_assert!(bound <= api.heap_bytes_max, "{} {}", api.name, version);
@@ -77,7 +78,7 @@ proptest! {
     fn whatever_the_library_encodes_passes_and_decodes_within_the_bound(seed: u64) {
         for (api, version) in all_versions() {
             let mut body = body(api, version, seed);
-            let decoded = generate::decoded(api.key, version, body.clone().into());
+            let decoded = requests::decoded(api.key, version, body.clone().into());
             prop_assert_eq!(decoded, Ok((body.clone(), 0)), "the generator is wrong");
             prop_assert!(guard::check(api.key, version, &body).is_ok(), "{} {}", api.name, version);
             decode_within_bound(api, version, &body)?;
@@ -158,7 +159,7 @@ proptest! {
 #[test]
 fn versions_and_header_versions_are_those_of_the_library() {
     for api in guard::served() {
-        let library = generate::library_versions(api.key);
+        let library = requests::library_versions(api.key);
         // Only Kafka's brokers send its later versions.
         let max = if api.name == "AddPartitionsToTxn" { 3 } else { library.max };
         assert_eq!((api.min, api.max), (library.min, max), "{}", api.name);

@@ -1,11 +1,9 @@
 //! Frames between brokers: what is encoded decodes, however it arrives; what was changed on the way is refused; and
 //! nothing that anyone sends panics or makes the decoder take memory beyond what a checked head announced.
 
-#[path = "../guard/allocator.rs"]
-mod allocator;
 mod generate;
 
-use allocator::peak_of;
+use ringlog_test_support::allocator::{Counting, peak_of};
 use bytes::Bytes;
 use generate::{hello, identity, message};
 use proptest::prelude::*;
@@ -13,6 +11,9 @@ use ringlog_net::peer::{
     Decoder, Expect, Frame, FrameError, HEAD_BYTES, Kind, Message, Refusal, RefusalReason, Stream,
     VERSION_HIGHEST,
 };
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 const VERSION: u16 = VERSION_HIGHEST;
 

@@ -3,9 +3,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `disk` | a disk that loses unflushed sectors |
-//! | `meter` | the limits |
 //! | `mount` | a file system on that disk, through FUSE and a loop device |
 
 pub mod disk;
-pub mod meter;
 pub mod mount;

@@ -6,7 +6,7 @@
 //! death of the test process closes the connection, which fails all pending I/O.
 
 use super::disk::{DISK_BYTES, Disk, PowerOff};
-use super::meter::{Limits, Meter};
+use ringlog_test_support::meter::{Limits, Meter};
 use crate::broker::folder;
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,

@@ -1,14 +1,6 @@
 //! Requests from clients: framing, the header and the guard; Ringlog's decoders of Produce and Fetch. Both targets compare
 //! with `kafka-protocol`.
 
-// The guard's own tests already generate a request of every API and version.
-#[allow(dead_code)]
-#[path = "../../../net/tests/guard/generate/mod.rs"]
-mod generate;
-#[allow(dead_code)]
-#[path = "../../../net/tests/guard/source.rs"]
-mod source;
-
 use super::seed;
 use bytes::Bytes;
 use kafka_protocol::messages;
@@ -17,7 +9,8 @@ use ringlog_net::frame::{self, FrameLimits, RequestHead, Scan};
 use ringlog_net::guard;
 use ringlog_net::produce::ProduceRequest;
 use ringlog_wire::{Cause, GuardError, TopicRef};
-use source::Gen;
+use ringlog_test_support::requests;
+use ringlog_test_support::source::Gen;
 use uuid::Uuid;
 
 const LIMITS: FrameLimits = FrameLimits { produce_bytes_max: 1 << 20, other_bytes_max: 1 << 16 };
@@ -42,13 +35,13 @@ pub(super) fn run_guard(input: &[u8]) -> bool {
     let (key, version, body) = (head.api_key, head.api_version, &input[head.body_at..]);
     match guard::check(key, version, body) {
         Ok(_) => {
-            let library = generate::guarded(key, version, Bytes::copy_from_slice(body));
+            let library = requests::guarded(key, version, Bytes::copy_from_slice(body));
             assert_eq!(library, Ok(()), "the library decodes what the guard accepts");
             true
         }
         Err(GuardError { cause: Cause::NotUtf8, .. }) => {
             let Ok(repaired) = guard::repair_strings(key, version, body) else { return false };
-            let cause = generate::guarded(key, version, repaired.into()).err().map(|error| error.cause);
+            let cause = requests::guarded(key, version, repaired.into()).err().map(|error| error.cause);
             assert!(!matches!(cause, Some(Cause::NotUtf8 | Cause::Library)), "after the repair: {cause:?}");
             cause.is_none()
         }
@@ -97,7 +90,7 @@ fn body(key: i16, version: i16, variant: u64) -> Vec<u8> {
         (variant << 32 | (key as u64) << 16 | (version as u64) << 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut source = Gen::new(state, guard::is_flexible(key, version));
     loop {
-        let body = generate::encoded(key, version, &mut source);
+        let body = requests::encoded(key, version, &mut source);
         if body.len() <= SEED_BYTES_MAX {
             return body;
         }

@@ -8,7 +8,7 @@ use crate::cli;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::drive::disk::{Disk, Image, Survivors};
-use crate::drive::meter::Limits;
+use ringlog_test_support::meter::Limits;
 use crate::drive::mount::{Cache, EXT4, Mount};
 use crate::files::files;
 use crate::requests::{PRODUCE, batch, produce, produced};

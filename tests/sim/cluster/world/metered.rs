@@ -2,7 +2,7 @@
 
 use super::{ShardId, World, directories, shard_moves, stalls};
 use crate::counts::Counts;
-use crate::meter::{Limits, Meter};
+use ringlog_test_support::meter::{Limits, Meter};
 use crate::pace;
 use crate::rng::Rng;
 use crate::seeds::{Simulated, run_all, run_seed};

@@ -23,7 +23,7 @@ impl Gen {
     }
 
     /// The next number (xorshift64*).
-    pub fn next(&mut self) -> u64 {
+    pub fn u64(&mut self) -> u64 {
         self.state ^= self.state >> 12;
         self.state ^= self.state << 25;
         self.state ^= self.state >> 27;
@@ -32,7 +32,7 @@ impl Gen {
 
     /// A number below `end`.
     pub fn below(&mut self, end: usize) -> usize {
-        (self.next() >> 32) as usize % end
+        (self.u64() >> 32) as usize % end
     }
 
     /// A boolean.
@@ -42,43 +42,43 @@ impl Gen {
 
     /// An 8-bit integer.
     pub fn i8(&mut self) -> i8 {
-        self.next() as i8
+        self.u64() as i8
     }
 
     /// A 16-bit integer.
     pub fn i16(&mut self) -> i16 {
-        self.next() as i16
+        self.u64() as i16
     }
 
     /// A 32-bit integer.
     pub fn i32(&mut self) -> i32 {
-        (self.next() >> 16) as i32
+        (self.u64() >> 16) as i32
     }
 
     /// A 64-bit integer.
     pub fn i64(&mut self) -> i64 {
-        self.next() as i64
+        self.u64() as i64
     }
 
     /// A UUID.
     pub fn uuid(&mut self) -> Uuid {
-        Uuid::from_u128(u128::from(self.next()) << 64 | u128::from(self.next()))
+        Uuid::from_u128(u128::from(self.u64()) << 64 | u128::from(self.u64()))
     }
 
     /// A length: mostly short, now and then beyond what one byte of a variable-length integer says.
-    pub fn len(&mut self) -> usize {
+    pub fn count(&mut self) -> usize {
         if self.below(8) == 0 { 120 + self.below(200) } else { self.below(10) }
     }
 
     /// A string, with characters of one to four bytes.
     pub fn str<T: From<StrBytes>>(&mut self) -> T {
-        let text: String = (0..self.len()).map(|_| ['a', '7', '-', 'ä', '語', '🦀'][self.below(6)]).collect();
+        let text: String = (0..self.count()).map(|_| ['a', '7', '-', 'ä', '語', '🦀'][self.below(6)]).collect();
         StrBytes::from_string(text).into()
     }
 
     /// A byte string.
     pub fn bytes(&mut self) -> Bytes {
-        (0..self.len()).map(|_| self.next() as u8).collect()
+        (0..self.count()).map(|_| self.u64() as u8).collect()
     }
 
     /// Something, or nothing in one case of four.
