@@ -25,7 +25,7 @@ pub use frame::{Part, SchemaId};
 pub use registry::RegistryArgs;
 use registry::{Document, Registry, RegistryError};
 use ringlog_platform::clock::monotonic_ms;
-use ringlog_schema::{Format, Schema};
+use ringlog_schema::{Format, Notation, Schema};
 
 /// The longest cause in an error, which may quote a schema.
 const CAUSE_CHARS_MAX: usize = 300;

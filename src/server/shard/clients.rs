@@ -75,13 +75,6 @@ pub(crate) fn accept(
     node.mailboxes[shard].send(Message::Run(Box::new(start)));
 }
 
-/// Serves a new connection of an anonymous plaintext client.
-pub(super) fn serve_plaintext(shard: &Rc<Shard>, socket: TcpStream, peer: SocketAddr) {
-    if let Some(conn) = open(shard, socket, peer, None) {
-        task::spawn(connection::serve(Rc::clone(shard), conn));
-    }
-}
-
 /// Adds a connection to the shard's set, unless the socket is broken or the shard is stopping.
 fn open(
     shard: &Shard,
@@ -101,7 +94,7 @@ fn open(
     match set_up.and_then(|()| PollableFd::new(socket)) {
         Ok(socket) if !shard.clients.is_stopping.get() => {
             let share = usize::try_from(config.budget_request_bytes).unwrap_or(usize::MAX) / SHARES;
-            let mut conn = Conn::with_transport(
+            let mut conn = Conn::new(
                 shard.memory.next_waiter_id(),
                 peer,
                 Transport::new(socket),

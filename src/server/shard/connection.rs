@@ -152,17 +152,7 @@ pub struct Conn {
 
 impl Conn {
     /// A newly accepted connection. The socket must be non-blocking.
-    pub fn new(
-        id: u64,
-        peer: SocketAddr,
-        socket: UringFd<TcpStream>,
-        limits: Limits,
-        shared_bytes_max: usize,
-    ) -> Conn {
-        Conn::with_transport(id, peer, Transport::new(socket.into()), limits, shared_bytes_max)
-    }
-
-    pub(super) fn with_transport(
+    pub(super) fn new(
         id: u64,
         peer: SocketAddr,
         transport: Transport,
@@ -261,11 +251,6 @@ impl Conn {
         let is_readable = !self.is_closed() && self.transport.readable(shard.pulse()).await.is_ok();
         self.arrivals.borrow_mut().on_readable(shard.timing.responsive_until_ns());
         is_readable
-    }
-
-    /// Starts the trace of the request that has just been received.
-    pub fn trace(&self) -> Trace {
-        self.trace_next(0)
     }
 
     /// Starts the trace of the next request, whose frame has `bytes` with its length prefix.

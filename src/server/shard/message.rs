@@ -2,7 +2,6 @@
 
 use crate::shard::Shard;
 use ringlog_machine::cluster::metadata::Image;
-use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,8 +10,6 @@ pub type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 /// A message to a shard.
 pub enum Message {
-    /// Serve this connection.
-    Connection(TcpStream, SocketAddr),
     /// Apply this metadata image, and confirm that to the control executor.
     Image(Arc<Image>),
     /// Do this on the shard's thread, at once.

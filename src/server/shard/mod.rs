@@ -16,7 +16,7 @@
 //! | `dispatch`, `handlers` | the request pipeline; the APIs other than Produce and Fetch |
 //! | `produce`, `fetch`, `watch` | spread a request over the shards of its partitions, and collect the results |
 //! | `share` | the same for ShareFetch and ShareAcknowledge; carries out the effects of share partitions |
-//! | `ask`, `queries` | the same for other requests about partitions |
+//! | `queries` | the same for other requests about partitions |
 //! | `coordinators`, `groups`, `transactions` | finds and loads coordinators; sends them requests, and delivers their calls |
 //! | `balancer` | samples the logs for the balancer |
 //! | `controller` | sends commands and queries to the controller |
@@ -34,7 +34,6 @@
 
 mod access;
 mod archive;
-pub mod ask;
 mod audit;
 mod backlog_cache;
 pub(crate) mod balancer;
@@ -254,7 +253,6 @@ impl Shard {
         self.counters().shard_messages.increment();
         self.pulse().beat();
         match message {
-            Message::Connection(socket, peer) => clients::serve_plaintext(self, socket, peer),
             Message::Image(image) => task::spawn(Rc::clone(self).finish_image(self.install_image(&image))),
             Message::Run(work) => work(self),
             Message::Stop => self.clients.is_stopping.set(true),

@@ -1,17 +1,16 @@
 //! Requests about partitions other than Produce and Fetch: sends each to its partition's shard, and collects the results.
 
-use super::ask::{Ask, Question, Told};
 use super::host::WaitToken;
 use super::storage_io::hold_unless_hung;
-use super::watch::{self, Watcher};
+use super::watch;
 use super::{Shard, decompress, file_reads};
 use crate::clock::monotonic_ms;
 use crate::logging;
 use crate::runtime::join::all;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
-use ringlog_api::describe_log_dirs::OnDisk;
 use ringlog_api::list_offsets::Found;
+use ringlog_api::offset_for_leader_epoch::EpochEnd;
 use ringlog_api::partitions::About;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::data_plane::replica::archive::{ArchiveSearch, SearchStep};
@@ -24,12 +23,6 @@ use std::task::Poll;
 
 /// After this wait for the store, OffsetForLeaderEpoch responds from the local log.
 const EPOCH_LOOKUP_MS_MAX: u64 = 5_000;
-
-/// Returns the results in the order of the queries.
-pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
-    let run = async |owner: &Rc<Shard>, query: Ask| run(owner, &query).await.unwrap_or_else(Told::Error);
-    spread(shard, queries, |query| query.key, run).await
-}
 
 /// Runs each query on the shard of its partition. Returns the results in the order of the queries.
 pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
@@ -59,49 +52,30 @@ pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
-    let Ask { ref key, leader_epoch, .. } = *query;
-    match query.question {
-        Question::Offset { timestamp } => {
-            let Found { offset, timestamp, leader_epoch } =
-                list_offset(shard, About { key: *key, leader_epoch, question: timestamp }, false).await?;
-            Ok(Told::Offset { offset, timestamp, leader_epoch })
-        }
-        Question::DeleteBefore { offset, timeout_ms } => {
-            let (now, timeout_ms) = (shard.timing.read_time(), u64::try_from(timeout_ms).unwrap_or(0));
-            let delete = |token| {
-                shard.input().replicas.delete_records(now, (key, leader_epoch), offset, timeout_ms, token)
-            };
-            WaitToken::wait(delete).await.map(Told::LogStart)
-        }
-        Question::EpochEnd { epoch } => {
-            // Another broker may lead in an epoch that this one does not know yet.
-            let needs_confirmation = shard
-                .replicas()
-                .table()
-                .find_leader(key, leader_epoch)
-                .map(|partition| partition.is_replicated && epoch > partition.leader_epoch)?;
-            if needs_confirmation {
-                confirm_leadership(shard).await?;
-            }
-            let archived = archived_epoch_end(shard, key, epoch).await;
-            let replicas = shard.replicas();
-            let partition = replicas.table().find_leader(key, leader_epoch)?;
-            let (epoch, end_offset) =
-                archived.or_else(|| replicas.view().epoch_end(partition, epoch)).unwrap_or((-1, -1));
-            Ok(Told::EpochEnd { epoch, end_offset })
-        }
-        // Followers answer these too.
-        Question::Size => {
-            let (replicas, store) = (shard.replicas(), shard.store());
-            let ix = replicas.table().find(key)?.ix;
-            Ok(Told::Size(OnDisk { bytes: store.bytes(ix), lacks: replicas.replication().lacks(ix, &store) }))
-        }
-        Question::Producers => {
-            let ix = shard.replicas().table().find(key)?.ix;
-            Ok(Told::Producers(shard.store().producers(ix).active().collect()))
-        }
+/// DeleteRecords for a partition of this shard. Returns the new log start offset once it is durable on the ISR.
+pub(super) async fn delete_records(shard: &Rc<Shard>, query: About<i64>, timeout_ms: u64) -> Result<i64, ErrorCode> {
+    let (now, About { key, leader_epoch, question: offset }) = (shard.timing.read_time(), query);
+    let delete = |token| shard.input().replicas.delete_records(now, (&key, leader_epoch), offset, timeout_ms, token);
+    WaitToken::wait(delete).await
+}
+
+/// OffsetForLeaderEpoch for a partition of this shard.
+pub(super) async fn epoch_end(shard: &Rc<Shard>, query: About<i32>) -> Result<EpochEnd, ErrorCode> {
+    let About { ref key, leader_epoch, question: epoch } = query;
+    // Another broker may lead in an epoch that this one does not know yet.
+    let needs_confirmation = shard
+        .replicas()
+        .table()
+        .find_leader(key, leader_epoch)
+        .map(|partition| partition.is_replicated && epoch > partition.leader_epoch)?;
+    if needs_confirmation {
+        confirm_leadership(shard).await?;
     }
+    let archived = archived_epoch_end(shard, key, epoch).await;
+    let replicas = shard.replicas();
+    let partition = replicas.table().find_leader(key, leader_epoch)?;
+    let (epoch, end_offset) = archived.or_else(|| replicas.view().epoch_end(partition, epoch)).unwrap_or((-1, -1));
+    Ok(EpochEnd { epoch, end_offset })
 }
 
 /// ListOffsets for a partition of this shard.
@@ -241,7 +215,7 @@ async fn archived_epoch_end(shard: &Rc<Shard>, key: &PartitionKey, epoch: i32) -
 /// Waits until a job wakes the partition's readers.
 async fn await_store(shard: &Rc<Shard>, key: &PartitionKey, deadline_ms: u64) {
     let signal = Rc::new(Signal::default());
-    watch::watch(shard, key, i64::MAX, false, Watcher::Here(Rc::downgrade(&signal)));
+    watch::watch(shard, key, i64::MAX, false, Rc::downgrade(&signal));
     shard.timers.set_at(deadline_ms, &signal);
     signal.wait().await;
 }

@@ -1,6 +1,6 @@
 //! Runs a [`Scan`] on its partition's shard. The shard only plans: the jobs run on the [search threads](crate::search).
 
-use super::watch::{self, Watcher};
+use super::watch;
 use super::{Shard, file_reads, key_index};
 use crate::clock::monotonic_ns;
 use crate::device::with_class;
@@ -108,7 +108,7 @@ async fn await_archive(shard: &Shard, key: &PartitionKey, scan: &mut Scan, statu
     let now = shard.timing.read_time();
     let Some(seen) = scan.read_archive(now, &mut shard.input().replicas, status) else { return false };
     let signal = Rc::new(Signal::default());
-    watch::watch(shard, key, seen, false, Watcher::Here(Rc::downgrade(&signal)));
+    watch::watch(shard, key, seen, false, Rc::downgrade(&signal));
     shard.timers.set_at(now.ms() + LOAD_CHECK_MS, &signal);
     signal.wait().await;
     true

@@ -2,7 +2,7 @@
 //! change of a high watermark wakes it.
 
 use super::Shard;
-use super::fetch::{self, Changes};
+use super::fetch::Changes;
 use super::host::WaitToken;
 use crate::runtime::signal::Signal;
 use ringlog_machine::data_plane::replica::PartitionFetch;
@@ -11,18 +11,7 @@ use std::rc::Weak;
 use std::sync;
 
 /// A fetch that waits for records of a partition. It is woken once.
-#[derive(Clone)]
-pub enum Watcher {
-    /// A fetch of this shard.
-    Here(Weak<Signal>),
-    /// A fetch of another shard. Its wake-up carries no records.
-    Shard {
-        /// The shard.
-        shard: usize,
-        /// The fetch's number there.
-        fetch: u64,
-    },
-}
+pub type Watcher = Weak<Signal>;
 
 /// Leaves a watcher at a partition of this shard, whose high watermark was `seen`.
 pub(super) fn watch(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: bool, watcher: Watcher) {
@@ -50,21 +39,11 @@ fn await_records(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: 
     let replicas = &mut shard.input().replicas;
     // A fetch leaves its watchers behind when it ends. They must not pile up at an idle partition.
     replicas.pending().cancel_polls(key, |earlier| match earlier {
-        WaitToken::Poll(Watcher::Here(signal)) => signal.strong_count() == 0,
+        WaitToken::Poll(signal) => signal.strong_count() == 0,
         WaitToken::Subscriber(old) => {
             old.0.strong_count() == 0 || matches!(&token, WaitToken::Subscriber(new) if new.0.ptr_eq(&old.0))
         }
-        WaitToken::Poll(Watcher::Shard { .. }) | WaitToken::Task(_) | WaitToken::Import(_) => false,
+        WaitToken::Task(_) | WaitToken::Import(_) => false,
     });
     replicas.pending().await_records(key, seen, reads_followers, token);
-}
-
-#[inline]
-pub(super) fn wake(shard: &Shard, watcher: Watcher) {
-    match watcher {
-        Watcher::Here(signal) => signal.upgrade().iter().for_each(|signal| signal.set()),
-        Watcher::Shard { shard: to, fetch: number } => {
-            shard.send(to, move |shard| fetch::wake(shard, number, None));
-        }
-    }
 }

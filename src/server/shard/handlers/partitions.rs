@@ -3,7 +3,6 @@
 use super::Call;
 use crate::clock::wall_ms;
 use crate::runtime::join::all;
-use crate::shard::ask::{Ask, Question, Told};
 use crate::shard::{Shard, queries};
 use kafka_protocol::messages::*;
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -14,26 +13,6 @@ use ringlog_api::{delete_records, describe_producers, list_offsets, offset_for_l
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::data_plane::replica::CompactionStatus;
 use std::rc::Rc;
-
-/// Queries partitions. `answer` unpacks each result, and returns `None` for one that does not match its question.
-async fn ask<Q, A>(
-    call: &Call,
-    questions: Vec<About<Q>>,
-    question: impl Fn(Q) -> Question,
-    answer: impl Fn(Told) -> Option<A>,
-) -> Vec<Result<A, ErrorCode>> {
-    let asks = questions.into_iter().map(|about| Ask {
-        key: about.key,
-        leader_epoch: about.leader_epoch,
-        question: question(about.question),
-    });
-    let told = queries::ask(&call.shard, asks.collect()).await;
-    let told = told.into_iter().map(|told| match told {
-        Told::Error(error) => Err(error),
-        told => Ok(answer(told).expect("a question is answered in its kind")),
-    });
-    told.collect()
-}
 
 pub(super) async fn list_offsets(
     call: &Call,
@@ -57,15 +36,9 @@ pub(super) async fn delete_records(
         let replicas = call.shard.replicas();
         replicas.table().topic(topic.id).expect("a shard knows every topic of its image").cleanup_policy.get()
     });
-    let timeout_ms = request.timeout_ms;
-    let question = |offset| Question::DeleteBefore { offset, timeout_ms };
-    let answer = |told| match told {
-        Told::LogStart(offset) => Some(offset),
-        _ => None,
-    };
-    // One query per partition, so that a partition that must wait does not delay the others.
-    let delete = |about| async move { ask(call, vec![about], question, answer).await.remove(0) };
-    let answers = all(plan.take_questions().into_iter().map(delete).collect()).await;
+    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let delete = async move |owner: &Rc<Shard>, query| queries::delete_records(owner, query, timeout_ms).await;
+    let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, delete).await;
     delete_records::reply(plan, answers)
 }
 
@@ -74,12 +47,7 @@ pub(super) async fn offset_for_leader_epoch(
     request: Authorized<OffsetForLeaderEpochRequest>,
 ) -> OffsetForLeaderEpochResponse {
     let mut plan = offset_for_leader_epoch::plan(&request, &call.shard.image());
-    let question = |epoch| Question::EpochEnd { epoch };
-    let answers = ask(call, plan.take_questions(), question, |told| match told {
-        Told::EpochEnd { epoch, end_offset } => Some(offset_for_leader_epoch::EpochEnd { epoch, end_offset }),
-        _ => None,
-    });
-    let answers = answers.await;
+    let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, queries::epoch_end).await;
     offset_for_leader_epoch::reply(plan, answers)
 }
 

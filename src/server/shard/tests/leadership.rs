@@ -5,7 +5,7 @@ use super::held::is_unanswered;
 use super::lab::{Lab, wait};
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
-use crate::shard::watch::{Watcher, watch};
+use crate::shard::watch::watch;
 use bytes::Bytes;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -418,7 +418,7 @@ fn consumers_that_say_their_rack_read_what_another_broker_leads() {
     let waits = |reads_followers: bool| {
         lab.on(0, move |shard| {
             let key = shard.partitions()[0].key;
-            watch(shard, &key, 1, reads_followers, Watcher::Here(Weak::new()));
+            watch(shard, &key, 1, reads_followers, Weak::new());
             shard.watchers() == 1
         })
     };
