@@ -6,7 +6,7 @@ use crate::rng::Rng;
 use crate::seeds::{self, Simulated};
 use ringlog_machine::base::capacity::Capacity;
 use ringlog_machine::base::levels::{LEVEL_FLOOR, LEVEL_MAX, METADATA_LEVEL};
-use ringlog_machine::cluster::metadata::{Batch, Broker, BrokerState, Image, Record};
+use ringlog_machine::cluster::metadata::{Batch, Broker, BrokerState, Image, Partition, Record};
 use ringlog_machine::control_plane::consensus::log::Stored;
 use ringlog_machine::control_plane::consensus::{Members, Peer};
 use ringlog_machine::control_plane::control::{Effect, Exit, encode_snapshot};
@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 const CLUSTER: Uuid = Uuid::from_u128(1);
+const TOPIC: Uuid = Uuid::from_u128(2);
 /// Brokers crash at random until this time.
 const CRASHES_UNTIL_MS: u64 = 3_000;
 const DEADLINE_MS: u64 = 30_000;
@@ -28,6 +29,8 @@ enum Start {
 struct World {
     rng: Rng,
     start: Start,
+    /// A crash can leave a stopped broker as the only one in an ISR, as it can without an upgrade.
+    has_crashes: bool,
     hosts: Vec<ControlHost>,
     network: Vec<Message>,
     now_ms: u64,
@@ -54,7 +57,15 @@ fn old_image(voters: &[Peer], level: i16) -> Image {
     };
     let founded =
         [Record::Cluster { id: CLUSTER }, Record::Feature { name: METADATA_LEVEL.to_owned(), level }];
-    let records = founded.into_iter().chain(voters.iter().map(broker)).collect();
+    // The last voter is the first to stay stopped.
+    let mut isr = vec![0, voters.len() as i32 - 1];
+    isr.dedup();
+    let partition = Partition { replicas: isr.clone(), isr, leader: Some(0), ..Partition::default() };
+    let topic = [
+        Record::Topic { id: TOPIC, name: "t".to_owned() },
+        Record::Partition { topic: TOPIC, index: 0, partition },
+    ];
+    let records = founded.into_iter().chain(voters.iter().map(broker)).chain(topic).collect();
     let mut image = Image::default();
     image.replay(&Batch { offset: 1, base: None, timestamp_ms: 0, records });
     image
@@ -80,7 +91,16 @@ impl World {
         });
         let hosts = hosts.collect();
         let (serving, exited) = Default::default();
-        World { rng, start, hosts, network: Vec::new(), now_ms: 0, serving, exited }
+        World {
+            has_crashes: rng.percent(50),
+            rng,
+            start,
+            hosts,
+            network: Vec::new(),
+            now_ms: 0,
+            serving,
+            exited,
+        }
     }
 
     fn step(&mut self, counts: &mut Counts) {
@@ -97,7 +117,11 @@ impl World {
             }
             self.hosts[at].tick(self.now_ms);
             self.carry_out(at);
-            if self.now_ms < CRASHES_UNTIL_MS && self.hosts[at].is_running() && self.rng.below(700) == 0 {
+            if self.has_crashes
+                && self.now_ms < CRASHES_UNTIL_MS
+                && self.hosts[at].is_running()
+                && self.rng.below(700) == 0
+            {
                 let is_raised = self.hosts[at].node().image().metadata_level() >= LEVEL_FLOOR;
                 counts.add(if is_raised { "crash after the raise" } else { "crash before the raise" }, 1);
                 self.hosts[at].crash(self.rng.index(3));
@@ -138,6 +162,12 @@ impl World {
         }
     }
 
+    /// Whether a running broker leads the partition.
+    fn has_leader(&mut self) -> bool {
+        let leader = self.hosts[0].node().image().partition(TOPIC, 0).expect("it is never deleted").leader;
+        leader.is_some_and(|leader| self.serving.contains(&(leader as usize)))
+    }
+
     /// The first record in each log of an existing cluster is the raise, and it comes only with `--upgrade`.
     fn check_logs(&self) {
         let raise = Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_FLOOR };
@@ -167,6 +197,10 @@ impl Simulated for World {
             assert!(world.now_ms < DEADLINE_MS, "a broker neither serves nor exits");
         }
         world.check_logs();
+        while world.start == Start::Upgrade && !world.has_crashes && !world.has_leader() {
+            world.step(counts);
+            assert!(world.now_ms < DEADLINE_MS, "a partition waits for a stopped broker");
+        }
         counts.add("refusal", world.exited.len() as u64);
         world.now_ms ^ world.rng.next()
     }
@@ -175,4 +209,10 @@ impl Simulated for World {
 #[test]
 fn seeds() {
     seeds::run_all::<World>();
+}
+
+#[test]
+fn catches_brokers_fenced_in_turn_after_the_raise() {
+    use ringlog_machine::cluster::metadata::durability_mutant::{Mutant, set};
+    seeds::must_be_caught::<World, _>(Mutant::FencedInTurn, set, "waits for a stopped broker", 1);
 }

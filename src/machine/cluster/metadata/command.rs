@@ -414,9 +414,10 @@ impl Command {
         }
     }
 
-    /// Whether it is the only command of its batch. The balancer must see the result of one before the next is decided.
+    /// Whether it is the only command of its batch. The balancer must see the result of one before the next is decided,
+    /// and after a raise to the floor the controller must first fence the brokers that have failed.
     pub(crate) fn needs_own_batch(&self) -> bool {
-        matches!(self, Command::AlterBalance(_) | Command::StartMoves(_))
+        matches!(self, Command::AlterBalance(_) | Command::StartMoves(_) | Command::RaiseToFloor)
     }
 
     /// Whether deciding it again changes nothing, so that it needs no stored outcome. A controller submits such commands

@@ -8,7 +8,7 @@
 
 use super::sessions::Sessions;
 use crate::cluster::metadata::durability_mutant::{self as mutant, Mutant};
-use crate::cluster::metadata::{Asked, Broker, Command};
+use crate::cluster::metadata::{Asked, Broker, Command, LevelState};
 use crate::control_plane::control::context::Context;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -51,6 +51,10 @@ impl Outage {
         sessions: &Sessions,
         queue: &VecDeque<Asked>,
     ) -> Option<Vec<(i32, i64)>> {
+        // No broker can register or be fenced before `--upgrade` has raised the level.
+        if cx.image().level_state() == LevelState::TooOld {
+            return Some(Vec::new());
+        }
         let is_registering = |broker: &Broker| {
             queue.iter().any(|asked| {
                 matches!(&asked.command, Command::RegisterBroker(new)
