@@ -3,6 +3,7 @@
 use ringlog_machine::base::levels::{LEVEL_FLOOR, LEVEL_MAX};
 use ringlog_machine::control_plane::files::version_file;
 use ringlog_storage::disk::RealDisk;
+use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::contents::Contents;
 use ringlog_tests::released::fixture::{CLUSTER, Fixture, SINGLE};
@@ -67,6 +68,14 @@ fn a_broker_below_the_floor_exits_and_changes_nothing() {
 #[test]
 fn a_cluster_below_the_floor_exits_and_changes_nothing() {
     [CLUSTER, CLUSTER.of(V0_4)].into_iter().for_each(assert_refused);
+}
+
+#[test]
+fn a_quorum_recovery_below_the_floor_is_refused() {
+    let directory = CLUSTER.of(V0_2).extract(1);
+    let refused =
+        run(&["recover-quorum", "--data-dir", directory.path().to_str().unwrap(), "--accept-data-loss"]);
+    assert!(refused.status == Some(1) && refused.err.contains("metadata level 8"), "{refused:?}");
 }
 
 /// Kills all brokers at each stage of the upgrade that broker 1 logs.

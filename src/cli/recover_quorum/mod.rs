@@ -181,6 +181,11 @@ fn refused(refusal: Refusal) -> Failure {
         Refusal::Undecodable(error) => {
             format!("cannot decode the metadata: {error}; use the Ringlog version that the brokers ran")
         }
+        Refusal::LevelTooOld(level) => {
+            format!(
+                "the cluster has metadata level {level}; recover it with 0.5.0 or its own release, and upgrade afterwards"
+            )
+        }
         Refusal::NotRegistered => {
             "no broker is registered with this data directory; use another survivor".to_owned()
         }

@@ -6,7 +6,7 @@
 
 use super::loader::{decode_snapshot, encode_snapshot, stored_image};
 use crate::cluster::metadata::survivors::{Survival, for_survivors};
-use crate::cluster::metadata::{DecodeError, Image};
+use crate::cluster::metadata::{DecodeError, Image, LevelState};
 use crate::control_plane::consensus::log::{Snapshot, Stored};
 use crate::control_plane::consensus::{Members, Peer};
 use ringlog_storage::PartitionKey;
@@ -33,6 +33,8 @@ pub struct Recovery {
 pub enum Refusal {
     /// The metadata cannot be decoded.
     Undecodable(DecodeError),
+    /// The cluster has this metadata level, which is below the floor. Its release might not read the result.
+    LevelTooOld(i16),
     /// The broker has not registered with this directory.
     NotRegistered,
     /// The broker is a quorum by itself.
@@ -53,6 +55,9 @@ pub enum Refusal {
 /// The directory cannot be recovered, or need not be.
 pub fn plan(stored: &Stored, me: Peer, others: &[i32], cluster: Uuid) -> Result<Recovery, Refusal> {
     let before = stored_image(stored).map_err(Refusal::Undecodable)?;
+    if before.level_state() == LevelState::TooOld {
+        return Err(Refusal::LevelTooOld(before.metadata_level()));
+    }
     assert_ne!(before.cluster_id(), Some(cluster), "only a new cluster id keeps the old voters out");
     if before.broker(me.node).is_none_or(|broker| broker.directory != me.directory) {
         return Err(Refusal::NotRegistered);
