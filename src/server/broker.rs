@@ -3,7 +3,7 @@
 //! ```text
 //! certificates are loaded, addresses are bound, the data directories are inspected
 //!   -> control executor: the metadata are current     (`Milestones::current`)
-//!   -> the metadata level is supported, or the process ends; only now do formats change
+//!   -> the metadata level is supported, or the process ends
 //!   -> the data are recovered, and dealt to shards    (only the metadata say which topics there still are)
 //!   -> this process is registered                     (`Milestones::registered`)
 //!   -> the shards run, the broker is in service       (`Milestones::serving`)

@@ -177,11 +177,6 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "Uuid::new_v4",
         "the default source of file ids; simulators pass their own",
     ),
-    (
-        "src/machine/control_plane/files/version_file.rs",
-        "std::sync::Mutex",
-        "several shards can raise the format at once",
-    ),
     ("src/schema/json/tests.rs", "std::net", "a test shows that a `$ref` causes no request"),
     ("src/schema/json/tests.rs", "std::fs", "the same for a file"),
     ("tests/sim/seeds.rs", "std::thread", "seeds run side by side, each of them on one thread"),

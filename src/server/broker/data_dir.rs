@@ -271,8 +271,6 @@ fn recover_one(
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path));
     let version = version_file::read(&*disk, node.node_id)?.ok_or("VERSION has disappeared")?;
     data::check_repaired(&*disk, path, Some(&version))?;
-    version_file::raise_format(&*disk, version_file::FORMAT)
-        .map_err(|e| format!("VERSION cannot be written: {e}"))?;
     let mut data_dir = node.data_dirs.open(directory.id, path.to_owned(), disk, recovery.directories);
     data_dir.trash.resume().map_err(|e| format!("cannot list the trash directory: {e}"))?;
     space::make_room_for_recovery(path, &*data_dir.disk)?;

@@ -4,7 +4,6 @@ use ringlog_storage::disk::{Disk, read_file, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;
 
 /// The highest format that this binary reads. Format 7 adds the WAL's direct frames, and format 8 the state of compaction
@@ -12,9 +11,8 @@ use uuid::Uuid;
 pub const FORMAT: u32 = 10;
 /// The lowest format of each directory of a broker that has several. Older versions would take one for the whole broker.
 pub const DIRECTORIES_FORMAT: u32 = 9;
-/// The format that every start writes, and so the one that new and older directories get. It stays that of release 0.1.0,
-/// so that a rollback works. A higher format goes into `VERSION` only just before the first write that needs it, and only
-/// at a metadata level that rules out a rollback.
+/// The oldest format that this binary reads, and that of a new directory. A directory keeps its format until its broker has
+/// [registered](note_registered), so that an older release can still open it if the cluster turns out to be too old.
 pub const BASE_FORMAT: u32 = 6;
 const _: () = assert!(BASE_FORMAT <= FORMAT);
 /// Where a repair that cuts logs remembers until it ends what it has yet to do. It counts while there are partitions of which
@@ -131,18 +129,6 @@ pub fn check_format(disk: &dyn Disk) -> Result<(), String> {
     }
 }
 
-/// Gives the directory at least this format, durably. Several shards may call it at once.
-///
-/// # Errors
-/// What the disk says; `InvalidData` where the file is damaged.
-pub fn raise_format(disk: &dyn Disk, format: u32) -> io::Result<()> {
-    static WRITER: Mutex<()> = Mutex::new(());
-    let _only_writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
-    let file = read_own(disk)?;
-    // It is written even if it has the format: a killed process may not have synced it.
-    write(disk, &file.raised(format))
-}
-
 /// Notes that the process that has the folder ends in order. The next one takes that back once it is
 /// [registered](note_registered).
 ///
@@ -164,14 +150,14 @@ pub fn note_lost(disk: &dyn Disk, partitions: impl IntoIterator<Item = (Uuid, i3
     write(disk, &file)
 }
 
-/// Notes that the controller knows what was [given up](note_lost), and how the process before this one left the folder.
-/// This one has yet to [end in order](mark_clean).
+/// Records that the controller knows about [lost records](note_lost) and the last shutdown, and gives the directory
+/// [`FORMAT`]. The shards start only afterwards.
 ///
 /// # Errors
 /// What the disk says; `InvalidData` where the file is damaged.
 pub fn note_registered(disk: &dyn Disk) -> io::Result<()> {
     let file = read_own(disk)?;
-    let noted = VersionFile { clean: false, lost: Vec::new(), ..file.clone() };
+    let noted = VersionFile { clean: false, lost: Vec::new(), ..file.clone() }.raised(FORMAT);
     if noted == file { Ok(()) } else { write(disk, &noted) }
 }
 
