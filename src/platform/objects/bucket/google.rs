@@ -63,6 +63,9 @@ fn source(credentials: &Credentials, variable: Lookup) -> Result<Source, String>
 /// The provider signs its own tokens, without a request. The library exposes it only through a client, and its errors
 /// can quote the key.
 fn parse_key(builder: GoogleCloudStorageBuilder, text: &str) -> Result<GcpCredentialProvider, String> {
+    if crate::text::is_malformed(text) {
+        return Err("it has bytes that are not UTF-8".to_owned());
+    }
     let client = builder.with_service_account_key(text).build();
     Ok(client.map_err(|_| "it is not the JSON key of a service account")?.credentials().clone())
 }
