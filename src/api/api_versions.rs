@@ -1,7 +1,7 @@
 //! ApiVersions (18): what this broker speaks (KIP-35, KIP-511) and which features it has (KIP-584).
 //!
 //! Features come from the image: finalized levels as they are, supported ranges from this broker's registration.
-//! `group.version`, `share.version`, `streams.version` and `transaction.version` follow from the metadata level. `metadata.version`
+//! `group.version`, `share.version`, `streams.version` and `transaction.version` have fixed levels. `metadata.version`
 //! and `kraft.version` speak of Kafka's own metadata log and are never there. Kafka UI takes the version of Kafka from the
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 

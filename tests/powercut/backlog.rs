@@ -1,10 +1,10 @@
 //! A consumer that is behind, on a drive whose limit keeps it from catching up.
 
 use crate::is_available;
+use ringlog_test_support::meter::Limits;
 use ringlog_tests::broker::{Broker, Start, eventually};
 use ringlog_tests::cli::{Running, run};
 use ringlog_tests::drive::disk::{Disk, Image, Survivors};
-use ringlog_test_support::meter::Limits;
 use ringlog_tests::drive::mount::{Cache, Mount, XFS};
 
 const LIMITS: Limits = Limits { bytes_per_s: 8_000_000, operations_per_s: 8_000, latency_ns: 200_000 };

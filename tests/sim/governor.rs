@@ -2,7 +2,6 @@
 //! drive keeps no data, and background writes reach it unscheduled.
 
 use crate::disk::SimDisk;
-use ringlog_test_support::meter::{Limits, Meter};
 use crate::rng::Rng;
 use crate::traffic::checked;
 use ringlog_machine::base::io::{
@@ -17,6 +16,7 @@ use ringlog_storage::store::{
 };
 use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::WalSettings;
+use ringlog_test_support::meter::{Limits, Meter};
 use std::collections::{BTreeMap, VecDeque};
 
 const SECOND_NS: u64 = 1_000_000_000;

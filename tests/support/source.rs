@@ -72,7 +72,8 @@ impl Gen {
 
     /// A string, with characters of one to four bytes.
     pub fn str<T: From<StrBytes>>(&mut self) -> T {
-        let text: String = (0..self.count()).map(|_| ['a', '7', '-', 'ä', '語', '🦀'][self.below(6)]).collect();
+        let text: String =
+            (0..self.count()).map(|_| ['a', '7', '-', 'ä', '語', '🦀'][self.below(6)]).collect();
         StrBytes::from_string(text).into()
     }
 

@@ -98,6 +98,18 @@ fn nothing_is_left_for_later() {
 }
 
 #[test]
+fn no_attribute_hides_a_module_or_an_item() {
+    let mut found = Vec::new();
+    for file in files::rust() {
+        let code = code_only(&file.text);
+        for (at, _) in ["#[path", "doc(hidden)"].into_iter().flat_map(|text| code.match_indices(text)) {
+            found.push(format!("{}:{}", file.path, line_of(&code, at)));
+        }
+    }
+    report("`path` and `doc(hidden)` attributes", &found);
+}
+
+#[test]
 fn ignored_tests_say_why() {
     let mut found = Vec::new();
     for file in files::rust() {

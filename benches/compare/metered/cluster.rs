@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_platform::clock::monotonic_ns;
-use ringlog_tests::drive::meter::Limits;
+use ringlog_test_support::meter::Limits;
 use serde_json::Value;
 
 use super::{PARTITIONS, durations, limit, load_at, measure_client, start, topic};

@@ -14,8 +14,8 @@ pub mod page;
 use std::process::Command;
 
 use clap::ValueEnum;
+use ringlog_test_support::meter::Limits;
 use ringlog_tests::drive::disk::{Disk, Image, Survivors, reserve_memory};
-use ringlog_tests::drive::meter::Limits;
 use ringlog_tests::drive::mount::{Cache, EXT4, Mount, XFS};
 
 use crate::generator::{Topic, number, without_errors};

@@ -3,16 +3,16 @@
 
 mod java;
 
-use ringlog_test_support::allocator::{Counting, peak_of};
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use proptest::prelude::*;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::guard::{self, Served};
 use ringlog_net::produce::ProduceRequest;
-use ringlog_wire::{Cause, GuardError};
+use ringlog_test_support::allocator::{Counting, peak_of};
 use ringlog_test_support::requests;
 use ringlog_test_support::source::Gen;
+use ringlog_wire::{Cause, GuardError};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -56,7 +56,7 @@ fn mutate(body: &mut Vec<u8>, seed: u64) {
         let at = random.below(body.len() + 1);
         match random.below(7) {
             0 => body.truncate(at),
-            1 => body.insert(at, random.next() as u8),
+            1 => body.insert(at, random.u64() as u8),
             2 if at < body.len() => body[at] = [0, 1, 0x7f, 0x80, 0xff][random.below(5)],
             3 if at < body.len() => body[at] = body[at].wrapping_add(1),
             4 if at + 4 <= body.len() => {

@@ -3,7 +3,6 @@
 
 mod generate;
 
-use ringlog_test_support::allocator::{Counting, peak_of};
 use bytes::Bytes;
 use generate::{hello, identity, message};
 use proptest::prelude::*;
@@ -11,6 +10,7 @@ use ringlog_net::peer::{
     Decoder, Expect, Frame, FrameError, HEAD_BYTES, Kind, Message, Refusal, RefusalReason, Stream,
     VERSION_HIGHEST,
 };
+use ringlog_test_support::allocator::{Counting, peak_of};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;

@@ -52,7 +52,7 @@ pub struct StartArgs {
     /// Core for the thread that runs Raft and the controller
     #[arg(long, value_name = "N")]
     pub control_core: Option<u32>,
-    /// Raise the metadata level of a cluster from before 0.5.0 to 14. Stop all brokers first; there is no rollback
+    /// Raise a lower metadata level to 14. Stop all brokers first; there is no rollback
     #[arg(long)]
     pub upgrade: bool,
     /// Configuration file: Kafka's server.properties, or TOML with the same keys [env: RINGLOG_CONFIG]

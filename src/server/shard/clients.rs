@@ -94,13 +94,8 @@ fn open(
     match set_up.and_then(|()| PollableFd::new(socket)) {
         Ok(socket) if !shard.clients.is_stopping.get() => {
             let share = usize::try_from(config.budget_request_bytes).unwrap_or(usize::MAX) / SHARES;
-            let mut conn = Conn::new(
-                shard.memory.next_waiter_id(),
-                peer,
-                Transport::new(socket),
-                limits,
-                share,
-            );
+            let mut conn =
+                Conn::new(shard.memory.next_waiter_id(), peer, Transport::new(socket), limits, share);
             if let Some(listener) = listener {
                 conn.set_listener(listener);
             }

@@ -12,7 +12,6 @@ pub(super) mod sasl;
 mod write;
 
 use crate::clock::{monotonic_ms, monotonic_ns};
-use crate::runtime::fd::UringFd;
 use crate::runtime::signal::Signal;
 use crate::runtime::{oneshot, task};
 use crate::security::Listener;
@@ -33,7 +32,7 @@ use ringlog_net::fetch::Part;
 use ringlog_net::frame::RequestHead;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Poll, Waker};

@@ -1,6 +1,6 @@
 //! Sends commands and queries to the active controller, through the control executor's mailbox.
 
-use super::{PROPOSAL_MS, Shard, outbox};
+use super::{Shard, outbox};
 use crate::clock::monotonic_ms;
 use crate::node::ControlMessage;
 use crate::runtime::oneshot;
@@ -10,6 +10,7 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, Reply};
 use ringlog_machine::cluster::security::request as security;
 use ringlog_machine::control_plane::balance::{self, Change, Query};
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use std::time::Duration;
 
 /// The timeout of a request to the balancer. It is short, so that a client soon tries another broker.
@@ -30,7 +31,7 @@ pub(super) async fn alter_security(
     shard: &Shard,
     request: security::Request,
 ) -> Result<security::Response, ApiError> {
-    let deadline_ms = monotonic_ms() + PROPOSAL_MS;
+    let deadline_ms = monotonic_ms() + PROPOSAL_TIMEOUT_MS;
     while let Some(timeout_ms) = deadline_ms.checked_sub(monotonic_ms()) {
         match submit(shard, Command::AlterSecurity(request.clone()), timeout_ms).await {
             Ok(Reply::SecurityAltered(result)) => return result,

@@ -5,7 +5,7 @@
 use super::host::{ShardHost, WaitToken};
 use super::{
     Commit, Shard, archive, cleaner, controller, decompress, fetch, groups, outbox, peers, produce, share,
-    storage_io, transactions, watch,
+    storage_io, transactions,
 };
 use crate::logging;
 use crate::runtime::signal::Signal;
@@ -165,7 +165,9 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
     match effect {
         Effect::Appended(part, result) => produce::complete(shard, part, result),
         Effect::ReleaseMemory(part, bytes) => produce::release_memory(shard, &part, bytes),
-        Effect::Completed(WaitToken::Poll(watcher), _) => watcher.upgrade().iter().for_each(|signal| signal.set()),
+        Effect::Completed(WaitToken::Poll(watcher), _) => {
+            watcher.upgrade().iter().for_each(|signal| signal.set())
+        }
         Effect::Completed(WaitToken::Subscriber(watcher), _) => fetch::notify(shard, watcher.0, watcher.1),
         Effect::Completed(WaitToken::Task(task), result) => _ = task.send(result),
         Effect::Imported(WaitToken::Import(task), result) => _ = task.send(result),

@@ -141,7 +141,7 @@ pub(super) async fn read_once<T: Send + 'static>(
 /// Waits for a client's read, unless the drive hangs. The client then gets an error, and holds no memory for that drive.
 async fn unless_hung<T>(shard: &Shard, volume: VolumeIx, read: impl Future<Output = T>) -> Option<T> {
     let hang = async {
-        shard.timers.until(|| shard.shared.data_dirs[volume].state().has_hung_read).await;
+        shard.timers.until(|| shard.shared.data_dirs[volume].reads.is_hung()).await;
         None
     };
     hang.or(async { Some(read.await) }).await

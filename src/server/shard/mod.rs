@@ -109,7 +109,6 @@ use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse, Rec
 use ringlog_machine::control_plane::peer::Identity;
 use ringlog_machine::coordinators::coordinator::SnapshotPolicy;
 use ringlog_machine::data_plane::export::ResponseSize;
-pub(crate) use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS as PROPOSAL_MS;
 use ringlog_machine::data_plane::replica::{ReplicaManager, ShardIdentity, TopicView};
 use ringlog_machine::shard::ShardMachine;
 use ringlog_storage::store::Store;

@@ -53,9 +53,14 @@ pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
 }
 
 /// DeleteRecords for a partition of this shard. Returns the new log start offset once it is durable on the ISR.
-pub(super) async fn delete_records(shard: &Rc<Shard>, query: About<i64>, timeout_ms: u64) -> Result<i64, ErrorCode> {
+pub(super) async fn delete_records(
+    shard: &Rc<Shard>,
+    query: About<i64>,
+    timeout_ms: u64,
+) -> Result<i64, ErrorCode> {
     let (now, About { key, leader_epoch, question: offset }) = (shard.timing.read_time(), query);
-    let delete = |token| shard.input().replicas.delete_records(now, (&key, leader_epoch), offset, timeout_ms, token);
+    let delete =
+        |token| shard.input().replicas.delete_records(now, (&key, leader_epoch), offset, timeout_ms, token);
     WaitToken::wait(delete).await
 }
 
@@ -74,7 +79,8 @@ pub(super) async fn epoch_end(shard: &Rc<Shard>, query: About<i32>) -> Result<Ep
     let archived = archived_epoch_end(shard, key, epoch).await;
     let replicas = shard.replicas();
     let partition = replicas.table().find_leader(key, leader_epoch)?;
-    let (epoch, end_offset) = archived.or_else(|| replicas.view().epoch_end(partition, epoch)).unwrap_or((-1, -1));
+    let (epoch, end_offset) =
+        archived.or_else(|| replicas.view().epoch_end(partition, epoch)).unwrap_or((-1, -1));
     Ok(EpochEnd { epoch, end_offset })
 }
 

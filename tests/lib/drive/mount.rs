@@ -6,7 +6,6 @@
 //! death of the test process closes the connection, which fails all pending I/O.
 
 use super::disk::{DISK_BYTES, Disk, PowerOff};
-use ringlog_test_support::meter::{Limits, Meter};
 use crate::broker::folder;
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
@@ -14,6 +13,7 @@ use fuser::{
     ReplyOpen, ReplyWrite, Request, WriteFlags,
 };
 use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
+use ringlog_test_support::meter::{Limits, Meter};
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;

@@ -8,9 +8,9 @@ use ringlog_net::fetch::{FetchPartition, FetchRequest};
 use ringlog_net::frame::{self, FrameLimits, RequestHead, Scan};
 use ringlog_net::guard;
 use ringlog_net::produce::ProduceRequest;
-use ringlog_wire::{Cause, GuardError, TopicRef};
 use ringlog_test_support::requests;
 use ringlog_test_support::source::Gen;
+use ringlog_wire::{Cause, GuardError, TopicRef};
 use uuid::Uuid;
 
 const LIMITS: FrameLimits = FrameLimits { produce_bytes_max: 1 << 20, other_bytes_max: 1 << 16 };

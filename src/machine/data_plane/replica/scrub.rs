@@ -243,7 +243,7 @@ impl Scrubber {
         if rest.next().is_some() {
             self.scan = Some(scan);
         } else {
-            scan.tasks.sort_by(|a, b| a.due_ms.cmp(&b.due_ms));
+            scan.tasks.sort_by_key(|task| task.due_ms);
             (self.tasks, self.scanned_ms) = (scan.tasks.into(), Some(scan.began_ms));
         }
     }

@@ -43,7 +43,7 @@ pub struct Partition {
     pub is_leader: bool,
     /// Whether it has had several replicas since it was opened.
     pub is_replicated: bool,
-    /// Set if the topic is compacted, and the metadata level allows that.
+    /// Set if the topic is compacted.
     pub compaction: Option<CompactionConfig>,
     /// Whether a coordinator is replaying the log.
     pub(super) is_loading: bool,

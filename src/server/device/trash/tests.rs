@@ -6,8 +6,6 @@ use ringlog_storage::disk::{Entry, RealDisk, remove_tree};
 use ringlog_storage::layout::CHECKPOINT;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::small_disk::{DISK_BYTES, with_small_disk};
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
 const MIB: u64 = 1 << 20;
@@ -118,23 +116,15 @@ fn the_rename_is_durable_before_the_first_truncation_also_after_a_restart() {
 }
 
 #[test]
-fn a_file_is_truncated_only_after_its_last_mapping_and_bytes_in_a_socket_survive() {
+fn a_file_is_truncated_only_after_its_last_reader() {
     let root = folder();
     let fixture = Fixture::with_segment(root.path());
-    let mapping = fixture.disk.open(SEGMENT, Open::Read).unwrap().share(BYTES).unwrap();
+    let reader = fixture.disk.open(SEGMENT, Open::Read).unwrap();
     fixture.disk.remove_file(SEGMENT).unwrap();
     assert_eq!([(); 4].map(|()| fixture.step())[2..], [Step::Check; 2]);
-    assert!(is_intact((*mapping).as_ref()));
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut received = [0; 8192];
-    TcpStream::connect(listener.local_addr().unwrap())
-        .unwrap()
-        .write_all(&(*mapping).as_ref()[..8192])
-        .unwrap();
-    drop(mapping);
+    assert_eq!(fixture.lengths(), [BYTES]);
+    drop(reader);
     assert!(fixture.drain() >= 3);
-    listener.accept().unwrap().0.read_exact(&mut received).unwrap();
-    assert!(received == [7; 8192]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::{Call, MISMATCH};
 use crate::logging;
 use crate::runtime::task;
 use crate::shard::memory::Held;
-use crate::shard::{PROPOSAL_MS, access, controller, quotas};
+use crate::shard::{access, controller, quotas};
 use crate::telemetry::levels;
 use crate::tls::alter::{Given, Receiver};
 use kafka_protocol::messages::*;
@@ -19,6 +19,7 @@ use ringlog_machine::cluster::metadata::directories::DirectoryState;
 use ringlog_machine::cluster::metadata::{
     AlterOp, ApiError, Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply,
 };
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -214,7 +215,7 @@ async fn reload_certificates<C>(
 /// The result for each resource of the command. There is no command if planning refused every resource.
 async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource, ()> {
     let Some(command) = command else { return Ok(Vec::new()) };
-    match controller::submit(&call.shard, command, PROPOSAL_MS).await? {
+    match controller::submit(&call.shard, command, PROPOSAL_TIMEOUT_MS).await? {
         Reply::Altered(results) => Ok(results),
         _ => unreachable!("{MISMATCH}"),
     }
@@ -223,7 +224,7 @@ async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource
 /// Submits the changes of groups, and stores their results in `changes`.
 async fn alter_groups<C>(call: &Call, command: Option<Command>, changes: &mut Changes<C>) {
     let Some(command) = command else { return };
-    match controller::submit(&call.shard, command, PROPOSAL_MS).await.map_err(ApiError::bare) {
+    match controller::submit(&call.shard, command, PROPOSAL_TIMEOUT_MS).await.map_err(ApiError::bare) {
         Ok(Reply::GroupsAltered(results)) => {
             let mut errors = results.iter().filter_map(|result| result.as_ref().err());
             if let Some(error) = errors.find(|error| error.code == ErrorCode::POLICY_VIOLATION) {

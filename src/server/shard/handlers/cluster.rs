@@ -3,7 +3,7 @@
 use super::admin::{change_ms, submit, submit_for};
 use super::{Call, MISMATCH};
 use crate::clock::monotonic_ms;
-use crate::shard::{PROPOSAL_MS, access, controller};
+use crate::shard::{access, controller};
 use kafka_protocol::messages::*;
 use kafka_protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, UnregisterControllerRequest, UnregisterControllerResponse,
@@ -19,9 +19,10 @@ use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{ApiError, Command, PartitionResult, Reply, leaderless};
 use ringlog_machine::cluster::security::acl::{Operation, ResourceType};
 use ringlog_machine::control_plane::control::{QuorumRequest, QuorumResponse, VoterChange};
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
-const QUORUM_MS: u64 = PROPOSAL_MS / 2;
+const QUORUM_MS: u64 = PROPOSAL_TIMEOUT_MS / 2;
 const LOG_ENDS_POLL_MS: u64 = 100;
 
 pub(super) async fn describe_quorum(

@@ -6,7 +6,7 @@ use crate::clock::monotonic_ms;
 use crate::host;
 use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
-use crate::shard::{PROPOSAL_MS, Shard, queries, scrub};
+use crate::shard::{Shard, queries, scrub};
 use kafka_protocol::messages::*;
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_api::access::Authorized;
@@ -17,6 +17,7 @@ use ringlog_api::scrub::{ScrubRequest, ScrubResponse};
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::directories::DirectoryState;
 use ringlog_machine::cluster::metadata::{Command, Reply};
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use ringlog_machine::data_plane::replica::scrub::Report;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 /// The most moves in one command.
 const MOVES_MAX: usize = 1_000;
 /// The request has no timeout. This is half as long as Kafka's clients wait.
-const ALTER_TIMEOUT_MS: u64 = PROPOSAL_MS / 2;
+const ALTER_TIMEOUT_MS: u64 = PROPOSAL_TIMEOUT_MS / 2;
 
 pub(super) async fn describe_log_dirs(
     call: &Call,

@@ -4,7 +4,7 @@ use super::{Call, HandlerError};
 use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
 use crate::shard::connection::Response;
-use crate::shard::{PROPOSAL_MS, Shard, access, bootstrap, controller, fetch, queries, transactions};
+use crate::shard::{Shard, access, bootstrap, controller, fetch, queries, transactions};
 use ringlog_api::access::Authorized;
 use ringlog_api::alter_backup::{AlterBackupRequest, AlterBackupResponse};
 use ringlog_api::export::{ExportRequest, ExportResponse};
@@ -17,6 +17,7 @@ use ringlog_machine::cluster::security::request::{CredentialChange, Request};
 use ringlog_machine::coordinators::transaction::Input;
 use ringlog_machine::data_plane::export::wire::{Altered, ExportHead, PartitionHead};
 use ringlog_machine::data_plane::export::{self, Action, Alter, Export, Metadata, Position};
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use ringlog_machine::data_plane::replica::{self, PartitionRead};
 use ringlog_machine::tiered::archive::pointer::ArchiveChange;
 use ringlog_net::fetch::Part;
@@ -106,7 +107,7 @@ async fn hold(shard: &Rc<Shard>, coordinators: &[i32], input: Input) -> Altered 
 
 async fn report(shard: &Shard) -> Altered {
     let command = Command::ReportBackup { time_ms: shard.timing.read_time().wall_ms };
-    match controller::submit(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)? {
+    match controller::submit(shard, command, PROPOSAL_TIMEOUT_MS).await.map_err(ApiError::bare)? {
         Reply::BackupReported(result) => result.map(|()| Vec::new()),
         _ => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
     }
@@ -118,7 +119,7 @@ async fn take_over(shard: &Shard) -> Altered {
         let to = from.taking_over(shard.timing.read_time().wall_ms, uuid::Uuid::new_v4().as_u64_pair().0);
         // Only a concurrent take-over refuses it.
         let command = Command::AlterArchives(vec![ArchiveChange::SetClaim { from, to }]);
-        controller::submit(shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)?;
+        controller::submit(shard, command, PROPOSAL_TIMEOUT_MS).await.map_err(ApiError::bare)?;
     }
     Ok(Vec::new())
 }

@@ -4,7 +4,7 @@ use super::{Call, MISMATCH};
 use crate::logging;
 use crate::runtime::oneshot;
 use crate::shard::host::WaitToken;
-use crate::shard::{PROPOSAL_MS, Shard, controller, queries};
+use crate::shard::{Shard, controller, queries};
 use ringlog_api::access::Authorized;
 use ringlog_api::import::{
     AlterImportsRequest, AlterImportsResponse, DescribeImportsRequest, DescribeImportsResponse,
@@ -15,6 +15,7 @@ use ringlog_machine::cluster::metadata::{ApiError, Command, Reply};
 use ringlog_machine::data_plane::import::request::{
     Change, Changed, ImportPartition, ImportRequest, ImportResponse,
 };
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use std::rc::Rc;
 
 /// Every partition is passed to its shard before the first wait, which keeps the order of the connection.
@@ -39,7 +40,7 @@ pub(super) async fn alter(call: &Call, request: Authorized<AlterImportsRequest>)
 async fn submit(shard: &Shard, change: Change) -> Changed {
     // An older controller does not respond to the command.
     shard.image().check_import_change_level(&change)?;
-    match controller::submit(shard, Command::AlterImports(change), PROPOSAL_MS)
+    match controller::submit(shard, Command::AlterImports(change), PROPOSAL_TIMEOUT_MS)
         .await
         .map_err(ApiError::bare)?
     {

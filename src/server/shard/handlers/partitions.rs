@@ -10,7 +10,6 @@ use ringlog_api::access::Authorized;
 use ringlog_api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use ringlog_api::partitions::About;
 use ringlog_api::{delete_records, describe_producers, list_offsets, offset_for_leader_epoch};
-use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::data_plane::replica::CompactionStatus;
 use std::rc::Rc;
 
@@ -37,7 +36,8 @@ pub(super) async fn delete_records(
         replicas.table().topic(topic.id).expect("a shard knows every topic of its image").cleanup_policy.get()
     });
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
-    let delete = async move |owner: &Rc<Shard>, query| queries::delete_records(owner, query, timeout_ms).await;
+    let delete =
+        async move |owner: &Rc<Shard>, query| queries::delete_records(owner, query, timeout_ms).await;
     let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, delete).await;
     delete_records::reply(plan, answers)
 }
@@ -47,7 +47,8 @@ pub(super) async fn offset_for_leader_epoch(
     request: Authorized<OffsetForLeaderEpochRequest>,
 ) -> OffsetForLeaderEpochResponse {
     let mut plan = offset_for_leader_epoch::plan(&request, &call.shard.image());
-    let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, queries::epoch_end).await;
+    let answers =
+        queries::spread(&call.shard, plan.take_questions(), |query| query.key, queries::epoch_end).await;
     offset_for_leader_epoch::reply(plan, answers)
 }
 

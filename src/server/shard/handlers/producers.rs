@@ -4,12 +4,13 @@ use super::{Call, transactions};
 use crate::logging;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
-use crate::shard::{PROPOSAL_MS, Shard, controller};
+use crate::shard::{Shard, controller};
 use kafka_protocol::messages::*;
 use ringlog_api::access::Authorized;
 use ringlog_api::init_producer_id;
 use ringlog_machine::base::error::ErrorCode;
 use ringlog_machine::cluster::metadata::{Command, Reply};
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -75,7 +76,7 @@ async fn new_producer_ids(shard: &Rc<Shard>) {
 }
 
 async fn allocate_producer_ids(shard: Rc<Shard>) {
-    match controller::submit(&shard, Command::AllocateProducerIds, PROPOSAL_MS).await {
+    match controller::submit(&shard, Command::AllocateProducerIds, PROPOSAL_TIMEOUT_MS).await {
         Ok(Reply::ProducerIds(Ok((first, count)))) => {
             shard.requests.producer_ids.block.set((first, first + count))
         }

@@ -8,11 +8,12 @@ use crate::runtime::task::begin_later;
 use crate::shard::host::RequestToken;
 use crate::shard::memory::Held;
 use crate::shard::storage_io::hold_unless_hung;
-use crate::shard::{PROPOSAL_MS, Shard, controller, coordinators, fetch, file_reads, handlers, queries};
+use crate::shard::{Shard, controller, coordinators, fetch, file_reads, handlers, queries};
 use ringlog_api::partitions::About;
 use ringlog_machine::base::budget::Class;
 use ringlog_machine::cluster::metadata::{Command, NewTopic, Reply};
 use ringlog_machine::coordinators::share::{DeadLetterJob, PartitionId, Poll, ShareEffect, ShareRead};
+use ringlog_machine::data_plane::replica::PROPOSAL_TIMEOUT_MS;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 
@@ -99,7 +100,7 @@ async fn create_topic(shard: Rc<Shard>, topic: NewTopic) {
         return;
     }
     let command = Command::CreateTopics { topics: vec![topic], validate_only: false };
-    if let Ok(Reply::Created(created)) = controller::submit(&shard, command, PROPOSAL_MS).await {
+    if let Ok(Reply::Created(created)) = controller::submit(&shard, command, PROPOSAL_TIMEOUT_MS).await {
         handlers::log_not_created(&Ok(created));
     }
     creating.borrow_mut().remove(&name);

@@ -111,7 +111,8 @@ fn frames_after(change: fn(&mut Store<Vec<u8>>, PartitionIx)) -> Vec<bool> {
 
 #[test]
 fn no_frame_overtakes_gathered_batches() {
-    let changes: [fn(&mut Store<Vec<u8>>, PartitionIx); 7] = [
+    type Change = fn(&mut Store<Vec<u8>>, PartitionIx);
+    let changes: [Change; 7] = [
         |store, ix| _ = store.start_epoch(ix, 1),
         |store, ix| _ = store.note_high_watermark(ix, 2),
         |store, ix| store.note_in_memory(ix, true),

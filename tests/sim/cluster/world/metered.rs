@@ -2,11 +2,11 @@
 
 use super::{ShardId, World, directories, shard_moves, stalls};
 use crate::counts::Counts;
-use ringlog_test_support::meter::{Limits, Meter};
 use crate::pace;
 use crate::rng::Rng;
 use crate::seeds::{Simulated, run_all, run_seed};
 use ringlog_storage::store::VolumeIx;
+use ringlog_test_support::meter::{Limits, Meter};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
