@@ -231,7 +231,7 @@ mod tests {
         let cli = Cli::try_parse_from(line.split_whitespace()).unwrap();
         let Command::Start(start::StartCommand { args, .. }) = cli.command else { panic!("start") };
         assert_eq!((args.voters.len(), args.join.len(), args.settings.len()), (2, 2, 2));
-        assert_eq!((args.http.as_str(), args.node_id, args.shards), ("off", 7, Some(2)));
+        assert_eq!((args.http.as_str(), args.node_id, args.cpu.shards), ("off", 7, Some(2)));
     }
 
     #[test]
@@ -240,7 +240,7 @@ mod tests {
         let Command::Start(start::StartCommand { args, .. }) = cli.command else { panic!("start") };
         assert_eq!(args.data_dir[0].to_str(), Some("./ringlog-data"));
         assert_eq!((args.listen.as_str(), args.http.as_str()), ("127.0.0.1:9092", "127.0.0.1:9640"));
-        assert_eq!((args.node_id, args.log.as_str()), (1, "info"));
+        assert_eq!((args.node_id, args.logging.log.as_str()), (1, "info"));
         assert!(args.voters.is_empty() && args.peer_listen.is_none());
     }
 

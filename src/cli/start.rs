@@ -32,12 +32,13 @@ use std::sync::{Arc, mpsc};
 pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     let Resolved { command: StartCommand { args, .. }, settings, notices } =
         resolve(command, std::env::vars_os(), host::name::HostNames::look_up).map_err(report)?;
-    if let Some(cores) = &args.cores {
+    if let Some(cores) = &args.cpu.cores {
         // Before any thread starts: those that are not pinned stay there too.
         host::stay_on(&cores.0).map_err(|e| Failure::usage(format!("--cores: {e}")))?;
     }
-    let StartArgs { log_format, ephemeral, console, registry, .. } = args;
-    start_logging(&args.log, log_format)?;
+    let StartArgs { ephemeral, console, registry, .. } = args;
+    let log_format = args.logging.log_format;
+    start_logging(&args.logging.log, log_format)?;
     notices.iter().for_each(Notice::log);
     let options = options(args, settings);
     let medium = if ephemeral { Medium::DiskOrMemory } else { Medium::Disk };
@@ -97,9 +98,9 @@ fn options(args: StartArgs, settings: Settings) -> Options {
         peer_advertise: args.peer_advertise,
         voters: args.voters.into_iter().map(|voter| (voter.id, voter.address)).collect(),
         join: args.join,
-        shards: args.shards.map(core),
-        cores: args.cores.map(|list| list.0.into_iter().map(core).collect()),
-        control_core: args.control_core.map(core),
+        shards: args.cpu.shards.map(core),
+        cores: args.cpu.cores.map(|list| list.0.into_iter().map(core).collect()),
+        control_core: args.cpu.control_core.map(core),
         upgrade: args.upgrade,
         settings,
     }

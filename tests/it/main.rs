@@ -91,6 +91,7 @@
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
 //! | `transactions` | commits, aborts and `read_committed` through kills and a full disk; the `transaction` command |
 //! | `tune` | `ringlog tune` against a fake `/sys` and `/proc` |
+//! | `upgrade` | a cluster below metadata level 14: the refusal, and `--upgrade` |
 //! | `users` | SCRAM credentials, quota entries and the first admin in the metadata |
 //! | `wal_room` | files of the log that are not needed are given back |
 //! | `wrong_directory` | a start on the wrong data directory does not lock out the right one |

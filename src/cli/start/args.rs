@@ -43,15 +43,8 @@ pub struct StartArgs {
     /// Rack of this broker, for replica placement and fetching from the nearest replica
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
-    /// Number of shards, the threads that own partitions [default: cores minus one physical core]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    pub shards: Option<u32>,
-    /// Cores to run on, such as 0-3,6; threads are pinned if there are 4 or more [default: all allowed cores]
-    #[arg(long, value_name = "LIST", value_parser = units::core_list)]
-    pub cores: Option<CoreList>,
-    /// Core for the thread that runs Raft and the controller
-    #[arg(long, value_name = "N")]
-    pub control_core: Option<u32>,
+    #[command(flatten)]
+    pub cpu: CpuArgs,
     /// Raise a lower metadata level to 14. Stop all brokers first; there is no rollback
     #[arg(long)]
     pub upgrade: bool,
@@ -61,12 +54,8 @@ pub struct StartArgs {
     /// Set any key of the configuration file; repeatable
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = units::name_value)]
     pub settings: Vec<(String, String)>,
-    /// Log level: error, warn, info, debug, trace, or a filter such as info,ringlog::shard=debug
-    #[arg(long, value_name = "LEVEL", default_value = "info")]
-    pub log: String,
-    /// Log format
-    #[arg(long, value_name = "FORMAT", default_value = "text")]
-    pub log_format: LogFormat,
+    #[command(flatten)]
+    pub logging: LogArgs,
     // The full path makes clap parse the whole `Option`, which is `None` for `off`.
     /// Also run the web console, on this loopback address or 127.0.0.1:9680
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "on")]
@@ -85,6 +74,29 @@ pub struct StartArgs {
     /// Read the variables and files of the image `apache/kafka`. Only the image's script passes it
     #[arg(long, hide = true)]
     pub kafka_image: bool,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct CpuArgs {
+    /// Number of shards, the threads that own partitions [default: cores minus one physical core]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub shards: Option<u32>,
+    /// Cores to run on, such as 0-3,6; threads are pinned if there are 4 or more [default: all allowed cores]
+    #[arg(long, value_name = "LIST", value_parser = units::core_list)]
+    pub cores: Option<CoreList>,
+    /// Core for the thread that runs Raft and the controller
+    #[arg(long, value_name = "N")]
+    pub control_core: Option<u32>,
+}
+
+#[derive(Args, Debug, Clone)]
+pub struct LogArgs {
+    /// Log level: error, warn, info, debug, trace, or a filter such as info,ringlog::shard=debug
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
+    pub log: String,
+    /// Log format
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    pub log_format: LogFormat,
 }
 
 /// `HOST:PORT`, or `:PORT`.

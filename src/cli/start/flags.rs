@@ -50,11 +50,11 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
     chooser.set("join", bootstrap, &mut args.join, |text| split_list(text).map(server).collect());
     chooser.set("rack", rack, &mut args.rack, |text| Ok(Some(text.to_owned())));
     chooser.set("http", None, &mut args.http, super::args::http_address);
-    chooser.set("shards", None, &mut args.shards, |text| at_least(1, text).map(Some));
-    chooser.set("cores", None, &mut args.cores, |text| units::core_list(text).map(Some));
-    chooser.set("control-core", None, &mut args.control_core, |text| at_least(0, text).map(Some));
-    chooser.set("log", None, &mut args.log, |text| filter_of(text).map(|_| text.to_owned()));
-    chooser.set("log-format", None, &mut args.log_format, |text| {
+    chooser.set("shards", None, &mut args.cpu.shards, |text| at_least(1, text).map(Some));
+    chooser.set("cores", None, &mut args.cpu.cores, |text| units::core_list(text).map(Some));
+    chooser.set("control-core", None, &mut args.cpu.control_core, |text| at_least(0, text).map(Some));
+    chooser.set("log", None, &mut args.logging.log, |text| filter_of(text).map(|_| text.to_owned()));
+    chooser.set("log-format", None, &mut args.logging.log_format, |text| {
         LogFormat::from_str(text, true)
             .map_err(|_| format!("`{text}` is not a log format; write text or json"))
     });

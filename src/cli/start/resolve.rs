@@ -175,13 +175,13 @@ fn variables_read(entries: &[Entry]) -> Option<Notice> {
 
 fn check_log_and_cores(command: &StartCommand, chosen: &Chosen) -> Vec<Problem> {
     let args = &command.args;
-    let log = filter_of(&args.log)
+    let log = filter_of(&args.logging.log)
         .err()
-        .map(|why| Origin::CommandLine.problem(format!("--log {}: {why}", args.log)));
+        .map(|why| Origin::CommandLine.problem(format!("--log {}: {why}", args.logging.log)));
     let allowed = host::allowed_cores().ok();
     let is_missing =
         |core: &&u32| allowed.as_ref().is_some_and(|allowed| !allowed.contains(&(**core as usize)));
-    let missing = args.cores.iter().flat_map(|cores| &cores.0).find(is_missing);
+    let missing = args.cpu.cores.iter().flat_map(|cores| &cores.0).find(is_missing);
     let cores = missing.map(|core| {
         let why = format!("core {core} does not exist or is outside this process's CPU affinity");
         chosen

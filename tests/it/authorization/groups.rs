@@ -35,7 +35,7 @@ pub(super) fn describe_offsets(group: &str, topics: Option<&[&str]>) -> Describe
     let group = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(text(group).into())
         .with_topics(topics.map(|topics| topics.iter().map(of).collect()));
-    DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]).into()
+    DescribeShareGroupOffsetsRequest::default().with_groups(vec![group])
 }
 
 pub(super) fn alter_offsets(group: &str, topics: &[&str], offset: i64) -> AlterShareGroupOffsetsRequest {

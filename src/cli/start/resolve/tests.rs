@@ -72,7 +72,7 @@ fn flags_override_the_environment_which_overrides_the_file() {
     let file = "broker.id=5\nnum.partitions=5\nringlog.log.format=json";
     let effective = |variables, flags| {
         let resolved = run(file, variables, flags).unwrap();
-        assert_eq!(resolved.command.args.log_format, LogFormat::Json);
+        assert_eq!(resolved.command.args.logging.log_format, LogFormat::Json);
         (resolved.command.args.node_id, resolved.settings["num.partitions"].parse::<i32>().unwrap())
     };
     assert_eq!(effective("", ""), (5, 5));

@@ -14,14 +14,14 @@ pub enum LevelState {
     TooOld,
 }
 
-impl Image {
+impl LevelState {
     /// Meaningful only for an image that holds the committed metadata: an empty one counts as a new cluster's.
     #[must_use]
-    pub fn level_state(&self) -> LevelState {
-        if self.metadata_level() >= LEVEL_FLOOR {
+    pub fn of(image: &Image) -> LevelState {
+        if image.metadata_level() >= LEVEL_FLOOR {
             LevelState::Supported
-        } else if self.partition_count() == 0
-            && self.brokers().all(|broker| broker.founder_level() >= Some(LEVEL_FLOOR))
+        } else if image.partition_count() == 0
+            && image.brokers().all(|broker| broker.founder_level() >= Some(LEVEL_FLOOR))
         {
             LevelState::Founding
         } else {

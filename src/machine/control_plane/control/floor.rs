@@ -46,12 +46,12 @@ impl Floor {
     /// The image is current. Returns whether recovery may begin; if not, the read is repeated.
     pub(super) fn on_caught_up(&mut self, cx: &Context) -> bool {
         self.is_current = true;
-        cx.image().level_state() != LevelState::TooOld
+        LevelState::of(cx.image()) != LevelState::TooOld
     }
 
     /// Every broker of a new cluster asks for the raise, also one that replaces a founder.
     pub(super) fn on_recovered(cx: &Context, registration: &mut Registration) {
-        if cx.image().level_state() == LevelState::Founding {
+        if LevelState::of(cx.image()) == LevelState::Founding {
             registration.features.founder_level.get_or_insert(LEVEL_MAX);
         }
     }
@@ -73,7 +73,7 @@ impl Floor {
 
     /// Returns a command for this node's controller.
     pub(super) fn tick(&mut self, cx: &mut Context, is_controller: bool) -> Option<Command> {
-        if !self.is_current || cx.image().level_state() != LevelState::TooOld {
+        if !self.is_current || LevelState::of(cx.image()) != LevelState::TooOld {
             return None;
         }
         let level = cx.image().metadata_level();
@@ -100,5 +100,5 @@ impl Floor {
 }
 
 fn is_supported(cx: &Context) -> bool {
-    cx.image().level_state() == LevelState::Supported
+    LevelState::of(cx.image()) == LevelState::Supported
 }

@@ -25,6 +25,7 @@
 //! | `lookahead` | fetches committed entries for the shards while the local disk is stalled or the controller is unreachable |
 //! | `snapshots` | when to snapshot the image and start a new log file |
 //! | `recovery` | offline: forms a new quorum from the survivors of a lost one |
+//! | `fixture` | a node's context, for the tests |
 
 mod broker;
 mod changes;

@@ -55,7 +55,7 @@ pub enum Refusal {
 /// The directory cannot be recovered, or need not be.
 pub fn plan(stored: &Stored, me: Peer, others: &[i32], cluster: Uuid) -> Result<Recovery, Refusal> {
     let before = stored_image(stored).map_err(Refusal::Undecodable)?;
-    if before.level_state() == LevelState::TooOld {
+    if LevelState::of(&before) == LevelState::TooOld {
         return Err(Refusal::LevelTooOld(before.metadata_level()));
     }
     assert_ne!(before.cluster_id(), Some(cluster), "only a new cluster id keeps the old voters out");

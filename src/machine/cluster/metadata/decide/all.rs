@@ -53,7 +53,7 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
                 Reply::Refused(ApiError::new(ErrorCode::OPERATION_NOT_ATTEMPTED, message))
             }
             Standing::New
-                if after.level_state() == LevelState::TooOld && *command != Command::RaiseToFloor =>
+                if LevelState::of(&after) == LevelState::TooOld && *command != Command::RaiseToFloor =>
             {
                 let message = "The controller does not support the cluster's metadata level. Retry later.";
                 Reply::Refused(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message))

@@ -52,7 +52,7 @@ impl Outage {
         queue: &VecDeque<Asked>,
     ) -> Option<Vec<(i32, i64)>> {
         // No broker can register or be fenced before `--upgrade` has raised the level.
-        if cx.image().level_state() == LevelState::TooOld {
+        if LevelState::of(cx.image()) == LevelState::TooOld {
             return Some(Vec::new());
         }
         let is_registering = |broker: &Broker| {

@@ -1,3 +1,5 @@
+//! How the controller queues, batches and completes commands.
+
 use super::*;
 use crate::base::levels::{LEVEL_MAX, METADATA_LEVEL};
 use crate::cluster::metadata::fixture::{registration, topic};

@@ -1,3 +1,5 @@
+//! How a node's commands are forwarded, retried and completed.
+
 use super::*;
 use crate::cluster::metadata::{Image, TopicRef};
 use crate::control_plane::consensus::Committed;

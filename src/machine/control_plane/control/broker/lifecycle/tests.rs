@@ -1,3 +1,5 @@
+//! A broker's registration, heartbeats and controlled shutdown.
+
 use super::*;
 use crate::base::io::{DriveState, Writes};
 use crate::cluster::metadata::fixture::{Cluster, registration};
