@@ -33,7 +33,7 @@ impl Api for AddRaftVoterRequest {
     const AUDIT: Audit<Self> = Some(audit_items);
 
     fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AddRaftVoterResponse> {
-        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))).into())
+        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))))
     }
 
     fn set_throttle_ms(response: &mut AddRaftVoterResponse, ms: i32) {

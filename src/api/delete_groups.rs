@@ -37,7 +37,7 @@ impl Api for DeleteGroupsRequest {
             |group, error| {
                 DeletableGroupResult::default().with_group_id(group.clone()).with_error_code(error.0)
             },
-            |results| DeleteGroupsResponse::default().with_results(results).into(),
+            |results| DeleteGroupsResponse::default().with_results(results),
         )
     }
 

@@ -114,7 +114,7 @@ impl Api for ListOffsetsRequest {
                     .with_name(topic.name.clone())
                     .with_partitions(results.collect())
             },
-            |topics| ListOffsetsResponse::default().with_topics(topics).into(),
+            |topics| ListOffsetsResponse::default().with_topics(topics),
         )
     }
 

@@ -186,6 +186,7 @@ macro_rules! apis {
         ];
 
         /// A request of any API that has a handler, and later its response. It is an enum to avoid an allocation.
+        #[expect(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
         pub enum Exchange {
             $($name(Messages<$request>),)*
         }

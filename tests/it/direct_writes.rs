@@ -26,7 +26,7 @@ fn produce(leader: &Broker, rng: &mut Rng, sent: &mut Vec<Bytes>) {
 fn check_directories(cluster: &mut Cluster) {
     for id in 1..=3 {
         let directory = cluster.change_folder(id, folder());
-        assert_eq!(format_of(directory.path()), 7);
+        assert_eq!(format_of(directory.path()), 10);
         let _ = run(&["check", "--data-dir", directory.path().to_str().unwrap()]).done();
         cluster.change_folder(id, directory);
     }

@@ -426,9 +426,9 @@ fn a_forced_cutover_ignores_the_drift() {
 
 #[test]
 fn a_destination_at_level_14_follows_the_rules_of_its_source() {
+    let data = SINGLE.extract(1);
     let mut pair = Pair::start();
     add_rules(&pair.source);
-    let data = SINGLE.extract(1);
     pair.destination = start(data.path()).args(&["--upgrade"]).ready();
     let Pair { source, destination, .. } = &pair;
     cli(destination, "acl mode log");
