@@ -71,9 +71,7 @@ fn metadata_apis(tried: &mut Tried) {
     let named = m::ApiVersionsRequest::default()
         .with_client_software_name(text("a"))
         .with_client_software_version(text("1"));
-    tried.every_version(ApiId::ApiVersions, |v| {
-        api_versions::respond(v, &named, fixture.view())
-    });
+    tried.every_version(ApiId::ApiVersions, |v| api_versions::respond(v, &named, fixture.view()));
     tried.every_version(ApiId::ApiVersions, |_| api_versions::unsupported_version());
     let all = m::MetadataRequest::default()
         .with_topics(None)

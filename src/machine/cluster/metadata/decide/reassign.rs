@@ -211,7 +211,7 @@ fn is_stranded(before: &Partition, after: &Partition) -> bool {
 mod tests {
     use super::*;
     use crate::cluster::metadata::decide::fixture::{Cluster, registration};
-    use crate::cluster::metadata::{Command, Registration, Reply};
+    use crate::cluster::metadata::{Command, IsrChange, Registration, Reply};
     use uuid::Uuid;
 
     fn run(cluster: &mut Cluster, replicas: Option<&[i32]>, allow_factor_change: bool) -> Option<ErrorCode> {
@@ -219,6 +219,16 @@ mod tests {
         let command = Command::AlterPartitionReassignments { partitions: vec![one], allow_factor_change };
         let Reply::Reassigned(mut results) = cluster.run(&command) else { panic!() };
         results.remove(0).result.err().map(|error| error.code)
+    }
+
+    /// The leader proposes its ISR again, as it does once that has synced for a factor below three.
+    fn confirm_isr(cluster: &mut Cluster, topic: Uuid) {
+        let partition = cluster.image.partition(topic, 0).unwrap();
+        let Partition { leader_epoch, partition_epoch, .. } = **partition;
+        let isr = partition.isr.iter().map(|id| (*id, cluster.epoch(*id))).collect();
+        let changes = vec![IsrChange { topic, index: 0, leader_epoch, partition_epoch, isr }];
+        let broker = partition.leader.unwrap();
+        cluster.run(&Command::ChangeIsr { broker, epoch: cluster.epoch(broker), changes });
     }
 
     fn lists(cluster: &Cluster, id: Uuid) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
@@ -237,7 +247,7 @@ mod tests {
         assert_eq!(cluster.image.reassignments().count(), 1);
         cluster.caught_up(id, 4);
         assert_eq!(run(&mut cluster, None, false), None);
-        assert_eq!(lists(&cluster, id), (vec![2, 1, 3], vec![], vec![]));
+        assert_eq!(lists(&cluster, id), (vec![1, 2, 3], vec![], vec![]));
         assert_eq!(cluster.led(id), (Some(1), vec![1, 2, 3], vec![]));
         assert_eq!(cluster.image.reassignments().count(), 0);
         assert_eq!(cluster.image.load(4).replicas, 0);
@@ -274,6 +284,7 @@ mod tests {
         let id = cluster.on("t", &[1, 2, 3]);
         assert_eq!(run(&mut cluster, Some(&[3]), false), Some(ErrorCode::INVALID_REPLICATION_FACTOR));
         assert_eq!(run(&mut cluster, Some(&[3]), true), None);
+        confirm_isr(&mut cluster, id);
         assert_eq!(lists(&cluster, id), (vec![3], vec![], vec![]));
         assert_eq!(cluster.led(id), (Some(3), vec![3], vec![]));
     }
@@ -369,8 +380,10 @@ mod tests {
         assert_eq!(run(&mut cluster, Some(&[1, 2]), true), None);
         assert_eq!(lists(&cluster, id), (vec![1, 2, 3], vec![], vec![3]));
         cluster.unfence(2);
+        confirm_isr(&mut cluster, id);
+        assert_eq!(lists(&cluster, id), (vec![1, 2, 3], vec![], vec![3]));
         cluster.caught_up(id, 2);
-        assert_eq!(run(&mut cluster, Some(&[1, 2]), true), None);
+        confirm_isr(&mut cluster, id);
         assert_eq!(lists(&cluster, id), (vec![1, 2], vec![], vec![]));
     }
 
@@ -388,6 +401,7 @@ mod tests {
             if !is_eligible {
                 cluster.run(&Command::ElectLeaders { unclean: true, partitions: None });
             }
+            confirm_isr(&mut cluster, id);
             assert_eq!(lists(&cluster, id), (vec![3], vec![], vec![]), "eligible: {is_eligible}");
             assert_eq!(cluster.led(id), (Some(3), vec![3], vec![]));
         }

@@ -337,8 +337,11 @@ fn a_trim_does_not_give_up_a_manifest_that_a_later_one_has_replaced() {
     produce(&mut broker, key, 1);
     archived(&mut broker, key, 1);
     let pointer = broker.pointer(key);
-    produce(&mut broker, key, 1);
-    archived(&mut broker, key, 2);
+    // One later manifest could be this leader's own, from a round that failed.
+    for end in [2, 3] {
+        produce(&mut broker, key, 1);
+        archived(&mut broker, key, end);
+    }
     let rollback = crate::cluster::metadata::ArchiveRecord::Pointer { key, pointer };
     broker.cluster.record(|_, _| Ok(vec![rollback.into()])).unwrap();
     let root = prefix(&broker, key).name(pointer.manifest.unwrap().id);
