@@ -116,7 +116,10 @@ fn directories_are_known_by_id_in_any_order_and_at_new_paths() {
     broker.stop();
     for path in paths {
         let version = fs::read_to_string(path.join("VERSION")).unwrap();
-        assert!(version.contains("format = 9") && version.contains("clean = true"), "{version}");
+        assert!(
+            version.contains("several_directories = true") && version.contains("clean = true"),
+            "{version}"
+        );
     }
 }
 

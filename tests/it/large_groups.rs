@@ -13,7 +13,11 @@ const MEMBERS: usize = 100;
 const SUBSCRIPTION_BYTES: usize = 450_000;
 
 fn start(data: &Path) -> Start {
-    let start = Start::new(data).shards(1).set("ringlog.memory.total.bytes", 2_u64 << 30);
+    start_with(data, 1, 2 << 30)
+}
+
+fn start_with(data: &Path, shards: usize, memory_bytes: u64) -> Start {
+    let start = Start::new(data).shards(shards).set("ringlog.memory.total.bytes", memory_bytes);
     start.set("offsets.topic.num.partitions", 1).set("group.initial.rebalance.delay.ms", 0)
 }
 
@@ -66,7 +70,7 @@ fn a_group_with_45_mb_of_subscriptions_becomes_stable_and_is_loaded_again() {
 fn a_group_whose_record_exceeds_the_memory_is_refused_and_logged() {
     let data = folder();
     // Each of these shards has memory for a batch of 32 MiB.
-    let start = start(data.path()).shards(4).set("ringlog.memory.total.bytes", 512 << 20);
+    let start = start_with(data.path(), 4, 512 << 20);
     let broker = start.set("ringlog.group.members.max.bytes", 128 << 20).ready();
     assert_eq!(rebalance(&broker, join(&["range"])), ErrorCode::UNKNOWN_SERVER_ERROR);
     broker.wait_stderr("subscriptions and assignments: split the group", 1);

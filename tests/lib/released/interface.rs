@@ -99,7 +99,7 @@ pub fn collect(expected: &Lines) -> Lines {
     let mut lines = Lines::new();
     flags::collect(&[], &mut lines);
     outputs::of_file_commands(&mut lines);
-    outputs_0_3::of_quorum_recovery(&CLUSTER.of(V0_3).open(), &mut lines);
+    outputs_0_3::of_quorum_recovery(&CLUSTER.of(V0_5).open(), &mut lines);
     let cluster =
         Cluster::start_with(3, &[V0_2.settings(), vec!["group.initial.rebalance.delay.ms=0"]].concat());
     let broker = cluster.broker(1);
