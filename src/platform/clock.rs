@@ -38,9 +38,14 @@ pub fn monotonic_ns() -> u64 {
 }
 
 /// The CPU time of the calling thread.
-pub fn thread_cpu_ms() -> u64 {
+pub fn thread_cpu_ns() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    (time.tv_sec * 1_000 + time.tv_nsec / 1_000_000) as u64
+    (time.tv_sec * 1_000_000_000 + time.tv_nsec) as u64
+}
+
+/// The same in milliseconds.
+pub fn thread_cpu_ms() -> u64 {
+    thread_cpu_ns() / 1_000_000
 }
 
 /// Blocks the thread until [`monotonic_ns`] reaches `deadline_ns`; returns at once when it has.

@@ -175,6 +175,7 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
         let documents = all.iter().map(|(request, background)| {
             let mut document = json!(request);
             document["background"] = json!(background);
+            document["stall"] = json!(report.requests.stall_during(request));
             document
         });
         return print_json(&documents.collect::<Value>());
@@ -190,6 +191,7 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
         "PARTITION",
         "BYTES",
         "BACKGROUND",
+        "STALL (MS)",
         "STAGES (MS)",
     ]);
     for (request, background) in all {
@@ -208,6 +210,7 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
             request.partition.as_deref().unwrap_or("-").to_owned(),
             request.bytes.to_string(),
             background.map_or("-".into(), |classes| class_list(classes)),
+            report.requests.stall_during(request).map_or("-".into(), |stall| causes(stall, 1)),
             stages.join(", "),
         ]);
     }
@@ -216,6 +219,12 @@ pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
         print_lines("\nbackground I/O since the broker started")?;
     }
     print_classes(&report.io)
+}
+
+/// The longest `count` causes of a stall.
+fn causes(stall: &Stall, count: usize) -> String {
+    let causes = stall.causes_us.iter().take(count).map(|(cause, us)| format!("{cause} {}", ms(*us as f64)));
+    causes.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "-".to_owned())
 }
 
 /// Shows the stalls of the last minutes, the newest last.
@@ -241,6 +250,7 @@ pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
         "JOBS",
         "URING PENDING",
         "URING DONE",
+        "CAUSES (MS)",
     ]);
     for (name, stall) in all {
         table.row(vec![
@@ -254,6 +264,7 @@ pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
             stall.jobs_out.to_string(),
             stall.rings.map_or("-".into(), |rings| rings.in_kernel.to_string()),
             stall.rings.map_or("-".into(), |rings| rings.completed.to_string()),
+            causes(stall, usize::MAX),
         ]);
     }
     table.print()

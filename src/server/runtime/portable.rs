@@ -39,6 +39,7 @@ pub(super) fn run<F: Future + 'static>(main: impl FnOnce() -> F + 'static) -> io
         .enable_all()
         // Finished commits and mail wake their tasks from other threads. By default a busy runtime takes one in 31 polls.
         .global_queue_interval(2)
+        .on_thread_park(super::sleeps::count)
         .on_thread_unpark(start_slice)
         .build_local(LocalOptions::default())?;
     IS_CURRENT.set(true);

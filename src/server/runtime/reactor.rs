@@ -266,6 +266,9 @@ impl Reactor {
 
     fn sleep_in_ring(&self, pulse: &Pulse) {
         let timeout = self.remote.begin_sleep().then(|| self.sleep_time());
+        if timeout.is_some() {
+            super::sleeps::count();
+        }
         pulse.set_parked(true);
         self.ring.borrow_mut().submit(timeout);
         pulse.set_parked(false);
@@ -278,6 +281,7 @@ impl Reactor {
         if !self.remote.begin_sleep() {
             self.remote.interrupt();
         }
+        super::sleeps::count();
         self.queued.clear();
         if self.ring.borrow_mut().submit(None) {
             // After an error the driver looks at the ring, and polls again.

@@ -5,6 +5,7 @@
 
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::device::Device;
+use crate::host::thread_usage::{HAS_STEAL, ThreadCounters};
 use crate::runtime::rings::Rings;
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
@@ -14,7 +15,7 @@ use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{Recent, Tally};
 use ringlog_api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
 use ringlog_machine::base::latency::{
-    Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace,
+    Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, StallMeter, TICK_NS, Trace,
 };
 use ringlog_machine::base::time::Time;
 use ringlog_machine::data_plane::replica::{AppendTiming, TIMEOUT_RESOLUTION_MS, Until};
@@ -88,8 +89,8 @@ pub struct Timing {
     unpublished_stalls: Cell<usize>,
     /// Whether `slowest` or `stalls` has changed since it was published.
     is_new: Cell<bool>,
-    /// The thread's major faults and preemptions when they were last counted.
-    disturbed: Cell<(u64, u64)>,
+    thread: ThreadCounters,
+    stall_meter: RefCell<StallMeter>,
     rings: Option<Rings>,
     counters: Arc<ShardCounters>,
     devices: Vec<Arc<Device>>,
@@ -152,6 +153,7 @@ impl Traced {
 impl Timing {
     /// Must be called on the shard's executor.
     pub(crate) fn new(counters: Arc<ShardCounters>, devices: Vec<Arc<Device>>, volumes: usize) -> Timing {
+        let thread = ThreadCounters::open();
         Timing {
             now_ns: Cell::default(),
             wall_ms: Cell::default(),
@@ -164,7 +166,8 @@ impl Timing {
             stalls: RefCell::default(),
             unpublished_stalls: Cell::default(),
             is_new: Cell::default(),
-            disturbed: Cell::default(),
+            stall_meter: RefCell::new(StallMeter::new(thread.read(), *HAS_STEAL)),
+            thread,
             rings: Rings::find(),
             counters,
             devices,
@@ -210,9 +213,12 @@ impl Timing {
         if all >= READ_CLOCK_AFTER_BYTES { self.read_clock() } else { self.now_ns() }
     }
 
-    /// Housekeeping goes to sleep until `due_ns`.
+    /// Housekeeping goes to sleep until `due_ns`. A stall until then is measured from here.
     pub(super) fn set_tick_due(&self, due_ns: u64) {
         self.tick_due_ns.set(due_ns);
+        let usage = self.thread.read();
+        self.stall_meter.borrow_mut().on_tick(usage);
+        self.counters.major_faults.set_total(usage.major_faults);
     }
 
     /// Whether the next tick comes too late for a deadline.
@@ -328,11 +334,13 @@ impl Timing {
             || self.slowest_of_second.borrow().accepts(traced.slot, ticks)
     }
 
+    #[cfg(test)]
+    pub(super) fn stalls(&self) -> Vec<Stall> {
+        self.stalls.borrow().iter().cloned().collect()
+    }
+
     /// Publishes the slowest requests and the stalls: those of this second, and those of the last minutes if they have changed.
     pub(super) fn publish(&self) {
-        let (faults, preemptions) = disturbances();
-        self.disturbed.set((faults, preemptions));
-        self.counters.major_faults.set_total(faults);
         let oldest_ms = wall_ms() - KEPT_MINUTES as i64 * 60_000;
         let mut stalls = self.stalls.borrow_mut();
         self.counters.times.publish_second(Recent {
@@ -388,14 +396,14 @@ pub(super) fn check_stall(shard: &Shard, doing: Doing, began_ns: u64) {
     }
     shard.counters().stalls.increment();
     shard.counters().stalled_us.add(us);
-    let (faults, preemptions) = disturbances();
-    let before = shard.timing.disturbed.replace((faults, preemptions));
+    let times = shard.timing.stall_meter.borrow_mut().on_stall(shard.timing.thread.read(), us * 1_000);
     let stall = Stall {
         at_ms: wall_ms(),
         us,
         doing: doing.name().to_owned(),
-        major_faults: faults - before.0,
-        preemptions: preemptions - before.1,
+        causes_us: times.causes_ns.iter().map(|(cause, ns)| (cause.name().to_owned(), ns / 1_000)).collect(),
+        major_faults: times.major_faults,
+        preemptions: times.preemptions,
         commits_out: shard.storage.commits_in_flight(),
         jobs_out: shard.storage.jobs_in_flight.get(),
         rings: shard.timing.rings.as_ref().map(Rings::depths),
@@ -414,13 +422,4 @@ pub(super) fn check_wake_up(shard: &Shard, due_ns: u64, stalls_then: u64) {
     if shard.counters().stalls.get() == stalls_then {
         check_stall(shard, Doing::Late, due_ns);
     }
-}
-
-/// The calling thread's major page faults and preemptions so far.
-fn disturbances() -> (u64, u64) {
-    use nix::sys::resource::{UsageWho, getrusage};
-    let count = |n: libc::c_long| u64::try_from(n).unwrap_or(0);
-    getrusage(UsageWho::RUSAGE_THREAD).map_or((0, 0), |usage| {
-        (count(usage.major_page_faults()), count(usage.involuntary_context_switches()))
-    })
 }

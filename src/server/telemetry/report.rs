@@ -84,6 +84,9 @@ pub struct Stall {
     pub us: u64,
     /// What it was doing.
     pub doing: String,
+    /// Where the time went, the longest cause first. Empty from brokers before 0.6.0.
+    #[serde(default)]
+    pub causes_us: Vec<(String, u64)>,
     /// Page faults meanwhile, and lately, that waited for a disk.
     pub major_faults: u64,
     /// Times that the kernel gave its core to another thread meanwhile, and lately.
@@ -96,6 +99,14 @@ pub struct Stall {
     /// The queues of its io_uring rings when it was over; none where they cannot be seen.
     #[serde(default)]
     pub rings: Option<RingDepths>,
+}
+
+impl Stall {
+    /// The name of the cause that took the most time.
+    #[must_use]
+    pub fn cause(&self) -> Option<&str> {
+        self.causes_us.first().map(|(cause, _)| cause.as_str())
+    }
 }
 
 /// The length of so many ticks.
@@ -179,6 +190,21 @@ impl Report {
     /// All executors' stalls, each with the executor's name.
     pub fn stalls(&self) -> impl Iterator<Item = (&str, &Stall)> {
         self.executors.iter().flat_map(|one| one.stalls.iter().map(|stall| (one.name.as_str(), stall)))
+    }
+
+    /// The stall that overlapped longest with a request. It can be on any shard, because requests are forwarded.
+    #[must_use]
+    pub fn stall_during(&self, request: &SlowRequest) -> Option<&Stall> {
+        let span = |at_ms: i64, us: i64| (at_ms * 1_000 - us, at_ms * 1_000);
+        let (start, end) = span(request.at_ms, request.total_us as i64);
+        let overlap = |stall: &Stall| {
+            let (from, to) = span(stall.at_ms, stall.us.cast_signed());
+            end.min(to) - start.max(from)
+        };
+        self.stalls()
+            .map(|(_, stall)| stall)
+            .filter(|stall| overlap(stall) > 0)
+            .max_by_key(|stall| overlap(stall))
     }
 
     /// What happened since an earlier report of the same process; all of it where the process is another one.

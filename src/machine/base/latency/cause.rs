@@ -1,6 +1,6 @@
 //! The likely cause of slow requests. It follows the table "Finding the cause" in `docs/operating/latency.md`.
 
-use super::Stage;
+use super::{Stage, StallCause};
 
 /// What is known about a set of requests.
 #[derive(Clone, Copy, Debug)]
@@ -11,6 +11,8 @@ pub struct Evidence<'a> {
     pub paused: Option<i32>,
     /// Whether stalls of their shards were long enough to explain them.
     pub has_shard_stalls: bool,
+    /// Where most of the time of those stalls went. Brokers before 0.6.0 do not report that.
+    pub stall_cause: Option<StallCause>,
     /// Whether a connection waited for memory meanwhile.
     pub has_budget_waits: bool,
     /// The class of background I/O that overlapped with most of them.
@@ -31,10 +33,10 @@ impl Evidence<'_> {
         }
         match (self.stage, self.background, self.last_replica) {
             // A stall extends whichever stage a request is in.
-            _ if self.has_shard_stalls => (
-                "A shard was stalled: it is overloaded, or another program is using its core.".to_owned(),
-                "Check the stalls for preemptions and page faults.",
-            ),
+            _ if self.has_shard_stalls => {
+                let (cause, check) = self.cause_by_stall();
+                (format!("A shard was stalled{cause}."), check)
+            }
             (Stage::Sync | Stage::Log, Some(class), _) => (
                 format!("The disk is slow or busy. Background {class} I/O ran at the same time."),
                 "Check whether latency is also high without that work. If so, run `ringlog doctor`.",
@@ -49,6 +51,28 @@ impl Evidence<'_> {
                 let (cause, check) = self.cause_by_stage();
                 (cause.to_owned(), check)
             }
+        }
+    }
+
+    fn cause_by_stall(&self) -> (&'static str, &'static str) {
+        match self.stall_cause {
+            Some(StallCause::PageFaults) => (
+                " by page faults",
+                "Check the host for swapping, and a virtual machine for memory that its host reclaims.",
+            ),
+            Some(StallCause::Kernel) => {
+                (" in the kernel", "Check the stalls' activity, and the host's kernel log.")
+            }
+            Some(StallCause::WaitingForCore) => {
+                (": it was waiting for a core", "Check the host for other busy programs and CPU limits.")
+            }
+            Some(StallCause::Steal) => {
+                (": the hypervisor did not run its CPU", "Check the steal time, and use dedicated cores.")
+            }
+            Some(StallCause::OwnCode) => {
+                (" by its own work", "Check the stalls' activity, and the shard's load.")
+            }
+            None => ("", "Check the stalls for preemptions and page faults."),
         }
     }
 
@@ -96,6 +120,7 @@ mod tests {
             stage,
             paused: None,
             has_shard_stalls: false,
+            stall_cause: Some(StallCause::WaitingForCore),
             has_budget_waits: true,
             background: Some("compaction"),
             last_replica: Some(3),
@@ -105,7 +130,7 @@ mod tests {
             (all(Stage::Replicate), "broker 3"),
             (all(Stage::Queue), "memory budget"),
             (all(Stage::Send), "client"),
-            (Evidence { has_shard_stalls: true, ..all(Stage::Sync) }, "stalled"),
+            (Evidence { has_shard_stalls: true, ..all(Stage::Sync) }, "stalled: it was waiting for a core"),
             (Evidence { paused: Some(2), has_shard_stalls: true, ..all(Stage::Sync) }, "broker 2 was paused"),
             (Evidence { last_replica: None, ..all(Stage::Replicate) }, "followers"),
             (Evidence { has_budget_waits: false, ..all(Stage::Queue) }, "pipelines"),

@@ -9,6 +9,7 @@ mod commits;
 mod interval;
 mod query;
 mod slowest;
+mod stall;
 mod trace;
 
 pub use arrivals::Arrivals;
@@ -17,4 +18,5 @@ pub use commits::{Appended, Commits, Done};
 pub use interval::IntervalSlowest;
 pub use query::Query;
 pub use slowest::{KEPT_MINUTES, Slowest};
+pub use stall::{StallCause, StallMeter, ThreadUsage};
 pub use trace::{Stage, TICK_NS, Trace};

@@ -17,6 +17,7 @@
 //! | `deletion` | topics that go while their segments are at work, and are made again |
 //! | `directories` | reads that race with a move between data directories, or wait for a hung drive |
 //! | `retention` | what goes with time and what never does, over restarts |
+//! | `stalls` | the cause of a stall is named |
 //! | `stopping` | what a stop waits for |
 
 mod budgets;
@@ -32,6 +33,7 @@ mod order;
 mod peer;
 mod proposals;
 mod retention;
+mod stalls;
 mod stopping;
 mod subscriptions;
 mod turns;

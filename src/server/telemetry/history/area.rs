@@ -5,7 +5,7 @@ use crate::telemetry::histogram::{bucket_at, bucket_of};
 use crate::telemetry::io::{ClassReport, SLOW_REQUEST_MS};
 use crate::telemetry::requests::ALIKE_BUCKETS;
 use crate::telemetry::sample::{BUDGET_WAITS, SampledRequest};
-use ringlog_machine::base::latency::{Evidence, Stage, TICK_NS};
+use ringlog_machine::base::latency::{Evidence, Stage, StallCause, TICK_NS};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -45,6 +45,7 @@ impl Window<'_> {
         let (mut all, mut stalled) = (Sum::default(), Sum::default());
         let mut by_broker: BTreeMap<i32, Sum> = BTreeMap::new();
         let mut paused: BTreeMap<i32, Sum> = BTreeMap::new();
+        let mut by_stall_cause: BTreeMap<&str, Sum> = BTreeMap::new();
         for (broker, interval) in &intervals {
             for cell in interval.cells.iter().filter(|cell| area.bands.contains(&cell.band)) {
                 all.add(cell);
@@ -54,15 +55,20 @@ impl Window<'_> {
                 }
                 if interval.stall_us() as f64 > band_start_us(cell.band) / 2.0 {
                     stalled.add(cell);
+                    if let Some(cause) = interval.longest_stall.as_ref().and_then(|it| it.stall.cause()) {
+                        by_stall_cause.entry(cause).or_default().add(cell);
+                    }
                 }
             }
         }
         let (slowest, events) = (slowest(&intervals, &area.bands), events(&intervals));
         let requests = || slowest.iter().map(|(_, sampled)| *sampled);
+        let stall_cause = by_stall_cause.iter().max_by(|a, b| a.1.total_us().total_cmp(&b.1.total_us()));
         let evidence = Evidence {
             stage: all.dominant_stage(),
             paused: paused.iter().find(|(_, sum)| sum.total_us() > all.total_us() / 2.0).map(|(id, _)| *id),
             has_shard_stalls: stalled.total_us() > all.total_us() / 2.0,
+            stall_cause: stall_cause.and_then(|(name, _)| StallCause::named(name)),
             has_budget_waits: events.contains_key(BUDGET_WAITS),
             background: common(requests().flat_map(|it| &it.background), slowest.len()).map(String::as_str),
             last_replica: common(requests().filter_map(|it| it.request.last_replica), slowest.len()),

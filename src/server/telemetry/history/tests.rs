@@ -133,12 +133,13 @@ fn requests_and_stalls_that_are_published_late_go_to_their_own_second() {
     assert_eq!(faster["slowest"], json!([]));
 
     for (second, us, is_cause) in [(103, 2_000, false), (104, 38_000, true)] {
-        let stall = json!({"at_ms": at_ms, "us": us, "doing": "", "major_faults": 0, "preemptions": 1, "commits_out": 0});
+        let stall = json!({"at_ms": at_ms, "us": us, "doing": "", "causes_us": [["steal", us]],
+            "major_faults": 0, "preemptions": 1, "commits_out": 0});
         let stall: Stall = serde_json::from_value(stall).unwrap();
         let stalls = vec![SampledStall { shard: 0, stall }];
         history.record(1, second * 1_000, Ok(Sample { stalls, ..broker.sample(second) }));
         assert_eq!(
-            explain(&history, 100..101)["cause"]["text"].as_str().unwrap().contains("stalled"),
+            explain(&history, 100..101)["cause"]["text"].as_str().unwrap().contains("hypervisor"),
             is_cause
         );
     }

@@ -77,6 +77,7 @@ const STALLS = [
   { title: 'Time', cell: (row) => format.clock(row.stall.at_ms), class: 'nowrap' },
   { title: 'Length', cell: (row) => micros(row.stall.us), numeric: true },
   { title: 'Activity', cell: (row) => row.stall.doing },
+  { title: 'Cause', cell: (row) => row.stall.causes_us[0]?.[0] ?? '' },
   PLACE,
   { title: 'Preemptions', cell: (row) => format.number(row.stall.preemptions), numeric: true, optional: true },
   { title: 'Page faults', cell: (row) => format.number(row.stall.major_faults), numeric: true, optional: true },
