@@ -151,6 +151,8 @@ pub const STEADY: &[Step] = &[
         .every(&[Bare, Ringlog, Kafka]),
     Step::new("saturated", Own(|turn| steady::on_new_broker(turn, steady::saturated)))
         .every(&[Bare, Ringlog, Kafka]),
+    Step::new("first-second", Own(steady::first_second::one_broker)).every(&[Bare, Ringlog, Kafka]),
+    Step::new("first-second-replicated", Own(steady::first_second::three_replicas)).every(&[Ringlog]),
     Step::new("clients", Own(steady::clients::measure)).every(&[Ringlog, Kafka]),
 ];
 

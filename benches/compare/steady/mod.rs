@@ -5,10 +5,12 @@
 //! | `mod` | the loads of `ringlog bench` |
 //! | `clients` | Java's and librdkafka's producers on three brokers |
 //! | `costs` | many partitions, TLS, and one record in flight |
+//! | `first_second` | p99 from a broker's first second, after a burst and after a restart |
 //! | `page` | the tables and the picture |
 
 pub mod clients;
 pub mod costs;
+pub mod first_second;
 pub mod page;
 
 use std::time::Duration;
@@ -123,13 +125,24 @@ fn quiet<'a>(turn: &Turn<'a>) -> Outcome<Option<Probe<'a>>> {
     Ok(probe)
 }
 
-/// Creates a topic that retains `bytes`, and writes until retention has deleted from every partition.
-fn fill(turn: &Turn, topic: &Topic, shape: &str, partitions: i32, bytes: f64, segments: u64) -> Outcome<()> {
+/// Creates a topic that retains `bytes` in so many segments of each partition.
+fn create_with_retention(
+    turn: &Turn,
+    topic: &Topic,
+    partitions: i32,
+    bytes: f64,
+    segments: u64,
+) -> Outcome<()> {
     let scale = &turn.setup.scale;
     let retained = scale.sized(bytes) as u64 / partitions as u64;
     let segment = (retained / segments).max(SEGMENT_BYTES_MIN);
-    topic
-        .create(partitions, &[&format!("retention.bytes={retained}"), &format!("segment.bytes={segment}")])?;
+    topic.create(partitions, &[&format!("retention.bytes={retained}"), &format!("segment.bytes={segment}")])
+}
+
+/// Creates a topic that retains `bytes`, and writes until retention has deleted from every partition.
+fn fill(turn: &Turn, topic: &Topic, shape: &str, partitions: i32, bytes: f64, segments: u64) -> Outcome<()> {
+    let scale = &turn.setup.scale;
+    create_with_retention(turn, topic, partitions, bytes, segments)?;
     let shape = if scale.is_full { shape } else { "--rate 40MB/s" };
     let timing = timing(0.0, PATIENCE.as_secs_f64());
     let mut load = topic.spawn(&format!("produce --partitions {partitions} {shape} {timing}"))?;

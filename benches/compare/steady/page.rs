@@ -18,6 +18,8 @@ enum Reference {
 
 const CPU: &str = "broker_cpu_s_per_gb";
 const KAFKA: &[Reference] = &[Other(Kafka)];
+const STEADY_P99: &str = "steady_p99_ms";
+const AGAINST_STEADY: &[Reference] = &[Own(STEADY_P99, "the steady p99"), Other(Kafka)];
 
 /// Step, metric, title and references.
 const ROWS: &[(&str, &str, &str, &[Reference])] = &[
@@ -29,6 +31,61 @@ const ROWS: &[(&str, &str, &str, &[Reference])] = &[
         "p99_us",
         "at 150 MB/s: p99, ms",
         &[Other(Kafka), Other(Bare), Own("p50_us", "Ringlog's p50")],
+    ),
+    ("first-second", STEADY_P99, "100 partitions at 150 MB/s: steady p99, ms", &[Other(Kafka), Other(Bare)]),
+    (
+        "first-second",
+        "start_p99_ms",
+        "100 partitions at 150 MB/s: worst p99 of 10 s from the first second, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second",
+        "burst_p99_ms",
+        "100 partitions at 150 MB/s: worst p99 of 10 s after a burst, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second",
+        "reshaped_p99_ms",
+        "100 partitions at 150 MB/s: worst p99 of 10 s with another shape, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second",
+        "restart_p99_ms",
+        "100 partitions at 150 MB/s: worst p99 of 10 s after a restart, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second-replicated",
+        STEADY_P99,
+        "three replicas at 50 MB/s: steady p99, ms",
+        &[Other(Kafka), Other(Bare)],
+    ),
+    (
+        "first-second-replicated",
+        "start_p99_ms",
+        "three replicas at 50 MB/s: worst p99 of 10 s from the first second, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second-replicated",
+        "burst_p99_ms",
+        "three replicas at 50 MB/s: worst p99 of 10 s after a burst, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second-replicated",
+        "reshaped_p99_ms",
+        "three replicas at 50 MB/s: worst p99 of 10 s with another shape, ms",
+        AGAINST_STEADY,
+    ),
+    (
+        "first-second-replicated",
+        "restart_p99_ms",
+        "three replicas at 50 MB/s: worst p99 of 10 s after a restart, ms",
+        AGAINST_STEADY,
     ),
     ("large", "mb_per_s", "saturated, 900 KiB requests: MB/s", &[Other(Disk), Other(Bare)]),
     ("clients", "java_mb_per_s", "Java producer, three replicas: MB/s", KAFKA),
