@@ -100,6 +100,11 @@ impl Meter {
         counts.operations.fetch_add(operations(bytes), Relaxed);
     }
 
+    /// The bytes of the commits and direct writes that have completed.
+    pub fn foreground_bytes(&self) -> u64 {
+        self.shards.iter().map(|counts| counts.written_bytes.load(Relaxed)).sum()
+    }
+
     /// Adds what a volume has appended between two of its totals.
     pub fn on_appended(&self, shard: usize, before: AppendTotals, after: AppendTotals) {
         let counts = &self.shards[shard];

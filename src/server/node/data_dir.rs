@@ -147,7 +147,7 @@ impl DataDir {
         DriveSample {
             directory: self.id,
             stalled_ms: self.stalls.total_ms(),
-            written_bytes: self.written_bytes(),
+            written_bytes: self.device.meter.foreground_bytes(),
             hangs: self.state().is_hung(),
         }
     }

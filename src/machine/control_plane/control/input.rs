@@ -92,6 +92,8 @@ pub struct DriveSample {
     pub directory: Uuid,
     /// The total of its [stalls](crate::base::io::WriteWatch::stall_ms).
     pub stalled_ms: u64,
+    /// The total of its commits and direct writes, which is its load. Background writes do not count: a slow drive does
+    /// them later and for longer than its peers, and would seem busier.
     pub written_bytes: u64,
     /// See [`DriveState::is_hung`].
     pub hangs: bool,
