@@ -146,6 +146,10 @@ impl<'a> Health<'a> {
         Some(self.0.directory(subject.node, id).map_or_else(|| id.to_string(), |it| it.path.clone()))
     }
 
+    pub(crate) fn is_demoted(self, subject: Subject) -> bool {
+        self.degraded().get(&subject).is_some_and(|it| it.is_demoted)
+    }
+
     /// The brokers that are demoted with all their directories.
     pub fn demoted_brokers(self) -> impl Iterator<Item = i32> {
         self.degraded()

@@ -7,7 +7,8 @@
 //! | a drive | its stalls | the drives of those brokers that are about as busy, or busier |
 //! | one of a broker's several drives | a hang, unless drives of most brokers hang | none |
 //!
-//! No latency is compared, so distance makes no outlier.
+//! No latency is compared, so distance makes no outlier. A demoted subject is compared with all peers, however busy it is:
+//! it may be catching up, and must not return while it is still slow.
 
 use crate::cluster::metadata::Image;
 use crate::cluster::metadata::degraded::{Subject, Symptom};
@@ -42,25 +43,26 @@ pub(crate) fn find(reports: &BTreeMap<i32, Health>, image: &Image) -> BTreeMap<S
     let is_shared = with_hangs > 1 && 2 * with_hangs > reports.len();
     for (&node, health) in reports {
         let is_as_busy = |it: &&Health| 2 * it.traffic_bytes + LIGHT_TRAFFIC_BYTES >= health.traffic_bytes;
-        let peers =
-            || reports.iter().filter(|(other, _)| **other != node).map(|(_, it)| it).filter(is_as_busy);
+        let peers = |is_demoted: bool| {
+            let others = reports.iter().filter(move |(other, _)| **other != node).map(|(_, it)| it);
+            others.filter(move |it| is_demoted || is_as_busy(it))
+        };
         for drive in &health.drives {
             let subject = Subject { node, directory: (health.drives.len() > 1).then_some(drive.directory) };
-            // A degraded drive writes more than its peers whenever it catches up.
-            let percent = if image.health().degraded().contains_key(&subject) {
-                WRITTEN_PERCENT_MIN / 2
-            } else {
-                WRITTEN_PERCENT_MIN
+            let is_demoted = image.health().is_demoted(subject);
+            let is_peer = |it: &&DriveHealth| {
+                is_demoted || 100 * it.written_bytes >= WRITTEN_PERCENT_MIN * drive.written_bytes.max(1)
             };
-            let is_peer = |it: &&DriveHealth| 100 * it.written_bytes >= percent * drive.written_bytes.max(1);
-            let stalls = peers().flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms_mean);
+            let stalls =
+                peers(is_demoted).flat_map(|it| &it.drives).filter(is_peer).map(|it| it.stalled_ms_mean);
             if drive.hangs && !is_shared && health.drives.iter().any(|it| !it.hangs) {
                 found.push((subject, Evidence { symptom: Symptom::DriveHangs, lost: 1_000, peers_lost: 0 }));
             } else {
                 found.extend(outlier(image, subject, Symptom::DriveStalls, drive.stalled_ms, stalls));
             }
         }
-        let (subject, pauses) = (Subject { node, directory: None }, peers().map(|it| it.paused_ms_mean));
+        let subject = Subject { node, directory: None };
+        let pauses = peers(image.health().is_demoted(subject)).map(|it| it.paused_ms_mean);
         found.extend(outlier(image, subject, Symptom::ProcessPauses, health.paused_ms, pauses));
     }
     let reports = reports.iter().map(|(node, it)| (*node, &it.links));
