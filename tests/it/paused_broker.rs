@@ -101,24 +101,19 @@ fn a_broker_that_keeps_pausing_is_named_and_demoted_and_then_returns() {
 }
 
 #[test]
-fn pauses_that_move_on_after_a_demotion_are_named_and_demote_no_other_broker() {
+fn pauses_that_move_on_twice_are_named_and_demote_no_third_broker() {
     let cluster = Cluster::start(3);
-    let degraded = |id: usize| {
-        cluster.broker(3).cli(&["cluster", "status", "--json"]).done().json()["members"][id - 1]["degraded"]
-            [0]
-        .clone()
+    // For each broker, whether it is demoted; `None` unless it is degraded.
+    let states = || {
+        let status = cluster.broker(1).cli(&["cluster", "status", "--json"]).done().json();
+        [0, 1, 2].map(|at| status["members"][at]["degraded"][0]["is_demoted"].as_bool())
     };
-    for id in [1, 2] {
+    let expected = [[Some(true), None, None], [Some(false), Some(true), None], [None, None, Some(false)]];
+    for (id, expected) in (1..).zip(expected) {
         thread::scope(|scope| {
-            let ((_pausing, pauses), broker) = (mpsc::channel::<()>(), cluster.broker(id as i32));
+            let ((_pausing, pauses), broker) = (mpsc::channel::<()>(), cluster.broker(id));
             scope.spawn(move || keep_pausing(broker, &pauses));
-            eventually("only this broker is degraded", || {
-                !degraded(id).is_null() && degraded(3 - id).is_null()
-            });
-            assert_eq!(degraded(id)["is_demoted"], id == 1);
+            eventually("the broker that pauses is named", || states() == expected);
         });
     }
-    let log = cluster.broker(3).stderr();
-    let before_return = log.split("no longer degraded").next().unwrap();
-    assert!(before_return.contains("degraded node_id=2"), "a probation hides the second broker:\n{log}");
 }

@@ -3,6 +3,9 @@
 //!
 //! Every outlier is degraded, and so reported. A drive that hangs is always demoted, and a single lossy link never. Other
 //! outliers are demoted on a minority of the brokers at most, and not while their symptom follows the leaderships.
+//!
+//! A subject without a symptom is on *probation*. It stays demoted only until another broker becomes an outlier: an ISR is
+//! better off with a replica that may become slow than with one that is.
 
 use super::outliers::{self, Evidence};
 use crate::cluster::metadata::Image;
@@ -15,9 +18,10 @@ const PROBATION_MS_MIN: u64 = 10_000;
 const PROBATION_MS_MAX: u64 = 3_600_000;
 /// How often a demoted subject hands over the partitions that it has come to lead since, such as new ones.
 const HAND_OVER_INTERVAL_MS: u64 = 5_000;
-/// A symptom follows the leaderships if it moves to another broker within this time of a demotion. Load is then its cause...
+/// A symptom follows the leaderships if it moves to another broker twice in a row, each time within this time. One move
+/// can be a second fault, but two are caused by load...
 const FOLLOWS_WITHIN_MS: i64 = 15_000;
-/// ... and it demotes no broker for this long.
+/// ... so the symptom then demotes no broker for this long.
 const SUSPENSION_MS: u64 = 600_000;
 
 struct History {
@@ -56,12 +60,8 @@ impl Demotions {
             return None;
         }
         self.suspend_if_following((now_ms, wall_ms), image, &found);
-        let rules = Rules {
-            image,
-            brokers: self.reports.len(),
-            is_enabled: is_enabled(),
-            suspended: &self.suspended,
-        };
+        let rules =
+            Rules { image, reports: &self.reports, is_enabled: is_enabled(), suspended: &self.suspended };
         revise(&mut self.history, (now_ms, wall_ms), &rules, &found).or_else(|| {
             let new = found.iter().filter(|(subject, _)| !image.health().degraded().contains_key(subject));
             let (&subject, evidence) = new.max_by_key(|(_, it)| (it.symptom.severity(), it.lost))?;
@@ -90,14 +90,18 @@ impl Demotions {
     ) {
         self.suspended.retain(|_, until_ms| now_ms < *until_ms);
         let degraded = image.health().degraded();
-        for (first, known) in degraded {
-            let has_left = self.reports.contains_key(&first.node) && !found.contains_key(first);
-            let has_arrived = |(subject, it): (&Subject, &Evidence)| {
-                let is_later = degraded.get(subject).is_none_or(|other| other.since_ms > known.since_ms);
-                is_later && subject.node != first.node && it.symptom == known.symptom
-            };
-            let is_recent = known.is_demoted && wall_ms < known.since_ms + FOLLOWS_WITHIN_MS;
-            if is_recent && has_left && found.iter().any(has_arrived) {
+        for (subject, known) in degraded {
+            let is_elsewhere =
+                |other: &Subject, symptom| other.node != subject.node && symptom == known.symptom;
+            let has_come = degraded.iter().any(|(other, it)| {
+                is_elsewhere(other, it.symptom)
+                    && !it.is_demoted
+                    && (1..FOLLOWS_WITHIN_MS).contains(&(known.since_ms - it.since_ms))
+            });
+            let has_left = self.reports.contains_key(&subject.node) && !found.contains_key(subject);
+            let has_moved_on = wall_ms < known.since_ms + FOLLOWS_WITHIN_MS
+                && found.iter().any(|(other, it)| is_elsewhere(other, it.symptom));
+            if has_come && has_left && has_moved_on {
                 self.suspended.insert(known.symptom, now_ms + SUSPENSION_MS);
             }
         }
@@ -107,7 +111,7 @@ impl Demotions {
 /// Which outliers may be demoted now.
 struct Rules<'a> {
     image: &'a Image,
-    brokers: usize,
+    reports: &'a BTreeMap<i32, Health>,
     is_enabled: bool,
     suspended: &'a BTreeMap<Symptom, u64>,
 }
@@ -123,7 +127,7 @@ impl Rules<'_> {
     fn is_minority_with(&self, node: i32) -> bool {
         let demoted = self.image.health().degraded().iter().filter(|(_, it)| it.is_demoted);
         2 * demoted.map(|(subject, _)| subject.node).chain([node]).collect::<BTreeSet<_>>().len()
-            < self.brokers
+            < self.reports.len()
     }
 
     fn demotes(&self, subject: Subject, evidence: &Evidence) -> bool {
@@ -141,10 +145,11 @@ fn revise(
     found: &BTreeMap<Subject, Evidence>,
 ) -> Option<HealthChange> {
     let (image, degraded) = (rules.image, rules.image.health().degraded());
-    let is_place_needed = found.iter().any(|(subject, it)| {
-        let is_demoted = degraded.get(subject).is_some_and(|known| known.is_demoted);
-        !is_demoted && rules.allows(it) && !rules.is_minority_with(subject.node)
-    });
+    let has_new_outlier_but = |node: i32| {
+        found.iter().any(|(other, it)| {
+            other.node != node && it.symptom != Symptom::LossyLink && !image.health().is_demoted(*other)
+        })
+    };
     for (&subject, &known) in degraded {
         let epoch = image.broker(subject.node).map(|it| it.epoch);
         let new = History { epoch, last_seen_ms: now_ms, probation_ms: 0, handed_over_ms: now_ms };
@@ -154,8 +159,7 @@ fn revise(
         let current =
             found.get(&subject).filter(|it| it.symptom != Symptom::LossyLink || known.symptom.is_network());
         // A restart may have been a repair.
-        let is_shortened = epoch != history.epoch || (known.is_demoted && is_place_needed);
-        let probation_ms = if is_shortened { PROBATION_MS_MIN } else { known.probation_ms };
+        let probation_ms = if epoch != history.epoch { PROBATION_MS_MIN } else { known.probation_ms };
         if current.is_some() {
             (history.last_seen_ms, history.epoch) = (now_ms, epoch);
         } else if now_ms >= history.last_seen_ms + probation_ms {
@@ -167,12 +171,17 @@ fn revise(
                 (worse.symptom, worse.lost, worse.peers_lost);
         }
         wanted.is_demoted = if known.is_demoted {
-            rules.is_enabled || wanted.symptom == Symptom::DriveHangs
+            let has_recovered = current.is_none() && rules.reports.contains_key(&subject.node);
+            let gives_way = has_recovered && has_new_outlier_but(subject.node);
+            !gives_way && (rules.is_enabled || wanted.symptom == Symptom::DriveHangs)
         } else {
             current.is_some_and(|it| rules.demotes(subject, it))
         };
         if wanted.is_demoted && !known.is_demoted {
             wanted.since_ms = wall_ms;
+        } else if known.is_demoted && !wanted.is_demoted {
+            // It stays in the image for a whole probation, which shows a second move of the symptom.
+            history.last_seen_ms = now_ms;
         }
         // After packet loss, a hand-over can give up records. That is justified only while the loss lasts.
         let is_repaired = known.symptom.is_network() && !current.is_some_and(|it| it.symptom.is_network());
@@ -258,28 +267,52 @@ mod tests {
     }
 
     #[test]
-    fn a_new_outlier_is_named_at_once_and_ends_a_long_probation() {
-        for healthy_seconds in [0, 30] {
-            let mut lab = Lab::new(3, &[0]);
+    fn a_demoted_drive_does_not_return_because_it_is_busier() {
+        let mut lab = Lab::new(3, &[0]);
+        lab.run(1, &[SLOW, WELL, WELL]);
+        assert_eq!(lab.run(60, &[(600, 500), WELL, WELL]), [1]);
+        assert!(lab.run(10, &[(2, 500), WELL, WELL]).is_empty());
+    }
+
+    #[test]
+    fn a_broker_on_probation_gives_way_to_a_new_outlier() {
+        for (brokers, healthy_seconds) in [(3, 0), (3, 30), (5, 0)] {
+            let mut lab = Lab::new(brokers, &[0]);
+            let well = vec![WELL; brokers as usize];
             for seconds in [10, 20, 40, healthy_seconds] {
-                lab.run(20, &[SLOW, WELL, WELL]);
-                lab.run(seconds, &[WELL; 3]);
+                lab.run(0, &well);
+                lab.run(2, &[SLOW]);
+                lab.run(seconds, &well);
             }
-            let is_replaced = lab.run(2, &[WELL, SLOW, WELL]) == [2];
-            assert_eq!((is_replaced, lab.degraded().contains(&2)), (healthy_seconds > 0, true));
-            assert_eq!((lab.run(9, &[]), lab.degraded()), (vec![2], vec![2]));
+            assert_eq!((lab.run(2, &[WELL, SLOW]), lab.degraded()), (vec![2], vec![1, 2]));
+            assert_eq!((lab.run(80, &[]), lab.degraded()), (vec![2], vec![2]));
         }
     }
 
     #[test]
+    fn a_broker_that_is_still_slow_or_has_not_reported_does_not_give_way() {
+        let mut lab = Lab::new(5, &[0]);
+        lab.run(1, &[SLOW, WELL, WELL, WELL, WELL]);
+        assert_eq!(lab.run(3, &[SLOW, SLOW]), [1, 2]);
+        lab.demotions.reports.remove(&1);
+        lab.demotions.reports.insert(4, lab.demotions.reports[&2].clone());
+        lab.demotions.reports.remove(&2);
+        assert_eq!((lab.run(3, &[]), lab.degraded()), (vec![1, 2], vec![1, 2, 4]));
+    }
+
+    #[test]
     fn a_symptom_that_follows_the_leaderships_is_only_reported() {
-        let mut lab = Lab::new(3, &[0]);
-        assert_eq!(lab.run(3, &[SLOW, WELL, WELL]), [1]);
-        assert_eq!((lab.run(60, &[WELL, SLOW, WELL]), lab.degraded()), (vec![], vec![2]));
-        assert!(lab.run(60, &[SLOW, WELL, WELL]).is_empty());
-        while lab.run(1, &[]).is_empty() {}
-        assert!(lab.now_ms > SUSPENSION_MS);
-        assert!(lab.run(60, &[WELL, SLOW, WELL]).is_empty(), "the symptom has moved again");
+        for third in [[SLOW, WELL, WELL], [WELL, WELL, SLOW]] {
+            let mut lab = Lab::new(3, &[0]);
+            assert_eq!(lab.run(3, &[SLOW, WELL, WELL]), [1]);
+            assert_eq!(lab.run(4, &[WELL, SLOW, WELL]), [2]);
+            assert!(lab.run(1, &third).is_empty() && lab.run(60, &[]).is_empty());
+            assert_eq!((lab.run(60, &[WELL, SLOW, WELL]), lab.degraded()), (vec![], vec![2]));
+            while lab.run(1, &[]).is_empty() {}
+            assert!(lab.now_ms > SUSPENSION_MS);
+            assert_eq!(lab.run(4, &third).len(), 1);
+            assert!(lab.run(60, &[WELL, SLOW, WELL]).is_empty(), "the symptom has moved twice again");
+        }
     }
 
     #[test]
