@@ -13,13 +13,14 @@ import calm
 import handover
 import hang
 import power
+import sick
 from rig import waits
 
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/slow/run")
     commands = parser.add_subparsers(required=True)
-    for module in power, hang, handover, calm:
+    for module in power, hang, sick, handover, calm:
         command = commands.add_parser(
             module.__name__, help=module.__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
         )

@@ -195,6 +195,59 @@ fn a_slow_controller_is_demoted_and_returns() {
     }
 }
 
+impl World {
+    fn demoted(&self) -> Vec<usize> {
+        self.image.health().demoted_brokers().map(|id| id as usize).collect()
+    }
+
+    /// Runs a fault once a second until a state is reached, which must take at most `seconds`.
+    fn inject_until(&mut self, seconds: u64, fault: impl Fn(&mut World), is_so: impl Fn(&World) -> bool) {
+        let is_reached = (0..seconds).any(|_| {
+            for_seconds(self, 1, &fault);
+            is_so(self)
+        });
+        assert!(is_reached, "{:?}", self.image.health().degraded());
+    }
+}
+
+#[test]
+fn a_stalling_drive_stays_demoted_while_it_writes_more_than_its_peers() {
+    let mut world = healthy(1, 3);
+    world.inject_until(10, |world| world.stall(C, 500_000), |world| world.demoted() == [C]);
+    for_seconds(&mut world, 20, |world| {
+        assert_eq!(world.demoted(), [C]);
+        world.stall(C, 500_000);
+        world.nodes[C].control.drive.written_bytes += 4 << 20;
+    });
+    world.inject_until(15, |_| {}, |world| world.demoted().is_empty());
+    world.until_well();
+    world.compare();
+}
+
+/// With five brokers both could be demoted, and the stalling one would then stay in the ISRs.
+#[test]
+fn a_broker_on_probation_replaces_a_second_stalling_drive_in_the_isrs() {
+    for brokers in [3, 5] {
+        let mut world = healthy(1, brokers);
+        for _ in 0..3 {
+            world.inject_until(25, |_| {}, |world| world.demoted().is_empty());
+            world.inject_until(10, |world| world.stall(C, 500_000), |world| world.demoted() == [C]);
+        }
+        let is_replaced = |world: &World| {
+            let has = |key, at: usize| world.record(key).isr.contains(&(at as i32));
+            world.keys.iter().all(|key| has(key, C) && !has(key, B))
+        };
+        world.inject_until(10, |world| world.stall(B, 500_000), is_replaced);
+        for_seconds(&mut world, 15, |world| {
+            assert!(is_replaced(world));
+            world.stall(B, 500_000);
+        });
+        world.inject_until(15, |_| {}, |world| world.demoted().is_empty());
+        world.until_well();
+        world.compare();
+    }
+}
+
 #[test]
 fn a_distant_rack_is_not_degraded() {
     let mut world = healthy(1, 3);
