@@ -48,7 +48,7 @@ pub(super) const CHECKS: &[Check] = &[
         runbook: "docs/operating/runbooks.md#a-slow-drive-or-host",
     },
     Check {
-        alert: "RinglogNoController",
+        alert: "RinglogNoActiveController",
         severity: Critical,
         expression: r#"sum by (job) (ringlog_raft_state{state="leader"}) == 0"#,
         lasts_minutes: 0,

@@ -23,7 +23,7 @@ pub(crate) use survey::{describe_broker, lagging_groups};
 
 /// Further details of a problem are only counted.
 const DETAILS_MAX: usize = 10;
-pub(super) const NO_CONTROLLER: &str = "RinglogNoController";
+pub(super) const NO_CONTROLLER: &str = "RinglogNoActiveController";
 
 /// From the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
