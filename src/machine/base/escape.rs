@@ -20,9 +20,10 @@ pub fn terminal(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// An equal JSON document that is safe on a terminal. JSON itself requires escapes only below U+0020.
+/// An equal JSON document that is safe on a terminal. JSON itself requires escapes only below U+0020. Ringlog's readers would
+/// take a bare U+FFFD for a malformed byte.
 pub fn json(document: &str) -> Cow<'_, str> {
-    let is_left = |character: char| character > '~' && needs_escape(character);
+    let is_left = |it: char| it == char::REPLACEMENT_CHARACTER || (it > '~' && needs_escape(it));
     if !document.contains(is_left) {
         return Cow::Borrowed(document);
     }
