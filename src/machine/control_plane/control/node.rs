@@ -469,9 +469,10 @@ impl ControlNode {
             self.snapshots.on_image_changed(&self.cx);
         }
         let cx = &mut self.cx;
+        // Observers get the entries before the events that they cause.
+        cx.report(Event::Applied(entries.clone()));
         self.controller.on_applied(cx, &entries);
         cx.consensus.applied(cx.loader.applied_index(), &mut cx.actions);
-        cx.report(Event::Applied(entries));
         self.snapshots.bound_log(cx);
     }
 
