@@ -274,6 +274,8 @@ impl World {
             ("log.retention.check.interval.ms", "1000"),
             ("log.cleaner.backoff.ms", "100"),
             ("ringlog.cleaner.replica.wait.ms", "0"),
+            // Only `with_stalls` has the checks for a new cluster's default, `quorum`.
+            ("ringlog.durability", "commit"),
         ];
         World {
             sizes: sizes(&mut rng),
