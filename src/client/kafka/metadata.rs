@@ -126,7 +126,7 @@ impl Client {
         self.topics.get(name).ok_or_else(unknown)
     }
 
-    /// A topic that the broker may create automatically. Waits up to [`CREATION_MS`] for it to appear.
+    /// A topic that the broker may create automatically. Waits up to `CREATION_MS` for it to appear.
     pub fn topic_made_by_use(&mut self, name: &str) -> Result<TopicInfo> {
         let deadline = monotonic_ms() + CREATION_MS.min(self.timeout_ms);
         let found = self.retry(|client| {

@@ -63,7 +63,7 @@ fn every_flag_has_a_key_and_a_variable() {
         .filter_map(|arg| arg.get_long())
         .filter(|long| FLAGS.iter().all(|f| f.0 != *long))
         .collect();
-    assert_eq!(without_key, ["config", "set", "kafka-image"]);
+    assert_eq!(without_key, ["upgrade", "config", "set", "kafka-image"]);
     assert_eq!(values.split_whitespace().count() + 1, FLAGS.len());
 }
 

@@ -10,7 +10,7 @@ use uuid::Uuid;
 /// and of transactions. Format 9 marks one of several directories of a broker. Format 10 adds direct frames of several batches.
 pub const FORMAT: u32 = 10;
 /// The lowest format of each directory of a broker that has several. Older versions would take one for the whole broker.
-pub const DIRECTORIES_FORMAT: u32 = 9;
+const DIRECTORIES_FORMAT: u32 = 9;
 /// The oldest format that this binary reads, and that of a new directory. A directory keeps its format until its broker has
 /// [registered](note_registered), so that an older release can still open it if the cluster turns out to be too old.
 pub const BASE_FORMAT: u32 = 6;

@@ -78,7 +78,11 @@ fn other_threads_on_the_core_are_a_wait_for_it() {
         let is_done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for _ in 0..3 {
-                scope.spawn(|| while !is_done.load(Ordering::Relaxed) {});
+                scope.spawn(|| {
+                    while !is_done.load(Ordering::Relaxed) {
+                        std::hint::spin_loop()
+                    }
+                });
             }
             compute();
             is_done.store(true, Ordering::Relaxed);

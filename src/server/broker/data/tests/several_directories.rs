@@ -3,7 +3,6 @@
 use super::*;
 use ringlog_machine::cluster::metadata::directories::{Directory, DirectoryRecord, DirectoryState};
 use ringlog_machine::control_plane::files::directories::{Home, inspect, mark_failed};
-use ringlog_machine::control_plane::files::version_file::DIRECTORIES_FORMAT;
 use tempfile::TempDir;
 
 /// A broker whose directories are named by letters, with a minimal controller. `a` is the original.
@@ -99,9 +98,9 @@ fn adding_a_directory_may_be_interrupted_anywhere() {
     for changes in 0.. {
         let mut lab = Lab::new();
         let is_done = lab.prepare("b a", changes).is_ok_and(|plan| plan.online.len() == 2);
-        assert!(lab.version("b").is_none() || lab.version("a").unwrap().format == DIRECTORIES_FORMAT);
+        assert!(lab.version("b").is_none() || lab.version("a").unwrap().has_siblings());
         assert_eq!(lab.start("a b"), "a b", "after {changes} changes");
-        assert_eq!(["a", "b"].map(|name| lab.version(name).unwrap().format), [9, 9]);
+        assert!(["a", "b"].iter().all(|name| lab.version(name).unwrap().has_siblings()));
         if is_done {
             assert!(changes >= 20, "only {changes} changes were made");
             break;
