@@ -86,11 +86,11 @@ mod direct {
         unchecked: DirectBatchesUnchecked, "reading", from 111;
         beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 567;
         background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 263;
-        before_the_block_image: DirectBeforeImage, "its checksum does not match", from 1100;
+        before_the_block_image: DirectBeforeImage, "its checksum does not match", from 1698;
         after_a_truncation: DirectAfterTruncation, "its checksum does not match", from 702;
         into_an_unsynced_file: DirectIntoUnsyncedFile, ", asked for Facts", from 1570;
         beyond_the_allocation: DirectBeyondAllocation, "a direct write needs no space", from 90;
         replay_pads_early: ReplayPadsEarly, "reading", from 5;
-        no_room_in_the_wal: NoRoomForDirectFrames, "the WAL goes on", from 865;
+        no_room_in_the_wal: NoRoomForDirectFrames, "the WAL goes on", from 1173;
     }
 }

@@ -63,7 +63,7 @@ bugs! { World:
 
 bugs! { OnlyLosses:
     cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged", from 61;
-    copies_given_up: metadata CopiesGivenUp, "are left with", from 8;
+    copies_given_up: metadata CopiesGivenUp, "are left with", from 32;
     reads_for_gone: partition ReadsForGone, "the cluster is not well", from 131;
 }
 
@@ -73,7 +73,7 @@ bugs! { Elastic:
     moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 10;
     moves_manual: balance MovesManual, "changes a manual assignment";
     ignores_racks: balance IgnoresRacks, "onto fewer racks", from 3;
-    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 15;
+    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 17;
     skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 23;
     dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }

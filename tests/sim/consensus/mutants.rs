@@ -26,12 +26,12 @@ bugs! {
     heartbeat_answered_before_term: HeartbeatBeforeTerm, "and its disk knows term";
     entries_acknowledged_before_durable: AnsweredBeforeDurable, "and its disk ends at", from 3;
     persisted_out_of_order: PersistedOutOfOrder, "and its disk ends at";
-    conflicting_suffix_kept: SuffixKept, "terms do not go back in a log", from 485;
+    conflicting_suffix_kept: SuffixKept, "terms do not go back in a log", from 912;
     commit_index_behind_snapshot: CommitBehind, "hs.commit", from 218;
     snapshot_without_hard_state: SnapshotWithoutHardState, "forgot a term", from 44;
-    wiped_voter_votes: WipedVotes, "votes on a folder that is no member's", from 334;
+    wiped_voter_votes: WipedVotes, "votes on a folder that is no member's", from 401;
     restored_folder_accepted: RestoredAccepted, "to_commit", from 21;
-    read_without_quorum: ReadWithoutQuorum, "misses the acknowledged command", from 205;
+    read_without_quorum: ReadWithoutQuorum, "misses the acknowledged command", from 251;
     failed_stream_not_reported: StreamNeverReported, "the cluster is not well", from 6;
     voters_not_called: VotersNotCalled, "the cluster is not well", from 258;
     joins_unasked: JoinsUnasked, "restored from an older copy takes part", from 1591;
@@ -74,9 +74,9 @@ macro_rules! forgotten {
 forgotten! {
     term_sent_and_forgotten: SentBeforeDurable, "forgot a term that it spoke in", from 226;
     vote_given_and_forgotten: VoteBeforeDurable, "forgot a", from 213;
-    heartbeat_answered_and_forgotten: HeartbeatBeforeTerm, "forgot a term that it spoke in", from 193;
+    heartbeat_answered_and_forgotten: HeartbeatBeforeTerm, "forgot a term that it spoke in", from 237;
     entries_acknowledged_and_forgotten: AnsweredBeforeDurable, "forgot an entry that it acknowledged", from 55;
-    persisted_out_of_order_and_forgotten: PersistedOutOfOrder, "forgot an entry that it acknowledged", from 766;
+    persisted_out_of_order_and_forgotten: PersistedOutOfOrder, "forgot an entry that it acknowledged", from 919;
 }
 
 macro_rules! bugs_above {

@@ -35,6 +35,8 @@ pub const LOST_QUORUM_EXPECTED: &[&str] = &[
 pub fn a_lost_quorum(seed: u64, counts: &mut Counts) -> u64 {
     let faults = [Fault::PowerLoss, Fault::Crash, Fault::CutLink, Fault::ChangeController, Fault::Mend];
     let mut world = World::with_only(seed, &faults).promising(Promise::Disks);
+    // Moves for balance would go on during the final checks.
+    world.settings.insert("ringlog.balance.mode".to_owned(), "repair".to_owned());
     world.form();
     world.create_topic();
     world.create_offsets_topic();
