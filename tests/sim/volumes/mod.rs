@@ -61,6 +61,7 @@ impl Process<'_> {
         };
         self.host.store.set_reuse_policy(ix, Some(policy));
         model.home = Some(volume);
+        model.epoch += 1;
         model.check_records(&self.host, ix);
         ix
     }
@@ -129,6 +130,7 @@ impl Process<'_> {
             }
             5 if !is_paused && model.kind != Kind::Compacted && offset >= store.truncation_floor(ix) => {
                 model.acknowledged = model.acknowledged.min(offset);
+                model.epoch += 1;
                 self.counts
                     .add("truncations during moves", u64::from(store.truncate(ix, offset) && is_moving));
             }

@@ -32,12 +32,14 @@ pub struct Model {
     pub acknowledged: i64,
     /// The highest log start that was requested.
     pub start: i64,
+    /// The leader epoch. As in a cluster, it changes before an offset gets another record: readers detect a stale page by it.
+    pub epoch: i32,
 }
 
 impl Model {
     pub fn new(kind: Kind) -> Model {
         let key = PartitionKey { topic: Uuid::from_u128(1), partition: kind as i32 };
-        Model { key, kind, home: None, values: Vec::new(), acknowledged: 0, start: 0 }
+        Model { key, kind, home: None, values: Vec::new(), acknowledged: 0, start: 0, epoch: 0 }
     }
 
     /// Appends one record, unless the log must wait. A transaction is aborted at once.
@@ -50,12 +52,12 @@ impl Model {
         let builder = BatchBuilder::new(Codec::None).producer(1, 0, offset as i32);
         let mut builder = builder.transactional(self.kind == Kind::Transactional, false);
         builder.push(1, Some(&[(offset % KEYS) as u8]), Some(&value), &[]);
-        store.append_or_gather(ix, &stored(&builder.build(0, 0)).expect("a valid batch"), 0, 1);
+        store.append_or_gather(ix, &stored(&builder.build(0, 0)).expect("a valid batch"), self.epoch, 1);
         self.values.truncate(offset as usize);
         self.values.push(Some(value));
         if self.kind == Kind::Transactional {
             let marker = marker_batch(Producer { id: 1, epoch: 0 }, Outcome::Abort, 0, 1);
-            store.append_or_gather(ix, &stored(&marker).expect("a valid marker"), 0, 1);
+            store.append_or_gather(ix, &stored(&marker).expect("a valid marker"), self.epoch, 1);
             self.values.push(None);
         }
         true
