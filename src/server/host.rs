@@ -12,7 +12,6 @@ mod privacy;
 pub mod sizing;
 pub mod syscalls;
 pub mod tasks;
-pub(crate) mod thread_usage;
 pub mod topology;
 pub(crate) mod workers;
 pub(crate) mod write_lock;

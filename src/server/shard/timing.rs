@@ -5,8 +5,8 @@
 
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::device::Device;
-use crate::host::thread_usage::{HAS_STEAL, ThreadCounters};
 use crate::runtime::rings::Rings;
+use crate::runtime::thread_usage::{HAS_STEAL, ThreadCounters};
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
 use crate::telemetry::counters::ShardCounters;
