@@ -129,7 +129,7 @@ impl<H: Host> ShardMachine<H> {
         }
     }
 
-    /// Begins to apply a newer image. While the manager [is applying](super::replica::ReplicaView::is_applying_image) it, call
+    /// Begins to apply a newer image. While the manager is applying it (`is_applying_image`), call
     /// [`continue_image`](Self::continue_image), and do not confirm it to the control plane.
     pub fn begin_image(&mut self, now: Time, change: &Arc<ImageChange>) {
         // Events of the old leaderships must not reach a coordinator that has already been replaced.

@@ -374,7 +374,7 @@ fn fastest_link(interfaces: &Path) -> Option<u64> {
 }
 
 /// Takes the data folder's lock, which goes with the process. The file stays open as long as the value lives. `explain`
-/// tells why it cannot be opened: [`explained`] or [`explained_to_broker`].
+/// tells why it cannot be opened: `owner::explained` or [`explained_to_broker`].
 ///
 /// # Errors
 /// Another process has it.

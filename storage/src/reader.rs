@@ -280,11 +280,11 @@ impl Segments {
         }
     }
 
-    /// Goes on with a read by at most `piece_bytes`, which are whole blocks. Gives what [`read`](Self::read) does once all of
+    /// Goes on with a read by at most `piece_bytes`, which are whole blocks. Gives what [`Self::read_records`] does once all of
     /// that is there, also where the segment is removed meanwhile.
     ///
     /// # Errors
-    /// As for [`read`](Self::read).
+    /// As for [`Self::read_records`].
     pub fn read_on(
         &self,
         disk: &dyn Disk,
@@ -314,7 +314,7 @@ impl Segments {
     /// As [`read_records`](Self::read_records), into memory of the caller.
     ///
     /// # Errors
-    /// As for [`read`](Self::read).
+    /// As for [`Self::read_records`].
     pub fn copy_records(
         &self,
         disk: &dyn Disk,

@@ -54,7 +54,7 @@ pub struct Milestones {
     pub serving: oneshot::Sender<()>,
 }
 
-/// Runs the control executor until it receives [`ControlMessage::Stop`].
+/// Runs the control executor until it receives `ControlMessage::Stop`.
 pub(crate) async fn serve(
     node: Arc<NodeState>,
     folder: DataFolder,

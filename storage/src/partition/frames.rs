@@ -1,6 +1,6 @@
 //! The one place where a log writes a frame.
 //!
-//! Recovery replays frames in order, so no frame may overtake the log's [gathered](super::gathered) batches.
+//! Recovery replays frames in order, so no frame may overtake the log's [gathered] batches.
 //! [`PartitionLog::log_frame`] has them written first. [`PartitionLog::may_overtake`] has the only exceptions.
 
 use super::{PartitionLog, gathered};

@@ -1,4 +1,4 @@
-//! The WAL's bytes on disk: files and commits; [frames](super::frame) are what commits hold. All numbers are
+//! The WAL's bytes on disk: files and commits; [frames](super::Frame) are what commits hold. All numbers are
 //! little-endian.
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! On the active controller: decides which [outliers](super::outliers) are [degraded](crate::cluster::metadata::degraded), which of
+//! On the active controller: decides which [outliers] are [degraded](crate::cluster::metadata::degraded), which of
 //! those are demoted, and for how long.
 //!
 //! Every outlier is degraded, and so reported. A drive that hangs is always demoted, and a single lossy link never. Other
