@@ -10,6 +10,7 @@ use ringlog_tests::cli;
 use ringlog_tests::requests::{produce, produced, record};
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -97,16 +98,23 @@ fn a_broker_whose_large_packets_vanish_is_demoted() {
     lab.check_records();
 }
 
-/// The metadata entry that moves its leaderships is too large to reach the broker.
-#[test]
-fn a_broker_that_misses_its_own_demotion_gets_no_leadership_back() {
+/// Also returns an idle connection to the broker. `None` if its heartbeats got stuck first, so that it was fenced instead.
+fn demote_with_a_large_entry() -> Option<(Lab, TcpStream)> {
     let mut lab = Lab::start();
     create(&[lab.cluster.address(lab.controller)], "wide", 600, &mut Book::default());
     rest(&mut lab.cluster, &BTreeSet::new());
-    let mut idle = connect(&lab.cluster.address(lab.sick)).unwrap();
+    let idle = connect(&lab.cluster.address(lab.sick)).unwrap();
     lab.cluster.net.drop_large_packets(lab.sick);
     lab.records.go();
     lab.await_successors(lab.controller);
+    let lines = lab.cluster.lines_since(lab.controller, 0);
+    lines.iter().any(|line| line.text.contains("degraded")).then_some((lab, idle))
+}
+
+/// The metadata entry that moves its leaderships is too large to reach the broker.
+#[test]
+fn a_broker_that_misses_its_own_demotion_gets_no_leadership_back() {
+    let (mut lab, mut idle) = (0..6).find_map(|_| demote_with_a_large_entry()).expect("a broker is demoted");
     eventually("the broker closes its clients' connections", || idle.read(&mut [0]).is_ok());
     let stale_ms = monotonic_ms();
     // Longer than the first probation.
