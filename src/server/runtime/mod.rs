@@ -19,7 +19,7 @@
 //! | `rings` | the queue depths of an executor's rings |
 //! | `timer` | sleeping |
 //! | `watchdog` | bounds glommio's lost wake-up |
-//! | `thread_usage`, `sleeps` | where an executor's time has gone |
+//! | `sleeps` | counts an executor's sleeps |
 //! | `stalls` | the total time in which a drive or the process has stood still |
 //! | `perturb` | lets tests pause and reorder work that leaves an executor |
 
@@ -38,9 +38,8 @@ pub(crate) mod reactor;
 pub(crate) mod rings;
 pub(crate) mod semaphore;
 pub(crate) mod signal;
-mod sleeps;
+pub(crate) mod sleeps;
 pub(crate) mod stalls;
 pub(crate) mod task;
-pub(crate) mod thread_usage;
 pub(crate) mod timer;
 pub mod watchdog;

@@ -13,6 +13,6 @@ pub(super) fn count() {
 }
 
 /// How often the calling thread's executor has done so.
-pub(super) fn total() -> u64 {
+pub(crate) fn total() -> u64 {
     SLEEPS.get()
 }

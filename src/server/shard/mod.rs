@@ -29,7 +29,7 @@
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
-//! | `timing`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
+//! | `timing`, `thread_usage`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
 //! | `health` | whether the broker is live, ready, synced and stable |
 
 mod access;
@@ -72,6 +72,7 @@ mod state_changes;
 mod storage_io;
 #[cfg(test)]
 mod tests;
+mod thread_usage;
 mod timers;
 mod timing;
 mod transactions;

@@ -3,10 +3,10 @@
 //! Reading the clock costs as much as some small requests, so the reading is cached. It is refreshed when input arrives,
 //! and after enough work: many small requests share one reading, and a large one gets its own.
 
+use super::thread_usage::{HAS_STEAL, ThreadCounters};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::device::Device;
 use crate::runtime::rings::Rings;
-use crate::runtime::thread_usage::{HAS_STEAL, ThreadCounters};
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
 use crate::telemetry::counters::ShardCounters;

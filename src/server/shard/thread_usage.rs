@@ -1,7 +1,7 @@
 //! Reads the kernel's counters for the calling thread.
 
-use super::sleeps;
 use crate::clock::{monotonic_ns, thread_cpu_ns};
+use crate::runtime::sleeps;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use ringlog_machine::base::latency::ThreadUsage;
