@@ -227,8 +227,12 @@ def open_transaction(t):
     return topic, name, client
 
 
-def relay(listener, port, lost):
-    """Forwards connections to a port. It drops the first Produce response with its connection, and sets `lost`."""
+def relay(listener, port, reconnected):
+    """Forwards connections to a port, and drops the first Produce response with its connection.
+
+    The next connection sets `reconnected`.
+    """
+    lost = threading.Event()
 
     def frame(stream):
         size = stream.read(4)
@@ -250,16 +254,19 @@ def relay(listener, port, lost):
 
     with contextlib.suppress(OSError):
         while True:
-            threading.Thread(target=forward, args=(listener.accept()[0],), daemon=True).start()
+            client = listener.accept()[0]
+            if lost.is_set():
+                reconnected.set()
+            threading.Thread(target=forward, args=(client,), daemon=True).start()
 
 
 @test(timeout_s=90)
 def librdkafka_aborts_after_a_lost_response(t):
     """The next transaction reuses the sequence number. It must not commit without its record."""
-    port, lost = reserve(), threading.Event()
+    port, reconnected = reserve(), threading.Event()
     with socket.create_server(("127.0.0.1", 0)) as listener:
         t.bootstrap = f"127.0.0.1:{listener.getsockname()[1]}"
-        threading.Thread(target=relay, args=(listener, port, lost), daemon=True).start()
+        threading.Thread(target=relay, args=(listener, port, reconnected), daemon=True).start()
         with single_broker(f"--set=listeners=PLAINTEXT://127.0.0.1:{port}",
                            f"--set=advertised.listeners=PLAINTEXT://{t.bootstrap}"):
             topic = t.topic()
@@ -269,7 +276,8 @@ def librdkafka_aborts_after_a_lost_response(t):
             p.list_topics(topic, 20)
             p.begin_transaction()
             p.produce(topic, "aborted")
-            assert lost.wait(30), "the batch is written"
+            # librdkafka neither purges nor retries a batch that is still in flight when the abort begins.
+            assert reconnected.wait(30), "the batch is written, and waits for its retry"
             p.abort_transaction(30)
             p.begin_transaction()
             p.produce(topic, "refused")
