@@ -1,7 +1,6 @@
 //! Producers on a drive with limits on bytes and operations, in simulated time: the real stores, governor and window. The
 //! drive keeps no data, and background writes reach it unscheduled.
 
-use crate::disk::SimDisk;
 use crate::rng::Rng;
 use crate::traffic::checked;
 use ringlog_machine::base::io::{
@@ -10,7 +9,7 @@ use ringlog_machine::base::io::{
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Checked};
 use ringlog_storage::compression::Codec;
-use ringlog_storage::job::{Files, JobId, Output, run};
+use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{
     DELTAS_MAX, Event, LogSettings, PartitionIx, Store, StoreSettings, StoreState, VolumeIx,
 };
@@ -232,13 +231,7 @@ impl Host {
         while let Some((id, job)) = self.shards[at].store.next_job() {
             let mut sizes = job.write_sizes();
             let Some(last) = sizes.pop() else {
-                let output = match job.name() {
-                    "prepare memory" => {
-                        run(&SimDisk::new(Rng::new(0)), &Files::new(1), job).expect("it needs no disk")
-                    }
-                    _ => Output::Done,
-                };
-                self.shards[at].store.job_done(id, output);
+                self.shards[at].store.job_done(id, Output::Done);
                 continue;
             };
             sizes.into_iter().for_each(|bytes| self.write(at, Write::Job(None), bytes));
@@ -298,7 +291,7 @@ fn runs_too_small_for_the_operations_share_the_drive_with_logged_ones() {
 }
 
 #[test]
-fn steps_and_waves_of_load_change_the_pace_once_each_way() {
+fn steps_and_waves_of_load_soon_stop_changing_the_pace() {
     let mut host = Host::new(SLOW, 1, 32);
     let mut produce = |shares: &[f64], seconds| {
         shares.iter().for_each(|share| _ = host.produce((32, 16_000), share * RATE, seconds, |_| {}));
@@ -306,9 +299,41 @@ fn steps_and_waves_of_load_change_the_pace_once_each_way() {
     };
     assert_eq!(produce(&[0.1, 0.2, 0.3], 2), 0);
     assert_eq!(produce(&[0.38, 0.42, 0.5, 0.6], 3), 1);
-    assert_eq!(produce(&[0.2, 0.6, 0.2, 0.6, 0.3, 0.45, 0.3, 0.45], 3), 1);
-    assert_eq!(produce(&[0.37], 12), 1, "between the two thresholds");
-    assert_eq!(produce(&[0.15], 12), 2);
+    assert_eq!(produce(&[0.2, 0.6, 0.2, 0.6], 3), 5, "the hold time doubles until it outlasts a dip");
+    assert_eq!(produce(&[0.2, 0.6, 0.2, 0.6, 0.3, 0.45, 0.3, 0.45], 3), 5);
+    assert_eq!(produce(&[0.37], 12), 5, "between the two thresholds");
+    assert_eq!(produce(&[0.15], 12), 6);
+}
+
+#[test]
+fn a_drive_that_was_slow_for_a_while_is_not_taken_for_a_slow_one() {
+    let fast = Limits { bytes_per_s: 400_000_000, operations_per_s: 10_000, ..SLOW };
+    for (slow_seconds, changes) in [(1, 0), (4, 2)] {
+        let mut host = Host::new(fast, 1, 32);
+        for (limits, seconds) in [(fast, 3), (SLOW, slow_seconds), (fast, 25)] {
+            while !host.writes.is_empty() {
+                host.advance(host.now_ns + STEP_NS);
+            }
+            host.meter = Meter::new(limits);
+            host.produce((32, 16_000), 0.7 * RATE, seconds, |_| {});
+        }
+        assert_eq!(host.changes, changes, "slow for {slow_seconds} s");
+    }
+}
+
+#[test]
+fn a_drive_that_stays_slow_keeps_gathering() {
+    let mut host = Host::new(SLOW, 1, 32);
+    host.produce((32, 16_000), 0.6 * RATE, 50, |_| {});
+    assert_eq!(host.changes, 1);
+}
+
+#[test]
+fn gathering_ends_soon_after_a_burst() {
+    let mut host = Host::new(SLOW, 1, 32);
+    host.produce((32, 16_000), 1.2 * RATE, 5, |_| {});
+    host.produce((32, 16_000), 0.2 * RATE, 3, |_| {});
+    assert_eq!(host.changes, 2);
 }
 
 #[test]

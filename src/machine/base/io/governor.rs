@@ -9,6 +9,9 @@
 //!
 //! Gathering ends by the load and not by debt: debt disappears as soon as bytes are written once, so that would oscillate.
 //!
+//! It also hides that the drive has become faster. So it relies on a limit only after a lasting saturation, and only for a
+//! while. Otherwise one slow moment of a shared or virtual drive would raise the latency for good.
+//!
 //! Contract of [`Governor`]: call [`observe`](Governor::observe) about every [`PERIOD_NS`]. Then give the volumes the pace of
 //! its [`policy`](Governor::policy), and the drive's [`Window`](super::Window) the size.
 
@@ -25,7 +28,11 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// Gathering begins above the first share of the limit on bytes, and may end below the second.
 const GATHERING_SHARES: (f64, f64) = (0.8, 0.7);
 /// The load must fit for the first of these times. That doubles, up to the second, whenever gathering begins again soon.
-const HOLD_NS: (u64, u64) = (10 * SECOND_NS, 640 * SECOND_NS);
+const HOLD_NS: (u64, u64) = (SECOND_NS, 640 * SECOND_NS);
+/// A saturation lasts if this many more periods were saturated than not.
+const LASTING_PERIODS: u32 = 7;
+/// The limit that it has shown is relied on for this many hold times. Gathering begins soon if it does within as many.
+const TRUSTED_HOLDS: u64 = 20;
 /// A turn uses this much of the drive's time. A quiet partition waits for two of them.
 const TURN_NS_MIN: u64 = 6_000_000;
 /// On a slow drive a turn is this many latencies long, so that the drive never waits for the next one.
@@ -69,16 +76,27 @@ pub struct Headroom {
 }
 
 /// When batches are gathered.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Gathering {
     /// While they are: the last time at which the load was too high to be written twice.
     needed_ns: Option<u64>,
     ended_ns: Option<u64>,
     hold_ns: u64,
+    /// Rises with each saturated period and falls with each other one, from 0 to [`LASTING_PERIODS`].
+    saturated_periods: u32,
+    /// The last time at which a saturation had lasted.
+    saturated_ns: Option<u64>,
 }
 
 impl Gathering {
     fn observe(&mut self, now_ns: u64, rates: &Rates, limit: Option<f64>) {
+        let step = if rates.is_saturated() { 1 } else { -1 };
+        self.saturated_periods = self.saturated_periods.saturating_add_signed(step).min(LASTING_PERIODS);
+        if self.saturated_periods == LASTING_PERIODS {
+            self.saturated_ns = Some(now_ns);
+        }
+        let is_recent = |ns: Option<u64>| ns.is_some_and(|ns| now_ns < ns + TRUSTED_HOLDS * self.hold_ns);
+        let (limit, is_soon) = (limit.filter(|_| is_recent(self.saturated_ns)), is_recent(self.ended_ns));
         let exceeds =
             |bytes: f64, share: f64| limit.is_some_and(|limit| bytes + rates.indebted_bytes > share * limit);
         let (begin_share, end_share) = GATHERING_SHARES;
@@ -86,12 +104,14 @@ impl Gathering {
         let is_logging = limit.is_some_and(|limit| rates.logged > limit / 10.0);
         match self.needed_ns {
             None if exceeds(rates.appended + rates.logged, begin_share) && is_logging => {
-                let is_soon = self.ended_ns.is_some_and(|ns| now_ns < ns + 6 * self.hold_ns);
                 self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
                 self.needed_ns = Some(now_ns);
             }
             Some(_) if exceeds(2.0 * rates.appended, end_share) => self.needed_ns = Some(now_ns),
-            Some(needed_ns) if now_ns >= needed_ns + self.hold_ns => {
+            // Producers that wait for a saturated drive show less than their load.
+            Some(needed_ns)
+                if now_ns >= needed_ns + self.hold_ns && self.saturated_periods < LASTING_PERIODS =>
+            {
                 (self.needed_ns, self.ended_ns) = (None, Some(now_ns))
             }
             _ => {}
@@ -130,7 +150,7 @@ impl Governor {
             latency_ns: 0,
             limits: Limits::default(),
             operation_weight: 0.0,
-            gathering: Gathering { needed_ns: None, ended_ns: None, hold_ns: HOLD_NS.0 },
+            gathering: Gathering { hold_ns: HOLD_NS.0, ..Gathering::default() },
             crowded: None,
         }
     }
@@ -255,15 +275,15 @@ mod tests {
     #[test]
     fn a_saturated_drive_gathers_although_a_burst_has_raised_its_peak() {
         let (mut governor, mut totals) = (Governor::new(1, 4), Totals::default());
-        for period in 0..8 {
-            let (bytes, logged) = if period < 4 { (12_000_000, 0) } else { (8_000_000, 4_000_000) };
+        for period in 0..12 {
+            let (bytes, logged) = if period < 8 { (12_000_000, 0) } else { (8_000_000, 4_000_000) };
             totals.bytes += bytes;
             totals.operations += bytes / 150_000;
             totals.queued_ns += PERIOD_NS;
             totals.appends.appended += logged;
             totals.appends.logged += logged;
             governor.observe(period * PERIOD_NS, totals, None);
-            assert_eq!(governor.headroom().is_gathering, period > 4, "period {period}");
+            assert_eq!(governor.headroom().is_gathering, period > 8, "period {period}");
         }
     }
 }
