@@ -1,7 +1,7 @@
 //! Ringlog, Kafka and other peers in turn, on one machine and under the same load generator (`ringlog bench`).
 //!
 //! ```sh
-//! cargo bench --bench compare -- --readme         # the README's table, in about 20 minutes
+//! cargo bench --bench compare -- --readme         # the README's table, in about 30 minutes
 //! cargo bench --bench compare -- --background     # produce p99 beside each kind of background work
 //! cargo bench --bench compare -- --steady         # throughput, CPU and p99 while retention deletes
 //! cargo bench --bench compare -- --metered        # the share of a drive with limits; --drive local, --file-system ext4

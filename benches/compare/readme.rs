@@ -31,6 +31,11 @@ const THROUGHPUT: (&str, &str) = ("mb_per_s", "throughput, MB/s");
 const LOADS: &[Load] = &[
     ("saturated", "One broker, saturated", &[THROUGHPUT, ("broker_cpu_s_per_gb", "CPU, s/GB")]),
     ("fixed-rate", "One broker at 150 MB/s", &[("p50_us", "produce p50, ms"), ("p99_us", "produce p99, ms")]),
+    (
+        "first-second",
+        "A new broker at 150 MB/s, 100 partitions",
+        &[("start_p99_ms", "worst p99 of 10 s, ms")],
+    ),
     ("produce-one-record", "One record per request, pipelined", &[("requests_per_s", "requests/s")]),
     ("produce-one-in-flight", "One record at a time", &[("p50_us", "produce p50, ms")]),
     ("consume-backlog", "Reading a backlog again", &[THROUGHPUT]),

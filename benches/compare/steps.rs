@@ -97,6 +97,8 @@ const BUILDS: &[Peer] = &[Ringlog, Baseline];
 
 /// The steps of `--readme`. Each runs its own rounds. At a site, Kafka's JVMs also profit from the earlier steps.
 pub const README: &[Step] = &[
+    // The first, so that no other broker holds memory or disk space.
+    Step::new("first-second", Own(steady::first_second::new_brokers)),
     Step::new("produce-one-record", Shared(|turn, server| in_rounds(turn, server, loads::run))),
     Step::new("produce-one-in-flight", Shared(|turn, server| in_rounds(turn, server, loads::run))),
     Step::new("consume-backlog", Shared(|turn, server| in_rounds(turn, server, backlog::consume))),

@@ -35,6 +35,11 @@ pub fn one_broker(turn: &mut Turn) -> Outcome<()> {
     measure(turn, Layout::Observed, 1.0)
 }
 
+/// For `--readme`: only the start, on a new broker in each round.
+pub fn new_brokers(turn: &mut Turn) -> Outcome<()> {
+    turn.repeat(&[], one_broker)
+}
+
 /// The brokers share one disk, which gets the same bytes as from one broker.
 pub fn three_replicas(turn: &mut Turn) -> Outcome<()> {
     measure(turn, Layout::Three, 3.0)
@@ -70,7 +75,7 @@ fn measure(turn: &mut Turn, layout: Layout, replicas: f64) -> Outcome<()> {
     });
     turn.record_own("steady_p99_ms", quantile_ms(&merge(steady)?, 0.99));
     turn.record_own("start_p99_ms", worst_p99_ms(&start)?);
-    if turn.peer.is_kafka() {
+    if turn.peer.is_kafka() || setup.args.readme {
         return Ok(());
     }
     topic.run(&format!(
