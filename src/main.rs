@@ -1,10 +1,11 @@
 //! The `ringlog` binary.
 
+use ringlog_server::host::heap::Heap;
 use std::process::ExitCode;
 
 // Every allocation runs the wrappers that this generates, so this package must stay optimized.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Heap = Heap;
 
 fn main() -> ExitCode {
     // For the power-cut tests. A release build has no deliberate bugs.

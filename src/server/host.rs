@@ -5,6 +5,7 @@ mod cgroup;
 pub(crate) mod descriptors;
 pub(crate) mod drives;
 pub mod file_system;
+pub mod heap;
 pub(crate) mod locked;
 pub(crate) mod memory;
 pub mod name;
@@ -105,8 +106,9 @@ pub(crate) fn check_common() -> Result<(), String> {
         ));
     }
     syscalls::check()?;
-    // The check forks, which is cheap only before the broker has its memory.
+    // These checks fork, after which every page of the process faults again.
     syscalls::may_query_page_cache();
+    syscalls::scheduling();
     Ok(())
 }
 

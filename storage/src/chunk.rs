@@ -70,23 +70,8 @@ impl Chunk {
     /// An empty chunk of `capacity` bytes, whole blocks.
     #[must_use]
     pub fn new(capacity: usize) -> Chunk {
-        Chunk::with_memory(Memory::new(capacity))
-    }
-
-    /// The same with all its pages in place. The first use of a page waits until the kernel has found and cleared it: up to
-    /// some milliseconds for one of 2 MiB.
-    #[must_use]
-    pub fn touched(capacity: usize) -> Chunk {
         let memory = Memory::new(capacity);
-        for at in (0..capacity).step_by(BLOCK) {
-            // SAFETY: within the allocation, which nobody else knows yet. Volatile, for nobody reads it.
-            unsafe { memory.bytes.as_ptr().add(at).write_volatile(0) };
-        }
-        Chunk::with_memory(memory)
-    }
-
-    fn with_memory(memory: Memory) -> Chunk {
-        let (capacity, address) = (memory.capacity, memory.bytes.addr().get());
+        let address = memory.bytes.addr().get();
         Chunk { memory: Arc::new(memory), capacity, address, published: Cell::new(0) }
     }
 
@@ -95,15 +80,6 @@ impl Chunk {
     pub(crate) fn prefetch(&self, len: usize) {
         prefetch::value(&*self.memory);
         prefetch::range(self.address + self.len(), len.min(BLOCK / 2).min(self.capacity - self.len()));
-    }
-
-    /// The same memory as an empty chunk, unless a slice of it is still held.
-    #[must_use]
-    pub fn emptied(mut self) -> Option<Chunk> {
-        // What was read through slices was read before this saw them gone.
-        Arc::get_mut(&mut self.memory)?;
-        self.published.set(0);
-        Some(self)
     }
 
     /// Bytes that it can hold.
@@ -149,21 +125,6 @@ impl Chunk {
     pub fn slice(&self, from: usize, to: usize) -> ChunkSlice {
         assert!(from <= to && to <= self.len(), "a slice covers published bytes only");
         ChunkSlice { memory: Arc::clone(&self.memory), from, to }
-    }
-}
-
-/// Chunks are equal where they are the same memory.
-impl PartialEq for Chunk {
-    fn eq(&self, other: &Chunk) -> bool {
-        Arc::ptr_eq(&self.memory, &other.memory)
-    }
-}
-
-impl Eq for Chunk {}
-
-impl std::fmt::Debug for Chunk {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Chunk({} of {})", self.len(), self.capacity())
     }
 }
 
@@ -266,22 +227,6 @@ mod tests {
         drop(chunk);
         assert!(reader.join().unwrap());
         assert_eq!(hello.as_bytes(), b"hello", "a slice outlives its chunk");
-    }
-
-    #[test]
-    fn memory_is_used_again_once_nobody_reads_it() {
-        let chunk = Chunk::touched(2 * BLOCK);
-        chunk.append(b"hello");
-        let hello = chunk.slice(0, 5);
-        let held = chunk.slice(1, 2);
-        drop(hello);
-        assert_eq!(chunk.emptied(), None, "one slice is left");
-        assert_eq!(held.as_bytes(), b"e");
-        let chunk = Chunk::new(BLOCK);
-        chunk.append(b"hello");
-        drop(chunk.slice(0, 5));
-        let chunk = chunk.emptied().expect("nobody reads it");
-        assert_eq!((chunk.len(), chunk.capacity()), (0, BLOCK));
     }
 
     #[test]

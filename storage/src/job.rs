@@ -15,7 +15,7 @@ mod wal_file;
 use crate::background::Class;
 use crate::batch::{HEADER_BYTES, peek};
 use crate::checkpoint::Checkpoint;
-use crate::chunk::{AlignedBuffer, Chunk, ChunkSlice};
+use crate::chunk::{AlignedBuffer, ChunkSlice};
 pub use crate::cut::CutPoint;
 use crate::cut::{self, CutFiles, Search};
 use crate::disk::mutant as disk_mutant;
@@ -47,8 +47,6 @@ pub struct Job(pub(crate) Work);
 pub(crate) enum Work {
     /// Make and fill a WAL file, or a part of it, and head it.
     PrepareWal { path: String, request: FileRequest },
-    /// Make memory for records, ready to be used.
-    PrepareChunks { capacity: usize, count: usize },
     /// Does nothing. The shard serves requests until it is done.
     Yield,
     /// Remove a WAL file that holds nothing any more, durably.
@@ -192,7 +190,7 @@ impl Job {
             Work::WriteDirect { .. } | Work::ReadBlock { .. } | Work::FindCut(_) | Work::Cut(_) => None,
             // Until it is done, large batches are written twice.
             Work::Reuse { .. } => None,
-            Work::PrepareChunks { .. } | Work::Yield => None,
+            Work::Yield => None,
             Work::Move { is_urgent, .. } => (!is_urgent).then_some(Class::Copy),
             Work::PrepareWal { .. } | Work::Allocate { .. } => Some(Class::Preallocation),
             Work::RemoveWal { .. }
@@ -210,7 +208,6 @@ impl Job {
     pub fn name(&self) -> &'static str {
         match self.0 {
             Work::PrepareWal { .. } => "prepare WAL file",
-            Work::PrepareChunks { .. } => "prepare memory",
             Work::Yield => "yield",
             Work::RemoveWal { .. } => "remove WAL file",
             Work::Writes(_) => "write segments",
@@ -249,8 +246,6 @@ pub enum Output {
     FullFor(Vec<usize>),
     /// The bytes that were to be read.
     Bytes(Vec<u8>),
-    /// The memory that was to be made.
-    Chunks(Vec<Chunk>),
     /// The paths that were to be listed, or the spare file that cannot be reused.
     Names(Vec<String>),
     /// Where to cut.
@@ -283,9 +278,6 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
     match work {
         Work::PrepareWal { path, request } => prepare_wal_or_none(disk, &path, &request)?,
         Work::Yield => {}
-        Work::PrepareChunks { capacity, count } => {
-            return Ok(Output::Chunks((0..count).map(|_| Chunk::touched(capacity)).collect()));
-        }
         Work::RemoveWal { path, .. } => {
             remove_if_there(disk, &path)?;
             disk.sync_dir(parent(&path)).map_err(sync_failed)?;

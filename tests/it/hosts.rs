@@ -2,6 +2,7 @@
 
 mod backlog;
 mod cgroup;
+mod heap;
 mod portable;
 
 use crate::startup::{Unprivileged, refused};
@@ -118,14 +119,25 @@ fn end_offsets(broker: &Broker) -> Vec<(&'static str, i32, i64)> {
     partitions.map(|(topic, at)| (topic, at, client.list_offset(topic, at, -1).1)).collect()
 }
 
-/// Two shards are the default for this limit on every host with three or more cores. `RINGLOG_LOAD_SECONDS` prolongs it.
+/// Two shards are the default for this limit on every host with three or more cores.
 #[test]
 fn full_load_and_a_crash_are_survived_under_a_memory_limit_of_512_mib() {
+    survives_full_load_and_a_crash(512 * MIB, 2);
+}
+
+/// This is the lowest limit at which a shard has a memory pool.
+#[test]
+fn full_load_and_a_crash_are_survived_with_huge_pages() {
+    survives_full_load_and_a_crash(768 * MIB, 1);
+}
+
+/// `RINGLOG_LOAD_SECONDS` prolongs it.
+fn survives_full_load_and_a_crash(limit_bytes: u64, shards: usize) {
     let seconds: u64 = std::env::var("RINGLOG_LOAD_SECONDS").map_or(0, |seconds| seconds.parse().unwrap());
-    let Some(cgroup) = MemoryCgroup::new(512 * MIB) else { return };
+    let Some(cgroup) = MemoryCgroup::new(limit_bytes) else { return };
     let data = folder();
     let start = || {
-        let mut start = Start::new(data.path()).shards(2);
+        let mut start = Start::new(data.path()).shards(shards);
         cgroup.confine(start.command());
         start.ready()
     };
@@ -136,7 +148,7 @@ fn full_load_and_a_crash_are_survived_under_a_memory_limit_of_512_mib() {
     loop {
         let older = end_offsets(&broker);
         load_for_two_seconds(&broker, true);
-        if monotonic_ms() >= until_ms && produced() >= 768 * MIB {
+        if monotonic_ms() >= until_ms && produced() >= limit_bytes / 2 * 3 {
             break;
         }
         // Keeps a long run from filling the disk. A partition without newer records keeps its old ones for the consumers.
@@ -148,7 +160,7 @@ fn full_load_and_a_crash_are_survived_under_a_memory_limit_of_512_mib() {
         }
     }
     println!("{} MiB produced, at most {} MiB resident", produced() / MIB, broker.resident_bytes_max() / MIB);
-    assert_eq!(setting(&broker, TOTAL), 512 * MIB);
+    assert_eq!(setting(&broker, TOTAL), limit_bytes);
     let acknowledged = end_offsets(&broker);
     broker.kill();
     let broker = start();

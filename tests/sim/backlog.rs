@@ -20,9 +20,10 @@ pub struct Backlog {
 /// Gives the backlog cache a chance to grow or shrink.
 pub fn resize_cache(shard: &mut Shard, rng: &mut Rng, counts: &mut Counts) {
     let cache = shard.store.backlog_cache_mut();
-    let allowed = rng.pick(&[40 << 10, usize::MAX, usize::MAX, usize::MAX]);
-    if let Some(resize) = cache.next_resize(allowed) {
-        cache.resized(resize.run());
+    cache.set_allowed(rng.pick(&[40 << 10, usize::MAX, usize::MAX, usize::MAX]));
+    cache.shrink();
+    if cache.wants_memory() {
+        cache.grow(rng.pick(&[20 << 10, 200 << 10]));
         counts.note("backlog cache resized");
     }
 }

@@ -20,6 +20,7 @@ const MAY: &[(&str, &str)] = &[
     ("src/platform/owner.rs", "std does not return the process's user id, or set its umask"),
     ("src/platform/socket.rs", "no library reads the size of a socket's send queue"),
     ("src/server/host.rs", "limits, file systems and io_uring are asked about by system calls"),
+    ("src/server/host/heap.rs", "the global allocator"),
     ("src/server/host/name.rs", "std's getaddrinfo does not return the canonical name"),
     (
         "src/server/host/syscalls.rs",

@@ -14,6 +14,7 @@ pub mod latency;
 pub mod levels;
 pub mod limits;
 pub mod pattern;
+pub mod pool;
 pub mod rows;
 pub mod time;
 pub mod topics;

@@ -243,9 +243,7 @@ pub(super) fn start_shards(
             }
             let reactor = start_reactor(&node, id);
             async move {
-                if let Some(cpus) = worker_cpus {
-                    blocking::keep_workers_on(&cpus);
-                }
+                host::heap::enter(id, worker_cpus.map(|cpus| blocking::keep_workers_on(&cpus)));
                 let pulse = Arc::clone(&node.pulses[id]);
                 let is_written = shard::serve(Shard::new(id, node, store, &image), image, ready).await;
                 drop(reactor);

@@ -30,7 +30,7 @@ const REMOTE_CACHE: &str = "ringlog.remote.cache.bytes";
 const MIB: u64 = 1 << 20;
 /// Used once: the first pool of read buffers, the control executor, metadata, code and stacks.
 const PROCESS_BYTES: u64 = 64 * MIB;
-/// Used by each shard whatever its settings: 16 MiB of spare chunks, 8 MiB of commit buffers, rings and statistics.
+/// Used by each shard whatever its settings: 16 MiB of free memory, 8 MiB of commit buffers, rings and statistics.
 const SHARD_BYTES: u64 = 28 * MIB;
 /// The default shard count gives each shard at least this much. Smaller shards would mostly wait for their budgets.
 const SHARD_BYTES_WANTED: u64 = 128 * MIB;
@@ -114,7 +114,7 @@ fn further_pools_bytes(total_bytes: u64, shards: usize) -> u64 {
     (total_bytes / 64 / pool).min(shards as u64).saturating_sub(1) * pool
 }
 
-/// The memory that a backlog cache of this size can use: the allocator rounds chunks up by at most a quarter.
+/// The memory that a backlog cache of this size can use: the allocator's rounding and fragments add up to a quarter.
 fn with_rounding(cache_bytes: u64) -> u64 {
     cache_bytes.saturating_add(cache_bytes / 4)
 }
@@ -142,6 +142,11 @@ impl HostMemory {
             value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
         };
         Some(HostMemory { ram: bytes("MemTotal:")?, available: bytes("MemAvailable:")? })
+    }
+
+    /// Whether less than a tenth is available.
+    pub(super) fn is_short(self) -> bool {
+        self.available < self.ram / 10
     }
 
     /// The size that the backlog cache of one of `shards` may have, if it has `size` now. The caches shrink until a tenth of

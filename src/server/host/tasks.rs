@@ -4,7 +4,8 @@ use super::cgroup::Groups;
 use ringlog_platform::owner;
 use std::fmt;
 
-/// Threads outside the shards: control with its workers, watchdog, acceptor, HTTP, recorder, disk space, trash, name lookups.
+/// Threads outside the shards: control with its workers, watchdog, acceptor, HTTP, recorder, disk space, trash, heap,
+/// name lookups.
 const PROCESS_TASKS: u64 = 16;
 /// Threads without which a shard cannot work: its executor, one worker each for the WAL, the segments and requests,
 /// and one io_uring worker of the kernel.

@@ -7,6 +7,7 @@
 use crate::host::workers::{self, Pool};
 use crate::runtime::task::{spawn, spawn_detached};
 use crate::runtime::{oneshot, portable, timer};
+use rustix::thread::CpuSet;
 use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::time::Duration;
@@ -45,10 +46,11 @@ pub(crate) enum Lane {
 
 /// Keeps this executor's workers on these CPUs. The memory that they touch first is then on the same NUMA node. Call it
 /// before the first job.
-pub(crate) fn keep_workers_on(cpus: &[usize]) {
+pub(crate) fn keep_workers_on(cpus: &[usize]) -> CpuSet {
     let cpus = workers::keep_on(cpus);
     // This lane's thread is running already.
     spawn(blocking_in(Lane::Wal, move || workers::move_to(&cpus)));
+    cpus
 }
 
 /// Runs work on a worker thread of this executor. The work is done even if the caller stops waiting.

@@ -8,6 +8,7 @@
 //! `---------- open: may be written -----------'           `------ never written again: may be mapped -------'
 //! ```
 
+mod chunk_sizes;
 mod cleaning;
 mod coverage;
 mod direct;
@@ -16,7 +17,6 @@ mod frames;
 pub(crate) mod gathered;
 mod reuse;
 mod segment;
-mod spares;
 mod tail;
 mod truncate;
 
@@ -36,6 +36,7 @@ use coverage::Coverage;
 use direct::DirectLog;
 use std::collections::VecDeque;
 
+pub(crate) use chunk_sizes::ChunkSizes;
 pub(crate) use coverage::Capture;
 pub(crate) use direct::{DIRECT_BATCH_BYTES_MIN, DirectLimits};
 pub(crate) use flush::{FlushStep, Piece};
@@ -43,9 +44,8 @@ pub(crate) use frames::FrameSink;
 pub use reuse::ReusePolicy;
 pub(crate) use reuse::{SpareFile, SpareFiles};
 pub(crate) use segment::OpenSegment;
-pub(crate) use spares::Spares;
-pub(crate) use tail::{CHUNK_BYTES_MAX, Evicted, Tail};
-pub use tail::{CHUNK_BYTES_MIN, TailRead};
+pub use tail::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, TailRead};
+pub(crate) use tail::{Evicted, Tail};
 pub(crate) use truncate::{PRODUCERS_BYTES_MAX, Target, Truncation};
 
 /// What a topic's configuration says about its log.
@@ -299,7 +299,7 @@ impl PartitionLog {
     pub fn append(
         &mut self,
         sink: &mut impl FrameSink,
-        spares: &mut Spares,
+        sizes: &mut ChunkSizes,
         batch: &Checked<'_>,
         leader_epoch: i32,
         wall_ms: i64,
@@ -331,7 +331,7 @@ impl PartitionLog {
             }
             Route::Gathered => self.gather(sink.wal(), &header),
         };
-        let taken = self.tail.append(spares, self.active.base, position, &info, [&header, body]);
+        let taken = self.tail.append(sizes, self.active.base, position, &info, [&header, body]);
         let active = &mut self.active;
         active.index.append(
             base_offset,

@@ -1,7 +1,7 @@
 //! The tail of a partition's log in memory: the chunks that hold its newest bytes, and where each batch lies in
 //! them. Readers at the tail are served from here, exactly and without a copy.
 
-use super::spares::Spares;
+use super::chunk_sizes::ChunkSizes;
 use crate::batch::BatchInfo;
 use crate::chunk::{Chunk, ChunkSlice};
 use crate::disk::{BLOCK, block_floor};
@@ -147,7 +147,7 @@ impl Tail {
     /// Copies a batch in. Returns the bytes of memory newly taken.
     pub fn append(
         &mut self,
-        spares: &mut Spares,
+        sizes: &mut ChunkSizes,
         segment: i64,
         position: u64,
         info: &BatchInfo,
@@ -163,7 +163,7 @@ impl Tail {
                     .back()
                     .is_some_and(|c| c.segment == segment && c.end() == at && !c.chunk.is_full());
                 if !fits {
-                    self.push_chunk(spares, segment, at, if at > position { end } else { 0 });
+                    self.push_chunk(sizes, segment, at, if at > position { end } else { 0 });
                 }
                 let chunk = &self.chunks.back().expect("just made sure of").chunk;
                 let n = chunk.append(bytes);
@@ -182,16 +182,17 @@ impl Tail {
         self.memory - before
     }
 
-    fn push_chunk(&mut self, spares: &mut Spares, segment: i64, start: u64, continued_until: u64) {
+    fn push_chunk(&mut self, sizes: &mut ChunkSizes, segment: i64, start: u64, continued_until: u64) {
         assert!(start.is_multiple_of(BLOCK as u64), "chunks start on a block");
-        let capacity = self.next_capacity.clamp(CHUNK_BYTES_MIN, spares.largest());
-        self.next_capacity = (capacity * 2).min(CHUNK_BYTES_MAX);
+        let wanted = self.next_capacity.max(CHUNK_BYTES_MIN);
+        let capacity = sizes.next(wanted, wanted <= CHUNK_BYTES_MAX || start == 0);
+        self.next_capacity = wanted.min(CHUNK_BYTES_MAX) * 2;
         let index_bytes = std::mem::take(&mut self.uncharged) * size_of::<BatchAt>();
         if let Some(last) = self.chunks.back_mut() {
             last.index_bytes += index_bytes;
             self.memory += index_bytes;
         }
-        let chunk = spares.take(capacity);
+        let chunk = Chunk::new(capacity);
         self.memory += chunk.capacity();
         self.chunks.push_back(TailChunk { segment, start, chunk, continued_until, index_bytes: 0 });
     }

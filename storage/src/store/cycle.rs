@@ -448,7 +448,7 @@ impl Cycle {
                     removals.remove_replaced(ix);
                 }
                 log.capture_is_safe();
-                if is_flush_due(log, shard.memory.spares.write_bytes_min()) {
+                if is_flush_due(log, shard.memory.sizes.write_bytes_min()) {
                     flushes.enqueue_captured(ix);
                 }
             }

@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 /// What an outstanding job is for.
 pub(super) enum Out {
     PrepareWal(FileRequest),
-    PrepareChunks,
     Writes(Vec<Write>),
     /// A direct write, by the first frame of its run.
     Direct(Lsn),

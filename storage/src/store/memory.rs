@@ -4,7 +4,7 @@ use super::PartitionIx;
 use super::cache::{BacklogCache, LogId};
 use super::logs::Logs;
 use crate::background::Debt;
-use crate::partition::{CHUNK_BYTES_MIN, PartitionLog, Spares};
+use crate::partition::{CHUNK_BYTES_MIN, ChunkSizes, PartitionLog};
 use crate::wal::Lsn;
 use std::collections::VecDeque;
 
@@ -15,11 +15,6 @@ const EVICTION_TRIES: usize = 8;
 const TAIL_BYTES_WANTED: usize = 96 << 10;
 /// Lagging writes and the allocator can make the tails use this many times their limit.
 const TAIL_COPIES: usize = 2;
-/// The memory that the tails take before they reuse written chunks.
-const INITIAL_BYTES: usize = 12 << 20;
-/// Beyond that they grow by one byte for this many that are appended. The first use of a huge page occupies a core for
-/// milliseconds, so growing at the produce rate would raise p99 until the limit is reached.
-const APPENDED_PER_GROWN: usize = 32;
 
 pub(super) struct TailMemory {
     /// [`StoreSettings::memory_bytes`](super::StoreSettings::memory_bytes).
@@ -27,13 +22,11 @@ pub(super) struct TailMemory {
     /// Bytes that the tails may use beyond that, out of the backlog cache's limit.
     borrowed: usize,
     used: usize,
-    /// The size to which the tails have grown so far.
-    grown: usize,
     /// The logs that have a tail, in the order in which they give up a chunk.
     eviction: VecDeque<PartitionIx>,
     /// The number of volumes that share the memory.
     pub volumes: usize,
-    pub spares: Spares,
+    pub sizes: ChunkSizes,
     pub cache: BacklogCache,
 }
 
@@ -43,10 +36,9 @@ impl TailMemory {
             configured,
             borrowed: 0,
             used: 0,
-            grown: INITIAL_BYTES,
             eviction: VecDeque::new(),
             volumes: 1,
-            spares: Spares::new(),
+            sizes: ChunkSizes::new(),
             cache: BacklogCache::default(),
         }
     }
@@ -57,12 +49,6 @@ impl TailMemory {
 
     fn limit(&self) -> usize {
         self.configured.saturating_add(self.borrowed)
-    }
-
-    /// The size above which written chunks are evicted. The tails grow slowly only if the backlog cache can make up for
-    /// that, by growing while the broker is idle.
-    fn target(&self) -> usize {
-        if self.cache.ceiling() >= self.configured { self.grown.min(self.limit()) } else { self.limit() }
     }
 
     pub fn is_over_limit(&self) -> bool {
@@ -95,28 +81,25 @@ impl TailMemory {
     /// A log's tail has grown by `bytes`.
     pub fn charge(&mut self, ix: PartitionIx, log: &mut PartitionLog, bytes: usize) {
         self.used += bytes;
-        self.grown = (self.grown + bytes / APPENDED_PER_GROWN).min(self.limit()).max(INITIAL_BYTES);
         if !std::mem::replace(&mut log.queues.eviction, true) {
             self.eviction.push_back(ix);
         }
         let (configured, partitions) = (self.configured, self.eviction.len());
         let wanted = (partitions * TAIL_BYTES_WANTED).saturating_sub(configured);
         self.borrowed = self.cache.lend(wanted * TAIL_COPIES) / TAIL_COPIES;
-        self.spares.share(configured, self.borrowed, partitions);
+        self.sizes.share(configured, self.borrowed, partitions);
     }
 
     /// A tail has shrunk by `bytes`.
     pub fn release(&mut self, bytes: usize) {
         self.used -= bytes;
-        // The allocator returns that memory to the kernel.
-        self.grown = self.grown.saturating_sub(bytes).max(INITIAL_BYTES);
     }
 
-    /// Evicts written chunks until the memory is within its target: each log's oldest in turn, until several in a row have
+    /// Evicts written chunks until the memory is within its limit: each log's oldest in turn, until several in a row have
     /// none, and then those of the log that has just `changed`. When all logs are busy, only that one has any.
     pub fn evict(&mut self, logs: &mut Logs, changed: PartitionIx) {
-        let (target, mut tries) = (self.target(), EVICTION_TRIES);
-        while self.used > target && tries > 0 {
+        let (limit, mut tries) = (self.limit(), EVICTION_TRIES);
+        while self.used > limit && tries > 0 {
             let Some(ix) = self.eviction.pop_front() else { break };
             tries = if self.evict_oldest(logs, ix) { EVICTION_TRIES } else { tries - 1 };
             let Some(log) = logs.get_mut(ix) else { continue };
@@ -125,9 +108,7 @@ impl TailMemory {
                 self.eviction.push_back(ix);
             }
         }
-        while self.used > target && self.evict_oldest(logs, changed) {}
-        // Keep the memory that unwritten records have needed, instead of freeing it and touching it again.
-        self.grown = self.grown.max(self.used);
+        while self.used > limit && self.evict_oldest(logs, changed) {}
     }
 
     /// Evicts a log's oldest chunk if it is fully written. Returns whether it was.
@@ -141,7 +122,7 @@ impl TailMemory {
         let (id, end_offset) = (LogId { ix, truncations: log.cuts }, log.end());
         let evicted = log.tail.evict_oldest(end_offset).expect("looked at just above");
         self.used -= evicted.memory;
-        self.spares.give(self.cache.exchange(id, evicted));
+        self.cache.insert(id, evicted);
         true
     }
 
@@ -165,7 +146,6 @@ impl TailMemory {
     pub fn check(&self, logs: &Logs) {
         let used: usize = logs.iter().map(|log| log.tail.memory()).sum();
         assert_eq!(used, self.used, "memory is accounted for");
-        self.spares.check();
         self.cache.check();
     }
 }
@@ -207,8 +187,7 @@ mod tests {
             if jobs.is_empty() {
                 break;
             }
-            let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
-            disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
+            jobs.into_iter().for_each(|(id, _)| store.job_done(id, Output::Done));
         }
         store.check();
         assert!(store.memory() <= 512 << 10, "{} bytes", store.memory());
@@ -233,28 +212,6 @@ mod tests {
             }
             assert_eq!(store.bytes(parts[0]) >> 10, first_write_kib);
             assert!(store.shard.memory.limit() <= CONFIGURED + cache_bytes / 2);
-        }
-    }
-
-    #[test]
-    fn tails_grow_slowly_if_there_is_a_backlog_cache() {
-        for (cache_bytes, expected_mib) in [(0, 62..=66), (1 << 30, 13..=14)] {
-            let mut store = store();
-            store.shard.memory.configured = 256 << 20;
-            store.backlog_cache_mut().set_limit(cache_bytes);
-            let (ix, batch) = (open(&mut store, 0, LogSettings::default()), batch(1, 512 << 10));
-            for _ in 0..128 {
-                store.append(ix, &batch, 0, 1);
-                store.begin_checkpoint();
-                while store.is_checkpointing() {
-                    commit_all(&mut store);
-                    let jobs = take_jobs(&mut store);
-                    let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
-                    disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
-                }
-            }
-            store.check();
-            assert!(expected_mib.contains(&(store.memory() >> 20)), "{} bytes", store.memory());
         }
     }
 
@@ -288,8 +245,7 @@ mod tests {
         let mut jobs = take_jobs(&mut store);
         assert!(store.volume(VolumeIx::FIRST).segments_lag());
         while !jobs.is_empty() {
-            let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
-            disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
+            jobs.into_iter().for_each(|(id, _)| store.job_done(id, Output::Done));
             commit_all(&mut store);
             jobs = take_jobs(&mut store);
         }

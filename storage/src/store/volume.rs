@@ -171,7 +171,7 @@ impl<B: CommitBuffer> Volume<B> {
         let route = self.route(ix, log, &batch.info, may_gather);
         let is_direct = route == Route::Direct;
         let (appended, taken) =
-            log.append(&mut self.sink(ix), &mut shard.memory.spares, batch, leader_epoch, wall_ms, route);
+            log.append(&mut self.sink(ix), &mut shard.memory.sizes, batch, leader_epoch, wall_ms, route);
         self.space.appended(size);
         self.gather.totals.appended += size;
         self.gather.totals.logged += if route == Route::Logged { size } else { 0 };
@@ -304,9 +304,6 @@ impl<B: CommitBuffer> Volume<B> {
     pub fn plan_jobs(&mut self, shard: &mut ShardState) {
         self.direct.plan(&mut shard.logs, &mut self.wal, &mut self.jobs);
         self.plan_wal_file(shard);
-        while let Some((capacity, count)) = shard.memory.spares.ask() {
-            self.jobs.start(Work::PrepareChunks { capacity, count }, Out::PrepareChunks);
-        }
         if !self.shard_moves.is_idle() {
             self.plan_shard_moves(shard);
         }

@@ -39,10 +39,13 @@ fn the_backlog_cache_grows_to_its_limit_and_then_replaces_disk_reads() {
     let data = folder();
     let broker = Start::new(data.path()).shards(1).set(CACHE, 16 * MIB).set(BACKLOG_CACHE, 18 * MIB).ready();
     broker.client().create_topic("t", 1, &[]);
-    produce(&broker, 0..140);
+    broker.client().create_topic("filler", 1, &[("retention.bytes", "1"), ("segment.bytes", "20000000")]);
     let cached = || broker.metric("ringlog_backlog_cache_bytes") as u64;
-    eventually("the cache grows", || cached() >= 16 * MIB);
-    produce(&broker, 140..215);
+    eventually("the cache grows", || {
+        assert_eq!(broker.client().produce("filler", 0, record(&vec![0; 400_000])).0, 0);
+        cached() >= 16 * MIB
+    });
+    produce(&broker, 0..215);
     let before = bytes_read(&broker);
     consume(&broker, 140..215);
     let read = bytes_read(&broker) - before;

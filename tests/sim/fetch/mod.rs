@@ -234,8 +234,8 @@ impl World<'_> {
         self.values.push(Some(value));
         self.broker.settle();
         let cache = self.broker.replicas.store_mut().backlog_cache_mut();
-        if let Some(resize) = cache.next_resize(usize::MAX) {
-            cache.resized(resize.run());
+        if cache.wants_memory() {
+            cache.grow(32 << 10);
         }
     }
 

@@ -3,68 +3,66 @@
 use super::*;
 use crate::PartitionKey;
 use crate::disk::faulty::FaultyDisk;
+use crate::partition::CHUNK_BYTES_MIN;
 use crate::read_plan::ReadPlan;
 use crate::store::LogSettings;
 use crate::store::life::Life;
+use std::ops::Range;
 use uuid::Uuid;
 
 const MIB: usize = 1 << 20;
 const KEY: PartitionKey = PartitionKey { topic: Uuid::from_u128(1), partition: 0 };
 
-/// Does every resize that is due.
+/// Grows or shrinks the cache as far as it wants to.
 fn resize(cache: &mut BacklogCache, allowed: usize) {
-    while let Some(resize) = cache.next_resize(allowed) {
-        cache.resized(resize.run());
-        cache.check();
+    cache.set_allowed(allowed);
+    while cache.shrink() {}
+    while cache.wants_memory() {
+        cache.grow(MIB);
     }
+    cache.check();
 }
 
 fn with_limit(limit: usize) -> BacklogCache {
     BacklogCache { limit, ..BacklogCache::default() }
 }
 
-/// Evicts chunks of one size from a tail.
-fn evict(cache: &mut BacklogCache, capacity: usize, bytes: usize) {
-    let (mut chunk, mut batches) = (Chunk::new(capacity), VecDeque::new());
-    for _ in 0..bytes / capacity {
-        let evicted = Evicted {
-            segment: 0,
-            start: cache.clock,
-            chunk,
-            memory: capacity,
-            batches: batches.drain(..),
-            next_offset: 0,
-        };
-        chunk = cache.exchange(LogId { ix: PartitionIx(0), truncations: 0 }, evicted);
-        assert_eq!(chunk.capacity(), capacity);
+/// Evicts the chunks of 1 MiB with these numbers from a tail.
+fn evict(cache: &mut BacklogCache, numbers: Range<usize>) {
+    let mut batches = VecDeque::new();
+    for number in numbers {
+        let (start, chunk, batches) = ((number * MIB) as u64, Chunk::new(MIB), batches.drain(..));
+        let evicted = Evicted { segment: 0, start, chunk, memory: MIB, batches, next_offset: 0 };
+        cache.insert(LogId { ix: PartitionIx(0), truncations: 0 }, evicted);
     }
     cache.check();
 }
 
+fn kept(cache: &BacklogCache) -> Vec<usize> {
+    cache.entries.keys().map(|key| key.position as usize / MIB).collect()
+}
+
 #[test]
-fn it_grows_as_fast_as_the_tails_evict() {
-    let mut cache = with_limit(32 * MIB);
+fn it_grows_by_what_it_has_dropped_up_to_its_limit() {
+    let mut cache = with_limit(8 * MIB);
+    assert!(!cache.wants_memory());
+    evict(&mut cache, 0..3);
+    assert_eq!(cache.memory(), 0, "it has not grown yet");
     resize(&mut cache, usize::MAX);
-    assert_eq!(cache.memory(), 0, "nothing was evicted");
-    for (rounds, cached) in [(5, 16), (20, 31)] {
-        for _ in 0..rounds {
-            evict(&mut cache, MIB, 4 * MIB);
-            resize(&mut cache, usize::MAX);
-        }
-        assert_eq!(cache.entries.len(), cached, "only the first round is dropped, until the cache is full");
-    }
-    assert!(cache.memory() <= 32 * MIB && !cache.wants_memory());
+    evict(&mut cache, 3..20);
+    assert_eq!(kept(&cache), [17, 18, 19]);
+    resize(&mut cache, usize::MAX);
+    evict(&mut cache, 20..40);
+    assert_eq!((kept(&cache), cache.wants_memory()), ((33..40).collect(), false));
 }
 
 #[test]
 fn it_gives_up_its_oldest_records_when_the_host_is_short_of_memory() {
     let mut cache = with_limit(40 * MIB);
-    evict(&mut cache, MIB, 40 * MIB);
-    resize(&mut cache, usize::MAX);
-    evict(&mut cache, MIB, 50 * MIB);
+    cache.grow(usize::MAX);
+    evict(&mut cache, 0..50);
     resize(&mut cache, 4 * MIB);
-    let kept: Vec<usize> = cache.entries.keys().map(|key| key.position as usize / MIB).collect();
-    assert_eq!(kept, [87, 88, 89]);
+    assert_eq!(kept(&cache), [47, 48, 49]);
     resize(&mut cache, 0);
     assert_eq!(cache.memory(), 0);
 }
@@ -79,27 +77,13 @@ fn the_loan_to_the_tails_shrinks_when_the_host_is_short_of_memory() {
     assert_eq!((cache.lend(30 * MIB), cache.own_limit()), (30 * MIB, 10 * MIB));
 }
 
-#[test]
-fn chunk_sizes_follow_the_workload() {
-    const SMALL: usize = 64 << 10;
-    let mut cache = with_limit(8 * MIB);
-    for capacity in [MIB, SMALL] {
-        for _ in 0..4 {
-            evict(&mut cache, capacity, 8 * MIB);
-            resize(&mut cache, usize::MAX);
-            assert!(cache.memory() <= 8 * MIB);
-        }
-    }
-    assert!(cache.memory() > 7 * MIB && cache.entries.values().all(|e| e.chunk.capacity() == SMALL));
-}
-
-/// A store whose tail keeps nothing, with a cache of `chunks` unused chunks.
+/// A store whose tail keeps nothing, with a cache that has room for so many `chunks`.
 fn cached(disk: &FaultyDisk, chunks: usize) -> (Life<'_>, PartitionIx) {
     let mut life = Life::start(disk);
     let ix = life.open(KEY, LogSettings { segment_bytes: 300_000, ..LogSettings::default() });
     let cache = life.store.backlog_cache_mut();
     cache.set_limit(usize::MAX);
-    cache.resized((0..chunks).map(|_| Chunk::new(CHUNK_BYTES_MIN)).collect());
+    cache.grow(chunks * (CHUNK_BYTES_MIN + ENTRY_BYTES));
     (life, ix)
 }
 
@@ -172,11 +156,11 @@ fn a_batch_that_is_cached_in_part_is_read_from_its_file() {
 
 #[test]
 fn a_loan_is_free_only_once_the_cache_has_shrunk() {
-    let mut cache = BacklogCache::default();
-    cache.set_limit(4 << 20);
-    cache.resized((0..3).map(|_| Chunk::new(MIB)).collect());
-    assert_eq!(cache.lend(3 << 20), 1 << 20);
-    drop(cache.next_resize(usize::MAX).expect("it is above its own limit").run());
-    assert_eq!((cache.memory(), cache.lend(3 << 20)), (1 << 20, 3 << 20));
-    assert_eq!((cache.lend(0), cache.own_limit()), (0, 4 << 20));
+    let mut cache = with_limit(8 * MIB);
+    cache.grow(usize::MAX);
+    evict(&mut cache, 0..6);
+    assert_eq!(cache.lend(5 * MIB), 2 * MIB - 6 * ENTRY_BYTES);
+    cache.shrink();
+    assert_eq!((kept(&cache), cache.lend(5 * MIB)), (vec![4, 5], 5 * MIB));
+    assert_eq!((cache.lend(0), cache.own_limit()), (0, 8 * MIB));
 }

@@ -228,11 +228,8 @@ fn a_checkpoint_of_many_partitions_waits_for_half_of_the_wal() {
         for ix in parts.iter().cycle() {
             store.append(*ix, &batch(1, 10 << 10), 0, 1);
             commit_last(&mut store);
-            while let Some((id, job)) = store.next_job() {
-                let is_memory = job.name() == "prepare memory";
-                if !is_memory {
-                    store.job_done(id, Output::Done);
-                }
+            while let Some((id, _)) = store.next_job() {
+                store.job_done(id, Output::Done);
             }
             store.tick(RETRY_FULL_AFTER_MS);
             if store.is_checkpointing() {

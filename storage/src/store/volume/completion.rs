@@ -31,7 +31,7 @@ impl<B: CommitBuffer> Volume<B> {
             if shard.events.back() != Some(&Event::Durable(p.partition)) {
                 shard.events.push_back(Event::Durable(p.partition));
             }
-            if is_flush_due(log, if pins_memory { 0 } else { shard.memory.spares.write_bytes_min() }) {
+            if is_flush_due(log, if pins_memory { 0 } else { shard.memory.sizes.write_bytes_min() }) {
                 self.flushes.enqueue(p.partition, log);
             }
         }
@@ -47,10 +47,6 @@ impl<B: CommitBuffer> Volume<B> {
             Out::RemoveWal(file) => {
                 assert!(done, "removing needs no room");
                 self.wal.file_removed(file);
-            }
-            Out::PrepareChunks => {
-                let Output::Chunks(chunks) = output else { unreachable!("the job needs no disk") };
-                shard.memory.spares.made(chunks);
             }
             Out::Writes(writes) => self.on_writes_done(shard, writes, &output),
             Out::Direct(first_lsn) => {
