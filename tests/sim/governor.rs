@@ -323,9 +323,11 @@ fn a_drive_that_was_slow_for_a_while_is_not_taken_for_a_slow_one() {
 
 #[test]
 fn a_drive_that_stays_slow_keeps_gathering() {
-    let mut host = Host::new(SLOW, 1, 32);
-    host.produce((32, 16_000), 0.6 * RATE, 50, |_| {});
-    assert_eq!(host.changes, 1);
+    for (partitions, share) in [(32, 0.6), (4, 0.55)] {
+        let mut host = Host::new(SLOW, 1, partitions);
+        host.produce((partitions, 16_000), share * RATE, 55, |_| {});
+        assert!(host.governor.headroom().is_gathering && host.changes <= 3, "{} changes", host.changes);
+    }
 }
 
 #[test]

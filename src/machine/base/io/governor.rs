@@ -102,16 +102,16 @@ impl Gathering {
         let (begin_share, end_share) = GATHERING_SHARES;
         // Gathering saves nothing if little is logged.
         let is_logging = limit.is_some_and(|limit| rates.logged > limit / 10.0);
+        // Producers that wait for a saturated drive show less than their load.
+        let is_limiting = self.saturated_periods == LASTING_PERIODS
+            && limit.is_some_and(|limit| rates.appended > limit / 10.0);
         match self.needed_ns {
             None if exceeds(rates.appended + rates.logged, begin_share) && is_logging => {
                 self.hold_ns = if is_soon { HOLD_NS.1.min(2 * self.hold_ns) } else { HOLD_NS.0 };
                 self.needed_ns = Some(now_ns);
             }
             Some(_) if exceeds(2.0 * rates.appended, end_share) => self.needed_ns = Some(now_ns),
-            // Producers that wait for a saturated drive show less than their load.
-            Some(needed_ns)
-                if now_ns >= needed_ns + self.hold_ns && self.saturated_periods < LASTING_PERIODS =>
-            {
+            Some(needed_ns) if now_ns >= needed_ns + self.hold_ns && !is_limiting => {
                 (self.needed_ns, self.ended_ns) = (None, Some(now_ns))
             }
             _ => {}
