@@ -38,8 +38,11 @@ SETTINGS = {
     "ringlog.balance.delay.ms": 10_000,
     "ringlog.balance.rest.ms": 30_000,
     "ringlog.balance.shard.cpu.percent": 0,
+    # This total gives the shards memory pools.
+    "ringlog.memory.total.bytes": 1536 * MIB,
     # Whatever grows up to a limit must reach it during the warm-up.
-    "ringlog.memory.total.bytes": 512 * MIB,
+    "ringlog.budget.produce.bytes": 8 * MIB,
+    "ringlog.budget.response.bytes": 8 * MIB,
     "ringlog.memory.bytes": 16 * MIB,
     # The audits add less than 1 MiB a minute.
     "ringlog.remote.cache.bytes": 4 * MIB,

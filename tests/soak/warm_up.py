@@ -1,6 +1,6 @@
 """Fills the pools of the broker that is never killed.
 
-Spare chunks and read buffers are kept by size, up to fixed limits. The steady load would reach those limits so slowly
+The tails and the kept read buffers grow up to fixed limits. The steady load would reach those limits so slowly
 that it would look like a leak.
 """
 
