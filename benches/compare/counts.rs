@@ -83,7 +83,7 @@ unsafe extern "C" fn memcpy(to: *mut c_void, from: *const c_void, len: usize) ->
     unsafe { counted_copy(to, from, len) }
 }
 
-/// Ringlog's allocator, counted.
+/// mimalloc, counted.
 pub struct Counting;
 
 fn count(bytes: usize) {

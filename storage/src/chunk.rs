@@ -175,7 +175,6 @@ impl AlignedBuffer {
     /// A zeroed buffer of `len` bytes, whole blocks.
     #[must_use]
     pub fn zeroed(len: usize) -> AlignedBuffer {
-        // The allocator need not clear pages that are new from the kernel.
         AlignedBuffer { memory: Memory::allocate(len, true) }
     }
 }

@@ -29,8 +29,6 @@ use std::time::Duration;
 
 /// Smaller blocks come from mimalloc.
 const POOLED_BYTES_MIN: usize = ringlog_storage::store::CHUNK_BYTES_MIN;
-/// Memory returns to the kernel if it was not needed for so long.
-const PERIOD_MS: u64 = 30_000;
 /// The time between two checks of the host's free memory: while pools grow, and otherwise.
 const CHECK_MS: (u64, u64) = (100, 1_000);
 
@@ -73,8 +71,8 @@ impl Slot {
     }
 
     /// Returns whether it has given memory to the kernel.
-    fn release(&self, is_short: bool) -> bool {
-        let Some(range) = self.lock().begin_release(is_short) else { return false };
+    fn release(&self) -> bool {
+        let Some(range) = self.lock().begin_release() else { return false };
         // SAFETY: the range belongs to this call.
         unsafe { advise(range.clone(), libc::MADV_DONTNEED) };
         self.lock().released(range);
@@ -85,10 +83,13 @@ impl Slot {
 /// A block from the calling thread's pool.
 fn take(layout: Layout) -> Option<*mut u8> {
     let pools = POOLS.get().filter(|_| layout.align() <= BLOCK)?;
-    let mut pool = pools.each[OWN_POOL.get()].lock();
-    let (start, is_low) = (pool.take(layout.size().next_multiple_of(BLOCK)), pool.is_low());
+    let (mut pool, len) = (pools.each[OWN_POOL.get()].lock(), layout.size().next_multiple_of(BLOCK));
+    let ready = pool.take(len);
+    let start = ready.or_else(|| pool.take_untouched(len));
+    // The thread also checks whether the host can afford the growth.
+    let grows = pool.is_low() || start != ready;
     drop(pool);
-    if is_low {
+    if grows {
         pools.filler.unpark();
     }
     start.map(with_exposed_provenance_mut)
@@ -152,19 +153,19 @@ unsafe impl GlobalAlloc for Heap {
     }
 }
 
-/// Creates a pool for each shard and the common one, each for its share of `total_bytes`. If the process may not map so much,
-/// it gets none.
+/// Creates a pool for each shard and the common one, each for its share of `total_bytes`. Returns false if the process
+/// may not map so much.
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(super) fn start(shards: usize, total_bytes: usize) -> std::io::Result<()> {
+pub(super) fn start(shards: usize, total_bytes: usize) -> std::io::Result<bool> {
     let span = (total_bytes / shards).next_multiple_of(PAGE_BYTES);
     let bytes = span.saturating_mul(shards + 1).saturating_add(PAGE_BYTES);
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
     // SAFETY: a new mapping, at an address that the kernel chooses.
     let mapped = unsafe { libc::mmap(null_mut(), bytes, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0) };
     if mapped == libc::MAP_FAILED {
-        return Ok(());
+        return Ok(false);
     }
     keep_mimalloc_on_small_pages();
     let start = mapped.expose_provenance().next_multiple_of(PAGE_BYTES);
@@ -177,7 +178,7 @@ pub(super) fn start(shards: usize, total_bytes: usize) -> std::io::Result<()> {
     };
     let filler = thread::Builder::new().name("heap".into()).spawn(|| run(POOLS.wait()))?.thread().clone();
     let _ = POOLS.set(Pools { start, span, each: (0..=shards).map(slot).collect(), filler });
-    Ok(())
+    Ok(true)
 }
 
 /// mimalloc has reserved its first arena before `main`, and has no function that returns its addresses.
@@ -214,19 +215,17 @@ pub(crate) fn grow(shard: usize) {
 /// The `heap` thread. It never waits for a drive.
 fn run(pools: &Pools) {
     workers::set_preemptible(true);
-    let (mut checked_ms, mut period_ms, mut is_short) = (0, monotonic_ms(), false);
+    let mut next_check_ms = 0;
     loop {
         let now_ms = monotonic_ms();
-        if now_ms >= checked_ms + CHECK_MS.0 {
-            (checked_ms, is_short) = (now_ms, HostMemory::read().iter().any(|memory| memory.is_short()));
-        }
-        if now_ms >= period_ms + PERIOD_MS {
-            period_ms = now_ms;
-            pools.each.iter().for_each(|slot| slot.lock().end_period());
+        if now_ms >= next_check_ms {
+            next_check_ms = now_ms + CHECK_MS.0;
+            let is_short = HostMemory::read().iter().any(|memory| memory.is_short());
+            pools.each.iter().for_each(|slot| slot.lock().tick(now_ms, is_short));
         }
         let mut has_worked = false;
         for slot in &pools.each {
-            has_worked |= slot.release(is_short);
+            has_worked |= slot.release();
             if let Some(cpus) = slot.cpus.get().filter(|_| slot.lock().is_low()) {
                 cpus.iter().for_each(workers::move_to);
                 has_worked |= slot.fill();

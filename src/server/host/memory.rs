@@ -30,7 +30,7 @@ const REMOTE_CACHE: &str = "ringlog.remote.cache.bytes";
 const MIB: u64 = 1 << 20;
 /// Used once: the first pool of read buffers, the control executor, metadata, code and stacks.
 const PROCESS_BYTES: u64 = 64 * MIB;
-/// Used by each shard whatever its settings: 16 MiB of free memory, 8 MiB of commit buffers, rings and statistics.
+/// Used by each shard whatever its settings: 16 MiB of free blocks, 8 MiB of commit buffers, rings and statistics.
 const SHARD_BYTES: u64 = 28 * MIB;
 /// The default shard count gives each shard at least this much. Smaller shards would mostly wait for their budgets.
 const SHARD_BYTES_WANTED: u64 = 128 * MIB;
@@ -48,7 +48,7 @@ struct Part {
 }
 
 const PARTS: [Part; 6] = [
-    // Records that are not in their segments yet add up to half of the limit, and the allocator rounds chunks up.
+    // Records that are not in their segments yet add up to half of the limit. The allocator adds its rounding and reserve.
     Part { setting: TAIL_CACHE, min_bytes: 16 * MIB, copies: 2 },
     // Until it is durable, a batch is both in its partition's tail and in a commit.
     Part { setting: "ringlog.budget.produce.bytes", min_bytes: 2 * MIB, copies: 2 },

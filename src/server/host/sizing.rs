@@ -80,13 +80,13 @@ impl Sizing {
     /// No thread can be started.
     pub(crate) fn apply(&self, settings: &mut Settings) -> Result<(), String> {
         self.memory.apply(settings);
-        let huge_page_bytes = super::huge_page_bytes();
-        if !self.memory.affords_huge_pages(huge_page_bytes) {
+        let total_bytes = self.memory.total.bytes.min(self.available.bytes) as usize;
+        let has_pools = super::huge_page_bytes() == pool::PAGE_BYTES as u64
+            && self.memory.affords_huge_pages(pool::PAGE_BYTES as u64)
+            && super::heap::start(self.shards, total_bytes).map_err(|e| super::tasks::explained(&e))?;
+        if !has_pools {
             // If the kernel refuses, the free quarter of the total has to cover them.
             let _ = rustix::thread::disable_transparent_huge_pages(true);
-        } else if huge_page_bytes == pool::PAGE_BYTES as u64 {
-            let total_bytes = self.memory.total.bytes.min(self.available.bytes) as usize;
-            super::heap::start(self.shards, total_bytes).map_err(|e| super::tasks::explained(&e))?;
         }
         if let Some(warning) = self.memory.warning() {
             logging::warn!(reason = warning, "the broker may run out of memory under load");

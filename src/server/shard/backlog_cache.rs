@@ -2,7 +2,7 @@
 //! helper thread fault in what it grows by.
 
 use super::{Shard, file_reads};
-use crate::clock::{monotonic_ms, monotonic_ns};
+use crate::clock::{monotonic_ms, thread_cpu_ns};
 use crate::host::heap;
 use crate::host::memory::HostMemory;
 use crate::runtime::blocking::blocking;
@@ -58,9 +58,9 @@ async fn grow(shard: &Shard) -> u64 {
     let took_ns = blocking(move || {
         // The shard that has woken this thread may need the core.
         std::thread::yield_now();
-        let began_ns = monotonic_ns();
+        let began_ns = thread_cpu_ns();
         heap::grow(id);
-        monotonic_ns() - began_ns
+        thread_cpu_ns() - began_ns
     });
     let pause_ns = took_ns.await * GROW_TIME_PARTS * shard.shared.shards as u64;
     shard.input().replicas.store_mut().backlog_cache_mut().grow(PAGE_BYTES);

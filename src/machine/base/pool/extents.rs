@@ -21,10 +21,6 @@ impl Extents {
         self.large_bytes
     }
 
-    pub fn lowest(&self) -> Option<Range<usize>> {
-        self.by_start.first_key_value().map(|(start, end)| *start..*end)
-    }
-
     /// The ranges of at least `len` bytes, shortest first.
     pub fn at_least(&self, len: usize) -> impl DoubleEndedIterator<Item = Range<usize>> {
         self.by_len.range((len, 0)..).map(|(len, start)| *start..start + len)

@@ -19,16 +19,21 @@ pub const PAGE_BYTES: usize = 2 << 20;
 /// The reserve is this fraction of the memory in use, within the bounds below. A broker without load stays small.
 const RESERVE_PART: usize = 8;
 const RESERVE_BYTES: (usize, usize) = (4 * PAGE_BYTES, 16 * PAGE_BYTES);
+/// Memory is released if it was not needed for so long: by a pool with a reserve, and by one without.
+const PERIOD_MS: (u64, u64) = (30_000, 2_000);
 /// The most that one release returns, so that it does not delay a fill.
 const RELEASE_BYTES_MAX: usize = 8 * PAGE_BYTES;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Pool {
     ready: Extents,
     untouched: Extents,
     has_reserve: bool,
     /// What is ready, in use or being filled.
     touched_bytes: usize,
+    /// Whether the host is short of memory.
+    is_short: bool,
+    period_end_ms: u64,
     /// The least ready memory since the period began.
     low_water_bytes: usize,
     /// What was not needed during the last period, and has not been released yet.
@@ -40,8 +45,7 @@ impl Pool {
     pub fn new(addresses: Range<usize>, has_reserve: bool) -> Pool {
         let mut untouched = Extents::default();
         untouched.insert(addresses);
-        let ready = Extents::default();
-        Pool { ready, untouched, has_reserve, touched_bytes: 0, low_water_bytes: 0, unused_bytes: 0 }
+        Pool { untouched, has_reserve, ..Pool::default() }
     }
 
     fn reserve_bytes(&self) -> usize {
@@ -49,14 +53,17 @@ impl Pool {
         if self.has_reserve { (used_bytes / RESERVE_PART).clamp(RESERVE_BYTES.0, RESERVE_BYTES.1) } else { 0 }
     }
 
-    /// The start of `len` ready bytes. A pool without a reserve also hands out untouched ones.
+    /// The start of `len` ready bytes.
     pub fn take(&mut self, len: usize) -> Option<usize> {
         let start = self.ready.take(len);
         self.low_water_bytes = self.low_water_bytes.min(self.ready.large_bytes());
-        if start.is_some() || self.has_reserve {
-            return start;
-        }
-        self.untouched.take(len).inspect(|_| self.touched_bytes += len)
+        start
+    }
+
+    /// The start of `len` untouched bytes. A pool with a reserve hands out none.
+    pub fn take_untouched(&mut self, len: usize) -> Option<usize> {
+        let start = if self.has_reserve { None } else { self.untouched.take(len) };
+        start.inspect(|_| self.touched_bytes += len)
     }
 
     /// Adds memory that was in use, or that has been filled.
@@ -67,29 +74,35 @@ impl Pool {
     /// Whether the reserve needs a fill. Fragments do not count, because a large request cannot use them.
     #[must_use]
     pub fn is_low(&self) -> bool {
-        self.ready.large_bytes() < self.reserve_bytes()
+        !self.is_short && self.ready.large_bytes() < self.reserve_bytes()
     }
 
-    /// The next range to fault in. It is the lowest, so that the gaps which releases have left close again.
+    /// The next range to fault in. The small gaps that a shortage has left come last, because they add nothing to the reserve.
     pub fn begin_fill(&mut self) -> Option<Range<usize>> {
-        let free = self.untouched.lowest()?;
+        let free =
+            self.untouched.at_least(LARGE_BYTES).next().or_else(|| self.untouched.at_least(0).next_back())?;
         let part = free.start..free.end.min((free.start + 1).next_multiple_of(PAGE_BYTES));
         self.untouched.split(&free, &part);
         self.touched_bytes += part.len();
         Some(part)
     }
 
-    pub fn end_period(&mut self) {
-        self.unused_bytes = self.low_water_bytes.saturating_sub(self.reserve_bytes());
-        self.low_water_bytes = self.ready.large_bytes();
+    /// While the host `is_short` of memory, the reserve is not refilled.
+    pub fn tick(&mut self, now_ms: u64, is_short: bool) {
+        self.is_short = is_short;
+        if now_ms >= self.period_end_ms {
+            self.period_end_ms = now_ms + if self.has_reserve { PERIOD_MS.0 } else { PERIOD_MS.1 };
+            self.unused_bytes = self.low_water_bytes.saturating_sub(self.reserve_bytes());
+            self.low_water_bytes = self.ready.large_bytes();
+        }
     }
 
-    /// The next range to return to the kernel. Huge pages are split only if the host `is_short` of memory.
-    pub fn begin_release(&mut self, is_short: bool) -> Option<Range<usize>> {
+    /// The next range to return to the kernel. Huge pages are split only if the host is short of memory.
+    pub fn begin_release(&mut self) -> Option<Range<usize>> {
         // What a release leaves on both sides may be too small to count.
         let kept = if self.has_reserve { self.reserve_bytes() + PAGE_BYTES + LARGE_BYTES } else { 0 };
         let spare = self.ready.large_bytes().saturating_sub(kept).min(RELEASE_BYTES_MAX);
-        let (free, part) = if is_short {
+        let (free, part) = if self.is_short {
             let free = self.ready.at_least(0).next()?;
             let len = if free.len() < LARGE_BYTES { free.len() } else { free.len().min(spare) };
             (free.clone(), free.end - len..free.end)

@@ -1,3 +1,5 @@
+//! What a pool hands out, fills and releases.
+
 use super::*;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -16,9 +18,10 @@ fn fill(pool: &mut Pool) -> Vec<Range<usize>> {
     std::iter::from_fn(next).collect()
 }
 
+/// Ends a period, and returns the ranges that are then released.
 fn release(pool: &mut Pool, is_short: bool) -> Vec<Range<usize>> {
-    std::iter::from_fn(|| pool.begin_release(is_short).inspect(|range| pool.released(range.clone())))
-        .collect()
+    pool.tick(pool.period_end_ms, is_short);
+    std::iter::from_fn(|| pool.begin_release().inspect(|range| pool.released(range.clone()))).collect()
 }
 
 fn total(ranges: &[Range<usize>]) -> usize {
@@ -36,8 +39,8 @@ fn take_many(pool: &mut Pool, len: usize) -> Vec<Range<usize>> {
 
 #[test]
 fn only_a_pool_without_a_reserve_hands_out_untouched_memory() {
-    assert_eq!(Pool::new(0..SPAN, true).take(UNIT), None);
-    assert_eq!(Pool::new(0..SPAN, false).take(UNIT), Some(0));
+    let taken = [true, false].map(|has_reserve| Pool::new(0..SPAN, has_reserve).take_untouched(UNIT));
+    assert_eq!(taken, [None, Some(0)]);
 }
 
 #[test]
@@ -66,7 +69,6 @@ fn memory_is_released_after_a_whole_period_without_use() {
         if is_used {
             take_many(&mut pool, MIB).into_iter().for_each(|range| pool.give(range));
         }
-        pool.end_period();
         released.push(total(&release(&mut pool, false)) / MIB);
     }
     assert_eq!(released, [0, 0, 28]);
@@ -76,8 +78,19 @@ fn memory_is_released_after_a_whole_period_without_use() {
 fn fragments_are_released_only_if_the_host_is_short() {
     let mut pool = Pool::new(0..SPAN, true);
     take_many(&mut pool, UNIT).into_iter().step_by(2).for_each(|range| pool.give(range));
-    (0..2).for_each(|_| pool.end_period());
-    assert_eq!([false, true].map(|is_short| total(&release(&mut pool, is_short))), [0, 16 * MIB]);
+    let released = [false, false, true].map(|is_short| total(&release(&mut pool, is_short)));
+    assert_eq!(released, [0, 0, 16 * MIB]);
+}
+
+#[test]
+fn what_a_shortage_has_released_is_not_filled_again() {
+    let mut pool = Pool::new(0..SPAN, true);
+    take_many(&mut pool, UNIT).into_iter().step_by(2).for_each(|range| pool.give(range));
+    while pool.take(MIB).is_some() {}
+    release(&mut pool, true);
+    assert_eq!(total(&fill(&mut pool)), 0, "the host is still short");
+    release(&mut pool, false);
+    assert_eq!(total(&fill(&mut pool)), 8 * MIB);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -113,9 +126,8 @@ proptest! {
                     change(&range, State::Used, State::Ready);
                     pool.give(range);
                 }
-                7 => pool.end_period(),
-                8 => {
-                    let was_low = pool.is_low();
+                7 | 8 => {
+                    let was_low = pool.ready.large_bytes() < pool.reserve_bytes();
                     release(&mut pool, n % 2 == 0).iter().for_each(|it| change(it, State::Ready, State::Untouched));
                     prop_assert!(was_low || !pool.is_low(), "a release must not cause a fill");
                 }
