@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use ringlog_platform::clock::{monotonic_ns, sleep_until_ns};
 use ringlog_storage::chunk::AlignedBuffer;
@@ -27,6 +28,8 @@ const WINDOW: usize = 10;
 const START_SECONDS: f64 = 50.0;
 /// The length of each further phase.
 const PHASE_SECONDS: f64 = 20.0;
+/// A guest reports a killed process's memory to its hypervisor after 2 s, which can stall the disk for every program.
+const DOWN_SECONDS: f64 = 3.0;
 const BURST_SECONDS: f64 = 5.0;
 const BURST_FACTOR: f64 = 4.0;
 const LARGE_WRITE_BYTES: usize = 1 << 20;
@@ -89,6 +92,8 @@ fn measure(turn: &mut Turn, layout: Layout, replicas: f64) -> Outcome<()> {
         worst_p99_ms(&run(&topic, "another shape", OTHER_SHAPE, PHASE_SECONDS)?)?,
     );
     let name = topic.name;
+    server.kill()?;
+    thread::sleep(Duration::from_secs_f64(setup.scale.timed(DOWN_SECONDS)));
     server.restart_killed()?;
     let restarted = run(&Topic::existing(&server, &name), "after a restart", SHAPE, PHASE_SECONDS)?;
     turn.record_own("restart_p99_ms", worst_p99_ms(&restarted)?);
