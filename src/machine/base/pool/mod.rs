@@ -6,8 +6,8 @@
 //!       +--begin_release ... released--+  +-----give-----+
 //! ```
 //!
-//! The pool keeps a reserve of ready memory ahead of the demand. It returns memory beyond that after a whole period without
-//! use, or at once if the host is short of memory. Between a `begin_` call and its completion, a range belongs to the caller.
+//! The pool keeps a reserve of ready memory ahead of the demand. It returns memory beyond that slowly, after a whole period
+//! without use, or at once if the host is short of memory. Between a `begin_` call and its completion, a range belongs to the caller.
 
 mod extents;
 
@@ -21,6 +21,8 @@ const RESERVE_PART: usize = 8;
 const RESERVE_BYTES: (usize, usize) = (4 * PAGE_BYTES, 16 * PAGE_BYTES);
 /// Memory is released if it was not needed for so long: by a pool with a reserve, and by one without.
 const PERIOD_MS: (u64, u64) = (30_000, 2_000);
+/// Unused memory is released at this rate. A hypervisor that takes back hundreds of MiB at once stalls the guest's disk.
+const RELEASE_BYTES_PER_S: usize = 4 * PAGE_BYTES;
 /// The most that one release returns, so that it does not delay a fill.
 const RELEASE_BYTES_MAX: usize = 8 * PAGE_BYTES;
 
@@ -38,6 +40,9 @@ pub struct Pool {
     low_water_bytes: usize,
     /// What was not needed during the last period, and has not been released yet.
     unused_bytes: usize,
+    second_end_ms: u64,
+    /// How much of it may be released in this second.
+    due_bytes: usize,
 }
 
 impl Pool {
@@ -95,6 +100,9 @@ impl Pool {
             self.unused_bytes = self.low_water_bytes.saturating_sub(self.reserve_bytes());
             self.low_water_bytes = self.ready.large_bytes();
         }
+        if now_ms >= self.second_end_ms {
+            (self.second_end_ms, self.due_bytes) = (now_ms + 1_000, RELEASE_BYTES_PER_S);
+        }
     }
 
     /// The next range to return to the kernel. Huge pages are split only if the host is short of memory.
@@ -107,7 +115,7 @@ impl Pool {
             let len = if free.len() < LARGE_BYTES { free.len() } else { free.len().min(spare) };
             (free.clone(), free.end - len..free.end)
         } else {
-            let bytes = spare.min(self.unused_bytes) / PAGE_BYTES * PAGE_BYTES;
+            let bytes = spare.min(self.unused_bytes).min(self.due_bytes) / PAGE_BYTES * PAGE_BYTES;
             let free = self.ready.at_least(PAGE_BYTES).next_back()?;
             let end = free.end / PAGE_BYTES * PAGE_BYTES;
             (free.clone(), free.start.next_multiple_of(PAGE_BYTES).max(end.saturating_sub(bytes))..end)
@@ -118,6 +126,7 @@ impl Pool {
         self.ready.split(&free, &part);
         self.touched_bytes -= part.len();
         self.unused_bytes = self.unused_bytes.saturating_sub(part.len());
+        self.due_bytes = self.due_bytes.saturating_sub(part.len());
         self.low_water_bytes = self.low_water_bytes.min(self.ready.large_bytes());
         Some(part)
     }

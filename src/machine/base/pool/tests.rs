@@ -62,16 +62,16 @@ fn memory_serves_another_size_without_a_fill() {
 }
 
 #[test]
-fn memory_is_released_after_a_whole_period_without_use() {
+fn memory_is_released_slowly_after_a_whole_period_without_use() {
     let mut pool = Pool::new(0..SPAN, true);
     let mut released = Vec::new();
-    for is_used in [true, true, false] {
+    for is_used in [true, true, false, false, false, false, false] {
         if is_used {
             take_many(&mut pool, MIB).into_iter().for_each(|range| pool.give(range));
         }
         released.push(total(&release(&mut pool, false)) / MIB);
     }
-    assert_eq!(released, [0, 0, 28]);
+    assert_eq!(released, [0, 0, 8, 8, 8, 4, 0]);
 }
 
 #[test]
