@@ -254,6 +254,11 @@ impl Segments {
             // It may be a file that was cut or removed since it was opened: good for this read, not for later ones.
             return Ok(segment);
         }
+        // Readers that opened it at the same time share one file, or each would load the same bytes.
+        if let Some(first) = opened.cache.get(&key).filter(|first| first.serves(read)) {
+            drop(opened);
+            return Ok(first);
+        }
         let _removed = opened.cache.insert(key, Arc::clone(&segment), &self.limits);
         drop(opened);
         Ok(segment)
