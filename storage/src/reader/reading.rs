@@ -2,7 +2,7 @@
 
 use super::ColdRecords;
 use super::ahead::ReadAhead;
-use super::segment::{Segment, in_place};
+use super::segment::{Segment, behind, in_place};
 use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{block_ceil, block_floor};
@@ -12,6 +12,7 @@ use crate::read_plan::{ColdRead, READ_BYTES_MIN};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 const BAD_CHECKSUM: &str = "its checksum does not match";
 
@@ -34,6 +35,7 @@ pub struct Reading {
     window_bytes: u64,
     /// A window was unreadable, so only the first batch is read.
     is_narrow: bool,
+    has_begun: bool,
     window: Option<Window>,
     /// The part of the file that the read has returned.
     returned: Range<u64>,
@@ -44,6 +46,8 @@ struct Wanted {
     offsets: Range<i64>,
     max_bytes: usize,
     skips_empty: bool,
+    /// Whether a first batch above `max_bytes` is returned.
+    allows_oversized: bool,
 }
 
 impl Wanted {
@@ -57,7 +61,7 @@ impl Reading {
     /// is larger.
     #[must_use]
     pub fn planned(read: ColdRead, offset: i64, limit: i64, max_bytes: usize) -> Reading {
-        let wanted = Wanted { offsets: offset..limit, max_bytes, skips_empty: false };
+        let wanted = Wanted { offsets: offset..limit, max_bytes, skips_empty: false, allows_oversized: true };
         Reading {
             place: read.start,
             window_bytes: wanted.window_bytes(),
@@ -66,6 +70,7 @@ impl Reading {
             wanted,
             shard: 0,
             is_narrow: false,
+            has_begun: false,
             window: None,
             returned: 0..0,
         }
@@ -76,6 +81,13 @@ impl Reading {
     #[must_use]
     pub fn skipping_empty(mut self) -> Reading {
         self.wanted.skips_empty = true;
+        self
+    }
+
+    /// Returns nothing if the first batch is above the size limit.
+    #[must_use]
+    pub fn within_limit(mut self) -> Reading {
+        self.wanted.allows_oversized = false;
         self
     }
 
@@ -106,6 +118,25 @@ impl Reading {
         ReadAhead::after(segment, &self.returned, next_end)
     }
 
+    /// The size of the first batch, if it fills more than half of the window. The rest would then be read for nothing. Its header
+    /// is read only if the segment's last read began with such a batch too.
+    fn large_batch_at(&self, segment: &Segment, place: Place) -> Option<usize> {
+        let is_large = |size: usize| size as u64 > self.wanted.window_bytes() / 2;
+        if self.read.direct || !is_large(segment.batch_bytes.load(Ordering::Relaxed)) {
+            return None;
+        }
+        let mut header = [0; HEADER_BYTES];
+        let read = segment.file.read_at(place.position, &mut header).ok()?;
+        let info = in_place(peek(&header[..read]).ok()?, place.offset..self.read.end).ok()?;
+        let is_whole = place.position + info.size as u64 <= self.read.bytes;
+        Some(info.size)
+            .filter(|size| is_large(*size) && is_whole && info.last_offset() >= self.wanted.offsets.start)
+    }
+
+    fn nothing(&self, buffers: &Buffers) -> (ColdRecords, i64) {
+        (ColdRecords::new(buffers.get(0), 0..0), self.wanted.offsets.start)
+    }
+
     /// See [`Segments::read_on`](super::Segments::read_on).
     pub(super) fn go_on(
         &mut self,
@@ -114,6 +145,15 @@ impl Reading {
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
         let from = *self.place.get_or_insert_with(|| segment.floor(self.wanted.offsets.start));
+        if !std::mem::replace(&mut self.has_begun, true)
+            && let Some(size) = self.large_batch_at(segment, from)
+        {
+            if size > self.wanted.max_bytes && !self.wanted.allows_oversized {
+                return Ok(Some(self.nothing(buffers)));
+            }
+            // A length above the window is checked before it enlarges the buffer.
+            self.window_bytes = if size as u64 <= self.window_bytes { size } else { HEADER_BYTES } as u64;
+        }
         let mut window = match self.window.take() {
             Some(window) => window,
             None => {
@@ -140,6 +180,10 @@ impl Reading {
         let (buffer, part) = window.into_parts();
         let cut = Cut::of(&buffer[part.clone()], from.offset..self.read.end, &self.wanted, &self.read.epochs)
             .map_err(|(at, why)| segment.no_batch(from.position + at as u64, &why))?;
+        let (Cut::Batches { start, .. } | Cut::Needs { start, .. }) = cut;
+        if let Some(Ok(first)) = buffer[part.clone()].get(start..).map(peek) {
+            segment.batch_bytes.store(first.size, Ordering::Relaxed);
+        }
         match cut {
             Cut::Batches { start, end, end_offset } => {
                 self.returned = from.position + start as u64..from.position + end as u64;
@@ -151,10 +195,18 @@ impl Reading {
                     return Err(segment.too_short(from.position));
                 }
                 if bytes as u64 > self.wanted.window_bytes() {
+                    if !self.wanted.allows_oversized {
+                        return Ok(Some(self.nothing(buffers)));
+                    }
                     let info = peek(&buffer[part.start + start..]).expect("its header gave the size");
                     drop(buffer);
                     let piece_bytes = self.wanted.window_bytes() as usize;
-                    segment.check_length(&info, from.position..self.read.bytes, piece_bytes)?;
+                    // The end of the segment confirms the length of its last batch.
+                    if behind(from.position, &info)
+                        != (Place { offset: self.read.end, position: self.read.bytes })
+                    {
+                        segment.check_length(&info, from.position..self.read.bytes, piece_bytes)?;
+                    }
                 }
                 (self.place, self.window_bytes) = (Some(from), self.window_bytes.max(bytes as u64));
                 Ok(None)
@@ -226,7 +278,7 @@ impl Cut {
     /// Finds the wanted batches. The bytes and the rest of their segment have the offsets `held`. An error has the position
     /// of the invalid batch, and the cause.
     fn of(bytes: &[u8], held: Range<i64>, wanted: &Wanted, epochs: &Epochs) -> Result<Cut, (usize, String)> {
-        let Wanted { offsets: ref asked, max_bytes, skips_empty } = *wanted;
+        let Wanted { offsets: ref asked, max_bytes, skips_empty, allows_oversized } = *wanted;
         let header = |at: usize, offset: i64| -> Result<Option<BatchInfo>, (usize, String)> {
             let Some(header) = bytes.get(at..at + HEADER_BYTES) else { return Ok(None) };
             let info = peek(header).map_err(|e| (at, e.to_string()))?;
@@ -257,6 +309,9 @@ impl Cut {
             return Ok(Cut::Needs { start, offset, bytes: first.size });
         }
         verify(&first, &bytes[start..end], epochs).map_err(|cause| (start, cause.to_owned()))?;
+        if first.size > max_bytes && !allows_oversized {
+            return Ok(Cut::Batches { start, end: start, end_offset: asked.start });
+        }
         // What is no batch is an error for the read that begins there.
         while let Ok(Some(next)) = header(end, end_offset) {
             let past = end + next.size;
@@ -292,7 +347,7 @@ mod tests {
     }
 
     fn wanted(offsets: Range<i64>, max_bytes: usize) -> Wanted {
-        Wanted { offsets, max_bytes, skips_empty: false }
+        Wanted { offsets, max_bytes, skips_empty: false, allows_oversized: true }
     }
 
     fn cut(bytes: &[u8], offset: i64, limit: i64, max: usize) -> Cut {

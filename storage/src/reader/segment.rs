@@ -29,6 +29,8 @@ pub(super) struct Segment {
     /// The bytes that a complete index covers. The store indexes the rest. An index ends early at a corrupt batch.
     indexed: u64,
     is_sealed: bool,
+    /// The size of the batch with which the last read began. Before the first read, any size is possible.
+    pub batch_bytes: AtomicUsize,
     /// For scans of headers. Records go into the buffers of the shard that reads them.
     buffers: Buffers,
 }
@@ -49,6 +51,7 @@ impl Segment {
             extended_bytes: AtomicUsize::new(0),
             indexed: Segment::indexed_for(read),
             is_sealed: read.sealed,
+            batch_bytes: AtomicUsize::new(usize::MAX),
             buffers: buffers.clone(),
         };
         segment.index = segment.stored(disk, read);

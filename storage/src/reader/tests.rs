@@ -69,6 +69,44 @@ fn a_little_behind_many_small_batches_is_read_with_little_more() {
 }
 
 #[test]
+fn large_batches_are_read_once_and_only_if_they_are_returned() {
+    const LIMIT: usize = 100_000;
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    for (value_bytes, returned_within_limit) in [(60_000, 1), (200_000, 0)] {
+        let batches: Vec<Vec<u8>> = (0..5).map(|n| batch(n, 1, &vec![7; value_bytes])).collect();
+        let (size, segments) = (batches[0].len(), Segments::new(4));
+        let (active, before) =
+            (ColdRead { sealed: false, ..segment(&disk, 0..5, &batches.concat()) }, disk.bytes_read());
+        let mut returned = 0;
+        for offset in 0..5 {
+            let start = Some(Place { offset, position: offset as u64 * size as u64 });
+            let planned = || Reading::planned(ColdRead { start, ..active.clone() }, offset, 5, LIMIT);
+            for (mut reading, count) in [(planned().within_limit(), returned_within_limit), (planned(), 1)] {
+                let steps = || segments.read_on(&disk, &mut reading, usize::MAX).unwrap();
+                let (records, next) = std::iter::repeat_with(steps).flatten().next().unwrap();
+                assert!(records.as_bytes() == batches[offset as usize][..count * size].to_vec());
+                assert_eq!(next, offset + count as i64);
+                returned += records.len() as u64;
+            }
+        }
+        let read = disk.bytes_read() - before;
+        assert!(read <= returned * 11 / 10, "{read} bytes were read for {returned}");
+    }
+}
+
+#[test]
+fn a_length_beyond_the_segment_is_not_taken_for_a_large_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, mut bytes) = (FaultyDisk::new(directory.path()), batch(0, 1, b"value"));
+    bytes[9] |= 0x40;
+    let (segments, mut reading) =
+        (Segments::new(4), Reading::planned(segment(&disk, 0..1, &bytes), 0, 1, 1 << 20).within_limit());
+    let steps = || segments.read_on(&disk, &mut reading, usize::MAX).transpose();
+    assert!(std::iter::repeat_with(steps).flatten().next().unwrap().is_err_and(|error| is_damage(&error)));
+}
+
+#[test]
 fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
     const PIECE: usize = 256 << 10;
     let folder = tempfile::tempdir().unwrap();
