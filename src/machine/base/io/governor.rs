@@ -248,6 +248,7 @@ impl Governor {
         let shares = [
             self.limits.operations.limit().map(|limit| (operations / limit, Limit::Operations)),
             self.limits.bytes.limit().map(|limit| (bytes / limit, Limit::Bytes)),
+            self.limits.written_bytes.limit().map(|limit| (written_bytes / limit, Limit::Bytes)),
         ];
         let highest = shares.into_iter().flatten().max_by(|a, b| a.0.total_cmp(&b.0));
         // Rates decay for ever, and never reach 0.
@@ -260,7 +261,7 @@ impl Governor {
             produce_bytes_per_second: appended as u64,
             produce_bytes_per_second_max: self
                 .limits
-                .bytes
+                .written_bytes
                 .limit()
                 .map(|limit| (limit / cost).max(appended) as u64),
             is_gathering: self.gathering.needed_ns.is_some(),
@@ -271,6 +272,26 @@ impl Governor {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reads_do_not_raise_the_estimate_of_a_drive_that_writes_more_slowly() {
+        let (mut governor, mut totals, mut now_ns) = (Governor::new(1, 4), Totals::default(), 0);
+        let estimates_mb =
+            [(70, 0), (10, 30), (0, 35), (70, 0), (50, 10)].map(|(read_mb, written_mb): (u64, u64)| {
+                for _ in 0..100 {
+                    let [bytes, written] =
+                        [read_mb + written_mb, written_mb].map(|mb| mb * PERIOD_NS / 1_000);
+                    totals.bytes += bytes;
+                    totals.written_bytes += written;
+                    totals.operations += bytes / if written == 0 { 250_000 } else { 100_000 };
+                    totals.queued_ns += PERIOD_NS;
+                    now_ns += PERIOD_NS;
+                    governor.observe(now_ns, totals, None);
+                }
+                governor.headroom().produce_bytes_per_second_max.map(|bytes| bytes / 1_000_000)
+            });
+        assert_eq!(estimates_mb, [None, Some(31), Some(31), Some(31), Some(31)]);
+    }
 
     #[test]
     fn a_saturated_drive_gathers_although_a_burst_has_raised_its_peak() {

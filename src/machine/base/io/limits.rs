@@ -9,6 +9,9 @@
 //! | is saturated | otherwise | operations are the limit |
 //! | is saturated far below both peaks | | it stalls or has slowed down: both peaks fall, the faster the longer it lasts |
 //! | is not saturated, well above a confirmed limit | | that limit is forgotten |
+//!
+//! Many drives read faster than they write. So writes have a peak of their own, which only a load of mostly writes
+//! can confirm.
 
 use ringlog_storage::store::AppendTotals;
 use serde::{Deserialize, Serialize};
@@ -21,6 +24,8 @@ pub(super) const UNQUEUED_NS_MIN: u64 = 1_000_000;
 const SATURATED_SHARE: f64 = 0.8;
 /// A drive that is saturated below this share of both peaks shows no limit.
 const FAR_FROM_PEAK: f64 = 0.6;
+/// Beside writes, a read byte counts as this many written ones. Drives read at most about twice as fast as they write.
+const READ_WEIGHT: f64 = 0.5;
 /// A drive that keeps up at this multiple of a limit does not have that limit.
 const REFUTING_FACTOR: f64 = 1.2;
 /// Operations of this mean size or less never use up a drive's bytes.
@@ -120,6 +125,12 @@ impl Rates {
         self.queued_share >= SATURATED_SHARE
     }
 
+    /// The written bytes that the load is worth, if it is mostly writes.
+    fn as_writes(&self) -> Option<f64> {
+        let read_bytes = self.bytes - self.written_bytes;
+        (read_bytes < self.written_bytes).then_some(self.written_bytes + READ_WEIGHT * read_bytes)
+    }
+
     pub fn has_large_operations(&self) -> bool {
         self.bytes > MEDIUM_BYTES * self.operations
     }
@@ -156,6 +167,7 @@ impl Peak {
 #[derive(Debug, Default)]
 pub(super) struct Limits {
     pub bytes: Peak,
+    pub written_bytes: Peak,
     pub operations: Peak,
     /// The saturated periods in a row that were far below both peaks.
     slow_periods: i32,
@@ -171,7 +183,12 @@ impl Limits {
 
     /// Learns from rates that were sustained. Returns the limit that the drive is at, if any.
     pub fn observe(&mut self, rates: &Rates) -> Option<Limit> {
-        for (peak, rate) in [(&mut self.bytes, rates.bytes), (&mut self.operations, rates.operations)] {
+        let writes = rates.as_writes();
+        for (peak, rate) in [
+            (&mut self.bytes, rates.bytes),
+            (&mut self.written_bytes, writes.unwrap_or(rates.written_bytes)),
+            (&mut self.operations, rates.operations),
+        ] {
             peak.per_s = peak.per_s.max(rate);
             peak.confirmed.take_if(|limit| !rates.is_saturated() && rate > REFUTING_FACTOR * *limit);
         }
@@ -179,21 +196,26 @@ impl Limits {
         if !rates.is_saturated() || rates.operations == 0.0 {
             return None;
         }
-        let (bytes_share, mean_bytes) = (rates.bytes / self.bytes.per_s, rates.bytes / rates.operations);
+        let written_share = writes.map_or(0.0, |bytes| bytes / self.written_bytes.per_s);
+        let (bytes_share, mean_bytes) =
+            (written_share.max(rates.bytes / self.bytes.per_s), rates.bytes / rates.operations);
         if bytes_share.max(rates.operations / self.operations.per_s) < FAR_FROM_PEAK {
             self.slow_periods = DECAYS_MAX.min(slow_periods + 1);
             self.bytes.per_s *= DECAY.powi(self.slow_periods);
             self.operations.per_s *= DECAY.powi(self.slow_periods);
+            self.written_bytes.per_s *= if writes.is_some() { DECAY.powi(self.slow_periods) } else { 1.0 };
             return None;
         }
         let (large_bytes, large_share) = LARGE_BYTES_AND_SHARE;
-        if mean_bytes >= large_bytes || (rates.has_large_operations() && bytes_share >= large_share) {
-            self.bytes.confirm(rates.bytes);
-        } else if mean_bytes > SMALL_BYTES && bytes_share >= NEAR_PEAK {
-            self.bytes.confirm(self.bytes.per_s);
-        } else {
+        let is_large =
+            mean_bytes >= large_bytes || (rates.has_large_operations() && bytes_share >= large_share);
+        if !is_large && (mean_bytes <= SMALL_BYTES || bytes_share < NEAR_PEAK) {
             self.operations.confirm(rates.operations);
             return Some(Limit::Operations);
+        }
+        self.bytes.confirm(if is_large { rates.bytes } else { self.bytes.per_s });
+        if let Some(bytes) = writes {
+            self.written_bytes.confirm(if is_large { bytes } else { self.written_bytes.per_s });
         }
         self.operations.confirmed.take_if(|limit| rates.operations > *limit);
         Some(Limit::Bytes)
