@@ -304,6 +304,7 @@ pub const METERED: &[Step] = &[
     Step::new("backlog-500", Shared(|turn, server| metered::backlog::beside_producers(turn, server, 500)))
         .at(Site::Drives(1))
         .every(BUILDS),
+    Step::new("other-topic", Own(metered::backlog::beside_other_producers)).every(BROKERS),
     Step::new("shared", Own(metered::backlog::shared)).every(BROKERS),
     Step::new("recent", Own(metered::backlog::recent)).every(BROKERS),
 ];

@@ -68,20 +68,38 @@ pub fn beside_producers(turn: &mut Turn, server: &mut Server, partitions: i32) -
         server.restart_with(&["--set", "ringlog.cache.backlog.bytes=0"], &BTreeMap::new())?;
     }
     let (server, fill_s) = (&*server, fill_seconds(turn));
-    let (dir, load) = (&server.log_dirs[0], load_at(turn.setup.args.drive.limits(), PRODUCER_SHARE));
     turn.repeat(&server.pids, |turn| {
         let topic = Topic::existing(server, &fill(server, partitions, fill_s)?);
-        let producers = Recording::start(&topic, &load, fill_s / 2.0, LOAD_SECONDS_MAX)?;
-        let (before, began_ns) = (read_bytes(dir)?, monotonic_ns());
-        consume(&topic, 1)?;
-        turn.record_own("backlog_mb_per_s", (read_bytes(dir)? - before) / 1e6 / seconds_since(began_ns));
-        let intervals = producers.stop()?;
-        turn.record_own("p99_ms", timeline::quantile_ms(&timeline::merge(&intervals)?, 0.99));
-        if turn.setup.args.headline.verbose {
-            timeline::print_p99(turn.step, &intervals, |_| true);
-        }
-        print_state(turn, server)
+        read_beside_producers(turn, &topic, &topic, fill_s / 2.0)
     })
+}
+
+/// The same just after a restart, while the producers write to another topic.
+pub fn beside_other_producers(turn: &mut Turn) -> Outcome<()> {
+    let (mut server, fill_s) = (single(turn)?, fill_seconds(turn));
+    let name = fill(&server, PARTITIONS, fill_s)?;
+    if !turn.peer.is_kafka() {
+        server.restart_killed()?;
+        evict(&server)?;
+    }
+    let other = Topic::new(&server, "other");
+    other.create(PARTITIONS, &[])?;
+    read_beside_producers(turn, &Topic::existing(&server, &name), &other, fill_s / 2.0)
+}
+
+/// The consumer begins after `lead_s`.
+fn read_beside_producers(turn: &mut Turn, read: &Topic, written: &Topic, lead_s: f64) -> Outcome<()> {
+    let (dir, load) = (&read.server.log_dirs[0], load_at(turn.setup.args.drive.limits(), PRODUCER_SHARE));
+    let producers = Recording::start(written, &load, lead_s, LOAD_SECONDS_MAX)?;
+    let (before, began_ns) = (read_bytes(dir)?, monotonic_ns());
+    consume(read, 1)?;
+    turn.record_own("backlog_mb_per_s", (read_bytes(dir)? - before) / 1e6 / seconds_since(began_ns));
+    let intervals = producers.stop()?;
+    turn.record_own("p99_ms", timeline::quantile_ms(&timeline::merge(&intervals)?, 0.99));
+    if turn.setup.args.headline.verbose {
+        timeline::print_p99(turn.step, &intervals, |_| true);
+    }
+    print_state(turn, read.server)
 }
 
 /// Several consumers read one uncached backlog beside a small producer.
